@@ -56,7 +56,7 @@ impl Backend for Ctx {
         route: &NodeRoute,
         request: AdminRequest,
     ) -> Result<Served<AdminReply>> {
-        served(self.admin_by(client(self, route), request, route.target.clone()).await)
+        served(self.admin_by(client(self, route), request, route.admin_target()).await)
     }
 
     async fn admin_within(
@@ -65,7 +65,7 @@ impl Backend for Ctx {
         request: AdminRequest,
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
-        let options = self.options(limit, route.target.clone());
+        let options = self.options(limit, route.admin_target());
         served_by_node(client(self, route).call(request, &options).await?)
     }
 

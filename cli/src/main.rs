@@ -13,6 +13,7 @@ mod access;
 mod app;
 mod args;
 mod backend;
+mod backup;
 mod bench;
 mod cache;
 mod child;

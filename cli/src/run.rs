@@ -8,7 +8,7 @@ use crate::args::Command;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::{bench, context, debug, doctor, logs, top};
+use crate::{backup, bench, context, debug, doctor, logs, top};
 
 /// Runs a command.
 pub(crate) fn run(command: Command, ctx: &Ctx) -> Result<Exit> {
@@ -23,6 +23,8 @@ pub(crate) fn run(command: Command, ctx: &Ctx) -> Result<Exit> {
         Command::Doctor(verb) => block_on(doctor::run(verb, ctx)),
         Command::Logs(args) => block_on(logs::lines(args, ctx)),
         Command::Events(args) => block_on(logs::events(args, ctx)),
+        Command::Backup(args) => block_on(backup::save(&args.file, ctx)),
+        Command::Restore(args) => block_on(backup::restore(&args.file, ctx)),
         Command::Debug(verb) => block_on(debug::run(verb, ctx)),
         Command::Bench(verb) => block_on(bench::run(verb, ctx)),
         Command::Init(args) => init::run(&args, ctx),

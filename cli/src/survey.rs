@@ -14,7 +14,8 @@ use crate::error::Result;
 /// Every node that the cluster or a node file names.
 pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
     let mut all: Vec<NodeRef> = Vec::new();
-    let answer = ctx.admin(AdminRequest::Directory, None).await;
+    let answer =
+        ctx.admin(AdminRequest::Directory, NodeRoute::for_directory().admin_target()).await;
     match answer {
         Ok(answer) => match answer.result {
             Ok(AdminReply::Directory(entries)) => {
@@ -55,7 +56,7 @@ pub(crate) fn route_to_named(ctx: &Ctx, node: &str) -> dsync_ops::Result<NodeRou
     }
     let endpoint = parse::endpoint(node).map_err(Error::usage)?;
     let client = connect::client(ctx.net(), &[endpoint], ctx.settings.timeout);
-    Ok(NodeRoute { direct: Some(client), target: None })
+    Ok(NodeRoute { direct: Some(client), ..NodeRoute::default() })
 }
 
 /// An endpoint that the user named is connected to directly, so that an error describes the
@@ -65,10 +66,14 @@ pub(crate) fn route_to(ctx: &Ctx, known: &NodeRef) -> NodeRoute {
     let is_named = ctx.settings.endpoints.contains(&known.address)
         || ctx.settings.expected.iter().any(|one| one.address == known.address);
     if !is_named {
-        return NodeRoute::forwarded(known.label());
+        return NodeRoute::forwarded(known.label()).in_role(known.role);
     }
     let address = std::slice::from_ref(&known.address);
-    NodeRoute { direct: Some(connect::client(ctx.net(), address, connect::GREETING)), target: None }
+    NodeRoute {
+        direct: Some(connect::client(ctx.net(), address, connect::GREETING)),
+        target: None,
+        role: known.role,
+    }
 }
 
 /// The client that sends requests on a route.

@@ -125,6 +125,7 @@ const OWNERS: [Owner; 9] = [
             "cli/src/debug",
             "cli/src/about/man.rs",
             "cli/src/raft/snapshot.rs",
+            "cli/src/backup/archive.rs",
             "cli/src/queue/export.rs",
         ],
     },

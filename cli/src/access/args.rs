@@ -64,9 +64,7 @@ pub(crate) enum Token {
         role: RightArg,
     },
     /// Create a token that can be revoked, and print it once
-    #[command(
-        before_help = "Example:\n  dsctl token create ci --role writer --expires 90d --file tokens"
-    )]
+    #[command(before_help = "Example:\n  dsctl token create ci --role writer --expires 90d")]
     Create {
         /// Name of the token
         name: String,
@@ -79,25 +77,25 @@ pub(crate) enum Token {
         /// Only for names that begin with this text, and only over HTTP, SQS and the Redis protocol; may be repeated
         #[arg(long = "prefix", value_name = "TEXT", value_parser = prefix)]
         prefixes: Vec<String>,
-        /// The nodes' TOKENS_FILE
+        /// Put it into this TOKENS_FILE, for the nodes that read it, and not into the cluster
         #[arg(long, value_name = "FILE")]
-        file: PathBuf,
+        file: Option<PathBuf>,
     },
-    /// List the tokens of a file
-    #[command(before_help = "Example:\n  dsctl token list --file tokens")]
+    /// List the tokens that the nodes accept
+    #[command(before_help = "Example:\n  dsctl token list")]
     List {
-        /// The nodes' TOKENS_FILE
+        /// List those of this TOKENS_FILE instead
         #[arg(long, value_name = "FILE")]
-        file: PathBuf,
+        file: Option<PathBuf>,
     },
-    /// Remove a token from a file: its connections are closed within seconds
-    #[command(before_help = "Example:\n  dsctl token revoke ci --file tokens")]
+    /// End a token at all nodes, for good: its connections are closed within seconds
+    #[command(before_help = "Example:\n  dsctl token revoke ci")]
     Revoke {
         /// Name of the token
         name: String,
-        /// The nodes' TOKENS_FILE
+        /// Also take it out of this TOKENS_FILE
         #[arg(long, value_name = "FILE")]
-        file: PathBuf,
+        file: Option<PathBuf>,
     },
 }
 

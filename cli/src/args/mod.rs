@@ -12,6 +12,7 @@ use dsync_ops::logs::{Events, Logs};
 
 use crate::about::args::{Completion, Help, Man};
 use crate::access::args::{Init, Token};
+use crate::backup::BackupFile;
 use crate::bench::args::Bench;
 use crate::context::args::Context;
 use crate::doctor::args::{Doctor, DoctorArgs};
@@ -91,6 +92,17 @@ pub(crate) enum Command {
         before_help = "Example:\n  dsctl events --since 1h\n  dsctl events --follow -o jsonl"
     )]
     Events(Events),
+    /// Save all that the cluster keeps in Raft, and its tokens, to one file
+    ///
+    /// The cluster goes on serving. An existing file is replaced only when the new one is complete,
+    /// and was read back. Jobs and values in Redis are not saved, and the result says so.
+    #[command(before_help = "Example:\n  dsctl backup dsync.backup")]
+    Backup(BackupFile),
+    /// Restore a backup: it adds the locks and tokens, and replaces the jobs and cached values
+    ///
+    /// Nothing is changed if the file is damaged, or one of its roles has no Raft group here.
+    #[command(before_help = "Example:\n  dsctl restore dsync.backup --yes")]
+    Restore(BackupFile),
     /// Collect information for troubleshooting
     #[command(subcommand, before_help = "Example:\n  dsctl debug bundle")]
     Debug(DebugVerb),
@@ -101,10 +113,7 @@ pub(crate) enum Command {
     #[command(before_help = "Example:\n  dsctl init --secret /etc/dsync/cluster.secret")]
     Init(Init),
     /// Show, create and revoke the tokens of clients
-    #[command(
-        subcommand,
-        before_help = "Example:\n  dsctl token create ci --role writer --file /etc/dsync/tokens"
-    )]
+    #[command(subcommand, before_help = "Example:\n  dsctl token create ci --role writer")]
     Token(Token),
     /// Print the certificates by which HTTP clients verify the nodes
     #[command(before_help = "Example:\n  dsctl ca > dsync.pem")]
@@ -159,6 +168,9 @@ impl Command {
             | Self::Doctor(DoctorArgs { verb: None | Some(Doctor::Cluster(_) | Doctor::Host { .. }), .. })
             | Self::Logs(_)
             | Self::Events(_)
+            | Self::Backup(_)
+            | Self::Restore(_)
+            | Self::Token(Token::Create { file: None, .. } | Token::List { file: None } | Token::Revoke { file: None, .. })
             | Self::Ca
             | Self::Debug(_)
             | Self::Bench(_)

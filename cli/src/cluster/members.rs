@@ -116,10 +116,10 @@ async fn finish(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
         }
         tokio::time::sleep(PAUSE).await;
         // An error is an election, or a node that has just left.
-        let mut now = ClusterMembers::of(Some(members.role), ctx).await;
+        let mut now = ClusterMembers::of(members.role, ctx).await;
         if now.is_err() {
             others.renew_time();
-            now = ClusterMembers::of(Some(members.role), &others).await;
+            now = ClusterMembers::of(members.role, &others).await;
         }
         if let Ok(now) = now {
             if now.stuck.is_none() {

@@ -1,5 +1,6 @@
 //! `dsctl cluster wait`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -7,7 +8,7 @@ use dsync::api::NodeInfo;
 use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
 use dsync_ops::cluster::survey;
-use dsync_ops::node::NodeReply;
+use dsync_ops::node::{NodeReply, count_nodes};
 use dsync_ops::raft::group::{self, Group, no_raft_text};
 use dsync_ops::raft::{OfRole, verdict};
 use serde_json::json;
@@ -16,6 +17,7 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{View, human, progress};
+use crate::settings::local_endpoints;
 use crate::verbs::Execute;
 
 /// Time between two checks.
@@ -130,7 +132,11 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     }
     // They may not exist yet, or no longer, so they are not waited for.
     let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
-    unheard.extend(survey::silent_endpoints(ctx, &replies).await);
+    // Beside a node with all roles, nothing is expected at the default ports of other roles.
+    let has_all_roles = replies.iter().flat_map(|one| &one.answer).any(NodeInfo::has_all_roles);
+    if !has_all_roles || ctx.settings.endpoints != local_endpoints() {
+        unheard.extend(survey::silent_endpoints(ctx, &replies).await);
+    }
     unheard.sort_unstable();
     unheard.dedup();
     if unheard.is_empty() {
@@ -171,8 +177,10 @@ fn leaders(groups: &[Group]) -> std::result::Result<String, String> {
 fn judge(goal: Goal, replies: &[NodeReply<NodeInfo>]) -> std::result::Result<String, String> {
     let serves =
         |one: &NodeReply<NodeInfo>| one.answer.as_ref().is_ok_and(|i| i.state == "serving");
-    let serving = replies.iter().filter(|one| serves(one)).count();
-    let missing: Vec<_> = replies
+    let all = count_nodes(replies.iter().map(|one| &one.known));
+    let serving =
+        all - count_nodes(replies.iter().filter(|one| !serves(one)).map(|one| &one.known));
+    let mut missing: Vec<_> = replies
         .iter()
         .filter(|one| !serves(one))
         .map(|one| match one.error() {
@@ -180,7 +188,9 @@ fn judge(goal: Goal, replies: &[NodeReply<NodeInfo>]) -> std::result::Result<Str
             Some(why) => format!("{}: {why}", one.known.label()),
         })
         .collect();
-    let counted = format!("{serving} of {} nodes serve", replies.len());
+    let mut said = BTreeSet::new();
+    missing.retain(|line| said.insert(line.clone()));
+    let counted = format!("{serving} of {all} nodes serve");
     let met = match goal {
         Goal::Nodes(wanted) => serving >= wanted,
         Goal::AllUp | Goal::Leader => serving > 0 && missing.is_empty(),

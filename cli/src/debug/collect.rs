@@ -98,7 +98,9 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
         match answer {
             Ok(info) => met.push((known, info)),
             Err(fault) => {
-                collected.missing.push((known.label().to_owned(), fault.message.clone()));
+                if collected.missing.iter().all(|(node, _)| node != known.label()) {
+                    collected.missing.push((known.label().to_owned(), fault.message.clone()));
+                }
                 last = Some(fault);
             }
         }
@@ -106,8 +108,9 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
     if let (true, Some(fault)) = (met.is_empty(), last) {
         return Err(Failure::from(fault).hint("`dsctl doctor cluster health` says what is wrong"));
     }
-    collected.nodes = met.iter().map(|(_, info)| info.node.clone()).collect();
-    let versions = met.iter().map(|(_, info)| json!({"node": info.node, "version": info.version}));
+    let once = met.iter().filter(|(_, info)| !info.has_all_roles() || info.role == Role::Lock);
+    collected.nodes = once.clone().map(|(_, info)| info.node.clone()).collect();
+    let versions = once.map(|(_, info)| json!({"node": info.node, "version": info.version}));
     let versions: Vec<Value> = versions.collect();
     let own = crate::version::VERSION;
     collected.document("versions.json", json!({"dsctl": own, "nodes": versions}));
@@ -133,7 +136,8 @@ async fn node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
         log.lines(wanted(Kind::Lines), Duration::ZERO, ctx),
         events.lines(wanted(Kind::Events), Duration::ZERO, ctx),
     );
-    let folder = format!("nodes/{}", file_name(&info.node));
+    let role = if info.has_all_roles() { format!("/{}", info.role) } else { String::new() };
+    let folder = format!("nodes/{}{role}", file_name(&info.node));
     let mut one = Collected::default();
     one.document(&format!("{folder}/info.json"), NodeDetails::of(info).document().whole());
     one.answer(&format!("{folder}/raft.json"), raft, of_reply);

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use dsync::api::{
     AdminReply, AdminRequest, NodeEnvironment, NodeInfo, QueueReply, QueueRequest, RaftStatus,
+    target_of,
 };
 use dsync::{CallOptions, Client};
 use dsync_core::doctor::Dial;
-use dsync_core::node::DirectoryEntry;
+use dsync_core::node::{DirectoryEntry, Role};
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
 use dsync_ops::doctor::observations as seen;
@@ -34,6 +35,8 @@ pub(super) struct ReachedNode {
 pub(super) struct Route {
     pub(super) client: Client,
     pub(super) target: Option<String>,
+    /// Which of its roles is meant, if it has all.
+    pub(super) role: Option<Role>,
 }
 
 /// Options of a call that may take this long.
@@ -47,7 +50,17 @@ impl Route {
     /// The direct route to an address.
     pub(super) fn to(ctx: &Ctx, address: &str) -> Self {
         let client = connect::client(ctx.net(), &[address.to_owned()], connect::GREETING);
-        Self { client, target: None }
+        Self { client, target: None, role: None }
+    }
+
+    /// The route to another node, through this one.
+    pub(super) fn through(self, address: &str) -> Self {
+        Self { target: Some(address.to_owned()), ..self }
+    }
+
+    /// The target of an admin request.
+    pub(super) fn admin_target(&self) -> Option<String> {
+        target_of(self.target.as_deref(), self.role)
     }
 
     pub(super) async fn ask(
@@ -56,7 +69,7 @@ impl Route {
         request: AdminRequest,
         within: Duration,
     ) -> Result<AdminReply, Fault> {
-        let asked = self.client.admin(request, options(ctx, within, self.target.clone()));
+        let asked = self.client.admin(request, options(ctx, within, self.admin_target()));
         let late = |_| Fault::unavailable(format!("no answer within {} ms", within.as_millis()));
         tokio::time::timeout(within, asked).await.map_err(late)??.result
     }
@@ -82,7 +95,8 @@ impl Route {
 
     /// Every node that it knows.
     pub(super) async fn directory(&self, ctx: &Ctx) -> Vec<DirectoryEntry> {
-        match self.ask(ctx, AdminRequest::Directory, EACH).await {
+        let route = Self { role: Some(Role::Lock), ..self.clone() };
+        match route.ask(ctx, AdminRequest::Directory, EACH).await {
             Ok(AdminReply::Directory(all)) => all,
             _ => Vec::new(),
         }

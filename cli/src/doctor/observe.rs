@@ -47,6 +47,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let covers = |scope| plan.scope == Scope::Cluster || plan.scope == scope;
     let (mut reach, mut met) = meet_endpoints(ctx).await;
     meet_those_told_of(ctx, &mut reach, &mut met).await;
+    let met = by_role(ctx, met).await;
     let begun = Instant::now();
     let writes_redis = plan.writes && covers(Scope::Redis);
     let views = join_all(met.iter().map(|one| view(ctx, one, writes_redis))).await;
@@ -92,6 +93,20 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         probes,
         exits,
     }
+}
+
+/// Each role of a node that has all is examined like a node of its own.
+async fn by_role(ctx: &Ctx, met: Vec<ReachedNode>) -> Vec<ReachedNode> {
+    let (with_all, mut nodes): (Vec<_>, Vec<_>) =
+        met.into_iter().partition(|one| one.info.has_all_roles());
+    let roles = with_all.iter().flat_map(|one| Role::ALL.map(|role| (one, role)));
+    let asked = roles.map(async |(one, role)| {
+        let route = Route { role: Some(role), ..one.route.clone() };
+        let info = route.info(ctx).await.ok()?;
+        Some(ReachedNode { route, reached: one.reached.clone(), info })
+    });
+    nodes.extend(join_all(asked).await.into_iter().flatten());
+    nodes
 }
 
 /// The result of `work` if it is wanted, else nothing.
@@ -262,14 +277,14 @@ async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<DialResult>, met: &mut Ve
 
 /// Asks a node through the one that knows it.
 async fn ask_through(ctx: &Ctx, discovered: DiscoveredNode) -> Option<ReachedNode> {
-    let route = Route { client: discovered.by.1.client, target: Some(discovered.address.clone()) };
+    let route = discovered.by.1.through(&discovered.address);
     let info = route.info(ctx).await.ok()?;
     Some(ReachedNode { route, reached: discovered.address, info })
 }
 
 async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<ReachedNode>) {
     let DiscoveredNode { address, node, role, by: (by, route), .. } = discovered;
-    let through = Route { client: route.client, target: Some(address.clone()) };
+    let through = route.through(&address);
     // At the same time, because each may take a second.
     let (dial, inside) = tokio::join!(dial_from_here(ctx, &address), through.info(ctx));
     let node = inside.as_ref().ok().map(|info| info.node.clone()).or(node);

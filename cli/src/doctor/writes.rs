@@ -38,6 +38,7 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
     let runs = |role: &Role| met.iter().any(|one| one.info.role == *role);
     let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter().filter(runs);
     let all = roles.flat_map(|role| met.iter().map(move |one| (one, role)));
+    let all = all.filter(|(one, role)| one.route.role.is_none_or(|its| its == *role));
     let probes = all.map(async |(one, role)| {
         let request =
             AdminRequest::RoleProbe(ProbeRequest { role, within_ms: human::millis(within) });
@@ -95,7 +96,12 @@ pub(super) async fn try_writes(
     let near = others.into_iter().filter(|(by, _)| by.route.target.is_none());
     let ways = near.filter_map(|(by, node)| {
         let follows = node.raft.last()?.leader.as_ref()?;
-        Some((by, *leaders.iter().find(|leader| leader.info.node == *follows)?))
+        Some((
+            by,
+            *leaders
+                .iter()
+                .find(|leader| leader.info.node == *follows && leader.info.role == node.role)?,
+        ))
     });
     write.handed = join_all(ways.map(|(by, leader)| forward_request(ctx, by, leader))).await;
     Some(write)
@@ -124,7 +130,7 @@ async fn time_writes(
         let options = CallOptions {
             timeout: WRITE.min(until - begun),
             request_id: ctx.request_id,
-            target: leader.route.target.clone(),
+            target: leader.route.admin_target(),
         };
         let asked = leader.route.client.admin(AdminRequest::RaftProbe, options).await;
         match asked.map(|answer| answer.result) {
@@ -152,7 +158,7 @@ async fn time_writes(
 /// Measures one write that a node forwards to its leader.
 async fn forward_request(ctx: &Ctx, by: &ReachedNode, leader: &ReachedNode) -> ForwardedWrite {
     let begun = Instant::now();
-    let options = options(ctx, EACH, Some(leader.info.address.clone()));
+    let options = options(ctx, EACH, by.route.clone().through(&leader.info.address).admin_target());
     let asked = by.route.client.admin(AdminRequest::RaftProbe, options).await;
     let trip_us = match asked.map(|answer| answer.result) {
         Ok(Ok(_)) => Ok(human::micros(begun.elapsed())),

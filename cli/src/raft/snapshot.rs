@@ -116,7 +116,8 @@ async fn copy_to(draft: &Path, way: NodeRoute, ctx: &Ctx) -> Result<(u64, String
     Ok(copied)
 }
 
-async fn copy(
+/// Passes on the state of a group in pieces. Returns its size, and the node that sent it.
+pub(crate) async fn copy(
     to: &mut dyn FnMut(&[u8]) -> Result<()>,
     mut way: NodeRoute,
     ctx: &Ctx,
@@ -150,7 +151,7 @@ async fn copy(
 }
 
 /// Restores the state from a file.
-pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
+pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
     let mut from = File::open(file).map_err(|error| cannot("read", file, &error))?;
     let about = from.metadata().map_err(|error| cannot("read", file, &error))?;
     let total = about.len();
@@ -174,14 +175,28 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     let question = format!("Restore {what} from {} ({size})?", file.display());
     output::confirm(&question, ctx.settings.yes)?;
     ctx.renew_time();
-    let mut way = group_route::of(role, ctx).await?.route;
+    let way = group_route::of(role, ctx).await?.route;
+    let (report, served_by) = upload((&mut from, file, total), way, ctx).await?;
+    ctx.out.show(&restored(file, total, its, &report, &served_by))?;
+    Ok(Exit::Done)
+}
+
+/// Restores a state of `total` bytes from the current position of a file. Returns the report of the node, and its name.
+pub(crate) async fn upload(
+    (from, file, total): (&mut File, &Path, u64),
+    mut way: NodeRoute,
+    ctx: &Ctx,
+) -> Result<(String, String)> {
     let id = rand::random::<u64>().max(1);
     let mut offset = 0_u64;
     let bar = progress::bytes(&ctx.out, total, "restoring".to_owned());
     loop {
         let mut data = Vec::with_capacity(PIECE);
-        let limit = u64::try_from(PIECE).unwrap_or(u64::MAX);
-        (&from).take(limit).read_to_end(&mut data).map_err(|error| cannot("read", file, &error))?;
+        let limit = u64::try_from(PIECE).unwrap_or(u64::MAX).min(total - offset);
+        (&*from)
+            .take(limit)
+            .read_to_end(&mut data)
+            .map_err(|error| cannot("read", file, &error))?;
         let length = u64::try_from(data.len()).unwrap_or(u64::MAX);
         let done = offset + length >= total || data.is_empty();
         ctx.renew_time();
@@ -198,8 +213,7 @@ pub(super) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
         bar.set_position(offset);
         if done {
             bar.finish_and_clear();
-            ctx.out.show(&restored(file, offset, its, &report, &served_by))?;
-            return Ok(Exit::Done);
+            return Ok((report, served_by));
         }
     }
 }
@@ -252,7 +266,7 @@ fn role_in(from: &mut File, file: &Path) -> Result<Role> {
         Err(why) => {
             let why = format!("{} cannot be restored: {why}", file.display());
             let failure = Failure::new(Code::InvalidArgument, why).exit(Exit::Data);
-            Err(failure.hint("use a file that `dsctl raft snapshot save` wrote"))
+            Err(failure.hint("use a file that `dsctl raft snapshot save` wrote; one of `dsctl backup` is for `dsctl restore`"))
         }
     }
 }
@@ -281,7 +295,7 @@ fn of_a_piece(mut failure: Failure, offset: u64, is_last: bool) -> Failure {
     }
 }
 
-fn cannot(what: &str, file: &Path, error: &std::io::Error) -> Failure {
+pub(crate) fn cannot(what: &str, file: &Path, error: &std::io::Error) -> Failure {
     let failure =
         Failure::new(Code::Internal, format!("cannot {what} {}: {error}", file.display()));
     match (what, error.kind()) {

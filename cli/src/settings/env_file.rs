@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use dsync_core::Code;
-use dsync_core::node::Role;
+use dsync_core::config::DEFAULT_PORT;
+use dsync_core::node::{ALL_ROLES, Role};
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -58,15 +59,21 @@ fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String>
     let values: BTreeMap<String, String> =
         file.lines.into_iter().map(|line| (line.key, line.value)).collect();
     let get = |key: &str| values.get(key).map(|v| v.trim()).filter(|v| !v.is_empty());
-    let role = match get("NODE_TYPE") {
-        None => None,
-        Some(text) => Some(
-            Role::parse(text)
-                .ok_or_else(|| format!("NODE_TYPE {text:?} is not one of lock, queue, cache"))?,
-        ),
-    };
-    let listen = get("NODE_PORT").map(|port| with_port(reachable(get("NODE_HOST")), port));
-    let own = match (get("NODE_ADVERTISE"), get("NODE_PORT")) {
+    let is_all = get("NODE_TYPE").is_some_and(|text| text.eq_ignore_ascii_case(ALL_ROLES));
+    let role =
+        match get("NODE_TYPE").filter(|_| !is_all) {
+            None => None,
+            Some(text) => Some(Role::parse(text).ok_or_else(|| {
+                format!("NODE_TYPE {text:?} is not one of lock, queue, cache, all")
+            })?),
+        };
+    // With JOIN, the file is that of every machine, and does not tell which this is.
+    let usual = DEFAULT_PORT.to_string();
+    let is_shared =
+        is_all && get("JOIN").is_some() && get("NODE_ADVERTISE").or(get("NODE_HOST")).is_none();
+    let port = get("NODE_PORT").or(is_all.then_some(&usual)).filter(|_| !is_shared);
+    let listen = port.map(|port| with_port(reachable(get("NODE_HOST")), port));
+    let own = match (get("NODE_ADVERTISE"), port) {
         // It may be a host alone.
         (Some(host), Some(port)) if parse::endpoint(host).is_err() => Some(with_port(host, port)),
         (Some(address), _) => Some(address.to_owned()),

@@ -26,6 +26,11 @@ use self::env_file::Expected;
 /// Default ports on this machine: those of the example node files.
 pub(crate) const LOCAL_PORTS: [u16; 9] = [8001, 8002, 8003, 9001, 9002, 9003, 7001, 7002, 7003];
 
+/// The endpoints of a user who names none.
+pub(crate) fn local_endpoints() -> Vec<String> {
+    LOCAL_PORTS.iter().map(|port| format!("127.0.0.1:{port}")).collect()
+}
+
 /// Default timeout of a command.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -238,7 +243,7 @@ impl ClusterAddresses {
             place.use_context(global.context.clone().or_else(|| vars("DSCTL_CONTEXT")), file)?;
         }
         if place.endpoints.is_empty() {
-            place.endpoints = LOCAL_PORTS.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+            place.endpoints = local_endpoints();
         }
         Ok(place)
     }

@@ -10,7 +10,8 @@ use crate::app::exit;
 
 const EXAMPLES: &str = "\
 Examples:
-  dsd --env-file envs/lock_node1.env --node-type lock    one node
+  dsd --node-type all                                    locks, jobs and a cache on this machine
+  dsd --env-file envs/lock_node1.env --node-type lock    one node with one role
   dsd dev                                                a whole cluster in one process
   dsd demo                                               a guided tour";
 
@@ -44,7 +45,7 @@ pub struct NodeArgs {
     /// File with the node's settings; if given several times, the last one counts
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
-    /// What the node does: lock, queue or cache
+    /// What the node does: lock, queue, cache, or all three
     #[arg(long, value_name = "TYPE")]
     pub node_type: Option<String>,
     /// Where the node keeps its files

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use crate::security;
 use dsync::api::Setting;
+use dsync::net::local::source_for;
 use dsync_core::config::{
     self, EnvFile, EnvLine, Flag, Inputs, Key, NodeConfig, OLD_REDIS_PASSWORD, Problem, Refused,
     Resolved, Warning, dotenv,
@@ -78,7 +79,8 @@ pub fn check_address(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loa
     check_inputs(inputs)
 }
 
-fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
+/// The same of these inputs alone.
+pub(super) fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
     let mut resolved = config::resolve(inputs)?;
     check_secrets(&resolved)?;
     if resolved.needs_name()
@@ -111,7 +113,7 @@ pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refu
 
 /// What is valid of a configuration that was refused.
 pub fn salvage(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> NodeConfig {
-    config::salvage(gather(files, flags))
+    config::salvage(&gather(files, flags))
 }
 
 /// Makes DATA_DIR absolute. A relative one names other data in another working directory, which nobody
@@ -209,6 +211,8 @@ fn gather(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
             Err(problem) => inputs.problems.push(problem),
         }
     }
+    let routed = config::addresses_to_route(&inputs).into_iter();
+    inputs.routes = routed.filter_map(|to| Some((to, source_for(to)?))).collect();
     for path in config::files_to_read(&inputs) {
         let text = read_secret(Path::new(&path));
         inputs.texts.push((path, text));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use dsync_core::config::{NodeConfig, Store};
 use dsync_core::doctor::{Condition, Explanation, Fix};
+use dsync_core::node::{ALL_ROLES, Role};
 use dsync_ops::doctor::notes;
 
 use crate::app::last_words;
@@ -15,7 +16,8 @@ use crate::raft::identity::Owner;
 /// The note with the DATA_DIR that this node had at its last start.
 fn note(config: &NodeConfig) -> Option<PathBuf> {
     let NodeConfig { node_id, port, store, .. } = config;
-    notes::path(&format!("data-{node_id}-{port}")).filter(|_| *store == Store::Raft)
+    notes::path(&format!("data-{node_id}-{port}"))
+        .filter(|_| *store == Store::Raft || config.has_all_roles)
 }
 
 /// Notes the DATA_DIR of a node that has started.
@@ -30,8 +32,12 @@ pub(super) fn remember(config: &NodeConfig) {
 /// that is started in another working directory is healthy, and empty.
 pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
     let (before, now) = (fs::read_to_string(note(config)?).ok()?, &config.data_dir);
-    let cluster = Owner::of(&RealFs, Path::new(&before)).ok()?.cluster?;
-    (!Path::new(now).join("identity").exists()).then(|| {
+    let first = |dir: &str| {
+        let roles = NodeConfig { data_dir: dir.to_owned(), ..config.clone() }.roles();
+        roles.into_iter().next().map(|role| PathBuf::from(role.data_dir))
+    };
+    let cluster = Owner::of(&RealFs, &first(&before)?).ok()?.cluster?;
+    (!first(now)?.join("identity").exists()).then(|| {
         Explanation::new(format!(
             "it began with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}"
         ))
@@ -41,6 +47,25 @@ pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
              it is goes on without)"
         ))
     })
+}
+
+/// Refuses a folder that a node with another `NODE_TYPE` has used: this one would not see its data.
+pub(super) fn check_layout(config: &NodeConfig) -> Result<(), Explanation> {
+    let (dir, fs) = (Path::new(&config.data_dir), &RealFs);
+    let found = if config.has_all_roles {
+        Owner::of(fs, dir).map(|owner| owner.role.as_str())
+    } else {
+        Owner::of(fs, &dir.join(Role::Lock.as_str())).map(|_| ALL_ROLES)
+    };
+    let Ok(found) = found else {
+        return Ok(());
+    };
+    let (dir, wanted) = (dir.display(), config.node_type());
+    let what =
+        format!("DATA_DIR {dir} has the data of NODE_TYPE={found}, not of NODE_TYPE={wanted}");
+    Err(Explanation::new(what).advise(Fix::start(format!(
+        "set NODE_TYPE={found}, or another DATA_DIR; `dsctl backup` and `dsctl restore` move data"
+    ))))
 }
 
 /// Adds the key and the owner of the folder to an error of the system, which has neither.

@@ -4,21 +4,18 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dsync_core::config::{
-    CacheConfig, LimitsConfig, LogFormat, NodeConfig, Security, Store, Timers,
-};
-use dsync_core::lock::DEFAULT_LOCK_DELAY_MS;
+use dsync_core::config::{self, EnvFile, EnvLine, Inputs, Key, NodeConfig};
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
-use dsync_core::unique_numbers::CountFrom;
 
 use crate::app::args::DevArgs;
 use crate::app::bootstrap::{CannotStart, RunningNode};
+use crate::app::config::{Loaded, check_inputs};
 use crate::app::free_ports::{TRIES, free_ports};
-use crate::app::run::{Signals, real_host};
+use crate::app::run::{self, Signals};
 use crate::app::{exit, report, sample};
 use crate::task::join_few;
-use crate::telemetry::{Recent, Telemetry};
+use crate::telemetry::Recent;
 
 /// Ports of the example lock nodes, which are also the defaults of `dsctl`.
 const LOCK_PORTS: [u16; 3] = [8001, 8002, 8003];
@@ -29,9 +26,6 @@ const CACHE_PORTS: [u16; 3] = [7001, 7002, 7003];
 
 /// Time for the nodes to form their clusters before the start message is printed anyway.
 const SETTLING: Duration = Duration::from_secs(10);
-
-/// The order in which they are started and listed.
-const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
 
 /// Ports of all nodes in one process, by role.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -58,39 +52,35 @@ impl Ports {
     }
 }
 
-/// Configuration of the `number`-th node of a role with these ports on this host.
-pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeConfig {
-    let address = |port: &u16| format!("127.0.0.1:{port}");
+/// The file of the `number`-th node of a role with these ports on this host.
+fn inputs(role: Role, number: usize, ports: &Ports) -> Inputs {
     let own = ports.of(role);
     let port = own.get(number).copied().unwrap_or_default();
-    let elsewhere = ROLES.into_iter().filter(|other| *other != role);
-    let node_id = format!("node-{role}-{}", number + 1);
-    NodeConfig {
-        data_dir: data_dir.join(&node_id).display().to_string(),
-        node_id,
-        role,
-        host: "127.0.0.1".to_owned(),
-        port,
-        advertise: address(&port),
-        resp_public_address: None,
-        join: Vec::new(),
-        peers: own.iter().filter(|p| **p != port).map(address).collect(),
-        cluster: elsewhere.flat_map(|other| ports.of(other)).map(address).collect(),
-        absolute_names: Vec::new(),
-        store: Store::Raft,
+    let peers: Vec<u16> = own.iter().copied().filter(|other| *other != port).collect();
+    let others: Vec<u16> = ports.all().filter(|other| !own.contains(other)).collect();
+    let values = [
+        (Key::NodeId, format!("node-{role}-{}", number + 1)),
+        (Key::NodeType, role.to_string()),
+        (Key::NodePort, port.to_string()),
+        (Key::NodeAdvertise, format!("127.0.0.1:{port}")),
+        (Key::PeerAddresses, addresses(&peers).join(",")),
+        (Key::ClusterAddresses, addresses(&others).join(",")),
         // Short numbers are easier to read and to type.
-        count_from: CountFrom::One,
-        redis: None,
-        timers: Timers::default(),
-        lock_delay_ms: DEFAULT_LOCK_DELAY_MS,
-        lock_wound_grace_ms: 2_000,
-        log_format: LogFormat::Text,
-        log_level: "info".to_owned(),
-        metrics_addr: None,
-        security: Security::default(),
-        limits: LimitsConfig::default(),
-        cache: CacheConfig::default(),
-    }
+        (Key::CountFrom, "1".to_owned()),
+    ];
+    let line = |((key, value), number): ((Key, String), usize)| EnvLine {
+        number,
+        key: key.name().to_owned(),
+        value,
+    };
+    let lines = values.into_iter().zip(1..).map(line).collect();
+    Inputs { files: vec![EnvFile { name: "dsd dev".to_owned(), lines }], ..Inputs::default() }
+}
+
+/// Configuration of that node. Its folder is not in the file, which could not have every path.
+pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeConfig {
+    let config = config::salvage(&inputs(role, number, ports));
+    NodeConfig { data_dir: data_dir.join(&config.node_id).display().to_string(), ..config }
 }
 
 /// Configuration of the `number`-th lock node with these ports on this host, without other roles.
@@ -99,15 +89,26 @@ pub fn lock_node(number: usize, ports: &[u16], data_dir: &Path) -> NodeConfig {
     node(Role::Lock, number, &ports, data_dir)
 }
 
+/// The same with the checks and the settings of any other node.
+///
+/// # Errors
+/// The ports make no valid file.
+pub fn load(role: Role, number: usize, ports: &Ports, dir: &Path) -> Result<Loaded, CannotStart> {
+    let mut loaded = check_inputs(inputs(role, number, ports)).map_err(CannotStart::invalid)?;
+    loaded.config = node(role, number, ports, dir);
+    for setting in loaded.settings.iter_mut().filter(|one| one.key == Key::DataDir.name()) {
+        setting.value.clone_from(&loaded.config.data_dir);
+    }
+    Ok(loaded)
+}
+
 /// Starts one node of a cluster in this process.
 ///
 /// # Errors
 /// See [`RunningNode::start`].
-pub async fn start_node(config: NodeConfig, recent: &Recent) -> Result<RunningNode, CannotStart> {
-    let telemetry = Telemetry::new(recent.clone());
-    // All nodes of the cluster are in this process.
-    let host = real_host(config.peers.len() + config.cluster.len() + 1, &config.limits);
-    RunningNode::start(config, Vec::new(), telemetry, host).await
+pub async fn start_node(loaded: Loaded, recent: &Recent) -> Result<RunningNode, CannotStart> {
+    let nodes = loaded.config.peers.len() + loaded.config.cluster.len() + 1;
+    Ok(run::start(loaded, recent, nodes).await?.0)
 }
 
 /// A folder that is removed at the end, unless the user chose it.
@@ -228,9 +229,10 @@ async fn start_all(
     recent: &Recent,
 ) -> Result<Vec<RunningNode>, CannotStart> {
     let mut nodes = Vec::new();
-    for role in ROLES {
+    for role in Role::ALL {
         for number in 0..ports.of(role).len() {
-            match start_node(node(role, number, ports, data.path()), recent).await {
+            match async { start_node(load(role, number, ports, data.path())?, recent).await }.await
+            {
                 Ok(node) => nodes.push(node),
                 Err(error) => {
                     join_few(nodes.into_iter().map(RunningNode::stop)).await;
@@ -287,7 +289,7 @@ fn addresses(ports: &[u16]) -> Vec<String> {
 }
 
 fn print_addresses(ports: &Ports) {
-    let [lock, queue, cache] = ROLES.map(|role| addresses(ports.of(role)));
+    let [lock, queue, cache] = Role::ALL.map(|role| addresses(ports.of(role)));
     report::line(serde_json::json!({ "lock": lock, "queue": queue, "cache": cache }));
 }
 

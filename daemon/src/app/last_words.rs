@@ -14,9 +14,11 @@ use dsync_core::doctor::{Condition, DialClass, ExitReport, Explanation, UNNAMED}
 use dsync_core::logs::MASKED;
 use dsync_ops::doctor::notes;
 
+use crate::app::bootstrap::net_of;
 use crate::app::shutdown_notice::ShutdownNotice;
 use crate::cluster::directory::OwnGreeting;
 use crate::security::Security;
+use crate::task::join_few;
 
 /// Timeout of the check whether another process has the port.
 const LOOK: Duration = Duration::from_millis(200);
@@ -64,8 +66,12 @@ fn without_missing_files(config: &NodeConfig, why: &str) -> String {
 async fn tell(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let net: Net = Arc::new(TcpNetwork);
     let secured = Security::open(config).ok()?.map(|security| security.dialing(Arc::clone(&net)));
-    let net = dsync::dial::with_absolute_names(secured.unwrap_or(net), &config.absolute_names);
-    ShutdownNotice::of(config, &net)?.tell(why.clone()).await;
+    let net = secured.unwrap_or(net);
+    let notices = config
+        .roles()
+        .into_iter()
+        .filter_map(|role| ShutdownNotice::of(&role, &net_of(&role, &net)));
+    join_few(notices.map(async |notice| notice.tell(why.clone()).await)).await;
     Some(())
 }
 

@@ -18,3 +18,4 @@ pub mod run;
 mod sample;
 pub mod shutdown_notice;
 pub mod start;
+mod threads;

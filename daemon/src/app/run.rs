@@ -1,6 +1,7 @@
 //! Runs a node until it is asked to stop.
 
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -14,12 +15,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::app::bootstrap::{CannotStart, Host, RunningNode};
 use crate::app::config::Loaded;
 use crate::app::{data_dir, exit, fd_limit, last_words};
+use crate::inbound::OWN_DESCRIPTORS;
 use crate::raft::EngineOptions;
 use crate::raft::fs::RealFs;
 use crate::raft::log::LogOptions;
 use crate::security::Security;
 use crate::server::Limits;
-use crate::telemetry::{HttpServer, Telemetry};
+use crate::telemetry::{HttpServer, Recent, Telemetry};
 
 /// Timeout of a stop, after which the process exits anyway.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -31,24 +33,12 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 ///
 /// # Cancel safety
 /// Not cancel safe: run it to its end.
-pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, CannotStart> {
-    let security = Security::open(&loaded.config).map_err(CannotStart::config)?;
-    let http = match &loaded.config.metrics_addr {
-        None => None,
-        Some(address) => {
-            let names = loaded.config.security.names.iter().chain([&loaded.config.advertise]);
-            let names = names.cloned().collect();
-            let server =
-                HttpServer::start(address, telemetry.clone(), security.clone(), names).await;
-            Some(server.map_err(|error| CannotStart::unavailable(error.explanation()))?)
-        }
-    };
+pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStart> {
     let mut signals = outlive_hangups()
         .and_then(|()| Signals::new())
         .map_err(|error| CannotStart::internal(format!("cannot listen for signals: {error}")))?;
-    let host = Host { security, ..real_host(1, &loaded.config.limits) };
     let config = loaded.config.clone();
-    let node = RunningNode::start(loaded.config, loaded.settings, telemetry, host).await?;
+    let (node, http) = start(loaded, recent, 1).await?;
     last_words::forget(config.port);
     data_dir::remember(&config);
     let code = until_stopped(node, &mut signals).await?;
@@ -56,6 +46,39 @@ pub async fn run(loaded: Loaded, telemetry: Telemetry) -> Result<ExitCode, Canno
         http.stop().await;
     }
     Ok(code)
+}
+
+/// Starts one of so many nodes in this process, and its server for metrics.
+pub(super) async fn start(
+    Loaded { config, settings, .. }: Loaded,
+    recent: &Recent,
+    nodes: usize,
+) -> Result<(RunningNode, Option<HttpServer>), CannotStart> {
+    data_dir::check_layout(&config).map_err(CannotStart::config)?;
+    let security = Security::open(&config).map_err(CannotStart::config)?;
+    if let Some(security) = &security {
+        security.load_tokens(Path::new(&config.data_dir)).map_err(CannotStart::internal)?;
+    }
+    let telemetry = if config.has_all_roles {
+        Telemetry::of_all_roles(recent)
+    } else {
+        Telemetry::new(recent.clone())
+    };
+    let http = match &config.metrics_addr {
+        None => None,
+        Some(address) => {
+            let names = config.security.names.iter().chain([&config.advertise]);
+            let names = names.cloned().collect();
+            let server =
+                HttpServer::start(address, telemetry.clone(), security.clone(), names).await;
+            Some(server.map_err(|error| CannotStart::unavailable(error.explanation()))?)
+        }
+    };
+    let mut host = Host { security, ..real_host(nodes, &config.limits) };
+    if config.has_all_roles {
+        host.limits = host.limits.within(fd_limit::raise().saturating_sub(2 * OWN_DESCRIPTORS));
+    }
+    Ok((RunningNode::start(config, settings, telemetry, host).await?, http))
 }
 
 /// The environment of a node on this machine, for this many nodes in the process; lowers the
@@ -117,21 +140,20 @@ async fn end_of(node: &RunningNode, signals: &mut Signals) -> StopReason {
         signal = signals.next() => StopReason::Asked(signal),
         why = node.failed() => StopReason::Failed(why),
         () = node.removed() => StopReason::Removed,
-        address = node.service().parts().greeter.observed_address() => StopReason::Called(address),
+        address = node.observed_address() => StopReason::Called(address),
     }
 }
 
 /// The last words of a node that was removed.
 fn removal(node: &RunningNode) -> Explanation {
-    let config = &node.service().parts().me.config;
+    let config = node.config();
     let mut again =
         format!("move DATA_DIR {} away, start it, and run `dsctl cluster add`", config.data_dir);
     if !config.joins() {
         let members = node.service().peers_in_force().filter(|all| !all.is_empty());
         let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
-        again = format!(
-            "replace PEER_ADDRESSES by JOIN={members}, or it may found a second cluster. Then {again}"
-        );
+        let set = if config.has_all_roles { "set" } else { "replace PEER_ADDRESSES by" };
+        again = format!("{set} JOIN={members}, or it may found a second cluster. Then {again}");
     }
     let what = Explanation::new("this node was removed from its cluster").of(Condition::Removed);
     what.detail(&format!("To add it again, {again}"))

@@ -13,6 +13,7 @@ use futures::FutureExt as _;
 use crate::app::args::{Args, BackupArgs, Command, NodeArgs};
 use crate::app::bootstrap::CannotStart;
 use crate::app::config::{self, Loaded};
+use crate::app::threads::runtime;
 use crate::app::{data_dir, demo, dev, exit, last_words, report, run};
 use crate::raft::fs::{RealFs, write_new};
 use crate::raft::offline::{self, EmptyMachine};
@@ -21,10 +22,7 @@ use crate::roles::lock::LockState;
 use crate::roles::queue::QueueState;
 use crate::security::Security;
 use crate::telemetry::Recent;
-use crate::telemetry::{self, Metrics, Telemetry};
-
-/// Maximum number of threads of a node, because most of its work is a single Raft log.
-const WORKERS_MAX: usize = 4;
+use crate::telemetry::{self, Metrics};
 
 /// Executes the command and returns the exit code.
 pub fn start(args: Args) -> ExitCode {
@@ -109,8 +107,8 @@ fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
         recent.add_mistake(why);
     }
     let cannot = |error| CannotStart::internal(format!("cannot start the runtime: {error}"));
-    let runtime = runtime().enable_all().build().map_err(cannot)?;
-    let work = AssertUnwindSafe(run::run(loaded, Telemetry::new(recent))).catch_unwind();
+    let runtime = runtime().build().map_err(cannot)?;
+    let work = AssertUnwindSafe(run::run(loaded, &recent)).catch_unwind();
     let crashed = |_| {
         Err(CannotStart::internal(
             Explanation::new("it has crashed")
@@ -127,11 +125,15 @@ fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
 
 /// A summary of a configuration.
 fn in_short(config: &NodeConfig) -> String {
-    let NodeConfig { node_id, role, advertise, peers, .. } = config;
-    let others = match peers.as_slice() {
-        [] => "a cluster of one node".to_owned(),
-        some => format!("with {}", some.join(" and ")),
+    let NodeConfig { node_id, role, advertise, peers, join, .. } = config;
+    let others = match (peers.as_slice(), join.as_slice()) {
+        ([], []) => "a cluster of one node".to_owned(),
+        ([], listed) => format!("joins {}", listed.join(", ")),
+        (some, _) => format!("with {}", some.join(" and ")),
     };
+    if config.has_all_roles {
+        return format!("valid: node {node_id} with all roles at {advertise}, {others}");
+    }
     format!("valid: {role} node {node_id} at {advertise}, {others}")
 }
 
@@ -167,26 +169,10 @@ fn machine_of(role: Role) -> EmptyMachine {
 }
 
 fn in_runtime(work: impl Future<Output = ExitCode>) -> ExitCode {
-    match runtime().enable_all().build() {
+    match runtime().build() {
         Ok(runtime) => runtime.block_on(work),
         Err(error) => fail(exit::INTERNAL, format_args!("cannot start the runtime: {error}")),
     }
-}
-
-/// Creates the runtime. On up to two cores, a single thread serves everything, because passing
-/// requests between threads costs more than it gains. Otherwise half of the cores are left for the
-/// log writer and the kernel's network stack.
-///
-/// A slow step of a state machine then delays heartbeats, so the work in a single log entry is
-/// limited.
-fn runtime() -> tokio::runtime::Builder {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    if cores <= 2 {
-        return tokio::runtime::Builder::new_current_thread();
-    }
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads((cores / 2).min(WORKERS_MAX));
-    builder
 }
 
 fn fail(code: exit::Exit, why: impl std::fmt::Display) -> ExitCode {

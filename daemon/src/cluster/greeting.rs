@@ -119,6 +119,11 @@ impl Greeter {
         join_few(all.iter().map(|address| self.greet(address, me))).await;
     }
 
+    /// The connections on which the last greetings were answered.
+    pub fn connections(&self) -> Vec<PeerConnection> {
+        self.inner.slots.lock().values().filter_map(|slot| slot.connection.clone()).collect()
+    }
+
     /// Whether the last round has tried that address.
     pub fn has_tried(&self, address: &str) -> bool {
         self.inner.slots.lock().contains_key(address)

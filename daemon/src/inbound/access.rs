@@ -8,6 +8,7 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
+use dsync_core::node::Role;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -23,6 +24,8 @@ pub struct Caller {
     pub version: String,
     /// The purpose of the connection.
     pub plane: Plane,
+    /// The role that the connection is for, if it is between nodes that have all.
+    pub role: Option<Role>,
     /// Its address.
     pub address: SocketAddr,
     /// Number of the connection since the start.

@@ -7,7 +7,7 @@ use dsync_core::config::LimitsConfig;
 
 /// Descriptors for anything except accepted connections: files of the log and of snapshots,
 /// outgoing connections, connections for metrics.
-const OWN_DESCRIPTORS: usize = 128;
+pub(crate) const OWN_DESCRIPTORS: usize = 128;
 /// Minimum number of descriptors for accepted connections, however low the limit of the process is.
 const DESCRIPTORS_MIN: usize = 32;
 /// If descriptors are short, handshakes beyond this number get only those that clients do not use.

@@ -12,6 +12,7 @@ pub(crate) mod origin;
 pub(crate) mod replies;
 pub(crate) mod web_token;
 
+pub(crate) use self::limits::OWN_DESCRIPTORS;
 pub use access::Caller;
 pub(crate) use access::{Authenticator, NodeAccess};
 pub(crate) use arriving::MessageBudget;

@@ -1,5 +1,6 @@
 //! Requests about nodes: answered here, by the node that they name, or by the leader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
@@ -7,6 +8,7 @@ use dsync_core::doctor::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::node::same_node;
+use dsync_core::record::WITH_RECORDS;
 use dsync_core::{Code, Effect};
 use futures::future::join;
 use tokio::time::Instant;
@@ -14,6 +16,7 @@ use tokio::time::Instant;
 use super::{NodeService, RunningRole, environment};
 use crate::raft::{RaftNode, backup};
 use crate::roles::leader::no_leader;
+use crate::security::Security;
 use crate::store::redis::RedisLink;
 use crate::telemetry::LogFilter;
 
@@ -140,6 +143,21 @@ impl NodeService {
         raft.replace(&self.named(node), &me, &answers).await
     }
 
+    pub(super) fn security(&self) -> Result<&Arc<Security>, Fault> {
+        self.parts.security.as_ref().ok_or_else(|| {
+            Fault::new(
+                Code::Conflict,
+                format!("{} needs no tokens: it has no CLUSTER_SECRET", self.parts.me.name),
+            )
+            .hint("`dsctl init` creates one")
+        })
+    }
+
+    async fn tokens(&self, list: String) -> Result<AdminReply, Fault> {
+        let may_create = self.parts.storage.format().is_none_or(|format| format >= WITH_RECORDS);
+        self.security()?.change_tokens(&list, may_create).await.map(AdminReply::Tokens)
+    }
+
     async fn surroundings(&self, writes: bool) -> AdminReply {
         let parts = &*self.parts;
         let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
@@ -208,6 +226,7 @@ impl NodeService {
             AdminRequest::Init => Box::pin(self.init(until)).await,
             AdminRequest::Found(of) => Box::pin(self.found(of.role, until)).await,
             AdminRequest::Accept(of) => Box::pin(self.accept(of.role)).await,
+            AdminRequest::Tokens(change) => Box::pin(self.tokens(change.list)).await,
             AdminRequest::Formats => self.upgrade().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
         }

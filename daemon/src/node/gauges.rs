@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::{NodeService, RunningRole};
+use crate::node::{NodeService, Parts, RunningRole};
 use crate::raft::{EngineStats, Leadership};
 use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway};
 
@@ -37,10 +37,8 @@ pub async fn watch(
     }
 }
 
-async fn refresh(service: &NodeService, now: &Leadership) {
-    let parts = service.parts();
+fn show_connections(parts: &Parts) {
     let metrics = &parts.telemetry.metrics;
-    drop(service.lasting_problems());
     let connections = parts.counters.read();
     metrics.open_connections(Plane::Client, connections.clients);
     metrics.open_connections(Plane::Peer, connections.peers);
@@ -60,6 +58,15 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     metrics.held_back(HeldBack::Arriving, connections.waited);
     let denied = connections.denied.saturating_sub(metrics.denied_requests.get());
     metrics.denied_requests.inc_by(denied);
+}
+
+async fn refresh(service: &NodeService, now: &Leadership) {
+    let parts = service.parts();
+    let metrics = &parts.telemetry.metrics;
+    drop(service.lasting_problems());
+    if parts.me.config.is_first_role() {
+        show_connections(parts);
+    }
     let mut is_refused = false;
     match &parts.role {
         RunningRole::Lock(_) => {}

@@ -133,9 +133,24 @@ impl NodeService {
     pub(super) fn outdated_file(&self) -> Option<Problem> {
         let config = &self.parts.me.config;
         let peers = self.peers_in_force().filter(|peers| !peers.is_empty())?;
-        let fix = Fix::restart(format!("{NAME_PEERS} (JOIN={})", peers.join(",")));
+        let fix = Fix::restart(if config.has_all_roles {
+            format!("set JOIN={},{}", config.advertise, peers.join(","))
+        } else {
+            format!("{NAME_PEERS} (JOIN={})", peers.join(","))
+        });
         (config.peers.is_empty() && !config.joins())
             .then(|| Problem::warning("DS-RAFT-017", NO_PEERS).fix(fix))
+    }
+
+    /// A process with all roles runs until it is removed from all, because the other groups may need its vote for that.
+    pub(super) fn half_removed(&self) -> Option<Problem> {
+        let (config, raft) = (&self.parts.me.config, self.parts.storage.raft()?);
+        (config.has_all_roles && raft.removal().is_cancelled()).then(|| {
+            let what =
+                format!("it was removed from the {} nodes, but not from all roles", config.role);
+            Problem::failure("DS-RAFT-016", what)
+                .fix(format!("dsctl cluster remove {}", config.node_id))
+        })
     }
 
     /// The members that were removed, for the doctor: files may still list them.

@@ -42,6 +42,7 @@ mod members;
 mod other_roles;
 mod probes;
 mod refused;
+mod roles;
 mod rounds;
 pub mod self_report;
 mod stop;
@@ -50,6 +51,7 @@ mod upgrade;
 
 pub use self::info::CATCHING_UP;
 pub use self::other_roles::ServedFile;
+pub use self::roles::Roles;
 pub use self::storage::Storage;
 
 /// The data of this process about itself.

@@ -49,10 +49,10 @@ impl ServedFile {
 }
 
 impl NodeService {
-    /// The roles that this node does not have.
+    /// The roles that this process does not have.
     pub(super) fn other_roles(&self) -> impl Iterator<Item = Role> {
-        let own = self.parts.me.config.role;
-        [Role::Lock, Role::Queue, Role::Cache].into_iter().filter(move |role| *role != own)
+        let config = &self.parts.me.config;
+        Role::ALL.into_iter().filter(|role| *role != config.role && !config.has_all_roles)
     }
 
     fn may_choose(&self) -> bool {

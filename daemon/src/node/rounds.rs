@@ -18,6 +18,10 @@ impl NodeService {
     pub async fn greet_round(&self) {
         let parts = &*self.parts;
         let first = self.greet().await;
+        if let Some(security) = parts.security.as_ref().filter(|_| parts.me.config.is_first_role())
+        {
+            security.exchange_tokens(&parts.greeter.connections()).await;
+        }
         let (me, mut answers) = self.greet_told_of().await.unwrap_or(first);
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;

@@ -32,7 +32,7 @@ impl NodeService {
     pub(super) fn lasting_problems(&self) -> Vec<Problem> {
         let parts = self.parts();
         let mut problems = parts.storage.problems();
-        problems.extend(self.splits());
+        problems.extend(self.splits().into_iter().chain(self.half_removed()));
         if let RunningRole::Queue(role) = &parts.role {
             problems.extend(role.write_refusal().as_ref().map(Problem::of_fault));
         }

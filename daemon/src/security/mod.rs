@@ -12,6 +12,7 @@
 //!   secrets.
 
 mod admission;
+mod cluster_tokens;
 mod https_cert;
 mod node_cert;
 mod reload;
@@ -24,8 +25,9 @@ use dsync::api::Setting;
 use dsync::net::Net;
 use dsync::preamble::{ClientHello, Refusal};
 use dsync::secure::{Acceptor, ClusterSecret, Credentials, SecureNetwork, Trust};
-use dsync_core::access::{Member, TOKENS_FAILURE, TOKENS_LISTED};
+use dsync_core::access::{Member, TOKENS_FAILURE, TOKENS_LISTED, TOKENS_NAMED};
 use dsync_core::config::{NodeConfig, Secret, TlsFiles};
+use dsync_core::node::Role;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use time::OffsetDateTime;
@@ -53,6 +55,8 @@ pub struct Security {
     /// The names in that certificate.
     names: Vec<String>,
     member: Member,
+    /// The roles in which its certificate names it.
+    roles: Vec<Role>,
     /// When its certificate was created; `None`: it comes from files and is not renewed.
     made: Option<OffsetDateTime>,
     /// The operator's own files, if there are any.
@@ -77,16 +81,17 @@ impl Security {
         let now = OffsetDateTime::now_utc();
         let cluster = secret.authority().short();
         let member = Member { cluster, role: config.role, node: config.node_id.clone() };
+        let roles: Vec<Role> = config.roles().iter().map(|one| one.role).collect();
         // Before they are used, so that no change is missed.
         let files = given.tls.clone().map(Reloaded::new);
         let (trust, me, member) = match &given.tls {
             None => {
                 let keys = secrets.iter().map(ClusterSecret::authority).collect();
-                let me = node_cert::mint(&secret, &member, now);
+                let me = node_cert::mint(&secret, (&member, &roles), now);
                 let me = me.map_err(|error| cannot_mint(&error))?;
                 (Trust { keys, ..Trust::default() }, me, member)
             }
-            Some(files) => read_files(files, &member)?,
+            Some(files) => read_files(files, &member, &roles)?,
         };
         let made = given.tls.is_none().then_some(now);
         let me = Arc::new(me);
@@ -107,6 +112,7 @@ impl Security {
             web,
             names,
             member,
+            roles,
             made,
             files,
             tokens,
@@ -186,7 +192,7 @@ impl Security {
                 if !node_cert::is_due(made, now) {
                     continue;
                 }
-                let newer = node_cert::mint(&self.secret, &self.member, now);
+                let newer = node_cert::mint(&self.secret, (&self.member, &self.roles), now);
                 match newer
                     .and_then(|me| Ok((me, https_cert::mint(&self.secret, &self.names, now)?)))
                 {
@@ -201,7 +207,7 @@ impl Security {
         };
         tokio::select! {
             () = renewing => {}
-            ((), ()) = async { (self.tokens.follow().await, std::future::pending::<()>().await) } => {}
+            () = self.follow_tokens() => {}
             () = stop.cancelled() => {}
         }
     }
@@ -221,7 +227,8 @@ pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Set
         source: "file system".to_owned(),
     };
     let told = [
-        marks.map(|marks| one(TOKENS_LISTED, marks)),
+        marks.clone().map(|(marks, _)| one(TOKENS_LISTED, marks)),
+        marks.map(|(_, names)| one(TOKENS_NAMED, names)),
         failure.flatten().map(|why| one(TOKENS_FAILURE, why)),
     ];
     settings.iter().cloned().chain(told.into_iter().flatten()).collect()
@@ -257,21 +264,28 @@ pub fn parse(key: &str, secret: &Secret) -> Result<ClusterSecret, String> {
 
 /// Reads the certificates of the operator's CA; the node's certificate must contain its configured
 /// name.
-fn read_files(files: &TlsFiles, member: &Member) -> Result<(Trust, Credentials, Member), String> {
+fn read_files(
+    files: &TlsFiles,
+    member: &Member,
+    roles: &[Role],
+) -> Result<(Trust, Credentials, Member), String> {
     let roots = certificates("TLS_CA", &files.ca)?;
     let chain = certificates("TLS_CERT", &files.cert)?;
     let key = read_pem(&files.key)
         .map_err(pem::Error::Io)
         .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
         .map_err(|error| format!("TLS_KEY: {} cannot be read: {error}", files.key))?;
-    let named = chain.first().and_then(dsync::secure::member_in);
-    let good = |named: &Member| named.role == member.role && named.node == member.node;
-    let Some(named) = named.filter(good) else {
-        let (role, node) = (member.role, &member.node);
+    let all = chain.first().map(dsync::dial::members_in).unwrap_or_default();
+    let is_good = |named: &&Member| {
+        let has = |role: &Role| all.contains(&Member { role: *role, ..(*named).clone() });
+        named.role == member.role && named.node == member.node && roles.iter().all(has)
+    };
+    let Some(named) = all.first().filter(is_good).cloned() else {
+        let uris = roles.iter().map(|role| format!("dsync://CLUSTER/{role}/{}", member.node));
         return Err(format!(
-            "TLS_CERT: {} does not name this node: it needs the URI dsync://CLUSTER/{role}/{node} \
-             among its alternative names",
-            files.cert
+            "TLS_CERT: {} does not name this node: it needs the URI {} among its alternative names",
+            files.cert,
+            uris.collect::<Vec<_>>().join(", then ")
         ));
     };
     let trust = Trust { roots, cluster: Some(named.cluster.clone()), ..Trust::default() };

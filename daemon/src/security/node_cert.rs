@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsync::secure::{ClusterSecret, Credentials};
 use dsync_core::access::Member;
+use dsync_core::node::Role;
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, SanType,
@@ -50,20 +51,21 @@ pub(super) fn authority(key: KeyPair, name: &str) -> Result<Authority, Failure> 
     Ok((Issuer::new(authority, key), certificate))
 }
 
-/// Creates a certificate for that node, valid from `now` on.
+/// Creates a certificate for a node in these roles, valid from `now` on. Clients read the first one.
 ///
 /// # Errors
 /// Any error of the library.
 pub(super) fn mint(
     secret: &ClusterSecret,
-    member: &Member,
+    (member, roles): (&Member, &[Role]),
     now: OffsetDateTime,
 ) -> Result<Credentials, Failure> {
+    let mut names = Vec::new();
+    for role in roles {
+        names.push(SanType::URI(Member { role: *role, ..member.clone() }.to_string().try_into()?));
+    }
     // Readers of metrics need a host name in the certificate, whatever address they use.
-    let names = vec![
-        SanType::URI(member.to_string().try_into()?),
-        SanType::DnsName("dsync".to_owned().try_into()?),
-    ];
+    names.push(SanType::DnsName("dsync".to_owned().try_into()?));
     let key = KeyPair::generate_for(&PKCS_ED25519)?;
     sign(&key, &of_nodes(secret)?, (&member.node, names), now)
 }

@@ -55,7 +55,7 @@ impl Security {
     }
 
     fn reload(&self, files: &TlsFiles) -> Result<(), String> {
-        let (trust, me, member) = read_files(files, &self.member)?;
+        let (trust, me, member) = read_files(files, &self.member, &self.roles)?;
         if member != self.member {
             return Err(format!("TLS_CERT: {} names {member}, not {}", files.cert, self.member));
         }

@@ -6,28 +6,40 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dsync::secure::{ClusterSecret, Token};
-use dsync_core::access::{Entry, Right, TokenList, scoped_tokens_file};
+use dsync_core::access::{ClusterTokens, Entry, Right, TokenList, scoped_tokens_file};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Interval at which the file is checked for changes.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which the clock is checked for expired tokens, because it may be changed or the
 /// machine suspended.
 const CLOCK: Duration = Duration::from_secs(5);
 /// Maximum size of the file.
 const FILE_MAX: u64 = 256 * 1024;
 
-/// Tokens derived from the cluster's secrets, and those in a file.
+/// Tokens derived from the cluster's secrets, those of the cluster, and those in a file.
 #[derive(Debug)]
 pub(super) struct Tokens {
     derived: Vec<([u8; 32], Right)>,
     file: Option<PathBuf>,
     /// The state of the file before it was last read.
-    stamp: Option<Stamp>,
+    stamp: Mutex<Option<Stamp>>,
+    lists: Mutex<Lists>,
+    /// The named tokens that are valid by both lists.
     listed: watch::Sender<Arc<TokenList>>,
     /// Why the file cannot be read any more, so that an old list is used.
     failure: Mutex<Option<String>>,
+    /// The node has not asked the others yet what was revoked while it was down, so it accepts no named token.
+    pub(super) is_behind: watch::Sender<bool>,
+    /// The folder that keeps the list of the cluster, and the digest of what it has.
+    pub(super) stored: Mutex<Option<(PathBuf, u128)>>,
+}
+
+#[derive(Debug, Default)]
+struct Lists {
+    file: TokenList,
+    cluster: Arc<ClusterTokens>,
+    /// Of that; nodes compare it with each greeting.
+    digest: u128,
 }
 
 /// A valid token.
@@ -53,20 +65,59 @@ impl Tokens {
         let file = file.map(PathBuf::from);
         let stamp = file.as_deref().map(stamp);
         let list = file.as_deref().map_or_else(|| Ok(TokenList::default()), read)?;
-        Ok(Self {
+        let tokens = Self {
             derived: secrets.iter().flat_map(of).collect(),
             file,
-            stamp,
-            listed: watch::Sender::new(Arc::new(list)),
+            stamp: Mutex::new(stamp),
+            lists: Mutex::default(),
+            listed: watch::Sender::default(),
             failure: Mutex::default(),
-        })
+            is_behind: watch::Sender::new(false),
+            stored: Mutex::default(),
+        };
+        tokens.use_file(list);
+        Ok(tokens)
     }
 
-    /// Fingerprints of the current list, and why the file could not be read last time; `None`:
-    /// there is no file.
-    pub(super) fn told(&self) -> Option<(String, Option<String>)> {
-        self.file.as_ref()?;
-        Some((self.listed.borrow().marks(), self.failure.lock().clone()))
+    /// Fingerprints and names of the valid tokens, and why the file could not be read last time; `None`: there is
+    /// neither a file nor a list of the cluster.
+    pub(super) fn told(&self) -> Option<((String, String), Option<String>)> {
+        let has_list = self.file.is_some() || !self.of_cluster().0.is_empty();
+        has_list.then(|| (self.listed.borrow().marks(), self.failure.lock().clone()))
+    }
+
+    /// The list of the cluster, and its digest.
+    pub(super) fn of_cluster(&self) -> (Arc<ClusterTokens>, u128) {
+        let lists = self.lists.lock();
+        (Arc::clone(&lists.cluster), lists.digest)
+    }
+
+    /// Tells when the valid tokens change.
+    pub(super) fn changes(&self) -> watch::Receiver<Arc<TokenList>> {
+        self.listed.subscribe()
+    }
+
+    /// All named tokens that are not revoked.
+    pub(super) fn accepted(&self) -> ClusterTokens {
+        ClusterTokens::of(self.listed.borrow().entries.iter().cloned(), [])
+    }
+
+    /// Adds to the list of the cluster. That has its effect at once, also if it cannot be stored.
+    pub(super) fn merge(&self, more: &ClusterTokens) {
+        let mut lists = self.lists.lock();
+        let cluster = lists.cluster.merged(more);
+        let valid = cluster.with_file(&lists.file);
+        (lists.digest, lists.cluster) = (cluster.digest(), Arc::new(cluster));
+        if valid != **self.listed.borrow() {
+            self.listed.send_replace(Arc::new(valid));
+        }
+    }
+
+    /// The tokens of a file are this node's alone, but its revocations are the cluster's.
+    fn use_file(&self, file: TokenList) {
+        let revoked = ClusterTokens::of([], file.revoked.iter().copied());
+        self.lists.lock().file = file;
+        self.merge(&revoked);
     }
 
     /// Finds a token.
@@ -78,7 +129,7 @@ impl Tokens {
             return Some(ValidToken { right: *right, name: None, listed: None, prefixes: None });
         }
         let list = self.listed.borrow();
-        let entry = list.find(&hash, now_s())?;
+        let entry = list.find(&hash, now_s()).filter(|_| !*self.is_behind.borrow())?;
         let name = Some(entry.name.clone());
         let prefixes = (!entry.prefixes.is_empty()).then(|| entry.prefixes.clone().into());
         Some(ValidToken { right: entry.right, name, listed: Some(hash), prefixes })
@@ -112,30 +163,20 @@ impl Tokens {
         }
     }
 
-    /// Reloads the file when it changes, forever. If it cannot be read, the old list is used; a
-    /// missing file has no tokens.
-    pub(super) async fn follow(&self) {
+    /// Reloads the file if it has changed. If it cannot be read, the old list is used; a missing file has no tokens.
+    pub(super) fn read_again(&self) {
         let Some(file) = self.file.as_deref() else { return };
-        let mut seen = self.stamp;
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let now = Some(stamp(file));
-            if now == seen {
-                continue;
-            }
-            seen = now;
-            self.read_again(file);
+        let now = Some(stamp(file));
+        if std::mem::replace(&mut *self.stamp.lock(), now) == now {
+            return;
         }
-    }
-
-    fn read_again(&self, file: &Path) {
         let is_gone = matches!(file.try_exists(), Ok(false));
         let read = if is_gone { Ok(TokenList::default()) } else { read(file) };
         *self.failure.lock() = read.as_ref().err().cloned();
         match read {
             Ok(list) => {
                 tracing::info!(tokens = list.entries.len(), is_gone, "the list of tokens changed");
-                self.listed.send_replace(Arc::new(list));
+                self.use_file(list);
             }
             Err(why) => tracing::error!("{why}; keeping the previous tokens"),
         }
@@ -244,7 +285,8 @@ mod tests {
             ends_s,
             prefixes: Vec::new(),
         };
-        let list = TokenList { entries: vec![entry(1, Some(1_000)), entry(2, None)] };
+        let entries = vec![entry(1, Some(1_000)), entry(2, None)];
+        let list = TokenList { entries, revoked: Vec::new() };
         let at = |now_s| what_is_left(&list, &[1; 32], (Right::Writer, &[]), now_s);
         assert_eq!(
             at(10),

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use dsync::net::{Listener, Stream};
 use dsync::secure::Acceptor;
 use dsync::transport::InboundBudget;
+use dsync_core::node::Role;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -36,6 +38,17 @@ pub struct Server {
     pub counters: Arc<Counters>,
     /// Who may connect; `None`: everybody.
     pub security: Option<Arc<Security>>,
+    /// The roles of a process that has all; otherwise empty.
+    pub roles: Vec<RoleThread>,
+}
+
+/// One of several roles behind a server.
+#[derive(Debug)]
+pub struct RoleThread {
+    /// How it greets.
+    pub identity: Arc<Identity>,
+    /// Where it runs.
+    pub runtime: Handle,
 }
 
 impl fmt::Debug for Server {
@@ -104,6 +117,7 @@ impl AccessControl {
 /// State that all connections of a server share.
 pub(super) struct Shared<N, P> {
     pub(super) identity: Arc<Identity>,
+    pub(super) roles: Vec<RoleThread>,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
     pub(super) lock: Option<AccessControl>,
@@ -121,6 +135,18 @@ pub(super) struct Shared<N, P> {
     pub(super) stop: CancellationToken,
     /// Cancelled when the time for stopping is over.
     pub(super) kill: CancellationToken,
+}
+
+impl<N, P> Shared<N, P> {
+    /// That role, if the process has several.
+    pub(super) fn thread_of(&self, role: Option<Role>) -> Option<&RoleThread> {
+        self.roles.iter().find(|one| Some(one.identity.role) == role)
+    }
+
+    /// The identity of that role, or else of the node.
+    pub(super) fn identity_of(&self, role: Option<Role>) -> &Arc<Identity> {
+        self.thread_of(role).map_or(&self.identity, |one| &one.identity)
+    }
 }
 
 impl Server {
@@ -149,6 +175,7 @@ impl Server {
             budgets: budgets(&log_throttle),
             costly_connections: Turns::new(),
             identity: Arc::new(self.identity),
+            roles: self.roles,
             limits,
             counters: self.counters,
             lock: self.security.map(AccessControl::of),

@@ -133,6 +133,7 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
             id: self.protocol.to_owned(),
             version: String::new(),
             plane: Plane::Client,
+            role: None,
             address: self.address,
             connection: self.connection,
             admission,

@@ -7,22 +7,24 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use dsync::codec::{FRAME_MAX_CLIENT, FRAME_MAX_PEER};
+use dsync::dial::{MIXED, member_as};
 use dsync::net::Stream;
-use dsync::net::local::local_address;
+use dsync::net::local::{adopt, local_address};
 use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
 use dsync::transport::serve::{ConnectionLimits, Link};
-use dsync_core::format::Format;
 use dsync_core::node::Role;
+use futures::FutureExt as _;
 use futures::future::OptionFuture;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::accept::Shared;
-use super::greeting::{self, HandshakeResult};
+use super::greeting::{self, Hail, HandshakeResult};
 use super::handler::{NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, PeerService, Scope};
@@ -34,7 +36,7 @@ use crate::security::Admission;
 
 /// Greets and serves one connection.
 pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
-    shared: &Shared<N, P>,
+    shared: &Arc<Shared<N, P>>,
     stream: Stream,
     from: SocketAddr,
     slot: Slot,
@@ -49,9 +51,22 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     };
     let Some(began) = began else { return };
     match began {
-        Accepted::Greeted(welcome) => {
+        Accepted::Greeted(mut welcome) => {
             drop(slot);
-            stay(shared, *welcome, from, connection).await;
+            let (thread, shared) = (shared.thread_of(welcome.hail.role), Arc::clone(shared));
+            let staying = async move {
+                if welcome.hail.role.is_some() {
+                    adopt(&mut welcome.stream);
+                }
+                stay(&shared, *welcome, from, connection).await;
+            };
+            match thread {
+                None => staying.boxed().await,
+                Some(thread) => {
+                    let task = thread.runtime.spawn(staying.boxed());
+                    drop(AbortOnDropHandle::new(task).await);
+                }
+            }
         }
         Accepted::Resp(resp_connection) => {
             drop(slot);
@@ -75,9 +90,10 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
     from: SocketAddr,
     connection: u64,
 ) {
-    let RpcConnection { stream, hail, format, admission, leftover, slot_permit } = welcome;
-    let ClientHello { plane, id, version, .. } = hail;
-    let caller = Arc::new(Caller { id, version, plane, address: from, connection, admission });
+    let RpcConnection { stream, hail, admission, leftover, slot_permit } = welcome;
+    let Hail { hello: ClientHello { plane, id, version, .. }, format, role } = hail;
+    let caller =
+        Arc::new(Caller { id, version, plane, role, address: from, connection, admission });
     tracing::debug!(%from, id = %caller.id, %plane, connection, "connected");
     let limits = &shared.limits;
     let idle = match caller.plane {
@@ -150,9 +166,7 @@ enum Accepted {
 /// A connection that was accepted.
 struct RpcConnection {
     stream: Stream,
-    hail: ClientHello,
-    /// The format that the peer has announced.
-    format: Format,
+    hail: Hail,
     admission: Admission,
     leftover: BytesMut,
     slot_permit: OwnedSemaphorePermit,
@@ -167,14 +181,13 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         () = shared.stop.cancelled() => return None,
     };
     let refused = match handshake {
-        Ok((Some(mut stream), HandshakeResult::Hail(hail, format, leftover))) => {
+        Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
             let admitted = admit(shared, &stream, &hail);
-            let seated = admitted.and_then(|a| Ok((a, reserve_slot(shared, hail.plane)?)));
+            let seated = admitted.and_then(|a| Ok((a, reserve_slot(shared, hail.hello.plane)?)));
             match seated {
                 Ok((admission, slot_permit)) => {
-                    greeting::welcome(&mut stream, &shared.identity).await.ok()?;
-                    let rpc =
-                        RpcConnection { stream, hail, format, admission, leftover, slot_permit };
+                    greeting::welcome(&mut stream, shared.identity_of(hail.role)).await.ok()?;
+                    let rpc = RpcConnection { stream, hail, admission, leftover, slot_permit };
                     return Some(Accepted::Greeted(Box::new(rpc)));
                 }
                 Err(refusal) => {
@@ -255,7 +268,10 @@ async fn receive<N, P>(
             Ok(stream) => stream,
             Err(handshake) => return Ok((None, handshake)),
         };
-    } else if shared.limits.resp && shared.identity.role == Role::Cache {
+        if member_of(&stream).is_none() {
+            lock.security.knows_tokens().await;
+        }
+    } else if shared.limits.resp && shared.identity_of(Some(Role::Cache)).role == Role::Cache {
         // Some Redis clients say nothing until their first command, and take a closed connection for a failure.
         head = greeting::first_bytes(&mut stream).await.unwrap_or_default();
     }
@@ -267,12 +283,18 @@ async fn receive<N, P>(
 fn admit<N, P>(
     shared: &Shared<N, P>,
     stream: &Stream,
-    hail: &ClientHello,
+    Hail { hello, role, .. }: &Hail,
 ) -> Result<Admission, Refusal> {
-    match &shared.lock {
-        Some(lock) => lock.security.admit(member_of(stream), hail),
-        None => Ok(Admission::OPEN),
+    let admission = match &shared.lock {
+        Some(lock) => lock.security.admit(member_as(stream, *role), hello)?,
+        None => Admission::OPEN,
+    };
+    // Nodes know each other by name and address, which the roles of one process share.
+    let is_node = hello.plane != Plane::Client || role.is_some();
+    if is_node && role.is_none() != shared.roles.is_empty() {
+        return Err(Refusal::new("cluster", MIXED));
     }
+    Ok(admission)
 }
 
 /// Reserves a slot for this kind of connection, if there is one.
@@ -384,6 +406,7 @@ pub(super) fn note_refusal(
 ) {
     let (counter, worth_a_line) = match refusal.code.as_str() {
         "busy" => (&counters.refused, Some("busy")),
+        "cluster" => (&counters.strangers, Some("cluster")),
         "denied" | "tls" => (&counters.strangers, Some("stranger")),
         "foreign" => (&counters.foreign, None),
         "stopping" => (&counters.refused, None),

@@ -5,10 +5,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync::greet::{Line, read_line};
 use dsync::net::Stream;
-use dsync::preamble::{ClientHello, Malformed, Refusal, format_of};
+use dsync::preamble::{ClientHello, Malformed, Refusal, format_of, role_of};
 use dsync::protocol_sniff::{self, HttpHead, Protocol};
 use dsync::secure::{Acceptor, TlsError};
 use dsync_core::format::Format;
+use dsync_core::node::Role;
 use dsync_core::released_texts;
 use dsync_core::resp::table::is_redis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,10 +18,19 @@ use crate::gateways::http::HEAD_MAX;
 use crate::gateways::resp;
 use crate::inbound::Identity;
 
+/// The greeting of a caller.
+pub(super) struct Hail {
+    pub(super) hello: ClientHello,
+    /// The format that it has announced.
+    pub(super) format: Format,
+    /// The role that it calls, if it has all itself.
+    pub(super) role: Option<Role>,
+}
+
 /// The result of reading the greeting.
 pub(super) enum HandshakeResult {
-    /// A valid greeting, its format, and the bytes that were read after it. The client waits for [`welcome`].
-    Hail(ClientHello, Format, BytesMut),
+    /// A valid greeting, and the bytes that were read after it. The client waits for [`welcome`].
+    Hail(Hail, BytesMut),
     /// The head of an HTTP request, and what was read after it.
     Http(BytesMut),
     /// The beginning of a Redis command, and what was read after it.
@@ -142,7 +152,7 @@ pub(super) async fn receive(
             told.unwrap_or(HandshakeResult::Gone)
         }
         Ok(Line::Ours(line)) => match parse(&line) {
-            Ok((hello, format)) => HandshakeResult::Hail(hello, format, buffer),
+            Ok(hail) => HandshakeResult::Hail(hail, buffer),
             Err(error) => {
                 let code =
                     if matches!(error, Malformed::Version(_)) { "version" } else { "malformed" };
@@ -154,8 +164,8 @@ pub(super) async fn receive(
     }
 }
 
-fn parse(line: &[u8]) -> Result<(ClientHello, Format), Malformed> {
-    Ok((ClientHello::parse(line)?, format_of(line)?))
+fn parse(line: &[u8]) -> Result<Hail, Malformed> {
+    Ok(Hail { hello: ClientHello::parse(line)?, format: format_of(line)?, role: role_of(line)? })
 }
 
 /// Accepts the greeting.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
-    QueueReply, QueueRequest, RequestHeader,
+    QueueReply, QueueRequest, RequestHeader, TokenNews,
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::doctor::ExitReport;
@@ -122,6 +122,14 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
         from: CacheSender,
         request: CacheCall,
     ) -> impl Future<Output = Result<CacheAnswer, Fault>> + Send;
+
+    /// Compares the tokens of the cluster.
+    ///
+    /// # Errors
+    /// The list of the other node is invalid.
+    fn tokens(&self, news: TokenNews) -> Result<TokenNews, Fault> {
+        Ok(TokenNews { list: String::new(), ..news })
+    }
 
     /// Another node stops, and reports why.
     fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), Fault>> + Send;

@@ -25,6 +25,8 @@
 //!   connection is refused immediately, unless it is an HTTP probe. During a flood of clients,
 //!   connections wait in handshake slots, where silent ones are evicted first, or are refused.
 //!   Either way nodes can connect.
+//! - S8 In a process with all roles, a connection between nodes names its role, and runs on the
+//!   threads of that role. So neither clients nor another role delay its heartbeats.
 
 mod accept;
 mod access;
@@ -36,7 +38,7 @@ mod serve;
 mod turns;
 mod visitors;
 
-pub use accept::Server;
+pub use accept::{RoleThread, Server};
 pub use handler::{Call, Handlers, NodeHandler, PeerHandler};
 
 pub use crate::inbound::{Caller, CounterSnapshot, Counters, Identity, Limits};

@@ -298,6 +298,11 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
                 let handled = pin!(handler.ends(call, exit));
                 Box::new(PeerResponse::Exits(scope.guard("ends", None, handled, Err).await)).into()
             }),
+            PeerRequest::Tokens { news } => Box::pin(async move {
+                let handled = pin!(async { handler.tokens(news) });
+                Box::new(PeerResponse::Tokens(scope.guard("tokens", None, handled, Err).await))
+                    .into()
+            }),
             PeerRequest::Ends { words } => Box::pin(async move {
                 let handled = pin!(handler.ends(call, words.into()));
                 Box::new(PeerResponse::Ends(scope.guard("ends", None, handled, Err).await)).into()

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::BytesMut;
 use dsync::net::Stream;
+use dsync_core::node::Role;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::accept::Shared;
@@ -99,7 +100,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
     let memory = shared.budgets.open(connection);
     let state = resp::RespState {
         authenticator: authenticator(shared, "resp", (from, connection), &memory),
-        node: Arc::clone(&shared.identity),
+        node: Arc::clone(shared.identity_of(Some(Role::Cache))),
         limits: shared.limits,
         common: Arc::clone(&shared.resp),
         intake: shared.intake.clone(),

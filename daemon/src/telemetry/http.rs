@@ -227,7 +227,7 @@ impl Pages {
     }
 
     fn metrics(&self) -> Page {
-        match self.telemetry.metrics.encode() {
+        match self.telemetry.encode() {
             Ok(text) => with(page(StatusCode::OK, text), (header::CONTENT_TYPE, OPEN_METRICS)),
             Err(error) => page(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         }
@@ -235,9 +235,8 @@ impl Pages {
 
     /// The reason may contain names of other machines, so it requires a token.
     fn readyz(&self, knows: bool) -> Page {
-        let readiness = &self.telemetry.readiness;
-        match readiness.reason() {
-            None => match readiness.but().filter(|_| knows) {
+        match self.telemetry.not_ready() {
+            None => match self.telemetry.restriction().filter(|_| knows) {
                 None => page(StatusCode::OK, "ok\n"),
                 Some(but) => page(StatusCode::OK, format!("ok, but {but}\n")),
             },

@@ -184,8 +184,9 @@ fn size(line: &LogLine) -> usize {
     line.target.len() + line.message.len() + OVERHEAD + fields.sum::<usize>()
 }
 
-/// The node of a span.
-struct NodeOf(String);
+/// The node of a span, and its role if it has several.
+#[derive(Clone)]
+struct NodeOf(String, Option<String>);
 
 impl<S> Layer<S> for Lines
 where
@@ -197,16 +198,20 @@ where
         }
         let mut words = EventText::default();
         attributes.record(&mut words);
-        let node = words.fields.into_iter().find(|(name, _)| *name == "id");
-        if let (Some((_, node)), Some(span)) = (node, context.span(id)) {
-            span.extensions_mut().replace(NodeOf(node));
+        let field = |wanted| Some(words.fields.iter().find(|(name, _)| *name == wanted)?.1.clone());
+        if let (Some(node), Some(span)) = (field("id"), context.span(id)) {
+            span.extensions_mut().replace(NodeOf(node, field("role")));
         }
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let tidy = |text: String| shortened(escape(&text, LogFormat::Text), LONGEST);
         let words = EventText::of(event);
-        let fields = words.fields.into_iter();
+        let mut spans = context.event_scope(event).into_iter().flatten();
+        let of = spans.find_map(|span| span.extensions().get::<NodeOf>().cloned());
+        let (node, role) = of.map(|NodeOf(node, role)| (node, role)).unzip();
+        let role = role.flatten().filter(|_| words.fields.iter().all(|(name, _)| *name != "role"));
+        let fields = words.fields.into_iter().chain(role.map(|role| ("role", role)));
         let line = LogLine {
             seq: 0,
             at_ms: wall_ms(),
@@ -215,10 +220,6 @@ where
             message: tidy(words.message),
             fields: fields.map(|(name, value)| (name.to_owned(), tidy(value))).collect(),
         };
-        let node = context.event_scope(event).into_iter().flatten().find_map(|span| {
-            let extensions = span.extensions();
-            extensions.get::<NodeOf>().map(|node| node.0.clone())
-        });
         self.push(node.as_deref(), line);
     }
 }

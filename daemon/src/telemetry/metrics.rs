@@ -6,8 +6,10 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use dsync_core::lock::{Applied, EventKind, MAX_HOLD, Outcome as Decided};
+use dsync_core::node::Role;
 use dsync_core::queue::JobEventCounts;
 use dsync_core::spec::RequestKind;
+use dsync_core::vec_map::VecMap;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -136,8 +138,18 @@ pub struct Metrics {
 impl Metrics {
     /// All metrics at zero.
     pub fn new() -> Arc<Self> {
+        Self::in_registry(Registry::with_prefix("dsync"))
+    }
+
+    /// The same with the label `role`, for a process that has several.
+    pub fn of_role(role: Role) -> Arc<Self> {
+        let label = ("role".into(), role.as_str().into());
+        Self::in_registry(Registry::with_prefix_and_labels("dsync", [label].into_iter()))
+    }
+
+    fn in_registry(registry: Registry) -> Arc<Self> {
         let mut metrics = Self {
-            registry: Registry::with_prefix("dsync"),
+            registry,
             connections: Family::default(),
             requests: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
@@ -384,6 +396,23 @@ impl Metrics {
         text::encode(&mut page, &self.registry)?;
         Ok(page)
     }
+}
+
+/// Several pages as one. The format wants the series of a metric together, below one description.
+pub(super) fn merged(pages: &[String]) -> String {
+    let mut metrics: VecMap<&str, Vec<&str>> = VecMap::new();
+    for page in pages {
+        let (mut help, mut is_new) = ("", false);
+        for line in page.split_inclusive('\n').filter(|line| !line.starts_with("# EOF")) {
+            if line.starts_with("# HELP ") {
+                (help, is_new) = (line, !metrics.contains_key(&line));
+            }
+            if is_new || !line.starts_with('#') {
+                metrics.get_or_default(help).push(line);
+            }
+        }
+    }
+    metrics.into_values().flatten().chain(["# EOF\n"]).collect()
 }
 
 fn latency_histogram() -> Histogram {

@@ -13,7 +13,10 @@ mod metrics;
 mod readiness;
 mod recent;
 
+use std::fmt;
 use std::sync::Arc;
+
+use dsync_core::node::Role;
 
 pub use cache::{CacheCounters, CacheMetrics};
 pub use http::{CannotListen, HttpServer};
@@ -37,12 +40,51 @@ pub struct Telemetry {
     pub recent: Recent,
     /// Whether the node serves requests.
     pub readiness: Readiness,
+    /// The handles of each role of a process that has all, which stand in for the above.
+    roles: Vec<(Role, Self)>,
 }
 
 impl Telemetry {
     /// Creates the handles for a node that does not serve yet; `recent` comes from [`init`].
     pub fn new(recent: Recent) -> Self {
-        Self { metrics: Metrics::new(), recent, readiness: Readiness::new("starting") }
+        Self::with(Metrics::new(), recent)
+    }
+
+    fn with(metrics: Arc<Metrics>, recent: Recent) -> Self {
+        Self { metrics, recent, readiness: Readiness::new("starting"), roles: Vec::new() }
+    }
+
+    /// The same for a process with all roles.
+    pub fn of_all_roles(recent: &Recent) -> Self {
+        let of = |role| (role, Self::with(Metrics::of_role(role), recent.clone()));
+        Self { roles: Role::ALL.map(of).into(), ..Self::new(recent.clone()) }
+    }
+
+    /// The handles of one role.
+    pub fn of(&self, role: Role) -> &Self {
+        self.roles.iter().find(|(its, _)| *its == role).map_or(self, |(_, one)| one)
+    }
+
+    /// Why some role does not serve; `None` if all do.
+    fn not_ready(&self) -> Option<String> {
+        if self.roles.is_empty() {
+            return self.readiness.reason();
+        }
+        self.roles.iter().find_map(|(role, one)| Some(format!("{role}: {}", one.not_ready()?)))
+    }
+
+    /// Why a role that serves refuses some requests.
+    fn restriction(&self) -> Option<&'static str> {
+        Role::ALL.into_iter().find_map(|role| self.of(role).readiness.but())
+    }
+
+    /// The metrics of all roles.
+    fn encode(&self) -> Result<String, fmt::Error> {
+        if self.roles.is_empty() {
+            return self.metrics.encode();
+        }
+        let pages = self.roles.iter().map(|(_, one)| one.encode());
+        Ok(metrics::merged(&pages.collect::<Result<Vec<_>, _>>()?))
     }
 }
 

@@ -26,6 +26,9 @@ pub const VERSION_MAX: usize = 64;
 /// Maximum number of configured members and of voters in a cluster.
 pub const MEMBERS_MAX: usize = 256;
 
+/// The `NODE_TYPE` of a process that has every role.
+pub const ALL_ROLES: &str = "all";
+
 /// The role of a node. Append only: the variant's number is sent over the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
@@ -38,6 +41,10 @@ pub enum Role {
 }
 
 impl Role {
+    /// All roles, in the order of display.
+    #[doc(hidden)]
+    pub const ALL: [Self; 3] = [Self::Lock, Self::Queue, Self::Cache];
+
     /// The name in configuration, JSON and logs.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -49,7 +56,7 @@ impl Role {
 
     /// Finds a role by its name.
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Lock, Self::Queue, Self::Cache].into_iter().find(|r| r.as_str() == text)
+        Self::ALL.into_iter().find(|r| r.as_str() == text)
     }
 }
 

@@ -5,7 +5,7 @@
 use dsync_core::Fault;
 use dsync_core::doctor::{self, SelfReport};
 use dsync_core::format::Upgrade;
-use dsync_core::node::{ClusterId, DirectoryEntry, RaftId, Role};
+use dsync_core::node::{ALL_ROLES, ClusterId, DirectoryEntry, RaftId, Role};
 use dsync_core::raft::change::{MemberList, MemberRequest};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,8 @@ mod node_environment;
 mod queue;
 mod request;
 mod request_rules;
+mod target;
+mod tokens;
 
 pub use answer::{Answer, NodeAnswer, ReplyFields};
 pub use cache::{
@@ -30,6 +32,10 @@ pub use queue::{
     ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
 };
 pub use request::{Affinity, RoleRequest, Rules, ServiceRequest};
+#[doc(hidden)]
+pub use target::{WITH_ALL_ROLES, target_of};
+#[doc(hidden)]
+pub use tokens::{TokenChange, TokenNews, TokenReport};
 
 /// Requests of clients.
 #[tarpc::service]
@@ -154,6 +160,9 @@ pub enum AdminRequest {
     /// Makes the node serve the only cluster of that role that runs.
     #[doc(hidden)]
     Accept(RoleRequest),
+    /// Reads the tokens of the cluster at this node, and adds to them.
+    #[doc(hidden)]
+    Tokens(TokenChange),
 }
 
 /// Replies about nodes.
@@ -200,6 +209,9 @@ pub enum AdminReply {
     /// Reply to `RoleProbe`.
     #[doc(hidden)]
     RoleProbe(Box<doctor::ProbeReport>),
+    /// Reply to `Tokens`.
+    #[doc(hidden)]
+    Tokens(TokenReport),
 }
 
 /// A configuration value and its source.
@@ -260,6 +272,26 @@ pub struct NodeInfo {
     pub connections: u32,
     /// Process id.
     pub pid: u32,
+}
+
+impl NodeInfo {
+    /// Whether it has `NODE_TYPE=all`.
+    #[doc(hidden)]
+    pub fn has_all_roles(&self) -> bool {
+        self.settings.iter().any(|one| one.key == "NODE_TYPE" && one.value == ALL_ROLES)
+    }
+
+    /// Adds another role of the same node, which serves only if all its roles do.
+    #[doc(hidden)]
+    pub fn add_role(&mut self, other: Self) {
+        if self.state == "serving" {
+            self.state = other.state;
+        }
+        let problems = other.problems.iter();
+        self.problems.extend(problems.map(|problem| format!("{}: {problem}", other.role)));
+        // Locks are never in Redis.
+        self.settings = other.settings;
+    }
 }
 
 /// The result of a connection attempt from a node.

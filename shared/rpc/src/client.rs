@@ -7,6 +7,7 @@
 //!   reachable from here; otherwise to the last endpoint that worked, which forwards it.
 //! - A call is retried within its timeout if it was not executed, or if a repetition is harmless:
 //!   it has the same request id, and comes while the cluster still knows that id.
+//! - An endpoint that has no way to the role of a call is left for the next one.
 //! - A single endpoint may be a load balancer: there, the other node is a new connection.
 //! - The client belongs to the cluster of the first node that it meets (per role). It refuses nodes
 //!   of other clusters, so that locks never come from two clusters, and nodes that have no cluster
@@ -344,11 +345,15 @@ impl Client {
                 }
                 continue;
             }
-            let Some(link) = self.routes.pick(trip.affinity, trip.turn) else {
+            let Some(link) = self.routes.pick(trip.affinity, trip.turn, &trip.useless) else {
                 return Err(no_endpoints());
             };
             let failed = match trip.attempt(&link, &request).await {
-                Ok(answer) => match trip.classify(answer) {
+                Ok(answer) => match trip.classify::<R>(&link, answer) {
+                    Verdict::Elsewhere if trip.is_over() || !trip.pause().await => {
+                        return Err(trip.give_up());
+                    }
+                    Verdict::Elsewhere => continue,
                     Verdict::Final(answer) => return Ok(answer),
                     Verdict::Again(answer) => {
                         self.routes.mark_failed(&link);

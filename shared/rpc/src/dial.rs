@@ -11,14 +11,21 @@ use dsync_core::released_texts::doctor as released;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
-use crate::api::DialReport;
+use crate::api::{DialReport, WITH_ALL_ROLES};
 use crate::greet::{Line, read_line};
 pub use crate::net::absolute::with_absolute_names;
+pub use crate::net::of_role::of_role;
 pub use crate::net::resolver::{Query, Resolver};
 use crate::net::{NameError, Net, Stream, split_address};
 use crate::preamble::{ClientHello, Greeting, Malformed, PROTO, format_of, parse_reply};
 use crate::protocol_sniff::{Protocol, server_protocol};
-use crate::secure::{NoHandshake, TlsError, member_of};
+pub use crate::secure::network::member_as;
+pub use crate::secure::trust::members_in;
+use crate::secure::{NoHandshake, TlsError};
+
+/// Why two nodes do not connect.
+#[doc(hidden)]
+pub const MIXED: &str = "a node with NODE_TYPE=all and a node with one role form no cluster";
 
 /// A failed connection attempt. No request was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -122,7 +129,8 @@ async fn try_dial(
     let started = Instant::now();
     let shown = hello.auth.clone().or_else(|| Some(net.token()?.expose().to_owned()));
     let line = ClientHello { auth: shown, ..hello.clone() };
-    let line = line.encode().map_err(|error| (Class::Parse, error.to_string(), None))?;
+    let line =
+        line.encode_for(net.role()).map_err(|error| (Class::Parse, error.to_string(), None))?;
     let late = || (Class::Timeout, format!("no answer within {}", whole_ms(limit)), None);
     let slow = |_| unresolved(address, format!("DNS gave no answer in {}", whole_ms(limit)));
     let found = timeout(limit, net.addresses(address)).await.map_err(slow)?;
@@ -199,6 +207,9 @@ async fn greet(
             let greeting = parse_greeting(&line)?;
             vouch(&stream, &greeting)?;
             let format = format_of(&line).map_err(|error| senseless(&error))?;
+            if net.role().is_some() && format < WITH_ALL_ROLES {
+                return Err((Class::WrongCluster, MIXED.to_owned(), Some(greeting.id)));
+            }
             Ok(Greeted { stream, leftover: buffer, greeting, format })
         }
     }
@@ -206,7 +217,7 @@ async fn greet(
 
 /// Checks that the node's greeting matches its certificate.
 fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), DialError> {
-    let Some(member) = member_of(stream) else { return Ok(()) };
+    let Some(member) = member_as(stream, Some(greeting.role)) else { return Ok(()) };
     if member.node == greeting.id && member.role == greeting.role {
         return Ok(());
     }
@@ -293,6 +304,7 @@ fn parse_greeting(line: &[u8]) -> Result<Greeting, DialError> {
                 "version" => Class::Version,
                 "busy" | "stopping" => Class::Busy,
                 "denied" => Class::Denied,
+                "cluster" => Class::WrongCluster,
                 _ => Class::Foreign,
             };
             Err((class, format!("the dsd there refused the connection: {refusal}"), None))

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dsync_core::doctor::LookUp;
+use dsync_core::node::Role;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::secure::Token;
@@ -16,6 +17,7 @@ use crate::secure::Token;
 pub(crate) mod absolute;
 #[doc(hidden)]
 pub mod local;
+pub(crate) mod of_role;
 pub(crate) mod resolver;
 mod tcp;
 
@@ -86,6 +88,11 @@ pub trait Network: Send + Sync + fmt::Debug {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>>;
     /// The token that is sent on new connections.
     fn token(&self) -> Option<&Token> {
+        None
+    }
+    /// The role that connections are for, if they are between nodes that have all roles.
+    #[doc(hidden)]
+    fn role(&self) -> Option<Role> {
         None
     }
     /// Whether connections can be made from every thread and runtime of the process. Then a session

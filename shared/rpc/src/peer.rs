@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 
+use crate::api::TokenNews;
+
 mod cache;
 
 pub use cache::{CacheAnswer, CacheCall, CacheSender};
@@ -34,6 +36,8 @@ pub trait Peer {
     async fn ends(words: ShutdownReason) -> Result<(), Fault>;
     /// The same as data. Since format 4.
     async fn exits(exit: ExitReport) -> Result<(), Fault>;
+    /// Compares the tokens of the cluster. Since format 4.
+    async fn tokens(news: TokenNews) -> Result<TokenNews, Fault>;
 }
 
 impl PeerClient {

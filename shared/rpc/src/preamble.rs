@@ -2,13 +2,14 @@
 //! values out.
 //!
 //! ```text
-//! DSYNC/1 plane=client|peer|bulk|forward id=… ver=… [auth=…] [format=…]
+//! DSYNC/1 plane=client|peer|bulk|forward id=… ver=… [auth=…] [role=…] [format=…]
 //! DSYNC/1 OK id=… role=… cluster=…|- proto=1..1 ver=… [format=…]
 //! DSYNC/1 ERR <code> <text>
 //! ```
 //! - A line ends in CRLF (a bare LF is accepted) and has at most [`LINE_MAX`] bytes including it.
 //! - Fields are `key=value` in any order, separated by spaces. In a value, all bytes with a special
 //!   meaning (space, `%`, `=`, control characters) are written as `%XX`; the rest is plain UTF-8.
+//! - A node with all roles names in `role` which of them speaks, and the same role answers it.
 //! - Unknown keys are ignored, so that later versions can add some; duplicate keys are refused.
 //! - The number after the slash is the version of the greeting, `proto` the range of supported
 //!   protocol versions, and `format` the highest supported record format; without it, the first
@@ -97,7 +98,7 @@ pub struct Greeting {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {text}")]
 pub struct Refusal {
-    /// `malformed`, `version`, `busy`, `stopping`, `denied`, or a code of a later version.
+    /// `malformed`, `version`, `busy`, `stopping`, `denied`, `cluster`, or a code of a later version.
     pub code: String,
     /// The reason, for humans.
     pub text: String,
@@ -134,11 +135,18 @@ impl ClientHello {
     /// # Errors
     /// `Rule` if it would be longer than [`LINE_MAX`].
     pub fn encode(&self) -> Result<String, Malformed> {
+        self.encode_for(None)
+    }
+
+    pub(crate) fn encode_for(&self, role: Option<Role>) -> Result<String, Malformed> {
         let mut line = format!("{MAGIC}{LINE_VERSION} plane={}", self.plane);
         field(&mut line, "id", &self.id);
         field(&mut line, "ver", &self.version);
         if let Some(auth) = &self.auth {
             field(&mut line, "auth", auth);
+        }
+        if let Some(role) = role {
+            field(&mut line, "role", role.as_str());
         }
         format_field(&mut line);
         finish(line)
@@ -265,18 +273,30 @@ fn format_field(line: &mut String) {
 /// # Errors
 /// [`Malformed`].
 pub fn format_of(line: &[u8]) -> Result<Format, Malformed> {
-    let mut format = None;
+    let Some(value) = value_of(line, "format")? else { return Ok(Format::FIRST) };
+    value.parse().map(Format).map_err(|_| rule(format!("its format {value:?} is not a number")))
+}
+
+/// The role that the greeting of a caller is for, which is not in [`ClientHello`] for the same reason.
+///
+/// # Errors
+/// [`Malformed`].
+#[doc(hidden)]
+pub fn role_of(line: &[u8]) -> Result<Option<Role>, Malformed> {
+    let Some(value) = value_of(line, "role")? else { return Ok(None) };
+    Role::parse(&value).map(Some).ok_or_else(|| rule(format!("there is no role {value:?}")))
+}
+
+fn value_of(line: &[u8], wanted: &str) -> Result<Option<String>, Malformed> {
+    let mut found = None;
     // Skip the words before the fields.
     let words = after_magic(line)?.split(' ').filter(|word| word.contains('='));
     for (key, value) in fields(&words.collect::<Vec<_>>().join(" "))? {
-        if key == "format" {
-            let number = value.parse();
-            let number =
-                number.map_err(|_| rule(format!("its format {value:?} is not a number")))?;
-            once(&mut format, Format(number), key)?;
+        if key == wanted {
+            once(&mut found, value, key)?;
         }
     }
-    Ok(format.unwrap_or(Format::FIRST))
+    Ok(found)
 }
 
 fn parse_cluster(text: &str) -> Result<Option<ClusterId>, Malformed> {

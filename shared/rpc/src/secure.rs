@@ -30,14 +30,14 @@
 //! Only TLS 1.3 is supported, without session resumption. Host names are not checked: a certificate
 //! identifies the node ([`Member`]).
 
-mod network;
+pub(crate) mod network;
 mod prefixed;
 mod secret;
-mod trust;
+pub(crate) mod trust;
 
 pub use dsync_core::public_api::{Member, Right};
-pub(crate) use network::NoHandshake;
 pub use network::{Acceptor, Credentials, SecureNetwork, member_of};
+pub(crate) use network::{NoHandshake, below_tls};
 pub use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub use secret::{ClusterSecret, Fingerprint, Token};
 /// The former name of [`TlsError`].

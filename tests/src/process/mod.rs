@@ -10,6 +10,7 @@ pub mod doctor;
 pub mod dsctl;
 pub mod load_balancer;
 pub mod local;
+pub mod machines;
 pub mod meter;
 pub mod namespace;
 pub mod node;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use dsync_core::node::Role;
+use dsync_core::node::{ALL_ROLES, Role};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -36,6 +36,8 @@ pub struct Node {
     pub environment: Vec<(String, String)>,
     /// What it does: `lock`, `queue` or `cache`.
     pub role: Role,
+    /// It has all roles, whatever `role` says.
+    pub has_all_roles: bool,
     /// Words for `ulimit` before it starts: `-n 1024`.
     pub ulimit: Option<String>,
     /// The user whom it runs as, if that is not the test's own.
@@ -78,6 +80,7 @@ impl Node {
             log: folder.join(format!("{name}.log")),
             environment: Vec::new(),
             role: Role::Lock,
+            has_all_roles: false,
             ulimit: None,
             user: None,
             program: None,
@@ -118,7 +121,7 @@ impl Node {
         let child = command
             .arg("--env-file")
             .arg(&self.env_file)
-            .args(["--node-type", self.role.as_str()])
+            .args(["--node-type", if self.has_all_roles { ALL_ROLES } else { self.role.as_str() }])
             .args(arguments)
             // The tester's own configuration must not reach the node.
             .env_clear()

@@ -112,6 +112,7 @@ impl Files {
         let is_listed = |other: usize| other != at && (machine.lists_all || other < self.founders);
         let peers = machines.into_iter().enumerate().filter(|(other, _)| is_listed(*other));
         NodeConfig {
+            has_all_roles: false,
             node_id: node_name(at),
             role: self.told.role,
             host: "0.0.0.0".to_owned(),

@@ -265,7 +265,14 @@ impl TestServer {
         let counters = Arc::<Counters>::default();
         let stop = CancellationToken::new();
         let counted = Arc::clone(&counters);
-        let server = Server { listener, identity, limits, counters: counted, security: None };
+        let server = Server {
+            listener,
+            identity,
+            limits,
+            counters: counted,
+            security: None,
+            roles: Vec::new(),
+        };
         let handlers = Handlers { node: handler, peer: service.clone() };
         let task = Some(tokio::spawn(server.run(handlers, stop.clone())));
         Self { address, counters, service, stop, cluster, task }

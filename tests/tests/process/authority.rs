@@ -14,7 +14,7 @@ use dsync_core::config::{Secret, Security as Given, TlsFiles};
 use dsync_core::node::Role;
 use dsync_tests::process::node::Node;
 use dsync_tests::process::ports::Ports;
-use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl, machines};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType,
     date_time_ymd,
@@ -66,13 +66,13 @@ impl Authority {
 
     /// Signs a certificate for that; the files of it and of its key.
     fn sign(&self, name: &str, subject: SanType) -> (String, String) {
-        self.sign_until(name, subject, 4_000)
+        self.sign_until(name, vec![subject], 4_000)
     }
 
     /// The same, valid to the end of that year.
-    fn sign_until(&self, name: &str, subject: SanType, year: i32) -> (String, String) {
+    fn sign_until(&self, name: &str, subjects: Vec<SanType>, year: i32) -> (String, String) {
         let (mut params, key) = (named(name), KeyPair::generate().unwrap());
-        params.subject_alt_names = vec![subject];
+        params.subject_alt_names = subjects;
         params.not_after = date_time_ymd(year, 12, 31);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let files = [format!("{name}.pem"), format!("{name}.key")].map(|name| self.file(&name));
@@ -83,14 +83,14 @@ impl Authority {
         (certificate, key)
     }
 
-    /// Lines for a node with a certificate of that URI.
+    /// Lines for a node with a certificate of those URIs, with spaces between them.
     fn lines(&self, name: &str, uri: &str) -> String {
         self.lines_until(name, uri, 4_000)
     }
 
     fn lines_until(&self, name: &str, uri: &str, year: i32) -> String {
-        let uri = SanType::URI(uri.try_into().unwrap());
-        let (certificate, key) = self.sign_until(name, uri, year);
+        let uris = uri.split(' ').map(|uri| SanType::URI(uri.try_into().unwrap())).collect();
+        let (certificate, key) = self.sign_until(name, uris, year);
         format!("TLS_CA={}\nTLS_CERT={certificate}\nTLS_KEY={key}\n", self.ca())
     }
 }
@@ -122,6 +122,25 @@ async fn known(authority: &Authority) -> Fingerprint {
     assert_eq!(at("/access/authorities/0"), Some(&*print));
     assert_eq!(at("/access/cluster"), Some("prod"));
     Fingerprint::parse(&print).unwrap()
+}
+
+#[tokio::test]
+async fn a_node_with_all_roles_has_one_certificate_for_them() {
+    let authority = Authority::new();
+    let authorities = vec![known(&authority).await];
+    Access { authorities, ..Access::of(&[SECRET], Right::Admin) }.enter();
+    let mut cluster = machines::prepare(2, 2, &format!("CLUSTER_SECRET={}", SECRET.print()));
+    let node = cluster.node(0);
+    add(node, &authority.lines("m1", "dsync://prod/lock/m1"));
+    node.spawn();
+    assert_eq!(node.exit_code(Duration::from_secs(20)).await, 78, "{}", node.tail(20));
+    assert!(node.logged().contains("dsync://CLUSTER/queue/m1"), "{}", node.tail(20));
+
+    let uris = |node: &str| Role::ALL.map(|role| format!("dsync://prod/{role}/{node}")).join(" ");
+    authority.lines("m1", &uris("m1"));
+    add(cluster.node(1), &authority.lines("m2", &uris("m2")));
+    machines::found(&mut cluster).await;
+    machines::put(&cluster, "a").await;
 }
 
 #[tokio::test]

@@ -26,7 +26,8 @@ use tokio::time::{Instant, sleep};
 
 use super::documents::{BROKEN, Block, blocks};
 
-const FOUNDED: &str = "a cluster is founded";
+pub(super) const FOUNDED: &str = "a cluster is founded";
+pub(super) const TOKEN: &str = "a token is created and revoked";
 const ADDED: &str = "members are added";
 const REMOVED: &str = "a member is removed";
 const REPLACED: &str = "a node is replaced";
@@ -40,7 +41,7 @@ const IN_COMPOSE: [&str; 3] =
 const REDIS_RESTORED: &str = "Redis is restored";
 const REDIS_MOVED: &str = "Redis is moved";
 
-fn page() -> String {
+pub(super) fn page() -> String {
     fs::read_to_string(root().join("docs/operations.md")).unwrap()
 }
 
@@ -49,7 +50,7 @@ fn name_of(block: &Block) -> Option<String> {
 }
 
 /// The commands of a procedure.
-fn steps(name: &str) -> String {
+pub(super) fn steps(name: &str) -> String {
     let (blocks, _) = blocks(&page());
     let found = blocks.into_iter().find(|block| name_of(block).as_deref() == Some(name));
     found.unwrap_or_else(|| panic!("{name:?} is not on the page")).commands
@@ -65,14 +66,14 @@ fn every_procedure_is_followed() {
         [
             &[FOUNDED][..],
             &redis,
-            &[ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]
+            &[TOKEN, ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]
         ]
         .concat()
     );
 }
 
 /// Runs commands in that folder as a shell does that stops at the first failure.
-fn shell(folder: &Path, endpoints: &str, commands: &str) {
+pub(super) fn shell(folder: &Path, endpoints: &str, commands: &str) {
     let mut shell = Command::new("timeout");
     shell.args(["120", "sh", "-euc", commands]).current_dir(folder).env_clear();
     shell.env("PATH", binaries::path()).env("HOME", folder);
@@ -225,7 +226,7 @@ async fn a_majority_is_gone(role: Role) {
     let mut cluster =
         Cluster::start_plan(Plan { role: Some(role), lines, ..Plan::default() }).await;
     put(&cluster, role).await;
-    let context = format!("dsctl context add prod -e {} --use", cluster.endpoints());
+    let context = format!("dsctl context add local -e {} --use", cluster.endpoints());
     shell(cluster.folder(), "", &context);
     if role == Role::Lock {
         // From now on the context knows its cluster.
@@ -266,6 +267,11 @@ async fn all_disks_of_the_cache_nodes_are_gone() {
     let (role, lines) = (Some(Role::Cache), "STORE=raft\n".to_owned());
     let mut cluster = Cluster::start_plan(Plan { role, lines, ..Plan::default() }).await;
     put(&cluster, Role::Cache).await;
+    shell(
+        cluster.folder(),
+        "",
+        &format!("dsctl context add local -e {} --use", cluster.endpoints()),
+    );
     let page = page();
     let save = page.lines().find(|line| line.contains("save") && line.contains("--role cache"));
     shell(cluster.folder(), &cluster.endpoints(), save.unwrap());

@@ -331,6 +331,7 @@ pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
         AdminRequest::Init,
         AdminRequest::Found(RoleRequest { role: Role::Queue }),
         AdminRequest::Accept(RoleRequest { role: Role::Cache }),
+        AdminRequest::Tokens(TokenChange { list: "l".into() }),
     ]
 }
 
@@ -341,7 +342,7 @@ fn admin_requests() {
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade SelfReport
-            ClientProbe Members Report RoleProbe Init Found Accept)
+            ClientProbe Members Report RoleProbe Init Found Accept Tokens)
     ));
 }
 
@@ -431,11 +432,12 @@ fn admin_replies() {
         AdminReply::RoleProbe(Box::new(ProbeReport::new(Some(
             dsync_core::error::Fault::unavailable("m").because(dsync_core::error::Cause::Stopping),
         )))),
+        AdminReply::Tokens(TokenReport { list: "l".into(), accepted: "a".into() }),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminReply: Pong Node Directory Raft Probe Done Snapshot Dial Surroundings Logs
-            Formats SelfReport Probed Members Report RoleProbe)
+            Formats SelfReport Probed Members Report RoleProbe Tokens)
     ));
 }
 
@@ -490,6 +492,8 @@ fn services() {
         encoded(&PeerResponse::Ends(Ok(()))),
         encoded(&PeerRequest::Exits { exit: golden_logs::exit() }),
         encoded(&PeerResponse::Exits(Ok(()))),
+        encoded(&PeerRequest::Tokens { news: TokenNews { digest: 1, list: "l".into() } }),
+        encoded(&PeerResponse::Tokens(Ok(TokenNews { digest: 2, list: "l".into() }))),
     ];
     insta::assert_snapshot!(lines.join("\n"));
 }

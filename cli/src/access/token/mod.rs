@@ -1,10 +1,10 @@
 //! `dsctl token …`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dsync::secure::Token;
 use dsync_core::Code;
-use dsync_core::access::{Entry, Right, TokenList, check_name, scoped_tokens_file};
+use dsync_core::access::{ClusterTokens, Entry, Right, TokenList, check_name, scoped_tokens_file};
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
@@ -17,9 +17,10 @@ use crate::settings::process_vars;
 use super::args::Token as Verb;
 use super::view;
 
+pub(crate) mod cluster;
 mod revoked;
 
-/// Shows, creates, lists and revokes tokens in files. After a revocation, asks the nodes whether
+/// Shows, creates, lists and revokes tokens, of the cluster or in a file. After a revocation, asks the nodes whether
 /// they still accept the token.
 pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
     match verb {
@@ -34,34 +35,47 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             ctx.out.show(&view::token(right.as_str(), right, &secret.token(right), None))?;
         }
         Verb::Create { name, role, expires, prefixes, file } => {
-            let _held = hold(&resolve_symlinks(&file))?;
-            let mut list = listed(&file)?;
-            check_new(&name, &list, &file)?;
             let right = Right::from(role);
             let token = Token::new(right, rand::random());
             let ends_s = expires.map(|after| (human::since_1970() + after).as_secs());
-            let hash = token.hash();
-            list.entries.push(Entry { right, name: name.clone(), hash, ends_s, prefixes });
-            write(&file, &list)?;
-            let path = std::path::absolute(&file).unwrap_or(file);
+            let entry = Entry { right, name: name.clone(), hash: token.hash(), ends_s, prefixes };
+            let note = match file {
+                Some(file) => put_in(entry, file)?,
+                None => cluster::create(entry, ctx).await?,
+            };
             ctx.out.show(&view::token(&name, right, &token, ends_s))?;
-            ctx.out.note(&format!(
-                "nodes accept it if TOKENS_FILE is {} or a copy of it; clients set DSCTL_TOKEN to \
-                 the token, and DSCTL_AUTHORITY to the \"authorities\" that `dsctl context \
-                 export` prints on a node",
-                path.display()
-            ));
+            ctx.out.note(&note);
         }
         Verb::List { file } => {
-            let now_s = human::since_1970().as_secs();
-            ctx.out.show(&view::tokens(&listed(&file)?, now_s))?;
+            let list = match file {
+                Some(file) => listed(&file)?,
+                None => cluster::list(ctx).await?,
+            };
+            ctx.out.show(&view::tokens(&list, human::since_1970().as_secs()))?;
         }
-        Verb::Revoke { name, file } => {
+        Verb::Revoke { name, file: Some(file) } => {
             let token = take_out(&name, &file)?;
+            // The nodes that read the file pass it on too, and the check tells which have not heard of it.
+            drop(cluster::send(&ClusterTokens::of([], [token.revocation()]), ctx).await);
             revoked::check(&token, ctx).await?;
         }
+        Verb::Revoke { name, file: None } => cluster::revoke(&name, ctx).await?,
     }
     Ok(Exit::Done)
+}
+
+/// Adds a token to a file, and returns what the user should know.
+fn put_in(entry: Entry, file: PathBuf) -> Result<String> {
+    let _held = hold(&resolve_symlinks(&file))?;
+    let mut list = listed(&file)?;
+    check_new(&entry.name, &list, &file)?;
+    list.entries.push(entry);
+    write(&file, &list)?;
+    Ok(format!(
+        "nodes accept it if TOKENS_FILE is {} or a copy of it; clients set DSCTL_TOKEN to the token, and \
+         DSCTL_AUTHORITY to the \"authorities\" that `dsctl context export` prints on a node",
+        std::path::absolute(&file).unwrap_or(file).display()
+    ))
 }
 
 /// Checks a new name before it is in the list, where an error would be about a line of the file.
@@ -79,12 +93,11 @@ fn check_new(name: &str, list: &TokenList, file: &Path) -> Result<()> {
 fn take_out(name: &str, file: &Path) -> Result<Entry> {
     let _held = hold(&resolve_symlinks(file))?;
     let mut list = listed(file)?;
-    let Some(at) = list.entries.iter().position(|entry| entry.name == name) else {
+    let Some(token) = list.revoke(name) else {
         let text = format!("{} has no token {name:?}", file.display());
         return Err(Failure::new(Code::NotFound, text)
             .hint("`dsctl token list --file FILE` lists its tokens"));
     };
-    let token = list.entries.remove(at);
     write(file, &list)?;
     Ok(token)
 }

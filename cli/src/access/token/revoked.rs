@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::NodeInfo;
 use dsync_core::Code;
 use dsync_core::access::{Entry, TOKENS_FAILURE, TOKENS_LISTED};
-use dsync_ops::cluster::survey::node_infos;
+use dsync_ops::cluster::survey::processes;
 use dsync_ops::node::NodeReply;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
     let mut nodes = Vec::new();
     let state = loop {
-        update(&mut nodes, node_infos(ctx).await.unwrap_or_default());
+        update(&mut nodes, processes(ctx).await.unwrap_or_default());
         let state = standing(&nodes, &token.mark());
         if state.accept.is_empty() || ctx.left() < BETWEEN {
             break state;
@@ -60,8 +60,8 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
         accept.join(", ")
     );
     Err(Failure::new(Code::Timeout, text).hint(
-        "nodes notice it within seconds, unless their list is hard-linked or mounted as a single \
-         file: then mount its folder, or copy the list there",
+        "nodes learn it from each other within seconds; one of an earlier version only from its TOKENS_FILE: \
+         mount its folder, or copy the list there",
     ))
 }
 

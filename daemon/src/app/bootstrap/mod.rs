@@ -1,30 +1,22 @@
-//! Assembles a node, runs it and stops it, for the daemon, `dsd dev` and the simulation.
+//! Assembles the roles of a node, for the daemon, `dsd dev` and the simulation.
 
 use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dsync::api::Setting;
 use dsync::net::Net;
 use dsync_core::config::{NodeConfig, Store};
-use dsync_core::doctor::{Condition, Explanation, Fix};
-use dsync_core::logs::NodeEvent;
+use dsync_core::doctor::Explanation;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_core::released_texts::doctor::CANNOT_LISTEN;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use tracing::Instrument as _;
 
 use crate::app::exit::{self, Exit};
-use crate::app::shutdown_notice::ShutdownNotice;
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
@@ -43,20 +35,19 @@ use crate::roles::leader::LeaderClient;
 use crate::roles::lock::{self, LockRole, LockState};
 use crate::roles::queue::{self, QueueRole, QueueState, RaftQueues};
 use crate::security::Security;
-use crate::server::{Counters, Handlers, Identity as ServerIdentity, Limits, Server};
+use crate::server::{Counters, Limits};
 use crate::store::redis::RedisStore;
 use crate::task::spawn;
-use crate::telemetry::{ADMIN, Telemetry};
+use crate::telemetry::Telemetry;
 
 mod cache;
 mod greet;
 mod on_redis;
 mod other_store;
+mod running;
 
-/// Timeout for transferring leadership during a stop.
-const HAND_OVER: Duration = Duration::from_secs(1);
-/// Timeout for writing the cache's dirty keys during a stop. All steps of a stop together have 10 s.
-const WRITE_BACK: Duration = Duration::from_secs(3);
+pub use self::running::RunningNode;
+pub(super) use self::running::net_of;
 
 /// The environment of a node.
 #[derive(Debug, Clone)]
@@ -116,156 +107,6 @@ impl CannotStart {
     fn data(error: impl Into<io::Error>) -> Self {
         let error = error.into();
         Self::new(exit::of_data(error.kind()), crate::raft::explain(&error))
-    }
-}
-
-/// A running node.
-#[derive(Debug)]
-pub struct RunningNode {
-    service: NodeService,
-    leadership: watch::Receiver<Leadership>,
-    telemetry: Telemetry,
-    stop: CancellationToken,
-    server: TaskTracker,
-    background: CancellationToken,
-    span: tracing::Span,
-    notice: Option<ShutdownNotice>,
-}
-
-impl RunningNode {
-    /// Starts a node. It answers immediately, and serves requests once the cluster has a leader.
-    ///
-    /// # Errors
-    /// The port is in use, or the data directory cannot be used; the text has the fix.
-    pub fn start(
-        config: NodeConfig,
-        settings: Vec<Setting>,
-        telemetry: Telemetry,
-        host: Host,
-    ) -> BoxFuture<'static, Result<Self, CannotStart>> {
-        // Active at every level, because it assigns lines to nodes, including those that are always
-        // logged.
-        let span = tracing::error_span!(target: ADMIN, "node", id = %config.node_id);
-        // Boxed here, the whole node is compiled here alone, and not again where it is awaited.
-        Self::start_here(config, settings, telemetry, host).instrument(span).boxed()
-    }
-
-    async fn start_here(
-        config: NodeConfig,
-        settings: Vec<Setting>,
-        telemetry: Telemetry,
-        host: Host,
-    ) -> Result<Self, CannotStart> {
-        let net = host.security.as_ref().map(|security| security.dialing(Arc::clone(&host.net)));
-        let net = dsync::dial::with_absolute_names(net.unwrap_or(host.net), &config.absolute_names);
-        let host = Host { net, ..host };
-        let listen = config.listen();
-        let notice = ShutdownNotice::of(&config, &host.net);
-        let listener = host.net.listen(&listen).await.map_err(|error| {
-            let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
-            let what = Explanation::new(format!("{CANNOT_LISTEN} {listen}: {error}"));
-            CannotStart::unavailable(what.of(Condition::CannotListen { is_in_use }).advise(Fix::start(
-                "set NODE_HOST and NODE_PORT to a free address of this host, or stop the program \
-                 that listens there (ss -ltnp)",
-            )))
-        })?;
-        let stop = CancellationToken::new();
-        let (service, leadership) = build(config, settings, &telemetry, &host, &stop).await?;
-        let counters = Arc::clone(&service.parts().counters);
-        let identity = server_identity(&service);
-        let (limits, security) = (host.limits, host.security.clone());
-        let server = Server { listener, identity, limits, counters, security };
-        let handlers = Handlers { node: service.clone(), peer: service.clone() };
-        let tracker = TaskTracker::new();
-        tracker.spawn(server.run(handlers, stop.clone()).in_current_span());
-        tracker.close();
-        let background = CancellationToken::new();
-        spawn(greet::keep_greeting(service.clone(), background.clone()));
-        if let Some(security) = host.security {
-            spawn(security.run(background.clone()));
-        }
-        let gauges =
-            crate::node::gauges::watch(service.clone(), leadership.clone(), background.clone());
-        spawn(gauges);
-        let advertise = &service.parts().me.config.advertise;
-        tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
-        let span = tracing::Span::current();
-        let server = tracker;
-        Ok(Self { service, leadership, telemetry, stop, server, background, span, notice })
-    }
-
-    /// The service that answers requests.
-    pub fn service(&self) -> &NodeService {
-        &self.service
-    }
-
-    /// The current leader, as the node knows it.
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.clone()
-    }
-
-    /// Returns when the node has failed, with the reason.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn failed(&self) -> Explanation {
-        if self.service.parts().storage.raft().is_none() {
-            return std::future::pending().await;
-        }
-        let mut leadership = self.leadership.clone();
-        let stopped = leadership.wait_for(|now| now.stopped.is_some()).await;
-        stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".into())
-    }
-
-    /// Returns when the node learns that it was removed from its Raft group. It should then be stopped.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn removed(&self) {
-        match self.service.parts().storage.raft() {
-            Some(raft) => raft.removal().cancelled().await,
-            None => std::future::pending().await,
-        }
-    }
-
-    /// Transfers leadership, finishes requests in flight, and stops.
-    pub fn stop(self) -> BoxFuture<'static, ()> {
-        let span = self.span.clone();
-        self.stop_here().instrument(span).boxed()
-    }
-
-    async fn stop_here(self) {
-        self.telemetry.readiness.set_stopping();
-        // First, because the other nodes may be stopping too.
-        self.service.note_time().await;
-        // If there is not enough time, the other nodes find out by themselves.
-        match &self.service.parts().role {
-            RunningRole::Lock(_) => {}
-            RunningRole::Queue(role) => {
-                drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
-            }
-            RunningRole::Cache(role) => {
-                drop(tokio::time::timeout(WRITE_BACK, role.write_back()).await);
-                drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
-            }
-        }
-        let raft = self.service.parts().storage.raft();
-        if let Some(raft) = raft {
-            raft.hand_over(HAND_OVER).await;
-        }
-        self.stop.cancel();
-        self.server.wait().await;
-        self.background.cancel();
-        let parts = self.service.parts();
-        // A member of a Raft group is missed until it is back.
-        let is_missed = raft.is_some_and(|raft| !raft.removal().is_cancelled());
-        if let (Some(notice), false) = (&self.notice, is_missed) {
-            notice.leave(parts.nodes.list()).await;
-        }
-        if let Some(raft) = raft {
-            raft.shutdown().await;
-        }
-        tracing::info!("stopped");
     }
 }
 
@@ -417,7 +258,7 @@ async fn build(
     settings: Vec<Setting>,
     telemetry: &Telemetry,
     host: &Host,
-    stop: &CancellationToken,
+    (stop, counters): (&CancellationToken, Arc<Counters>),
 ) -> Result<(NodeService, watch::Receiver<Leadership>), CannotStart> {
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?;
     other_store::warn(&config, &*host.fs, &telemetry.recent);
@@ -434,7 +275,7 @@ async fn build(
         forwarder,
         role: started.role,
         telemetry: telemetry.clone(),
-        counters: Arc::new(Counters::default()),
+        counters,
         clients_max: host.limits.clients,
         problem_ages: ProblemAges::default(),
         redis_probes: RedisProbeCache::default(),
@@ -479,18 +320,5 @@ async fn start_role(
         (Role::Queue, Store::Redis) => on_redis::queues(config, telemetry, host, stop).await,
         (Role::Cache, Store::Raft) => cache::on_raft(config, telemetry, host, stop).await,
         (Role::Cache, Store::Redis) => cache::on_redis(config, host, stop).await,
-    }
-}
-
-fn server_identity(service: &NodeService) -> ServerIdentity {
-    let me = &service.parts().me;
-    ServerIdentity {
-        node: me.config.node_id.clone(),
-        role: me.config.role,
-        address: me.config.advertise.clone(),
-        names: me.config.security.names.clone(),
-        public_address: me.config.resp_public_address.clone(),
-        version: crate::version::get().to_owned(),
-        cluster: service.parts().storage.cluster(),
     }
 }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::StepError;
 use crate::app::bootstrap::CannotStart;
+use crate::app::config::Loaded;
 use crate::app::dev::Ports;
 use crate::app::free_ports::{TRIES, free_ports};
 use crate::app::{dev, exit};
@@ -82,8 +83,8 @@ impl Cluster {
 
     /// Starts a node; if it ran before, with its old files.
     pub(super) async fn start_node(&mut self, number: usize) -> Result<(), CannotStart> {
-        let config = dev::node(self.role, number, &self.ports, &self.data);
-        let node = LiveNode::start(config, self.recent.clone()).await?;
+        let loaded = dev::load(self.role, number, &self.ports, &self.data)?;
+        let node = LiveNode::start(loaded, self.recent.clone()).await?;
         if let Some(place) = self.live.get_mut(number) {
             *place = Some(node);
         }
@@ -177,18 +178,15 @@ struct LiveNode {
 }
 
 impl LiveNode {
-    async fn start(
-        config: dsync_core::config::NodeConfig,
-        recent: Recent,
-    ) -> Result<Self, CannotStart> {
+    async fn start(loaded: Loaded, recent: Recent) -> Result<Self, CannotStart> {
         let (up, is_up) = oneshot::channel();
         let (end, ended) = oneshot::channel();
         let failed = |why: &dyn std::fmt::Display| {
             CannotStart::internal(format!("cannot start the node's thread: {why}"))
         };
         let thread = std::thread::Builder::new()
-            .name(config.node_id.clone())
-            .spawn(move || live(config, &recent, up, ended))
+            .name(loaded.config.node_id.clone())
+            .spawn(move || live(loaded, &recent, up, ended))
             .map_err(|error| failed(&error))?;
         is_up.await.map_err(|gone| failed(&gone))??;
         Ok(Self { end: Some(end), thread: Some(thread) })
@@ -224,7 +222,7 @@ impl Drop for LiveNode {
 
 /// Runs a node on its thread.
 fn live(
-    config: dsync_core::config::NodeConfig,
+    loaded: Loaded,
     recent: &Recent,
     up: oneshot::Sender<Result<(), CannotStart>>,
     end: oneshot::Receiver<End>,
@@ -238,7 +236,7 @@ fn live(
         }
     };
     runtime.block_on(async {
-        match dev::start_node(config, recent).await {
+        match dev::start_node(loaded, recent).await {
             Err(error) => drop(up.send(Err(error))),
             Ok(node) => {
                 drop(up.send(Ok(())));

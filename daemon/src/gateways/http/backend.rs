@@ -101,7 +101,8 @@ impl Backend for NodeBackend {
     }
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
-        let Served { reply, by } = self.send(AdminRequest::Directory, self.id).await?;
+        let Served { reply, by } =
+            self.admin_at(&NodeRoute::for_directory(), AdminRequest::Directory).await?;
         let AdminReply::Directory(entries) = reply else { return Err(Error::unexpected(&by)) };
         let nodes = entries.into_iter().map(|entry| NodeRef {
             node: Some(entry.node.to_string()),
@@ -116,7 +117,7 @@ impl Backend for NodeBackend {
         route: &NodeRoute,
         request: AdminRequest,
     ) -> Result<Served<AdminReply>> {
-        let served = self.send_to(route.target.clone(), request, self.until).await?;
+        let served = self.send_to(route.admin_target(), request, self.until).await?;
         self.served_by.lock().clone_from(&served.by);
         Ok(served)
     }
@@ -128,7 +129,7 @@ impl Backend for NodeBackend {
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
         let until = self.until.min(Instant::now() + limit);
-        self.send_to(route.target.clone(), request, until).await
+        self.send_to(route.admin_target(), request, until).await
     }
 
     fn check_names(&self, names: Vec<&str>) -> Result<()> {

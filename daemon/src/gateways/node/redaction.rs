@@ -114,6 +114,7 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
         | AdminReply::SelfReport(_)
         | AdminReply::Probed(_)
         | AdminReply::RoleProbe(_)
+        | AdminReply::Tokens(_)
         | AdminReply::Logs(_) => *reply = AdminReply::Pong,
     }
 }

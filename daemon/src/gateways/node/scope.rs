@@ -146,6 +146,7 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         | AdminRequest::Init
         | AdminRequest::Found(_)
         | AdminRequest::Accept(_)
+        | AdminRequest::Tokens(_)
         | AdminRequest::FinishUpgrade => NameScope::All(""),
     }
 }

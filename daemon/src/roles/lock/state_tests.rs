@@ -11,7 +11,7 @@ use dsync_core::name::Name;
 use dsync_core::raft::LogPosition;
 
 use super::LockState;
-use crate::app::dev::{lock_node, start_node};
+use crate::app::dev::{Ports, load, start_node};
 use crate::raft::Machine as _;
 use crate::telemetry::{Metrics, Recent};
 
@@ -170,7 +170,9 @@ async fn a_dropped_poll_leaves_no_watcher() {
         probe.local_addr().unwrap().port()
     };
     let recent = Recent::default();
-    let node = start_node(lock_node(0, &[port], folder.path()), &recent).await.unwrap();
+    let ports = Ports { lock: vec![port], ..Ports::default() };
+    let loaded = load(dsync_core::node::Role::Lock, 0, &ports, folder.path()).unwrap();
+    let node = start_node(loaded, &recent).await.unwrap();
     let role = node.service().parts().role.lock().unwrap().clone();
     let ask =
         async |request| role.call(&RequestHeader::default(), request, LONG).await.result.unwrap();

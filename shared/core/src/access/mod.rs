@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+mod cluster_tokens;
 mod member;
 mod tokens;
 
+pub use cluster_tokens::ClusterTokens;
 pub use member::Member;
 pub use tokens::{
-    Entry, TOKENS_FAILURE, TOKENS_LISTED, TokenList, check_name, hex, scoped_tokens_file,
+    Entry, Revocation, TOKENS_FAILURE, TOKENS_LISTED, TOKENS_NAMED, TokenList, check_name, hex,
+    scoped_tokens_file,
 };
 
 /// What a client may do. Each right includes the previous ones.

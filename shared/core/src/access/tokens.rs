@@ -10,15 +10,20 @@
 //! ```text
 //! writer   web        ef2d127de37b942b…                   never      web/,mails
 //! ```
+//! A revocation has the first half of the hash, in a line that earlier versions take for a comment:
+//! ```text
+//! # revoked 9f86d081884c7d659a2feaa0c55ad015
+//! ```
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::Right;
 
-/// Name of a reported setting: fingerprints of the tokens that the node accepts because of
-/// `TOKENS_FILE`.
+/// Name of a reported setting: fingerprints of the named tokens that the node accepts.
 pub const TOKENS_LISTED: &str = "TOKENS_FILE listed";
+/// Name of a reported setting: their names, in the same order.
+pub const TOKENS_NAMED: &str = "TOKENS_FILE names";
 /// Name of a reported setting: why the node could not read `TOKENS_FILE` last time, and still uses
 /// the old list.
 pub const TOKENS_FAILURE: &str = "TOKENS_FILE failure";
@@ -43,10 +48,19 @@ pub struct Entry {
 pub struct TokenList {
     /// In the order of the file.
     pub entries: Vec<Entry>,
+    /// The tokens that were revoked, oldest first.
+    pub revoked: Vec<Revocation>,
 }
 
+/// The first half of the hash of a token that is never valid again.
+pub type Revocation = u128;
+
+/// The beginning of a line with a revocation.
+const REVOKED: &str = "# revoked ";
+/// Maximum number of revocations in a file. Nodes have stored the earlier ones long since.
+const REVOKED_IN_FILE: usize = 1_000;
 /// Maximum number of tokens in a list: each is compared with the token of a caller.
-const TOKENS_MAX: usize = 1_000;
+pub(super) const TOKENS_MAX: usize = 1_000;
 /// Maximum length of a name.
 const NAME_MAX: usize = 64;
 /// Length of the prefix of a hash that identifies a token in reports.
@@ -78,6 +92,7 @@ impl TokenList {
         for (at, line) in text.lines().enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
+                self.revoked.extend(revocation_in(line));
                 continue;
             }
             let entry = Entry::parse(line).map_err(|why| format!("line {}: {why}", at + 1))?;
@@ -92,33 +107,40 @@ impl TokenList {
         Ok(())
     }
 
+    /// Takes out the token with this name, and notes its revocation.
+    pub fn revoke(&mut self, name: &str) -> Option<Entry> {
+        let entry = self.entries.remove(self.entries.iter().position(|one| one.name == name)?);
+        self.revoked.drain(..self.revoked.len().saturating_sub(REVOKED_IN_FILE - 1));
+        self.revoked.push(entry.revocation());
+        Some(entry)
+    }
+
     /// Splits the list into unscoped and prefix-scoped tokens, which are stored in separate files.
     pub fn apart(&self) -> (Self, Self) {
         let (limited, all) =
             self.entries.iter().cloned().partition(|entry| !entry.prefixes.is_empty());
-        (Self { entries: all }, Self { entries: limited })
+        let all = Self { entries: all, revoked: self.revoked.clone() };
+        (all, Self { entries: limited, revoked: Vec::new() })
     }
 
     /// Formats the list as the text of a file.
     pub fn print(&self) -> String {
         let mut text = "# right  name  sha-256 of the token  ends (s since 1970)\n".to_owned();
-        for Entry { right, name, hash, ends_s, prefixes } in &self.entries {
-            let ends = ends_s.map_or_else(|| "never".to_owned(), |s| s.to_string());
-            let limits = if prefixes.is_empty() { "" } else { " " };
-            let prefixes = prefixes.join(",");
-            // Writing to a String cannot fail.
-            writeln!(text, "{right} {name} {} {ends}{limits}{prefixes}", hex(hash))
-                .unwrap_or_default();
+        let revoked = self.revoked.iter().map(|one| format!("{REVOKED}{one:032x}"));
+        for line in self.entries.iter().map(Entry::line).chain(revoked) {
+            text.push_str(&line);
+            text.push('\n');
         }
         text
     }
 
-    /// Fingerprints of the tokens, sorted and separated by spaces. They show whether two lists
-    /// differ, but do not reveal the tokens.
-    pub fn marks(&self) -> String {
-        let mut marks: Vec<String> = self.entries.iter().map(Entry::mark).collect();
-        marks.sort();
-        marks.join(" ")
+    /// Fingerprints of the tokens, sorted, and their names in the same order; each separated by spaces. They show
+    /// whether two lists differ, but do not reveal the tokens.
+    pub fn marks(&self) -> (String, String) {
+        let mut all: Vec<_> = self.entries.iter().map(|one| (one.mark(), &*one.name)).collect();
+        all.sort();
+        let (marks, names): (Vec<_>, Vec<_>) = all.into_iter().unzip();
+        (marks.join(" "), names.join(" "))
     }
 
     /// The token with that hash, unless it has expired. Compares all entries completely, so that
@@ -141,7 +163,19 @@ impl Entry {
         format!("{}:{}", self.right, hex(beginning))
     }
 
-    fn parse(line: &str) -> Result<Self, String> {
+    /// What revokes it.
+    pub fn revocation(&self) -> Revocation {
+        self.hash.first_chunk().map_or(0, |half| Revocation::from_be_bytes(*half))
+    }
+
+    pub(super) fn line(&self) -> String {
+        let Self { right, name, hash, ends_s, prefixes } = self;
+        let ends = ends_s.map_or_else(|| "never".to_owned(), |s| s.to_string());
+        let limits = if prefixes.is_empty() { "" } else { " " };
+        format!("{right} {name} {} {ends}{limits}{}", hex(hash), prefixes.join(","))
+    }
+
+    pub(super) fn parse(line: &str) -> Result<Self, String> {
         const FORM: &str = "a line must be: right name sha-256 end [prefix,prefix…]";
         let words: Vec<&str> = line.split_whitespace().collect();
         let [right, name, hash, ends, limits @ ..] = words.as_slice() else {
@@ -166,6 +200,11 @@ impl Entry {
         };
         Ok(Self { right, name: (*name).to_owned(), hash, ends_s, prefixes })
     }
+}
+
+pub(super) fn revocation_in(line: &str) -> Option<Revocation> {
+    let digits = line.strip_prefix(REVOKED).filter(|digits| digits.len() == 32)?;
+    Revocation::from_str_radix(digits, 16).ok()
 }
 
 /// Checks the name of a token.
@@ -218,13 +257,14 @@ mod tests {
         let prefixes = vec!["web/".to_owned(), "mails".to_owned()];
         let limited = Entry { prefixes, ..entry("web", 1, None) };
         let entries = vec![entry("ci", 7, None), entry("bot@x", 255, Some(9)), limited];
-        let list = TokenList { entries };
+        let list = TokenList { entries, revoked: vec![u128::MAX, 7] };
         assert_eq!(TokenList::parse(&list.print()), Ok(list));
     }
 
     #[test]
     fn a_token_counts_until_its_end() {
-        let list = TokenList { entries: vec![entry("a", 1, None), entry("b", 2, Some(100))] };
+        let entries = vec![entry("a", 1, None), entry("b", 2, Some(100))];
+        let list = TokenList { entries, revoked: Vec::new() };
         assert_eq!(list.find(&[1; 32], u64::MAX).map(|e| e.name.as_str()), Some("a"));
         assert!(list.find(&[2; 32], 99).is_some());
         assert!(list.find(&[2; 32], 100).is_none());
@@ -269,7 +309,7 @@ mod tests {
     #[test]
     fn lists_are_known_by_their_marks_in_any_order() {
         let (a, b) = (entry("a", 1, None), entry("b", 2, Some(9)));
-        let list = |entries: Vec<Entry>| TokenList { entries }.marks();
+        let list = |entries: Vec<Entry>| TokenList { entries, revoked: Vec::new() }.marks().0;
         assert_eq!(list(vec![a.clone(), b.clone()]), "writer:01010101 writer:02020202");
         assert_eq!(list(vec![b.clone(), a.clone()]), list(vec![a.clone(), b]));
         assert_ne!(list(vec![Entry { right: Right::Admin, ..a.clone() }]), list(vec![a]));

@@ -1,5 +1,6 @@
 //! Builds a valid configuration from the given values, or reports all problems.
 
+use super::all_roles;
 use super::cache::cache;
 use super::identity::{
     NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, join, neighbours,
@@ -41,7 +42,7 @@ impl Resolved {
         let stem: String =
             self.host_name.chars().filter(|c| is_id_letter(*c)).take(NODE_ID_MAX - 9).collect();
         let stem = stem.trim_start_matches(['.', '_', '-']);
-        let stem = if stem.is_empty() { self.config.role.as_str() } else { stem };
+        let stem = if stem.is_empty() { self.config.node_type() } else { stem };
         format!("{stem}-{random:08x}")
     }
 
@@ -65,39 +66,42 @@ impl Resolved {
 /// # Errors
 /// All problems at once.
 pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
-    let host_name = inputs.host_name.clone();
-    let mut values = Values::collect(inputs);
-    let config = build(&mut values, &host_name);
+    let mut values = Values::collect(inputs.clone());
+    let config = build(&mut values, &inputs);
     let warnings = std::mem::take(&mut values.warnings);
     if !values.problems.is_empty() {
         return Err(Refused { problems: values.problems, warnings });
     }
-    Ok(Resolved { config, settings: values.settings(), warnings, host_name })
+    Ok(Resolved { config, settings: values.settings(), warnings, host_name: inputs.host_name })
 }
 
 /// What is valid of a refused configuration, so that the node can tell the others why it does not start. A
 /// missing name is empty, a missing port 0. It must not be used to run a node.
-pub fn salvage(inputs: Inputs) -> NodeConfig {
-    let host_name = inputs.host_name.clone();
-    build(&mut Values::collect(inputs), &host_name)
+pub fn salvage(inputs: &Inputs) -> NodeConfig {
+    build(&mut Values::collect(inputs.clone()), inputs)
 }
 
 /// Reads all values. Whatever is missing or not valid is added to the problems, and replaced.
-fn build(values: &mut Values, host_name: &str) -> NodeConfig {
+fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
+    let (host_name, has_all_roles) = (&inputs.host_name, all_roles::is_all(values));
     let role = role(values);
-    let node_id = node_id(values);
+    let node_id = node_id(values, host_name);
     let host = host(values);
     let port = port(values);
-    let advertise = advertise(values, &host, port, host_name);
+    let advertise = advertise(values, &host, port, inputs);
+    if has_all_roles {
+        all_roles::check(values, &host, advertise.as_ref());
+    }
     let join = join(values, &host);
     let (peers, cluster) = neighbours(values, advertise.as_ref(), &host, !join.is_empty());
     let data_dir = data_dir(values, role, node_id.as_deref(), host_name, port);
-    if role == Some(Role::Lock) {
+    if role == Some(Role::Lock) && !has_all_roles {
         // It does not use Redis, and may not have its secret.
         values.forget_unreadable(Key::RedisPasswordFile, Key::RedisUsername);
     }
     let redis = redis(values);
-    let store = store(values, role, redis.as_ref());
+    // The cache accepts the fewest kinds of Redis.
+    let store = store(values, if has_all_roles { Some(Role::Cache) } else { role }, redis.as_ref());
     let count_from = count_from(values);
     let timers = timers(values);
     let cache = cache(values);
@@ -112,6 +116,7 @@ fn build(values: &mut Values, host_name: &str) -> NodeConfig {
     NodeConfig {
         node_id: node_id.unwrap_or_default(),
         role: role.unwrap_or(Role::Lock),
+        has_all_roles,
         host,
         port: port.unwrap_or_default(),
         resp_public_address: resp_public_address(values),

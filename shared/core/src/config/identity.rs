@@ -5,16 +5,22 @@ use std::net::IpAddr;
 use super::address::{
     absolute_hosts, is_loopback, is_unspecified, parse_host, parse_list, parse_port, with_brackets,
 };
+use super::all_roles::{self, is_all};
 use super::problem::shown;
-use super::values::Values;
-use super::{AUTO, Address, Key, spelt};
-use crate::node::{MEMBERS_MAX, Role};
+use super::values::{Inputs, Values};
+use super::{AUTO, Address, DEFAULT_PORT, Key, spelt};
+use crate::node::{ALL_ROLES, MEMBERS_MAX, Role};
 
 /// Maximum length of a NODE_ID in bytes.
 pub(super) const NODE_ID_MAX: usize = 64;
 
 pub(super) fn role(values: &mut Values) -> Option<Role> {
-    const FIX: &str = "--node-type lock (or queue, or cache), or NODE_TYPE=lock in the .env file";
+    const FIX: &str =
+        "--node-type lock (or queue, cache, or all), or NODE_TYPE=lock in the .env file";
+    if is_all(values) {
+        values.settle(Key::NodeType, ALL_ROLES);
+        return Some(Role::Lock);
+    }
     let given = values.require(Key::NodeType, "says what the node does", FIX)?;
     let role = values.read(Key::NodeType, None, FIX, |text| {
         match Role::parse(&text.to_ascii_lowercase()) {
@@ -45,9 +51,16 @@ pub(super) fn parse_id(text: &str) -> Result<String, String> {
     Err(format!("{} is not a node id", shown(text)))
 }
 
-pub(super) fn node_id(values: &mut Values) -> Option<String> {
+pub(super) fn node_id(values: &mut Values, host_name: &str) -> Option<String> {
     const FIX: &str = "1 to 64 letters, digits, '.', '_' and '-', such as NODE_ID=lock-node-1; \
                        or NODE_ID=auto";
+    if is_all(values)
+        && values.get(Key::NodeId).is_none()
+        && let Some(name) = all_roles::node_id(host_name)
+    {
+        values.settle(Key::NodeId, &name);
+        return Some(name);
+    }
     let given = values.require(Key::NodeId, "names the node", FIX)?;
     values.settle(Key::NodeId, given.value);
     values.read(Key::NodeId, None, FIX, |text| parse_id(text).map(Some))
@@ -56,14 +69,18 @@ pub(super) fn node_id(values: &mut Values) -> Option<String> {
 pub(super) fn host(values: &mut Values) -> String {
     const FIX: &str = "a host name or an IP address without a port, such as NODE_HOST=127.0.0.1, \
                        or 0.0.0.0 for every address of this machine";
-    let default = || "127.0.0.1".to_owned();
-    let host = values.read(Key::NodeHost, default(), FIX, parse_host);
+    let default = all_roles::host(values).filter(|_| is_all(values)).unwrap_or("127.0.0.1");
+    let host = values.read(Key::NodeHost, default.to_owned(), FIX, parse_host);
     values.settle(Key::NodeHost, &host);
     host
 }
 
 pub(super) fn port(values: &mut Values) -> Option<u16> {
     const FIX: &str = "NODE_PORT=8001, a port that nothing else on this machine uses";
+    if is_all(values) && values.get(Key::NodePort).is_none() {
+        values.settle(Key::NodePort, DEFAULT_PORT.to_string());
+        return Some(DEFAULT_PORT);
+    }
     let given = values.require(Key::NodePort, "is where the node listens", FIX)?;
     values.settle(Key::NodePort, given.value);
     values.read(Key::NodePort, None, FIX, |text| parse_port(text).map(Some))
@@ -89,7 +106,7 @@ pub(super) fn advertise(
     values: &mut Values,
     host: &str,
     port: Option<u16>,
-    host_name: &str,
+    inputs: &Inputs,
 ) -> Option<Address> {
     const FIX: &str = "the address of this node in PEER_ADDRESSES of the other nodes, such as \
          NODE_ADVERTISE=node_lock_1:8001";
@@ -115,8 +132,13 @@ pub(super) fn advertise(
             }
             Ok(Some(parsed))
         })
+    } else if is_unspecified(host)
+        && is_all(values)
+        && let Some(own) = all_roles::own_address(values, inputs, port)
+    {
+        Some(own)
     } else if is_unspecified(host) {
-        let place = values.place(Key::NodeHost);
+        let (place, host_name) = (values.place(Key::NodeHost), &inputs.host_name);
         if let Ok(name) = parse_host(host_name) {
             let address = Address { host: name, port };
             values.warn_of(
@@ -226,7 +248,8 @@ pub(super) fn neighbours(
     let names_itself = values.get(Key::NodeId).is_some_and(|given| given.value == AUTO);
     if peers.is_empty() && !joins && !names_itself && values.problems.len() == problems_before {
         let place = values.place(Key::PeerAddresses);
-        values.warn(&place, "PEER_ADDRESSES lists no other node: this node forms a cluster of one");
+        let key = if is_all(values) { Key::Join } else { Key::PeerAddresses }.name();
+        values.warn(&place, format!("{key} lists no other node: this node forms a cluster of one"));
     }
     let text = |list: &[Address]| list.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
     values.settle(Key::PeerAddresses, text(&peers));
@@ -278,7 +301,7 @@ pub(super) fn data_dir(
     port: Option<u16>,
 ) -> String {
     const FIX: &str = "an absolute path, such as DATA_DIR=/var/lib/dsync";
-    let role = role.map_or("unknown", Role::as_str);
+    let role = if is_all(values) { ALL_ROLES } else { role.map_or("unknown", Role::as_str) };
     let default = match (node_id, port) {
         (Some(AUTO), Some(port)) => {
             let host: String = host_name.chars().filter(|c| is_id_letter(*c)).take(64).collect();

@@ -14,6 +14,7 @@
 
 mod address;
 mod agreement;
+mod all_roles;
 mod build;
 mod cache;
 mod identity;
@@ -33,6 +34,7 @@ mod tests;
 
 pub use address::{ADDRESSES_MAX, Address};
 pub use agreement::Agreement;
+pub use all_roles::{DEFAULT_PORT, addresses_to_route};
 pub use build::{AUTO, Resolved, resolve, salvage};
 pub use cache::CacheConfig;
 pub use key::Key;

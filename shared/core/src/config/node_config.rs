@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{CacheConfig, LimitsConfig, Security};
-use crate::node::Role;
+use crate::node::{ALL_ROLES, Role};
 use crate::unique_numbers::CountFrom;
 
 /// Where a role stores its state.
@@ -133,8 +133,10 @@ pub struct NodeConfig {
     /// NODE_ID: 1 to 64 letters, digits, `.`, `_` and `-`; safe as a directory name and in log
     /// lines.
     pub node_id: String,
-    /// Role of the node.
+    /// Role of the node; the first one, if it has all.
     pub role: Role,
+    /// `NODE_TYPE=all`: the process has every role, each with its configuration from [`Self::roles`].
+    pub has_all_roles: bool,
     /// NODE_HOST: the address to listen on, IPv6 without brackets.
     pub host: String,
     /// NODE_PORT.
@@ -182,6 +184,30 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
+    /// The configuration of each role in the process. Several have a folder each in DATA_DIR.
+    pub fn roles(&self) -> Vec<Self> {
+        if !self.has_all_roles {
+            return vec![self.clone()];
+        }
+        let of = |role| Self {
+            role,
+            store: if role == Role::Lock { Store::Raft } else { self.store },
+            data_dir: format!("{}/{role}", self.data_dir.trim_end_matches('/')),
+            ..self.clone()
+        };
+        Role::ALL.map(of).into()
+    }
+
+    /// `NODE_TYPE`.
+    pub const fn node_type(&self) -> &'static str {
+        if self.has_all_roles { ALL_ROLES } else { self.role.as_str() }
+    }
+
+    /// True for the one role of a process that does what all of them share.
+    pub fn is_first_role(&self) -> bool {
+        !self.has_all_roles || self.role == Role::Lock
+    }
+
     /// The address to listen on, `host:port`, with IPv6 in brackets. `localhost` becomes
     /// `127.0.0.1`: on machines where it resolves to `::1` first, the default endpoints could
     /// otherwise not reach the node.

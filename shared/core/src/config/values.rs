@@ -1,5 +1,7 @@
 //! Configuration values with their sources, and the precedence of these.
 
+use std::net::IpAddr;
+
 use super::problem::{Problem, Warning, one_line, shown};
 use super::{Key, Secret};
 use crate::vec_map::{VecMap, VecSet};
@@ -48,6 +50,8 @@ pub struct Inputs {
     pub problems: Vec<Problem>,
     /// Host name of this machine, which is advertised if the node listens on all addresses.
     pub host_name: String,
+    /// The addresses from [`super::addresses_to_route`], each with the one of this machine from which it is reached.
+    pub routes: Vec<(IpAddr, IpAddr)>,
     /// The contents of the files from [`files_to_read`], or why they cannot be read.
     pub texts: Vec<(String, Result<String, String>)>,
 }

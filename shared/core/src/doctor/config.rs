@@ -156,6 +156,7 @@ fn valid(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) ->
     let odd = warnings.iter().filter(|warning| warning.key != Some(Key::NodeAdvertise));
     let odd: Vec<String> = odd.map(config::Warning::to_string).collect();
     if !odd.is_empty() {
+        let role = config.as_ref().map_or(role.as_str(), |(config, _)| config.node_type());
         checks.push(
             Check::warn("DS-CONF-002", format!("{name} has suspicious settings"))
                 .evidence(odd)

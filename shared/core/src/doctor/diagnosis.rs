@@ -2,8 +2,8 @@
 
 use super::observations::Observations;
 use super::{
-    Category, Check, Report, Status, category, fixes, host, merge, network, queues, raft, redis,
-    reported, root, security, settings, stores, upgrade, write,
+    Category, Check, Report, Status, all_roles, category, fixes, host, merge, network, queues,
+    raft, redis, reported, root, security, settings, stores, upgrade, write,
 };
 
 /// The group of checks to run.
@@ -45,8 +45,7 @@ impl Scope {
     }
 }
 
-/// Derives the findings from the observations. If no node answers, only the network is checked.
-pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
+fn rules(observed: &Observations) -> Vec<Check> {
     let mut checks = network::checks(observed);
     checks.extend(raft::checks(observed));
     checks.extend(redis::checks(observed));
@@ -65,6 +64,13 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     }
     fixes::complete(observed, &mut checks);
     root::inherit_fixes(observed, &mut checks);
+    checks
+}
+
+/// Derives the findings from the observations. If no node answers, only the network is checked.
+pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
+    let checks =
+        if observed.has_all_roles() { all_roles::checks(observed, rules) } else { rules(observed) };
     let (mut shown, mut others): (Vec<Check>, Vec<Check>) =
         checks.into_iter().partition(|check| scope.shows(check));
     // Causes in another group are reported too: without a leader, no write succeeds.

@@ -14,6 +14,7 @@
 //! # Source
 //! The staged checks of `linkerd check` and of `rabbitmq-diagnostics`.
 
+mod all_roles;
 mod cache;
 mod catalog;
 mod clusters;

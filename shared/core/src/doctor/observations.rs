@@ -11,7 +11,7 @@ use crate::cache::eviction::Usage;
 use crate::error::Fault;
 use crate::format::Upgrade;
 use crate::name::Name;
-use crate::node::{ClusterId, Role};
+use crate::node::{ALL_ROLES, ClusterId, Role};
 
 /// Among the settings of a node: the other members of its Raft group, once one was added or removed.
 pub const PEERS_IN_FORCE: &str = "PEER_ADDRESSES in force";
@@ -364,4 +364,11 @@ pub struct Observations {
     pub probes: Vec<ClientProbe>,
     /// Why nodes have ended, as they told other nodes, or noted on this machine.
     pub exits: Vec<ExitReport>,
+}
+
+impl Observations {
+    /// Whether there are nodes with `NODE_TYPE=all`.
+    pub(super) fn has_all_roles(&self) -> bool {
+        self.nodes.iter().any(|node| node.setting("NODE_TYPE") == ALL_ROLES)
+    }
 }

@@ -75,6 +75,9 @@ fn role_of(observed: &Observations, name: &str) -> Option<Role> {
 /// True if the nodes of a role need the subject of `cause`.
 fn needs(observed: &Observations, role: Role, cause: &Check) -> bool {
     match &cause.subject {
+        Subject::Node(name) if observed.has_all_roles() && role_of(observed, name).is_some() => {
+            true
+        }
         // An address that nobody knows more of is worth suspecting only if something fails there.
         Subject::Node(name) => {
             role_of(observed, name).map_or(cause.status == Status::Fail, |its| its == role)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Fix;
 use super::observations::{NodeObservation, Observations};
 use super::{Check, Status, Subject, list};
-use crate::access::{TOKENS_FAILURE, TOKENS_LISTED};
+use crate::access::{TOKENS_FAILURE, TOKENS_LISTED, TOKENS_NAMED};
 use crate::config::{Agreement, Key};
 use crate::node::Role;
 
@@ -199,21 +199,39 @@ fn versions(nodes: &[NodeObservation]) -> Option<Check> {
     )
 }
 
-/// Another check reports lists that cannot be read.
+/// The tokens that only some nodes accept. Nobody knows which list is the latest, so none is advised: a copy of an old
+/// one would undo a change by hand. Another check reports lists that cannot be read.
 fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
-    let listed = |node: &NodeObservation| {
-        let is_read = !node.settings.contains_key(TOKENS_FAILURE);
-        node.settings.get(TOKENS_LISTED).filter(|_| is_read).cloned()
+    let has_list = |node: &&NodeObservation| {
+        node.settings.contains_key(TOKENS_LISTED) && !node.settings.contains_key(TOKENS_FAILURE)
     };
-    let (odd, usual) = odd_ones(nodes, listed, |_| false)?;
-    let said = odd.iter().chain([&usual]).map(|node| {
-        let count = listed(node).unwrap_or_default().split_whitespace().count();
-        format!("{}: {count} tokens in {}", node.node, node.setting("TOKENS_FILE"))
+    let nodes: Vec<&NodeObservation> = nodes.iter().filter(has_list).collect();
+    let (mut accepted, mut named) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    for node in &nodes {
+        let marks = || node.setting(TOKENS_LISTED).split_whitespace();
+        marks().for_each(|mark| accepted.entry(mark).or_default().push(*node));
+        // Earlier versions tell no names.
+        named.extend(marks().zip(node.setting(TOKENS_NAMED).split_whitespace()));
+    }
+    accepted.retain(|_, by| by.len() < nodes.len());
+    let name = |mark| named.get(mark).copied().unwrap_or(mark);
+    let refusing = |by: &[&NodeObservation]| -> Vec<&NodeObservation> {
+        nodes.iter().filter(|node| !by.contains(node)).copied().collect()
+    };
+    let said = accepted.iter().map(|(mark, by)| {
+        format!("{} is accepted by {}, but not by {}", name(*mark), names(by), names(&refusing(by)))
     });
-    let text = format!("{} and the other nodes have different lists of tokens", names(&odd));
-    Some(Check::warn("DS-SEC-009", text).at(&odd.first()?.node).evidence(said).fix(format!(
-        "copy the latest list, probably that of {}, to every node; if it is hard-linked or mounted \
-         as a single file, mount its folder instead",
-        usual.node
+    let (mark, by) = accepted.iter().next()?;
+    let (first, others) = (name(*mark), refusing(by));
+    let odd = if by.len() < others.len() { by.first() } else { others.first() }?;
+    let more = if accepted.len() > 1 {
+        format!(" and {} more", accepted.len() - 1)
+    } else {
+        String::new()
+    };
+    let text = format!("only some nodes accept the token {first}{more}");
+    Some(Check::warn("DS-SEC-009", text).at(&odd.node).evidence(said).fix(format!(
+        "if {first} must not be valid: dsctl token revoke {first}; otherwise add its line to the \
+         TOKENS_FILE of the others"
     )))
 }

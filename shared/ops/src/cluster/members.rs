@@ -2,13 +2,15 @@
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest};
-use dsync_core::node::{Role, same_node};
+use dsync_core::node::{ALL_ROLES, Role, same_node};
 use dsync_core::raft::change::{MemberRequest, MemberState, MemberView};
+use dsync_core::{Code, Effect};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::node::NodeRef;
-use crate::raft::{OfRole, group_route};
+use crate::raft::OfRole;
+use crate::raft::group_route::{self, GroupRoute};
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served};
 
@@ -45,8 +47,7 @@ impl Operation for Add {
     type Answer = ClusterMembers;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterMembers> {
-        let role = role_of(&self.nodes, self.of, backend).await?;
-        ask(role, MemberRequest::Add(self.nodes), backend).await
+        change(&self.nodes, self.of, MemberRequest::Add(self.nodes.clone()), backend).await
     }
 }
 
@@ -66,8 +67,7 @@ impl Operation for Remove {
     type Answer = ClusterMembers;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterMembers> {
-        let role = role_of(&self.nodes, self.of, backend).await?;
-        ask(role, MemberRequest::Remove(self.nodes), backend).await
+        change(&self.nodes, self.of, MemberRequest::Remove(self.nodes.clone()), backend).await
     }
 }
 
@@ -87,12 +87,99 @@ async fn role_of(nodes: &[String], of: OfRole, backend: &dyn Backend) -> Result<
     Ok(role)
 }
 
-async fn ask(
-    role: Option<Role>,
+async fn change(
+    nodes: &[String],
+    of: OfRole,
     request: MemberRequest,
     backend: &dyn Backend,
 ) -> Result<ClusterMembers> {
-    let group = group_route::of(role, backend).await?;
+    let all = group_route::of_all_roles(backend).await?;
+    if all.is_empty() {
+        let group = group_route::of(role_of(nodes, of, backend).await?, backend).await?;
+        return ask(&group, request, backend).await;
+    }
+    if of.role().is_some() {
+        return Err(Error::usage("a node with all roles is added and removed as a whole")
+            .hint(format!("nothing was done; leave {} out", backend.spell("role"))));
+    }
+    ask_all(&all, request, backend).await
+}
+
+/// Sends the request to each group in turn. A repetition does what is left.
+async fn ask_all(
+    groups: &[GroupRoute],
+    request: MemberRequest,
+    backend: &dyn Backend,
+) -> Result<ClusterMembers> {
+    let (mut answers, mut unknown) = (Vec::new(), None);
+    let is_removal = matches!(request, MemberRequest::Remove(_));
+    for group in groups {
+        match ask(group, request.clone(), backend).await {
+            Ok(members) => answers.push(members),
+            // An earlier request has not come so far, or further.
+            Err(error) if is_removal && error.fault.code == Code::NotFound => {
+                unknown.get_or_insert(error);
+            }
+            Err(mut error) if !answers.is_empty() && request != MemberRequest::Show => {
+                let more =
+                    format!("; only the {} nodes have the request: repeat it", roles_of(&answers));
+                error.fault.message.push_str(&more);
+                error.fault.effect = Effect::Unknown;
+                return Err(error);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    merged(answers).ok_or_else(|| unknown.unwrap_or_else(|| Error::unexpected("the cluster")))
+}
+
+fn roles_of<'a>(groups: impl IntoIterator<Item = &'a ClusterMembers>) -> String {
+    groups.into_iter().map(|group| group.role_name).collect::<Vec<_>>().join(" and ")
+}
+
+/// The groups of nodes with all roles as one: a node is a voter only if it is one in all of them. Pure.
+fn merged(groups: Vec<ClusterMembers>) -> Option<ClusterMembers> {
+    let mut items: Vec<ClusterMember> = Vec::new();
+    for member in groups.iter().flat_map(|group| &group.items) {
+        let Some(known) = items.iter_mut().find(|known| known.node == member.node) else {
+            items.push(member.clone());
+            continue;
+        };
+        known.state = if known.state == "voter" { member.state } else { known.state };
+        known.answers &= member.answers;
+        known.behind = known.behind.max(member.behind);
+    }
+    let mut advice: Vec<String> = groups.first()?.advice.clone();
+    let pending = groups.iter().find(|group| group.stuck.is_some());
+    let pending = pending.or_else(|| groups.iter().find(|group| group.pending.is_some()));
+    for ClusterMember { node, .. } in items.iter().filter(|_| pending.is_none()) {
+        let has = |group: &&ClusterMembers| group.items.iter().any(|one| one.node == *node);
+        if !groups.iter().all(|group| has(&group)) {
+            let roles = roles_of(groups.iter().filter(has));
+            advice
+                .push(format!("{node} is a member only as a {roles} node: add or remove it again"));
+        }
+    }
+    let stuck = pending.and_then(|group| group.stuck.clone());
+    let pending =
+        pending.and_then(|it| Some(format!("{}: {}", it.role_name, it.pending.as_ref()?)));
+    let first = groups.into_iter().next()?;
+    Some(ClusterMembers {
+        items,
+        role_name: ALL_ROLES,
+        role: None,
+        pending,
+        stuck,
+        advice,
+        ..first
+    })
+}
+
+async fn ask(
+    group: &GroupRoute,
+    request: MemberRequest,
+    backend: &dyn Backend,
+) -> Result<ClusterMembers> {
     let Served { reply, by } =
         backend.admin_at(&group.route, AdminRequest::Members(request)).await?;
     let AdminReply::Members(list) = reply else { return Err(Error::unexpected(&by)) };
@@ -111,7 +198,7 @@ async fn ask(
     Ok(ClusterMembers {
         items: list.members.into_iter().map(item).collect(),
         role_name: group.role.as_str(),
-        role: group.role,
+        role: Some(group.role),
         leader: by,
         last_index,
         pending: list.pending,
@@ -124,12 +211,12 @@ async fn ask(
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterMembers {
     items: Vec<ClusterMember>,
-    /// The role of its nodes.
+    /// The role of its nodes, or `all`.
     #[serde(rename = "role")]
     role_name: &'static str,
-    /// The same, for further requests.
+    /// The same, for further requests; `None`: all.
     #[serde(skip)]
-    pub role: Role,
+    pub role: Option<Role>,
     /// NODE_ID of the leader.
     leader: String,
     /// The last entry of its log.
@@ -143,7 +230,7 @@ pub struct ClusterMembers {
 }
 
 /// One member.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, JsonSchema)]
 struct ClusterMember {
     /// NODE_ID.
     node: String,
@@ -158,9 +245,14 @@ struct ClusterMember {
 }
 
 impl ClusterMembers {
-    /// The members of the group of this role, or else of the lock nodes.
+    /// The members of the group of this role, or else of the nodes with all roles, or else of the lock nodes.
     pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<Self> {
-        ask(role, MemberRequest::Show, backend).await
+        let all =
+            if role.is_none() { group_route::of_all_roles(backend).await? } else { Vec::new() };
+        if !all.is_empty() {
+            return ask_all(&all, MemberRequest::Show, backend).await;
+        }
+        ask(&group_route::of(role, backend).await?, MemberRequest::Show, backend).await
     }
 
     /// The addresses of the members that are not being removed.

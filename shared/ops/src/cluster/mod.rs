@@ -29,7 +29,7 @@ macro_rules! cluster_verbs {
             Status        derived  derived;
             Topology      derived  derived;
             Members       derived  derived;
-            Init          derived  derived;
+            Init          own      derived;
             Add           own      derived;
             Remove        own      derived;
             Accept        derived  derived;

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::upgrade_progress::RoleUpgrade;
 use super::{formats, survey};
-use crate::node::NodeReply;
+use crate::node::{NodeReply, count_nodes};
 use crate::view::{Cell, Severity, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
 
@@ -174,14 +174,13 @@ pub fn state_cell(state: &str) -> Cell {
 
 /// How many nodes answer, as a sentence.
 pub fn summary(replies: &[NodeReply<NodeInfo>]) -> String {
-    let up = replies.iter().filter(|one| one.answer.is_ok()).count();
-    let with_problems = replies
-        .iter()
-        .filter(|one| one.answer.as_ref().is_ok_and(|i| !i.problems.is_empty()))
-        .count();
+    let count = |is: fn(&NodeReply<NodeInfo>) -> bool| {
+        count_nodes(replies.iter().filter(|one| is(one)).map(|one| &one.known))
+    };
+    let with_problems = count(|one| one.answer.as_ref().is_ok_and(|i| !i.problems.is_empty()));
     let problems = match with_problems {
         0 => String::new(),
         n => format!(", {n} with problems"),
     };
-    format!("{up} of {} nodes answer{problems}.", replies.len())
+    format!("{} of {} nodes answer{problems}.", count(|one| one.answer.is_ok()), count(|_| true))
 }

@@ -1,5 +1,6 @@
 //! Asks all nodes at the same time. A node that does not answer is part of the result.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
@@ -29,6 +30,13 @@ pub fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
 pub async fn node_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
     let known = backend.nodes().await?;
     Ok(node_infos_of(backend, known).await)
+}
+
+/// The same for what the roles of a process share, such as its log: a node with all roles is there once.
+pub async fn processes(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
+    let (mut all, mut met) = (node_infos(backend).await?, BTreeSet::new());
+    all.retain(|one| met.insert((one.known.node.clone(), one.known.address.clone())));
+    Ok(all)
 }
 
 /// The information of these nodes and of nodes that they name, and of all endpoints that answer: they

@@ -147,7 +147,10 @@ impl ClusterTopology {
             node: one.node.clone(),
             role: one.role.map(Role::as_str),
             address: one.address.clone(),
-            part: parts.iter().find_map(|part| part.played_by(one.node.as_deref()?)),
+            part: parts
+                .iter()
+                .filter(|part| one.role.is_none_or(|role| role == part.role))
+                .find_map(|part| part.played_by(one.node.as_deref()?)),
             expected: planned(one),
         };
         let group = |part: &Part<'_>| TopologyGroup {

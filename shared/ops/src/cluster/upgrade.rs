@@ -92,6 +92,13 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
             .hint("nodes of an earlier version do not: upgrade them one by one"));
     }
     if args.finish {
+        // The roles of one process can only go back together, so none goes ahead while another cannot.
+        if replies.iter().any(|one| one.answer.as_ref().is_ok_and(NodeInfo::has_all_roles)) {
+            if !refused.is_empty() {
+                return Err(refused.swap_remove(0));
+            }
+            told.iter().try_for_each(|one| one.upgrade.check())?;
+        }
         for one in &mut told {
             match finish(one, backend).await {
                 Ok(()) => {}

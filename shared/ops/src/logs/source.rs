@@ -6,7 +6,7 @@ use dsync::api::{AdminReply, AdminRequest, LOGS_MAX, LogLevel, LogPage};
 use dsync_core::Fault;
 
 use super::{Kind, Logged};
-use crate::cluster::survey::node_infos;
+use crate::cluster::survey::processes;
 use crate::doctor::observations::ahead;
 use crate::node::{NodeRef, NodeRoute};
 use crate::{Backend, Error, Result, Served, human};
@@ -76,7 +76,7 @@ impl LogPosition {
 /// The nodes that the user named, or else all known nodes.
 pub async fn all(named: &[String], backend: &dyn Backend) -> Result<Vec<Source>> {
     if named.is_empty() {
-        let said = node_infos(backend).await?.into_iter();
+        let said = processes(backend).await?.into_iter();
         let sources = said.map(|one| Source {
             // A node that has just failed to identify itself is not asked again immediately.
             refusal: one.answer.err(),

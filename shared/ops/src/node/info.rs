@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, PeerView};
+use dsync_core::node::{ALL_ROLES, Role};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -29,8 +30,20 @@ impl WhichNode {
             Some(node) => backend.route_to_named(node)?,
             None => NodeRoute::default(),
         };
-        let Served { reply, by } = backend.admin_at(&route, AdminRequest::NodeInfo).await?;
-        if let AdminReply::Node(info) = reply { Ok(*info) } else { Err(Error::unexpected(&by)) }
+        let ask = async |role| {
+            let route = route.clone().in_role(role);
+            let Served { reply, by } = backend.admin_at(&route, AdminRequest::NodeInfo).await?;
+            if let AdminReply::Node(info) = reply { Ok(*info) } else { Err(Error::unexpected(&by)) }
+        };
+        let mut info = ask(None).await?;
+        // Only a node that is asked directly speaks for all its roles.
+        if info.has_all_roles() && route.target.is_some() {
+            info = ask(Some(Role::Lock)).await?;
+            for role in [Role::Queue, Role::Cache] {
+                info.add_role(ask(Some(role)).await?);
+            }
+        }
+        Ok(info)
     }
 }
 
@@ -47,7 +60,9 @@ impl Operation for Info {
     type Answer = NodeDetails;
 
     async fn run(self, backend: &dyn Backend) -> Result<NodeDetails> {
-        Ok(NodeDetails::of(&self.node.info(backend).await?))
+        let info = self.node.info(backend).await?;
+        let role = if info.has_all_roles() { ALL_ROLES } else { info.role.as_str() };
+        Ok(NodeDetails { role, ..NodeDetails::of(&info) })
     }
 }
 
@@ -56,7 +71,7 @@ impl Operation for Info {
 pub struct NodeDetails {
     /// Its NODE_ID.
     node: String,
-    /// `lock`, `queue` or `cache`.
+    /// `lock`, `queue`, `cache` or `all`.
     role: &'static str,
     /// `serving`, or why it does not serve: `forming`, `joining`, `no-leader`, …
     state: String,

@@ -8,7 +8,7 @@ mod version;
 
 pub use config::{Config, NodeConfig};
 pub use info::{Info, NodeDetails, WhichNode};
-pub use reply::{NodeRef, NodeReply, UnreachableNode};
+pub use reply::{NodeRef, NodeReply, UnreachableNode, count_nodes};
 pub use route::NodeRoute;
 pub use version::{NodeVersion, Version};
 

@@ -1,5 +1,7 @@
 //! A node that is known of, and what it answers.
 
+use std::collections::BTreeSet;
+
 use dsync_core::Fault;
 use dsync_core::node::Role;
 use schemars::JsonSchema;
@@ -58,6 +60,11 @@ impl NodeRef {
             _ => self.address == other.address,
         }
     }
+}
+
+/// The number of nodes among these, where one with all roles counts once.
+pub fn count_nodes<'a>(all: impl IntoIterator<Item = &'a NodeRef>) -> usize {
+    all.into_iter().map(|one| (&one.node, &one.address)).collect::<BTreeSet<_>>().len()
 }
 
 impl<T> NodeReply<T> {

@@ -1,6 +1,8 @@
 //! How a request reaches one node.
 
 use dsync::Client;
+use dsync::api::target_of;
+use dsync_core::node::Role;
 
 /// The route to one node. The default leads to whichever node the backend asks first.
 #[derive(Debug, Clone, Default)]
@@ -9,11 +11,29 @@ pub struct NodeRoute {
     pub direct: Option<Client>,
     /// The node that must answer; `None`: the first that gets the request.
     pub target: Option<String>,
+    /// The role that is meant, should that node have all.
+    pub role: Option<Role>,
 }
 
 impl NodeRoute {
     /// Through any node, which forwards only to names and addresses that it knows.
     pub fn forwarded(target: impl Into<String>) -> Self {
-        Self { direct: None, target: Some(target.into()) }
+        Self { target: Some(target.into()), ..Self::default() }
+    }
+
+    /// The same route to that role of the node.
+    #[must_use]
+    pub fn in_role(self, role: Option<Role>) -> Self {
+        Self { role, ..self }
+    }
+
+    /// The target of an admin request.
+    pub fn admin_target(&self) -> Option<String> {
+        target_of(self.target.as_deref(), self.role)
+    }
+
+    /// The route for a directory that has every role of every node.
+    pub fn for_directory() -> Self {
+        Self::default().in_role(Some(Role::Lock))
     }
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest};
+use dsync_core::node::ALL_ROLES;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -94,7 +95,7 @@ pub struct Change {
     pub message: String,
     /// The node that made the change.
     pub served_by: String,
-    /// The role of the group's nodes.
+    /// The role of the group's nodes, or `all`.
     pub role: &'static str,
 }
 
@@ -104,8 +105,32 @@ async fn change(
     node: String,
     of: OfRole,
 ) -> Result<Change> {
-    let group = group_route::of_node(&node, of.role(), backend).await?;
-    let Served { reply, by } = backend.admin_at(&group.route, request).await?;
-    let AdminReply::Done(message) = reply else { return Err(Error::unexpected(&by)) };
-    Ok(Change { node, message, served_by: by, role: group.role.as_str() })
+    let mut groups =
+        if of.role().is_none() { group_route::of_all_roles(backend).await? } else { Vec::new() };
+    if groups.is_empty() {
+        groups.push(group_route::of_node(&node, of.role(), backend).await?);
+    }
+    let (mut done, mut served_by, mut failure) = (Vec::new(), String::new(), None);
+    // A refusal in one group does not stop the others, so that a second run does the rest.
+    for group in &groups {
+        let label = if groups.len() > 1 { format!("{}: ", group.role) } else { String::new() };
+        match backend.admin_at(&group.route, request.clone()).await {
+            Ok(Served { reply: AdminReply::Done(message), by }) => {
+                done.push(format!("{label}{message}"));
+                served_by = by;
+            }
+            Ok(Served { by, .. }) => return Err(Error::unexpected(&by)),
+            Err(mut error) => {
+                error.fault.message.insert_str(0, &label);
+                failure.get_or_insert(error);
+            }
+        }
+    }
+    let (message, role) =
+        (done.join("; "), if let [one] = &groups[..] { one.role.as_str() } else { ALL_ROLES });
+    match failure {
+        None => Ok(Change { node, message, served_by, role }),
+        Some(error) if done.is_empty() => Err(error),
+        Some(error) => Err(error.hint(format!("the other roles are done: {message}"))),
+    }
 }

@@ -28,6 +28,20 @@ pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<GroupRoute>
     place(&group::group(backend, role).await?, backend)
 }
 
+/// Every group, if the nodes have all roles: a change of a node is then one of each. Otherwise none.
+///
+/// # Errors
+/// `Unavailable`: no node of one of them answers.
+pub async fn of_all_roles(backend: &dyn Backend) -> Result<Vec<GroupRoute>> {
+    let known = backend.nodes().await?;
+    let has = |node: &NodeRef, role| known.contains(&NodeRef { role: Some(role), ..node.clone() });
+    if !known.iter().any(|node| Role::ALL.into_iter().all(|role| has(node, role))) {
+        return Ok(Vec::new());
+    }
+    let groups = group::groups(backend, None).await?;
+    groups.iter().filter(|group| !group.elsewhere).map(|group| place(group, backend)).collect()
+}
+
 /// The group that a node belongs to.
 ///
 /// # Errors
@@ -38,8 +52,12 @@ pub(super) async fn of_node(
     backend: &dyn Backend,
 ) -> Result<GroupRoute> {
     let groups = group::groups(backend, None).await?;
-    let role =
-        agreed(&format!("{node} is"), role_in(&groups, node), named, &backend.spell("role"))?;
+    let role = agreed(
+        &format!("{node} is"),
+        role_in(&groups, node, named),
+        named,
+        &backend.spell("role"),
+    )?;
     let Some(role) = role else { return place(group::main(&groups)?, backend) };
     match groups.into_iter().find(|group| group.role == role) {
         Some(found) => place(group::main(&[found])?, backend),
@@ -54,13 +72,20 @@ pub(super) async fn of_node(
 pub(super) async fn is_of(node: &str, named: Option<Role>, backend: &dyn Backend) -> Result<()> {
     if named.is_some() {
         let groups = group::groups(backend, None).await?;
-        agreed(&format!("{node} is"), role_in(&groups, node), named, &backend.spell("role"))?;
+        agreed(
+            &format!("{node} is"),
+            role_in(&groups, node, named),
+            named,
+            &backend.spell("role"),
+        )?;
     }
     Ok(())
 }
 
-fn role_in(groups: &[Group], node: &str) -> Option<Role> {
-    groups.iter().find(|group| group.has(node)).map(|group| group.role)
+/// The role of a node: the `named` one, if it has several.
+fn role_in(groups: &[Group], node: &str, named: Option<Role>) -> Option<Role> {
+    let mut roles = groups.iter().filter(|group| group.has(node)).map(|group| group.role);
+    roles.clone().find(|role| Some(*role) == named).or_else(|| roles.next())
 }
 
 fn place(group: &Group, backend: &dyn Backend) -> Result<GroupRoute> {

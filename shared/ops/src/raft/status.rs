@@ -40,7 +40,7 @@ impl Operation for Status {
 /// The Raft status of the named node.
 async fn of_node(node: &str, role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
     group_route::is_of(node, role, backend).await?;
-    let route = backend.route_to_named(node)?;
+    let route = backend.route_to_named(node)?.in_role(role);
     let served = backend.admin_at(&route, AdminRequest::RaftStatus).await;
     let Served { reply, by } = served.map_err(|error| {
         if error.fault.code == Code::WrongRole { error.because(Reason::NoRaftGroup) } else { error }

@@ -17,6 +17,9 @@ use super::{NodeAnswer, NodeClient, NodeRequest, NodeResponse, RequestHeader};
 pub trait ServiceRequest: Clone + Send + Sync {
     /// The type of its reply.
     type Reply: Send;
+    /// Any node that reaches its role can answer it: it is not about the node that gets it.
+    #[doc(hidden)]
+    const IS_FOR_A_ROLE: bool = true;
 
     /// Its description: right, idempotency, metric label and format.
     fn spec(&self) -> Spec;

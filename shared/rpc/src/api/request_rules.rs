@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dsync_core::access::ClusterTokens;
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::edit::WITH_EDITS;
@@ -109,6 +110,7 @@ impl ServiceRequest for LockRequest {
 
 impl ServiceRequest for AdminRequest {
     type Reply = AdminReply;
+    const IS_FOR_A_ROLE: bool = false;
 
     fn spec(&self) -> Spec {
         const fn spec(
@@ -155,6 +157,10 @@ impl ServiceRequest for AdminRequest {
             }
             Self::Init | Self::Found(_) => spec("cluster init", Admin, NotIdempotent, Format(4)),
             Self::Accept(_) => spec("cluster accept", Admin, Idempotent, Format(4)).slow(),
+            Self::Tokens(change) if change.list.is_empty() => {
+                spec("token list", Admin, ReadOnly, Format(4)).unaudited()
+            }
+            Self::Tokens(_) => spec("token", Admin, Idempotent, Format(4)),
             Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
             Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
             Self::Members(MemberRequest::Show) => read("cluster members", Kind::Admin, Format(3)),
@@ -175,6 +181,9 @@ impl ServiceRequest for AdminRequest {
     fn audit_subject(&self) -> Option<String> {
         if let Self::Members(MemberRequest::Add(nodes) | MemberRequest::Remove(nodes)) = self {
             return Some(nodes.join(" "));
+        }
+        if let Self::Tokens(change) = self {
+            return Some(ClusterTokens::parse(&change.list).ok()?.summary());
         }
         if let Self::Found(of) | Self::Accept(of) = self {
             return Some(of.role.to_string());

@@ -43,6 +43,8 @@ pub(super) enum AttemptError {
 pub(super) enum Verdict<T> {
     Final(NodeAnswer<T>),
     Again(NodeAnswer<T>),
+    /// That endpoint has no way to the role, and another one may.
+    Elsewhere,
 }
 
 /// One call with all of its attempts.
@@ -64,6 +66,8 @@ pub(super) struct CallInProgress<'a> {
     pause: Duration,
     /// The last connection error of each endpoint.
     failures: Vec<ConnectError>,
+    /// The endpoints that have no way to the role.
+    pub(super) useless: Vec<String>,
     /// The last refusal by a node that was reached.
     refusal: Option<Fault>,
     /// An attempt that may have been executed: the address and the error.
@@ -99,6 +103,7 @@ impl<'a> CallInProgress<'a> {
             turn: 0,
             pause: PAUSE_MIN,
             failures: Vec::new(),
+            useless: Vec::new(),
             refusal: None,
             in_doubt: None,
             broke: Vec::new(),
@@ -171,7 +176,8 @@ impl<'a> CallInProgress<'a> {
                 let asked = lane.connection.greeting().id.as_str();
                 if let Some(affinity) = self.affinity
                     && self.head.target.is_none()
-                    && answer.served_by != asked
+                    && (answer.served_by != asked
+                        || !self.useless.is_empty() && answer.result.is_ok())
                 {
                     Routes::follow(routes, affinity, &answer.served_by, &answer.address);
                 }
@@ -225,8 +231,21 @@ impl<'a> CallInProgress<'a> {
         Ok(())
     }
 
-    pub(super) fn classify<T>(&mut self, answer: NodeAnswer<T>) -> Verdict<T> {
+    pub(super) fn classify<R: ServiceRequest>(
+        &mut self,
+        link: &Link,
+        answer: NodeAnswer<R::Reply>,
+    ) -> Verdict<R::Reply> {
         let Err(fault) = &answer.result else { return Verdict::Final(answer) };
+        if fault.code == Code::WrongRole && R::IS_FOR_A_ROLE && self.head.target.is_none() {
+            self.useless.push(link.address().to_owned());
+            if self.client.routes.config.endpoints.iter().all(|one| self.useless.contains(one)) {
+                return Verdict::Final(self.mark_uncertain(answer));
+            }
+            // If no other endpoint answers, that is an outage: the role may well be there.
+            self.refusal.get_or_insert_with(|| Fault::unavailable(fault.message.clone()));
+            return Verdict::Elsewhere;
+        }
         if !fault.retryable || fault.effect == Effect::Done {
             return Verdict::Final(answer);
         }
@@ -288,7 +307,10 @@ impl<'a> CallInProgress<'a> {
 
     /// Whether retrying is useless.
     pub(super) fn is_over(&self) -> bool {
-        let all_failed = self.failures.len() >= self.client.routes.config.endpoints.len();
+        let has_failed = |address: &String| {
+            self.useless.contains(address) || self.failures.iter().any(|it| it.address == *address)
+        };
+        let all_failed = self.client.routes.config.endpoints.iter().all(has_failed);
         let hopeless = self.failures.iter().all(|error| error.class.is_wrong());
         let gives_up = match self.client.gives_up {
             GivesUp::Never => false,

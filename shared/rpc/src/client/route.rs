@@ -74,8 +74,19 @@ impl Routes {
     }
 
     /// The link for an attempt. The first attempt goes to the node in charge; `turn` is the number
-    /// of failures of this call.
-    pub(super) fn pick(&self, affinity: Option<Affinity>, turn: usize) -> Option<Arc<Link>> {
+    /// of failures of this call, and `useless` are the endpoints that have no way to its role.
+    pub(super) fn pick(
+        &self,
+        affinity: Option<Affinity>,
+        turn: usize,
+        useless: &[String],
+    ) -> Option<Arc<Link>> {
+        if !useless.is_empty() {
+            // The current endpoint stays: it may be the only one for calls to another role.
+            let is_left = |link: &&Arc<Link>| useless.iter().all(|one| one != link.address());
+            let left: Vec<_> = self.endpoints.iter().filter(is_left).collect();
+            return left.get(turn.checked_rem(left.len())?).copied().cloned();
+        }
         if turn == 0
             && let Some(direct) = self.direct_to(affinity)
         {

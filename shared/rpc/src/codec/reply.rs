@@ -76,6 +76,7 @@ impl Reply for PeerResponse {
             Self::Cache(_) => Self::Cache(Err(fault)),
             Self::Ends(_) => Self::Ends(Err(fault)),
             Self::Exits(_) => Self::Exits(Err(fault)),
+            Self::Tokens(_) => Self::Tokens(Err(fault)),
         }
     }
 
@@ -85,6 +86,7 @@ impl Reply for PeerResponse {
             Self::Raft(result) => result.as_mut().err(),
             Self::Cache(result) => result.as_mut().err(),
             Self::Ends(result) | Self::Exits(result) => result.as_mut().err(),
+            Self::Tokens(result) => result.as_mut().err(),
         }
     }
 }

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use bytes::BytesMut;
 use dsync_core::access::Member;
 use dsync_core::doctor::LookUp;
+use dsync_core::node::Role;
 use parking_lot::RwLock;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
@@ -24,7 +25,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, client, server
 
 use super::Token;
 use super::prefixed::Prefixed;
-use super::trust::{Trust, Verifier, member_in};
+use super::trust::{Trust, Verifier, member_in, members_in};
 use crate::dial::whole_ms;
 use crate::net::{Listener, Net, Network, Stream};
 use crate::protocol_sniff::begins_tls;
@@ -294,6 +295,24 @@ fn for_web(me: Arc<Credentials>) -> ServerConfig {
 ///
 /// `None`: the connection is not encrypted, or the caller is a client.
 pub fn member_of(stream: &Stream) -> Option<Member> {
+    member_in(certificate_of(stream)?)
+}
+
+/// The same node in that role, if its certificate has the role; else as [`member_of`].
+pub fn member_as(stream: &Stream, role: Option<Role>) -> Option<Member> {
+    let all = members_in(certificate_of(stream)?);
+    let first = all.first()?.clone();
+    let wanted = Member { role: role.unwrap_or(first.role), ..first.clone() };
+    Some(if all.contains(&wanted) { wanted } else { first })
+}
+
+/// The connection that carries an accepted one; `None`: it is not encrypted.
+pub(crate) fn below_tls(stream: &mut Stream) -> Option<&mut Stream> {
+    let stream: &mut dyn Any = &mut **stream;
+    Some(&mut stream.downcast_mut::<server::TlsStream<Prefixed>>()?.get_mut().0.stream)
+}
+
+fn certificate_of(stream: &Stream) -> Option<&CertificateDer<'static>> {
     let stream: &dyn Any = &**stream;
     let dialed = stream.downcast_ref::<client::TlsStream<Stream>>();
     let accepted = stream.downcast_ref::<server::TlsStream<Prefixed>>();
@@ -302,5 +321,5 @@ pub fn member_of(stream: &Stream) -> Option<Member> {
         (_, Some(stream)) => stream.get_ref().1.peer_certificates(),
         (None, None) => None,
     };
-    member_in(shown?.first()?)
+    shown?.first()
 }

@@ -154,6 +154,12 @@ pub fn member_in(certificate: &CertificateDer<'_>) -> Option<Member> {
     name_in(&EndEntityCert::try_from(certificate).ok()?)
 }
 
+/// All nodes in a certificate: a process with all roles is named in each.
+pub fn members_in(certificate: &CertificateDer<'_>) -> Vec<Member> {
+    let Ok(leaf) = EndEntityCert::try_from(certificate) else { return Vec::new() };
+    leaf.valid_uri_names().filter_map(Member::parse).collect()
+}
+
 fn bad_encoding() -> Error {
     Error::InvalidCertificate(CertificateError::BadEncoding)
 }

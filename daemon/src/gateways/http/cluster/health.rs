@@ -95,7 +95,7 @@ fn unmet(served: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
 /// The nodes that answered, each once, beginning with this one. Those that only greeted the cluster
 /// are left out.
 fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
-    let run = |info: &NodeInfo| (info.node.clone(), info.incarnation, info.pid);
+    let run = |info: &NodeInfo| (info.node.clone(), info.role, info.incarnation, info.pid);
     let answers = served.iter().filter_map(|one| Some((&one.known, one.answer.as_ref().ok()?)));
     let (first, others): (Vec<_>, Vec<_>) = answers.partition(|(_, info)| info.node == by);
     let mut met: Vec<(&NodeRef, &NodeInfo)> = Vec::new();
@@ -111,7 +111,7 @@ fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a
 
 /// A node's reply, if it comes in time.
 async fn ask(backend: &NodeBackend, known: &NodeRef, request: AdminRequest) -> Option<AdminReply> {
-    let target = Some(known.label().to_owned());
+    let target = backend.route_to(known).admin_target();
     let served = backend.send_to(target, request, Instant::now() + EACH).await;
     Some(served.ok()?.reply)
 }

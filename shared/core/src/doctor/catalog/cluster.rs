@@ -391,9 +391,10 @@ pub(super) const CHECKS: &[Entry] = &[
         Security,
         74,
         "all nodes accept the same tokens",
-        "A token was created or revoked in a list that some nodes do not use. Either each machine \
-         has its own copy, or a node uses a hard link or a mount of the single file, which still \
-         shows the old file after `dsctl token` has replaced it. Mount the folder instead.",
+        "A token was created or removed in a TOKENS_FILE that some nodes do not use, or nodes \
+         have not reached each other since a change. `dsctl token revoke NAME` ends it at all \
+         nodes, and a token that is created without `--file` needs no file. A node with a hard \
+         link or a mount of the single file does not see a new one: mount the folder.",
     ),
     check(
         "DS-SEC-010",

@@ -1,0 +1,153 @@
+//! The tokens of a cluster. Every node is asked and told directly: nodes tell each other too, but one may be lost
+//! before it has, and roles need not know each other.
+
+use std::time::Duration;
+
+use dsync::api::{AdminReply, AdminRequest, TokenChange};
+use dsync_core::Code;
+use dsync_core::access::{ClusterTokens, Entry, TokenList, check_name};
+use dsync_ops::cluster::survey::processes;
+use dsync_ops::node::NodeReply;
+use dsync_ops::{Backend as _, Served};
+use futures::future::join_all;
+use serde_json::json;
+
+use super::revoked;
+use crate::ctx::{Ctx, unexpected};
+use crate::error::{Failure, Result};
+
+/// Maximum time for one node, which writes to its disk.
+const EACH: Duration = Duration::from_secs(2);
+
+/// What the nodes have answered.
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    /// Their lists, merged.
+    pub(crate) list: ClusterTokens,
+    /// The tokens that any of them accepts, with those in files.
+    accepted: ClusterTokens,
+    /// How many have answered.
+    count: usize,
+    /// The others.
+    failures: Vec<(String, Failure)>,
+}
+
+impl Answers {
+    fn missing(&self) -> String {
+        self.failures.iter().map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The nodes that have answered, for a message.
+    fn counted(&self) -> String {
+        format!("{} of {} nodes", self.count, self.count + self.failures.len())
+    }
+}
+
+/// Adds to the list of every node; with an empty one it only reads.
+///
+/// # Errors
+/// No node has done so. `Conflict`: they have no secret. `Incompatible`: they run an earlier version.
+pub(crate) async fn send(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
+    let list = if more.is_empty() { String::new() } else { more.print() };
+    let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
+        answer.as_ref().map_err(Clone::clone)?;
+        let request = AdminRequest::Tokens(TokenChange { list: list.clone() });
+        let Served { reply, by } = ctx.admin_within(&ctx.route_to(known), request, EACH).await?;
+        let AdminReply::Tokens(report) = reply else { return Err(unexpected(&by)) };
+        let parse = |text| ClusterTokens::parse(text).map_err(|_| unexpected(&by));
+        Ok((parse(&report.list)?, parse(&report.accepted)?))
+    };
+    ctx.renew_time();
+    let (nodes, mut all) = (processes(ctx).await?, Answers::default());
+    for (one, answer) in nodes.iter().zip(join_all(nodes.iter().map(ask)).await) {
+        match answer {
+            Ok((list, accepted)) => {
+                (all.list, all.accepted) = (all.list.merged(&list), all.accepted.merged(&accepted));
+                all.count += 1;
+            }
+            Err(failure) => all.failures.push((one.known.label().to_owned(), failure)),
+        }
+    }
+    if all.count > 0 {
+        return Ok(all);
+    }
+    // A refusal tells more than a node that is down.
+    let failures = all.failures.into_iter().map(|(_, failure)| failure);
+    let first =
+        failures.min_by_key(|it| matches!(it.fault.code, Code::Unavailable | Code::Timeout));
+    Err(first.unwrap_or_else(|| Failure::new(Code::Unavailable, "no node is known")))
+}
+
+/// The tokens that some node accepts, by name.
+pub(super) async fn list(ctx: &Ctx) -> Result<TokenList> {
+    let all = send(&ClusterTokens::default(), ctx).await?;
+    if !all.failures.is_empty() {
+        ctx.out.note(&format!("no list from {}", all.missing()));
+    }
+    let mut entries: Vec<Entry> = all.accepted.entries().cloned().collect();
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(TokenList { entries, revoked: Vec::new() })
+}
+
+/// Gives the nodes a new token, and returns what the user should know.
+pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
+    let name = entry.name.clone();
+    check_name(&name).map_err(Failure::usage)?;
+    let before = send(&ClusterTokens::default(), ctx).await?;
+    if let Some((node, _)) =
+        before.failures.iter().find(|(_, it)| it.fault.code == Code::Incompatible)
+    {
+        let text = format!("{node} runs an earlier version, and would not know the token");
+        return Err(Failure::new(Code::Incompatible, text).hint("upgrade it first, or use --file"));
+    }
+    if before.accepted.entries().any(|one| one.name == name) {
+        return Err(Failure::usage(format!("the cluster already has a token {name}")).hint(
+            format!("choose another name, or end that token first: dsctl token revoke {name}"),
+        ));
+    }
+    let all = send(&ClusterTokens::of([entry], []), ctx).await?;
+    let late = if all.failures.is_empty() {
+        String::new()
+    } else {
+        format!(", and pass it on to {}", all.missing())
+    };
+    let authorities = ctx.settings.access.iter().flat_map(|access| &access.authorities);
+    let authorities: Vec<String> = authorities.map(ToString::to_string).collect();
+    Ok(format!(
+        "{} accept it{late}; clients set DSCTL_TOKEN to the token, and DSCTL_AUTHORITY to {}",
+        all.counted(),
+        authorities.join(",")
+    ))
+}
+
+/// Ends every token of that name, also those in the files of nodes.
+pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
+    let before = send(&ClusterTokens::default(), ctx).await?;
+    let tokens: Vec<&Entry> = before.accepted.entries().filter(|one| one.name == name).collect();
+    let Some(first) = tokens.first() else {
+        let text = format!("{} were asked, and none accepts a token {name:?}", before.counted());
+        return Err(Failure::new(Code::NotFound, text).hint(
+            "`dsctl token list` lists them; for nodes that are down or of an earlier version, use --file",
+        ));
+    };
+    let sent = send(&ClusterTokens::of([], tokens.iter().map(|one| one.revocation())), ctx).await;
+    let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
+    if tokens.iter().any(|one| Some(one.hash) == own) {
+        // The nodes end the connections before they can answer.
+        let check = Ctx::again(ctx).admin(AdminRequest::Ping, None).await;
+        if check.is_err_and(|failure| failure.fault.code == Code::Denied) {
+            let text = format!("{name} revoked: it was the token of this command");
+            return ctx.out.done("TokenRevoked", json!({"name": name}), &text);
+        }
+    }
+    let all = sent?;
+    // Any working cluster has a node of a majority.
+    if all.count <= all.failures.len() {
+        let text = format!("only {} have stored that {name} is revoked", all.counted());
+        return Err(Failure::new(Code::Timeout, text).hint(format!(
+            "start {}: they accept it until they reach one of those",
+            all.missing()
+        )));
+    }
+    revoked::check(first, ctx).await
+}

@@ -1,0 +1,233 @@
+//! `dsctl backup` and `dsctl restore`: every role that is on Raft, and the tokens, in one file.
+
+mod archive;
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use dsync::api::{CacheRequest, LockRequest, QueueRequest};
+use dsync::backup::{HEADER_MAX, Header};
+use dsync_core::access::ClusterTokens;
+use dsync_core::doctor::PROBE_NAME;
+use dsync_core::name::Name;
+use dsync_core::node::Role;
+use dsync_core::{Code, Effect};
+use dsync_ops::node::NodeRoute;
+use dsync_ops::raft::{Restored, group_route};
+use dsync_ops::{Backend as _, Call};
+use serde_json::json;
+
+use self::archive::{Draft, Kind, Part};
+use crate::access::token::cluster as tokens;
+use crate::ctx::Ctx;
+use crate::error::{Failure, Result};
+use crate::exit::Exit;
+use crate::output::{self, Cell, Table, View, human};
+use crate::raft::snapshot::{self, cannot};
+use crate::signals::{Signals, interrupted};
+
+/// The file of a backup.
+#[derive(Debug, Args)]
+pub(crate) struct BackupFile {
+    /// The file
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+}
+
+/// Where a cluster keeps the state of a role.
+enum Place {
+    Raft(NodeRoute),
+    Redis,
+    /// It has no such nodes.
+    Nowhere,
+}
+
+async fn place_of(role: Role, ctx: &Ctx) -> Result<Place> {
+    ctx.renew_time();
+    let error = match group_route::of(Some(role), ctx).await {
+        Ok(group) => return Ok(Place::Raft(group.route)),
+        Err(error) if error.fault.code == Code::WrongRole => return Ok(Place::Redis),
+        Err(error) if matches!(error.fault.code, Code::Denied | Code::WrongCluster) => {
+            return Err(error.into());
+        }
+        Err(error) => error,
+    };
+    // Nodes that are all down may be in no directory. Only a request tells them from nodes that do not exist.
+    ctx.renew_time();
+    let refusal = match role {
+        Role::Lock => {
+            let request = LockRequest::Get { lock: Name::parse("lock", PROBE_NAME)? };
+            dsync_ops::Backend::lock(ctx, request).await.err()
+        }
+        Role::Queue => ctx.queue(QueueRequest::Ring { queue: None }, Call::of(ctx)).await.err(),
+        Role::Cache => ctx.cache(CacheRequest::View, Call::of(ctx)).await.err(),
+    };
+    if refusal.is_some_and(|refusal| refusal.fault.code == Code::WrongRole) {
+        return Ok(Place::Nowhere);
+    }
+    Err(Failure::from(error).hint(format!(
+        "nothing was done; start the {role} nodes, or use `dsctl raft snapshot` for one of the other roles"
+    )))
+}
+
+/// The tokens of the cluster; `None`: it has no secret, or an earlier version.
+async fn merge_tokens(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<ClusterTokens>> {
+    match tokens::send(more, ctx).await {
+        Ok(answers) => Ok(Some(answers.list)),
+        Err(failure) if failure.fault.code == Code::Conflict => Ok(None),
+        Err(failure) if failure.fault.code == Code::Incompatible && more.is_empty() => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Writes the backup. It fails as a whole if a role cannot be saved, and an existing file stays.
+pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
+    let file = &output::replaceable(file)?;
+    let mut signals = Signals::ending()?;
+    tokio::select! {
+        view = write(file, ctx) => ctx.out.show(&view?)?,
+        signal = signals.next_ending() => return Err(interrupted(signal)),
+    }
+    Ok(Exit::Done)
+}
+
+async fn write(file: &Path, ctx: &Ctx) -> Result<View> {
+    let failed = |error: io::Error| cannot("write", file, &error);
+    let mut draft = Draft::beside(file).map_err(failed)?;
+    let (mut in_redis, mut absent) = (Vec::new(), Vec::new());
+    for role in Role::ALL {
+        match place_of(role, ctx).await? {
+            Place::Raft(route) => {
+                snapshot::copy(&mut |piece| draft.write(piece).map_err(failed), route, ctx).await?;
+                draft.end(Kind::State(role)).map_err(failed)?;
+            }
+            Place::Redis => in_redis.push(role.as_str()),
+            Place::Nowhere => absent.push(role.as_str()),
+        }
+    }
+    if let Some(list) = merge_tokens(&ClusterTokens::default(), ctx).await? {
+        draft
+            .write(list.print().as_bytes())
+            .and_then(|()| draft.end(Kind::Tokens))
+            .map_err(failed)?;
+    }
+    let parts = draft.finish(file).map_err(failed)?;
+    let item = |part: &Part| json!({"part": part.kind.as_str(), "bytes": part.size});
+    let items: Vec<_> = parts.iter().map(item).collect();
+    let fields = json!({"file": file.display().to_string(), "parts": items, "in_redis": in_redis, "absent": absent});
+    let view = View::document("Backup", fields);
+    let table = Table::of(view.document.each("parts"), "PART:part,SIZE")
+        .fill("SIZE", parts.iter().map(|part| Cell::text(human::bytes(part.size))));
+    let mut view = view
+        .table(table)
+        .named("file")
+        .note(format!("{} was written, and read back.", file.display()));
+    if !in_redis.is_empty() {
+        view = view.note(format!(
+            "Not saved: the {} nodes keep their data in Redis. `docker/redis-data save` backs that up.",
+            in_redis.join(" and ")
+        ));
+    }
+    if !absent.is_empty() {
+        view =
+            view.note(format!("Not saved: the endpoints know no {} nodes.", absent.join(" or ")));
+    }
+    Ok(view)
+}
+
+/// Restores a backup, or the snapshot of one role.
+pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
+    let mut from = File::open(file).map_err(|error| cannot("read", file, &error))?;
+    if !file.is_file() || is_snapshot(&mut from) {
+        return snapshot::restore(file, None, ctx).await;
+    }
+    let parts = archive::read(&from).map_err(|why| {
+        Failure::new(Code::InvalidArgument, format!("{} cannot be restored: {why}", file.display()))
+            .hint("nothing was changed; use a file as `dsctl backup` wrote it, not compressed")
+            .exit(Exit::Data)
+    })?;
+    for part in &parts {
+        if let Kind::State(role) = part.kind {
+            route_for(role, ctx).await?;
+        }
+    }
+    let names: Vec<&str> = parts.iter().map(|part| part.kind.as_str()).collect();
+    let question = format!(
+        "Restore {} ({})? It replaces all jobs or cached values of these roles.",
+        file.display(),
+        names.join(", ")
+    );
+    output::confirm(&question, ctx.settings.yes)?;
+    let (mut items, mut results) = (Vec::new(), Vec::new());
+    for (at, part) in parts.iter().enumerate() {
+        let done = names.get(..at).unwrap_or_default();
+        let (count, result) =
+            restore_part((&mut from, file), *part, ctx).await.map_err(|it| half_done(it, done))?;
+        items.push(json!({"part": part.kind.as_str(), "bytes": part.size, "restored": count}));
+        results.push(Cell::text(result));
+    }
+    let view =
+        View::document("Restore", json!({"file": file.display().to_string(), "parts": items}));
+    let table =
+        Table::of(view.document.each("parts"), "PART:part,RESTORED").fill("RESTORED", results);
+    ctx.out.show(&view.table(table).named("file"))?;
+    Ok(Exit::Done)
+}
+
+fn is_snapshot(from: &mut File) -> bool {
+    let mut head = [0; HEADER_MAX];
+    from.read(&mut head).is_ok() && from.rewind().is_ok() && Header::read(&head).is_ok()
+}
+
+async fn route_for(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
+    let why = match place_of(role, ctx).await? {
+        Place::Raft(route) => return Ok(route),
+        Place::Redis => "keep their data in Redis",
+        Place::Nowhere => "are missing",
+    };
+    let text = format!("the backup has a {role} part, but the {role} nodes here {why}");
+    Err(Failure::new(Code::WrongRole, text).hint(
+        "`tar -xf FILE` takes the parts out, and `dsctl restore` takes each .snap file alone",
+    ))
+}
+
+/// Returns how many records came back, and the same for people.
+async fn restore_part(
+    (from, file): (&mut File, &Path),
+    Part { kind, offset, size }: Part,
+    ctx: &Ctx,
+) -> Result<(Option<u64>, String)> {
+    let failed = |error: io::Error| cannot("read", file, &error);
+    from.seek(SeekFrom::Start(offset)).map_err(failed)?;
+    if let Kind::State(role) = kind {
+        let (report, _) =
+            snapshot::upload((from, file, size), route_for(role, ctx).await?, ctx).await?;
+        let back = Restored::in_report(role, &report);
+        // Locks that the cluster has are left as they are.
+        let how = if role == Role::Lock { " added" } else { "" };
+        let text = back.map_or(report, |back| format!("{back}{how}"));
+        return Ok((back.map(|back| back.count), text));
+    }
+    let text = io::read_to_string(from.take(size)).map_err(failed)?;
+    let list = ClusterTokens::parse(&text).map_err(|why| failed(io::Error::other(why)))?;
+    let Some(now) = merge_tokens(&list, ctx).await? else {
+        return Ok((None, "none: this cluster keeps no tokens".to_owned()));
+    };
+    let count = list.entries().filter(|one| now.entries().any(|other| other == *one)).count();
+    Ok((
+        u64::try_from(count).ok(),
+        format!("{count} {}", if count == 1 { "token" } else { "tokens" }),
+    ))
+}
+
+fn half_done(mut failure: Failure, done: &[&str]) -> Failure {
+    if done.is_empty() {
+        return failure;
+    }
+    failure.fault.message =
+        format!("{}; restored before that: {}", failure.fault.message, done.join(", "));
+    failure.fault.effect = Effect::Unknown;
+    failure.hint("it is safe to restore again")
+}

@@ -1,0 +1,347 @@
+//! Runs the roles of a node behind one server, and stops them.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::api::Setting;
+use dsync::dial::{of_role, with_absolute_names};
+use dsync::net::{Listener, Net};
+use dsync_core::config::{Key, NodeConfig};
+use dsync_core::doctor::{Condition, Explanation, Fix, is_loopback};
+use dsync_core::logs::NodeEvent;
+use dsync_core::released_texts::doctor::CANNOT_LISTEN;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, select_all};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::Instrument as _;
+
+use super::{CannotStart, Host, build, greet};
+use crate::app::shutdown_notice::ShutdownNotice;
+use crate::app::threads::RoleRuntime;
+use crate::node::{NodeService, Roles, RunningRole, gauges};
+use crate::raft::{Leadership, RaftGroup};
+use crate::server::{Counters, Handlers, Identity, RoleThread, Server};
+use crate::task::{join_few, spawn};
+use crate::telemetry::{ADMIN, Recent, Telemetry};
+
+/// Timeout for transferring leadership during a stop.
+const HAND_OVER: Duration = Duration::from_secs(1);
+/// Timeout for writing the cache's dirty keys during a stop. All steps of a stop together have 10 s.
+const WRITE_BACK: Duration = Duration::from_secs(3);
+
+/// A running node.
+#[derive(Debug)]
+pub struct RunningNode {
+    config: NodeConfig,
+    first: StartedRole,
+    others: Vec<StartedRole>,
+    shared: Shared,
+    server: TaskTracker,
+    span: tracing::Span,
+}
+
+/// What the roles of a process share.
+#[derive(Debug, Clone, Default)]
+struct Shared {
+    counters: Arc<Counters>,
+    /// Ends the server.
+    stop: CancellationToken,
+    /// Ends the tasks that outlive it.
+    background: CancellationToken,
+}
+
+/// One role of a running node.
+#[derive(Debug)]
+struct StartedRole {
+    service: NodeService,
+    leadership: watch::Receiver<Leadership>,
+    /// `None`: it is the only role, and runs where it was started.
+    runtime: Option<RoleRuntime>,
+}
+
+/// The network as a role with this configuration uses it.
+pub(in crate::app) fn net_of(config: &NodeConfig, net: &Net) -> Net {
+    let net = with_absolute_names(Arc::clone(net), &config.absolute_names);
+    if config.has_all_roles { of_role(net, config.role) } else { net }
+}
+
+impl RunningNode {
+    /// Starts a node. It answers immediately, and serves requests once the cluster has a leader.
+    ///
+    /// # Errors
+    /// The port is in use, or the data directory cannot be used; the text has the fix.
+    pub fn start(
+        config: NodeConfig,
+        settings: Vec<Setting>,
+        telemetry: Telemetry,
+        host: Host,
+    ) -> BoxFuture<'static, Result<Self, CannotStart>> {
+        // Active at every level, because it assigns lines to nodes, including those that are always
+        // logged.
+        let span = tracing::error_span!(target: ADMIN, "node", id = %config.node_id);
+        // Boxed here, the whole node is compiled here alone, and not again where it is awaited.
+        Self::start_here(config, settings, telemetry, host).instrument(span).boxed()
+    }
+
+    async fn start_here(
+        config: NodeConfig,
+        settings: Vec<Setting>,
+        telemetry: Telemetry,
+        host: Host,
+    ) -> Result<Self, CannotStart> {
+        let net = host.security.as_ref().map(|security| security.dialing(Arc::clone(&host.net)));
+        let host = Host { net: net.unwrap_or(host.net), ..host };
+        let listener = listen(&config, &host.net, &telemetry.recent).await?;
+        let shared = Shared::default();
+        let starting = config.roles().into_iter().map(|role| {
+            let telemetry = telemetry.of(role.role).clone();
+            StartedRole::start(role, settings.clone(), telemetry, host.clone(), shared.clone())
+        });
+        let mut others = join_few(starting).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let first = others.remove(0);
+        let (span, server) = (tracing::Span::current(), TaskTracker::new());
+        let node = Self { config, first, others, shared, server, span };
+        node.serve(listener, host);
+        let (listen, advertise) = (node.config.listen(), &node.config.advertise);
+        tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
+        Ok(node)
+    }
+
+    fn serve(&self, listener: Box<dyn Listener>, Host { limits, security, .. }: Host) {
+        let thread = |role: &StartedRole| {
+            let runtime = role.runtime.as_ref()?.handle.clone();
+            Some(RoleThread { identity: Arc::new(role.identity()), runtime })
+        };
+        let server = Server {
+            listener,
+            identity: self.first.identity(),
+            limits,
+            counters: Arc::clone(&self.shared.counters),
+            security: security.clone(),
+            roles: self.roles().filter_map(thread).collect(),
+        };
+        let others = self.others.iter().map(|role| role.service.clone()).collect();
+        let roles = Roles::new(self.first.service.clone(), others);
+        let handlers = Handlers { node: roles.clone(), peer: roles };
+        self.server.spawn(server.run(handlers, self.shared.stop.clone()).in_current_span());
+        self.server.close();
+        for role in self.roles() {
+            role.keep_going(&self.shared.background);
+        }
+        if let Some(security) = security {
+            spawn(security.run(self.shared.background.clone()));
+        }
+    }
+
+    fn roles(&self) -> impl Iterator<Item = &StartedRole> {
+        std::iter::once(&self.first).chain(&self.others)
+    }
+
+    /// The configuration of the process.
+    pub fn config(&self) -> &NodeConfig {
+        &self.config
+    }
+
+    /// The service of its first role.
+    pub fn service(&self) -> &NodeService {
+        &self.first.service
+    }
+
+    /// The current leader of that role, as the node knows it.
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.first.leadership.clone()
+    }
+
+    /// Returns when a role has failed, with the reason.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn failed(&self) -> Explanation {
+        select_all(self.roles().map(|role| role.failed().boxed())).await.0
+    }
+
+    /// Returns when the node learns that it was removed from its Raft groups. It should then be stopped.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn removed(&self) {
+        let groups: Vec<&RaftGroup> = self.roles().filter_map(StartedRole::raft).collect();
+        if groups.is_empty() {
+            return std::future::pending().await;
+        }
+        select_all(groups.iter().map(|raft| raft.removal().cancelled_owned().boxed())).await;
+        // The others may need its vote to remove it, unless it has never joined them.
+        for raft in groups {
+            if raft.initialized().await {
+                raft.removal().cancelled().await;
+            }
+        }
+    }
+
+    /// Returns when the others use another address for this node than the one that it has guessed.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn observed_address(&self) -> String {
+        self.service().parts().greeter.observed_address().await
+    }
+
+    /// Transfers leadership, finishes requests in flight, and stops.
+    pub fn stop(self) -> BoxFuture<'static, ()> {
+        let span = self.span.clone();
+        self.stop_here().instrument(span).boxed()
+    }
+
+    async fn stop_here(self) {
+        join_few(self.roles().map(|role| role.hand_over().instrument(role.span()))).await;
+        self.shared.stop.cancel();
+        self.server.wait().await;
+        self.shared.background.cancel();
+        join_few(self.roles().map(|role| role.end().instrument(role.span()))).await;
+        tracing::info!("stopped");
+    }
+}
+
+async fn listen(
+    config: &NodeConfig,
+    net: &Net,
+    recent: &Recent,
+) -> Result<Box<dyn Listener>, CannotStart> {
+    let listen = config.listen();
+    let listener = net_of(config, net).listen(&listen).await.map_err(|error| {
+        let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
+        let what = Explanation::new(format!("{CANNOT_LISTEN} {listen}: {error}"));
+        CannotStart::unavailable(what.of(Condition::CannotListen { is_in_use }).advise(Fix::start(
+            "set NODE_HOST and NODE_PORT to a free address of this host, or stop the program \
+             that listens there (ss -ltnp)",
+        )))
+    })?;
+    // Debian's /etc/hosts gives the machine's own name such an address.
+    let local = listener.local_addr().ok().filter(|local| local.ip().is_loopback());
+    if let Some(local) = local.filter(|_| config.has_all_roles && !is_loopback(&listen))
+        && config.seeds().next().is_some()
+    {
+        let what = format!("NODE_HOST={} is the loopback address {local} here", config.host);
+        let why = Explanation::new(format!("{what}, which other machines cannot reach"))
+            .advise(Fix::restart("remove NODE_HOST"));
+        tracing::warn!("{why}");
+        recent.add_mistake(why);
+    }
+    Ok(listener)
+}
+
+/// The span of a role: that of the node, which names the role if there are several.
+fn span_of(config: &NodeConfig) -> tracing::Span {
+    if !config.has_all_roles {
+        return tracing::Span::current();
+    }
+    tracing::error_span!(target: ADMIN, parent: None, "node", id = %config.node_id, role = %config.role)
+}
+
+impl StartedRole {
+    async fn start(
+        config: NodeConfig,
+        mut settings: Vec<Setting>,
+        telemetry: Telemetry,
+        host: Host,
+        shared: Shared,
+    ) -> Result<Self, CannotStart> {
+        let (role, has_all_roles, span) = (config.role, config.has_all_roles, span_of(&config));
+        for setting in settings.iter_mut().filter(|one| one.key == Key::Store.name()) {
+            config.store.as_str().clone_into(&mut setting.value);
+        }
+        // The ids of members and of clusters are made from it.
+        let seed = if has_all_roles { rand::random() } else { host.seed };
+        let host = Host { net: net_of(&config, &host.net), seed, ..host };
+        let building = async move {
+            build(config, settings, &telemetry, &host, (&shared.stop, shared.counters)).await
+        };
+        let building = building.instrument(span.clone()).boxed();
+        if !has_all_roles {
+            let (service, leadership) = building.await?;
+            return Ok(Self { service, leadership, runtime: None });
+        }
+        let cannot =
+            |error| CannotStart::internal(format!("cannot start the {role} role: {error}"));
+        let runtime = RoleRuntime::start(role, span).await.map_err(cannot)?;
+        let built = runtime.handle.spawn(building).await;
+        let (service, leadership) = built.map_err(|error| cannot(error.into()))??;
+        Ok(Self { service, leadership, runtime: Some(runtime) })
+    }
+
+    fn span(&self) -> tracing::Span {
+        span_of(&self.service.parts().me.config)
+    }
+
+    fn raft(&self) -> Option<&RaftGroup> {
+        self.service.parts().storage.raft()
+    }
+
+    fn identity(&self) -> Identity {
+        let config = &self.service.parts().me.config;
+        Identity {
+            node: config.node_id.clone(),
+            role: config.role,
+            address: config.advertise.clone(),
+            names: config.security.names.clone(),
+            public_address: config.resp_public_address.clone(),
+            version: crate::version::get().to_owned(),
+            cluster: self.service.parts().storage.cluster(),
+        }
+    }
+
+    /// Starts its greetings and its gauges.
+    fn keep_going(&self, until: &CancellationToken) {
+        let _runtime = self.runtime.as_ref().map(|runtime| runtime.handle.enter());
+        let _span = self.span().entered();
+        spawn(greet::keep_greeting(self.service.clone(), until.clone()));
+        spawn(gauges::watch(self.service.clone(), self.leadership.clone(), until.clone()));
+    }
+
+    async fn failed(&self) -> Explanation {
+        if self.raft().is_none() {
+            return std::future::pending().await;
+        }
+        let mut leadership = self.leadership.clone();
+        let stopped = leadership.wait_for(|now| now.stopped.is_some()).await;
+        stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".into())
+    }
+
+    /// What a role does while the server still runs.
+    async fn hand_over(&self) {
+        self.service.parts().telemetry.readiness.set_stopping();
+        // First, because the other nodes may be stopping too.
+        self.service.note_time().await;
+        // If there is not enough time, the other nodes find out by themselves.
+        match &self.service.parts().role {
+            RunningRole::Lock(_) => {}
+            RunningRole::Queue(role) => {
+                drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
+            }
+            RunningRole::Cache(role) => {
+                drop(tokio::time::timeout(WRITE_BACK, role.write_back()).await);
+                drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
+            }
+        }
+        if let Some(raft) = self.raft() {
+            raft.hand_over(HAND_OVER).await;
+        }
+    }
+
+    async fn end(&self) {
+        let (parts, raft) = (self.service.parts(), self.raft());
+        // A member of a Raft group is missed until it is back.
+        let is_missed = raft.is_some_and(|raft| !raft.removal().is_cancelled());
+        if let Some(notice) =
+            ShutdownNotice::of(&parts.me.config, &parts.net).filter(|_| !is_missed)
+        {
+            notice.leave(parts.nodes.list()).await;
+        }
+        if let Some(raft) = raft {
+            raft.shutdown().await;
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The threads of a process.
+
+use std::io;
+
+use dsync_core::node::Role;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tracing::Span;
+
+/// Maximum number of threads of a runtime, because most of its work is a single Raft log.
+const WORKERS_MAX: usize = 4;
+
+/// Creates a runtime. On up to two cores, a single thread serves everything, because passing
+/// requests between threads costs more than it gains. Otherwise half of the cores are left for the
+/// log writer and the kernel's network stack.
+///
+/// A slow step of a state machine then delays heartbeats, so the work in a single log entry is
+/// limited.
+pub(super) fn runtime() -> Builder {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let mut builder = if cores <= 2 {
+        Builder::new_current_thread()
+    } else {
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads((cores / 2).min(WORKERS_MAX));
+        builder
+    };
+    builder.enable_all();
+    builder
+}
+
+/// The runtime of one role in a process with all. The kernel shares the processors between the roles, as it does
+/// between processes. It ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct RoleRuntime {
+    pub(super) handle: Handle,
+    _end: oneshot::Sender<()>,
+}
+
+impl RoleRuntime {
+    /// All that its threads log is in `span`.
+    pub(super) async fn start(role: Role, span: Span) -> io::Result<Self> {
+        let ((started, handle), (end, ended)) = (oneshot::channel(), oneshot::channel::<()>());
+        std::thread::Builder::new().name(role.to_string()).spawn(move || {
+            let (_within, first, last) = (span.enter(), span.clone(), span.clone());
+            let mut builder = runtime();
+            builder
+                .thread_name(role.as_str())
+                .on_thread_start(move || _ = first.with_subscriber(|(id, to)| to.enter(id)))
+                .on_thread_stop(move || _ = last.with_subscriber(|(id, to)| to.exit(id)));
+            match builder.build() {
+                Ok(runtime) => {
+                    drop(started.send(Ok(runtime.handle().clone())));
+                    runtime.block_on(ended).unwrap_or_default();
+                }
+                Err(error) => drop(started.send(Err(error))),
+            }
+        })?;
+        Ok(Self { handle: handle.await.map_err(io::Error::other)??, _end: end })
+    }
+}

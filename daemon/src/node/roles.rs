@@ -1,0 +1,200 @@
+//! The roles of one process, as its server sees them: each request goes to the role that it is for. A process with
+//! one role gets all of them, and forwards those of others.
+
+use std::sync::Arc;
+
+use dsync::api::{
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    NodeInfo, QueueReply, QueueRequest, RequestHeader, TokenNews,
+};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync_core::Code;
+use dsync_core::doctor::ExitReport;
+use dsync_core::error::Fault;
+use dsync_core::node::{Hello, Role};
+use tokio::time::Instant;
+
+use super::NodeService;
+use crate::roles::cache::Hit;
+use crate::server::{Call, NodeHandler, PeerHandler};
+use crate::task::join_few;
+
+/// The handler of all connections. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Roles(Arc<(NodeService, Vec<NodeService>)>);
+
+impl Roles {
+    /// `first` answers what is for no particular role.
+    pub fn new(first: NodeService, others: Vec<NodeService>) -> Self {
+        Self(Arc::new((first, others)))
+    }
+
+    /// That role, or else the first one.
+    pub fn of(&self, role: impl Into<Option<Role>>) -> &NodeService {
+        let ((first, others), role) = (&*self.0, role.into());
+        others.iter().find(|one| Some(one.parts.me.config.role) == role).unwrap_or(first)
+    }
+
+    /// All of them.
+    pub fn all(&self) -> impl Iterator<Item = &NodeService> {
+        std::iter::once(&self.0.0).chain(&self.0.1)
+    }
+
+    /// What the process says of itself: it serves only if all its roles do.
+    async fn info(&self) -> NodeInfo {
+        let mut info = self.of(None).info().await;
+        for other in join_few(self.0.1.iter().map(NodeService::info)).await {
+            info.add_role(other);
+        }
+        info
+    }
+
+    /// Founds each role that is on Raft. One that is founded already is no error, so that a second run does the rest.
+    async fn init(&self, until: Instant) -> Result<AdminReply, Fault> {
+        let on_raft = self.all().filter(|one| one.parts.storage.raft().is_some());
+        let (mut done, mut failures) = (Vec::new(), Vec::new());
+        for result in join_few(on_raft.map(|one| one.init(until))).await {
+            match result {
+                Ok(AdminReply::Done(text)) => done.push(text),
+                other => failures.extend(other.err()),
+            }
+        }
+        failures.sort_by_key(|fault| fault.code == Code::Conflict);
+        match failures.into_iter().next() {
+            Some(fault) if done.is_empty() => Err(fault),
+            Some(fault) if fault.code != Code::Conflict => {
+                Err(fault.hint(format!("{}; run it again for the rest", done.join("; "))))
+            }
+            _ => Ok(AdminReply::Done(done.join("; "))),
+        }
+    }
+
+    /// Answers a request that is for all roles of this process at once, if it is one.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "a request is for one role unless it is here"
+    )]
+    async fn for_all(
+        &self,
+        request: &AdminRequest,
+        role: Option<Role>,
+        until: Instant,
+    ) -> Option<Result<AdminReply, Fault>> {
+        Some(match request {
+            AdminRequest::NodeInfo if role.is_none() => {
+                Ok(AdminReply::Node(Box::new(self.info().await)))
+            }
+            // A released `dsctl` names no role, and would take the answers of the first one for those of the others.
+            AdminRequest::Directory if role.is_some() => {
+                self.all().for_each(|one| one.parts.nodes.merge([one.entry_of_mine()]));
+                let entries = self.all().flat_map(|one| one.parts.nodes.list_meant());
+                Ok(AdminReply::Directory(entries.collect()))
+            }
+            AdminRequest::Init => self.init(until).await,
+            AdminRequest::Accept(_) => Ok(AdminReply::Done("has every role itself".to_owned())),
+            _ => return None,
+        })
+    }
+}
+
+impl NodeHandler for Roles {
+    fn lock(
+        &self,
+        call: Call,
+        head: RequestHeader,
+        request: LockRequest,
+    ) -> impl Future<Output = NodeAnswer<LockReply>> {
+        self.of(Role::Lock).lock(call, head, request)
+    }
+
+    fn queue(
+        &self,
+        call: Call,
+        head: RequestHeader,
+        request: QueueRequest,
+    ) -> impl Future<Output = NodeAnswer<QueueReply>> {
+        self.of(Role::Queue).queue(call, head, request)
+    }
+
+    fn cache(
+        &self,
+        call: Call,
+        head: RequestHeader,
+        request: CacheRequest,
+    ) -> impl Future<Output = NodeAnswer<CacheReply>> {
+        NodeHandler::cache(self.of(Role::Cache), call, head, request)
+    }
+
+    async fn admin(
+        &self,
+        call: Call,
+        mut head: RequestHeader,
+        request: AdminRequest,
+    ) -> NodeAnswer<AdminReply> {
+        let role = head.take_role().or(call.caller.role);
+        let service = self.of(role);
+        if service.parts.me.config.has_all_roles
+            && head.target.as_deref().is_none_or(|target| service.is_me(target))
+            && let Some(result) = Box::pin(self.for_all(&request, role, call.deadline)).await
+        {
+            return service.parts.forwarder.answer(result);
+        }
+        service.admin(call, head, request).await
+    }
+
+    fn cache_at_once(
+        &self,
+        head: &RequestHeader,
+        request: &CacheRequest,
+    ) -> Option<NodeAnswer<CacheReply>> {
+        self.of(Role::Cache).cache_at_once(head, request)
+    }
+
+    fn hit(&self, key: &str) -> Option<Hit> {
+        self.of(Role::Cache).hit(key)
+    }
+
+    fn count_hits(&self, hits: u64) {
+        self.of(Role::Cache).count_hits(hits);
+    }
+
+    fn count_refusal(&self) {
+        self.of(Role::Cache).count_refusal();
+    }
+
+    fn is_out_of_cache(&self) -> bool {
+        self.of(Role::Cache).is_out_of_cache()
+    }
+}
+
+impl PeerHandler for Roles {
+    fn hello(&self, call: Call, from: Hello) -> impl Future<Output = Result<Hello, Fault>> {
+        self.of(call.caller.role).hello(call, from)
+    }
+
+    fn raft(
+        &self,
+        call: Call,
+        to: Destination,
+        request: RaftCall,
+    ) -> impl Future<Output = Result<RaftReply, Fault>> {
+        self.of(call.caller.role).raft(call, to, request)
+    }
+
+    fn cache(
+        &self,
+        call: Call,
+        from: CacheSender,
+        request: CacheCall,
+    ) -> impl Future<Output = Result<CacheAnswer, Fault>> {
+        PeerHandler::cache(self.of(call.caller.role), call, from, request)
+    }
+
+    fn tokens(&self, news: TokenNews) -> Result<TokenNews, Fault> {
+        self.of(None).security()?.hear_tokens(&news)
+    }
+
+    fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), Fault>> {
+        self.of(call.caller.role).ends(call, exit)
+    }
+}

@@ -1,0 +1,178 @@
+//! The tokens that belong to a cluster, and the revocations of any token.
+//!
+//! Both sets only grow, and a revocation wins. So nodes can merge their lists in any order and as often as they like,
+//! without a log or a clock, and no old list brings a token back. The text is that of [`TokenList`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::tokens::{Entry, Revocation, TOKENS_MAX, TokenList, revocation_in};
+
+/// Maximum number of revocations. With the limit below, a whole list fits in one message.
+const REVOKED_MAX: usize = 10_000;
+/// Maximum size of the lines of the tokens, which grows with their prefixes.
+const BYTES_MAX: usize = 256 * 1024;
+
+/// The list of one node, or a part of one. Two tokens have one name if they were created at the same time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClusterTokens {
+    entries: BTreeMap<Revocation, Entry>,
+    revoked: BTreeSet<Revocation>,
+}
+
+impl ClusterTokens {
+    /// A list of these tokens and revocations.
+    pub fn of(
+        entries: impl IntoIterator<Item = Entry>,
+        revoked: impl IntoIterator<Item = Revocation>,
+    ) -> Self {
+        let mut list = Self { entries: BTreeMap::new(), revoked: revoked.into_iter().collect() };
+        entries.into_iter().for_each(|entry| list.add(entry));
+        list
+    }
+
+    fn add(&mut self, entry: Entry) {
+        let id = entry.revocation();
+        // Only an edited list has other terms for the same token. All nodes must choose alike.
+        let wins = self.entries.get(&id).is_none_or(|old| entry.line() < old.line());
+        if wins && !self.revoked.contains(&id) {
+            self.entries.insert(id, entry);
+        }
+    }
+
+    /// Parses the text of a list.
+    ///
+    /// # Errors
+    /// The first invalid line, with its number.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let lines = text.lines().enumerate().filter(|(_, line)| !line.starts_with('#'));
+        let entries = lines
+            .map(|(at, line)| Entry::parse(line).map_err(|why| format!("line {}: {why}", at + 1)));
+        let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
+        Ok(Self::of(entries, text.lines().filter_map(revocation_in)))
+    }
+
+    /// The text, which is the same for equal lists.
+    pub fn print(&self) -> String {
+        let revoked = self.revoked.iter().copied().collect();
+        TokenList { entries: self.entries().cloned().collect(), revoked }.print()
+    }
+
+    /// What it adds to another list, for the audit log: the first names, and the beginnings of the first hashes.
+    pub fn summary(&self) -> String {
+        let created = self.entries().map(|entry| format!("create {}", entry.name));
+        let revoked = self.revoked.iter().map(|one| format!("revoke {:08x}", one >> 96));
+        created.chain(revoked).take(10).collect::<Vec<_>>().join(", ")
+    }
+
+    /// A hash of the text.
+    pub fn digest(&self) -> u128 {
+        xxhash_rust::xxh3::xxh3_128(self.print().as_bytes())
+    }
+
+    /// The tokens that are not revoked, including expired ones.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.values()
+    }
+
+    /// Whether it has neither tokens nor revocations.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.revoked.is_empty()
+    }
+
+    /// Both lists as one.
+    #[must_use]
+    pub fn merged(&self, other: &Self) -> Self {
+        let entries = self.entries().chain(other.entries()).cloned();
+        Self::of(entries, self.revoked.union(&other.revoked).copied())
+    }
+
+    /// The tokens of a node with this `TOKENS_FILE`.
+    pub fn with_file(&self, file: &TokenList) -> TokenList {
+        let all =
+            self.merged(&Self::of(file.entries.iter().cloned(), file.revoked.iter().copied()));
+        TokenList { entries: all.entries.into_values().collect(), revoked: Vec::new() }
+    }
+
+    /// Checks the limits of a list that a client has changed from `before`. Nodes do not check each other's lists:
+    /// they must agree, also after changes at the same time.
+    ///
+    /// # Errors
+    /// The limit that is exceeded.
+    pub fn check(&self, before: &Self) -> Result<(), String> {
+        let bytes: usize = self.entries().map(|entry| entry.line().len()).sum();
+        let (tokens, revoked) = (self.entries.len(), self.revoked.len());
+        if self.has_more_than(before) && (tokens > TOKENS_MAX || bytes > BYTES_MAX) {
+            return Err(format!(
+                "a cluster has at most {TOKENS_MAX} tokens, of {BYTES_MAX} bytes together: revoke \
+                 some, such as expired ones"
+            ));
+        }
+        // Each token keeps a place for its revocation.
+        if tokens + revoked > REVOKED_MAX.max(before.entries.len() + before.revoked.len()) {
+            return Err(format!(
+                "a cluster has at most {REVOKED_MAX} tokens, including revoked ones: use TOKENS_FILE"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether it has a token that the other list lacks.
+    pub fn has_more_than(&self, other: &Self) -> bool {
+        self.entries.keys().any(|id| !other.entries.contains_key(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::access::Right;
+
+    fn entry(number: u16, right: Right) -> Entry {
+        let mut hash = [0; 32];
+        hash[..2].copy_from_slice(&number.to_be_bytes());
+        Entry { right, name: "ci".to_owned(), hash, ends_s: None, prefixes: Vec::new() }
+    }
+
+    fn revocations(numbers: impl IntoIterator<Item = u16>) -> Vec<Revocation> {
+        numbers.into_iter().map(|number| entry(number, Right::Reader).revocation()).collect()
+    }
+
+    fn any_list() -> impl Strategy<Value = ClusterTokens> {
+        let token =
+            (0..6_u16, prop::sample::select(&Right::ALL[..])).prop_map(|(n, r)| entry(n, r));
+        (prop::collection::vec(token, 0..5), prop::collection::vec(0..6_u16, 0..3))
+            .prop_map(|(entries, revoked)| ClusterTokens::of(entries, revocations(revoked)))
+    }
+
+    proptest! {
+        #[test]
+        fn nodes_agree_in_any_order(a in any_list(), b in any_list(), c in any_list()) {
+            let all = a.merged(&b).merged(&c);
+            prop_assert_eq!(&c.merged(&a).merged(&b.merged(&a)), &all);
+            prop_assert_eq!(&ClusterTokens::parse(&all.print()).unwrap(), &all);
+            prop_assert!(all.entries().all(|one| !a.revoked.contains(&one.revocation())));
+        }
+    }
+
+    #[test]
+    fn an_old_file_brings_no_token_back() {
+        let old = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
+        assert_eq!(ClusterTokens::default().with_file(&old), old);
+        assert_eq!(ClusterTokens::of([], revocations([1])).with_file(&old).entries, []);
+    }
+
+    #[test]
+    fn a_full_list_takes_no_token_but_the_revocation_of_each() {
+        let tokens = |numbers: std::ops::Range<u16>| numbers.map(|n| entry(n, Right::Reader));
+        for full in [
+            ClusterTokens::of(tokens(0..1_000), []),
+            ClusterTokens::of(tokens(0..1), revocations(1..10_000)),
+        ] {
+            let with = |more| full.merged(&more).check(&full);
+            assert!(with(ClusterTokens::of(tokens(20_000..20_001), [])).is_err());
+            assert_eq!(with(ClusterTokens::of([], revocations([0]))), Ok(()));
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! `NODE_TYPE=all`: one file serves every machine, so what differs between them has a default.
+
+use std::net::IpAddr;
+
+use super::address::{is_loopback, parse_host, parse_list};
+use super::identity::{is_id_letter, parse_id};
+use super::values::{Inputs, Values};
+use super::{Address, Key};
+use crate::node::ALL_ROLES;
+
+/// The default of `NODE_PORT`.
+pub const DEFAULT_PORT: u16 = 8001;
+
+pub(super) fn is_all(values: &Values) -> bool {
+    values.get(Key::NodeType).is_some_and(|given| given.value.eq_ignore_ascii_case(ALL_ROLES))
+}
+
+/// The addresses of `JOIN`, unless it is invalid, which is reported where it is read.
+fn listed(values: &Values) -> Vec<Address> {
+    values.get(Key::Join).and_then(|given| parse_list(&given.value).ok()).unwrap_or_default()
+}
+
+/// The IP addresses for [`Inputs::routes`].
+pub fn addresses_to_route(inputs: &Inputs) -> Vec<IpAddr> {
+    let values = Values::collect(inputs.clone());
+    let listed = if is_all(&values) { listed(&values) } else { Vec::new() };
+    listed.iter().filter_map(|address| address.host.parse().ok()).collect()
+}
+
+/// The host name as a NODE_ID, if it is one.
+pub(super) fn node_id(host_name: &str) -> Option<String> {
+    parse_id(&host_name.chars().filter(|c| is_id_letter(*c)).collect::<String>()).ok()
+}
+
+/// The default of `NODE_HOST` if `JOIN` has other machines.
+pub(super) fn host(values: &Values) -> Option<&'static str> {
+    let remote = listed(values).into_iter().find(|address| !is_loopback(&address.host))?;
+    Some(if remote.host.contains(':') { "::" } else { "0.0.0.0" })
+}
+
+/// The address of a node that listens everywhere: its own in `JOIN`; else the one from which it reaches the IP
+/// addresses there; else its host name.
+pub(super) fn own_address(values: &Values, inputs: &Inputs, port: u16) -> Option<Address> {
+    let source = |address: &Address| {
+        let to: IpAddr = address.host.parse().ok()?;
+        inputs.routes.iter().find(|(known, _)| *known == to).map(|(_, from)| from.to_string())
+    };
+    let (listed, name) = (listed(values), parse_host(&inputs.host_name).ok());
+    let is_mine = |address: &&Address| {
+        let is_named = name.as_ref().is_some_and(|name| {
+            address.host.strip_prefix(name).is_some_and(|it| it.is_empty() || it.starts_with('.'))
+        });
+        address.port == port && (is_named || source(address).as_ref() == Some(&address.host))
+    };
+    let own = listed.iter().find(is_mine).map(|address| address.host.clone());
+    let host = own.or_else(|| listed.iter().find_map(source)).or(name)?;
+    Some(Address { host, port })
+}
+
+/// Refuses what only nodes of one role can use, and a loopback address in a cluster of several machines.
+pub(super) fn check(values: &mut Values, host: &str, advertise: Option<&Address>) {
+    for key in [Key::PeerAddresses, Key::ClusterAddresses] {
+        if let Some(given) = values.get(key) {
+            let message = format!("{} is for nodes with one role", key.name());
+            values.problem(&given.place, message, "list the machines in JOIN instead");
+        }
+    }
+    let (local, remote): (Vec<_>, Vec<_>) =
+        listed(values).into_iter().partition(|address| is_loopback(&address.host));
+    let Some(remote) = remote.first() else { return };
+    let advertised = advertise.filter(|address| is_loopback(&address.host));
+    let is_given = values.get(Key::NodeAdvertise).is_some();
+    let (key, what, fix) = match (local.first(), advertised) {
+        (Some(local), _) => (
+            Key::Join,
+            format!("{local} in JOIN"),
+            "list each machine by the address at which the others reach it",
+        ),
+        // A proxy on this machine may pass connections on.
+        (None, None) => return,
+        (None, Some(_)) if !is_given && is_loopback(host) => {
+            (Key::NodeHost, format!("NODE_HOST={host}"), "remove NODE_HOST")
+        }
+        (None, Some(own)) => (
+            Key::NodeAdvertise,
+            format!("this node's address {own}"),
+            "set NODE_ADVERTISE to the address at which the others reach this machine",
+        ),
+    };
+    let message = format!("{what} is a loopback address, which {remote} in JOIN cannot reach");
+    values.problem(&values.place(key), message, fix);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{EnvFile, EnvLine, NodeConfig, Store, resolve};
+    use super::*;
+    use crate::node::Role;
+
+    /// The machine `m2`, which has the address 10.0.0.2.
+    fn read(text: &str) -> Result<NodeConfig, String> {
+        let line = |line: &str| {
+            let (key, value) = line.split_once('=').unwrap();
+            EnvLine { number: 1, key: key.to_owned(), value: value.to_owned() }
+        };
+        let lines = format!("NODE_TYPE=all DSYNC_INSECURE=1 {text}");
+        let lines = lines.split_whitespace().map(line).collect();
+        let files = vec![EnvFile { name: "node.env".to_owned(), lines }];
+        let mut inputs = Inputs { files, host_name: "m2".to_owned(), ..Inputs::default() };
+        let from = |to: IpAddr| if to.is_loopback() { to } else { [10, 0, 0, 2].into() };
+        inputs.routes = addresses_to_route(&inputs).into_iter().map(|to| (to, from(to))).collect();
+        resolve(inputs).map(|resolved| resolved.config).map_err(|refused| refused.to_string())
+    }
+
+    #[test]
+    fn name_and_address_are_those_of_the_machine() {
+        for (text, listen, advertise) in [
+            ("", "127.0.0.1:8001", "127.0.0.1:8001"),
+            ("JOIN=10.0.0.1:8001,10.0.0.2:8001", "0.0.0.0:8001", "10.0.0.2:8001"),
+            ("JOIN=10.0.0.1:8001 NODE_PORT=9", "0.0.0.0:9", "10.0.0.2:9"),
+            ("JOIN=m21.corp:8001,m2.corp:8001", "0.0.0.0:8001", "m2.corp:8001"),
+            ("JOIN=m1:8001", "0.0.0.0:8001", "m2:8001"),
+            ("JOIN=m1:8001 NODE_ADVERTISE=nat", "0.0.0.0:8001", "nat:8001"),
+        ] {
+            let config = read(text).unwrap();
+            let found = (config.node_id.as_str(), config.listen(), config.advertise.as_str());
+            assert_eq!(found, ("m2", listen.to_owned(), advertise), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_loopback_address_among_other_machines_is_named() {
+        for (text, says) in [
+            ("JOIN=localhost:8001,m1:8001", "localhost:8001 in JOIN is a loopback address"),
+            ("JOIN=m1:8001 NODE_HOST=127.0.0.1", "NODE_HOST=127.0.0.1 is a loopback address"),
+            ("JOIN=m1:8001 NODE_ADVERTISE=127.0.1.1", "127.0.1.1:8001 is a loopback address"),
+            ("PEER_ADDRESSES=m1:8001", "PEER_ADDRESSES is for nodes with one role"),
+        ] {
+            let refused = read(text).unwrap_err();
+            assert!(refused.contains(says), "{text}: {refused}");
+        }
+    }
+
+    #[test]
+    fn locks_stay_in_raft_beside_a_redis() {
+        let roles = read("REDIS_HOST=redis DATA_DIR=/d").unwrap().roles();
+        let found: Vec<_> = roles.iter().map(|it| (it.role, it.store, &*it.data_dir)).collect();
+        let wanted = [
+            (Role::Lock, Store::Raft, "/d/lock"),
+            (Role::Queue, Store::Redis, "/d/queue"),
+            (Role::Cache, Store::Redis, "/d/cache"),
+        ];
+        assert_eq!(found, wanted);
+    }
+}

@@ -1,0 +1,66 @@
+//! Nodes with all roles. The roles share names and addresses, by which the rules know nodes; so the rules see one
+//! role at a time, and what they find several times is told once.
+
+use super::dial::DialResult;
+use super::observations::Observations;
+use super::{Check, Status, Subject, list};
+use crate::node::Role;
+
+/// What was observed of one role.
+fn of_role(all: &Observations, role: Role) -> Observations {
+    let mut one = all.clone();
+    one.nodes.retain(|node| node.role == role);
+    one.probes.retain(|probe| probe.role == role);
+    one.upgrades.retain(|upgrade| upgrade.role == role);
+    one.exits.iter_mut().for_each(|exit| exit.role = role);
+    one.reach.clear();
+    let (own, others): (Vec<_>, Vec<_>) = all.reach.iter().partition(|it| it.role == Some(role));
+    for dialed in own.into_iter().chain(others) {
+        if one.reach.iter().all(|known| known.address != dialed.address) {
+            one.reach.push(DialResult { role: dialed.role.map(|_| role), ..dialed.clone() });
+        }
+    }
+    // The test writes went to every group.
+    one.write.take_if(|_| role != Role::Lock);
+    one.queues.take_if(|_| role != Role::Queue);
+    one.cache.take_if(|_| role != Role::Cache);
+    one
+}
+
+/// The results of the `rules` for each role.
+pub(super) fn checks(
+    observed: &Observations,
+    rules: fn(&Observations) -> Vec<Check>,
+) -> Vec<Check> {
+    let mut found: Vec<(Check, Vec<String>)> = Vec::new();
+    for role in Role::ALL {
+        for mut check in rules(&of_role(observed, role)) {
+            let key = |it: &Check| (it.id, it.status, it.node.clone(), it.summary.clone());
+            let Some((old, roles)) = found.iter_mut().find(|(old, _)| key(old) == key(&check))
+            else {
+                found.push((check, vec![role.to_string()]));
+                continue;
+            };
+            check.evidence.retain(|line| !old.evidence.contains(line));
+            old.evidence.extend(check.evidence);
+            roles.push(role.to_string());
+        }
+    }
+    let with_roles = |(mut check, roles): (Check, Vec<String>)| {
+        let is_of_a_node = matches!(check.subject, Subject::Node(_));
+        if check.is_finding() && is_of_a_node && roles.len() < Role::ALL.len() {
+            check.summary = format!("{} (role: {})", check.summary, list(&roles));
+        }
+        check
+    };
+    let found: Vec<Check> = found.into_iter().map(with_roles).collect();
+    let is_outdone = |check: &Check| {
+        let mut alike = found.iter().filter(|other| other.id == check.id);
+        match check.status {
+            Status::Skip => alike.any(|other| other.status != Status::Skip),
+            Status::Pass if check.subject == Subject::Whole => alike.any(Check::is_finding),
+            Status::Pass | Status::Unknown | Status::Warn | Status::Fail => false,
+        }
+    };
+    found.iter().filter(|check| !is_outdone(check)).cloned().collect()
+}

@@ -1,0 +1,254 @@
+//! Nodes that have all roles: `NODE_TYPE=all`.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dsync::CallOptions;
+use dsync::api::{AdminRequest, target_of};
+use dsync_core::node::Role;
+use dsync_core::raft::change::MemberRequest;
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::machines::{self, all_serve, has, put};
+use dsync_tests::process::node::http_get;
+use dsync_tests::process::resp::Resp;
+use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, dsctl, web};
+
+use super::cluster_tokens::{accepts, closed, create};
+
+const SQS: &str = "application/x-amz-json-1.0";
+const ENDS_WITHIN: Duration = Duration::from_secs(30);
+
+async fn is_healthy(endpoints: &str) {
+    let health = ["doctor", "cluster", "health", "--wait", "45s"];
+    Diagnosis::with(endpoints, &health).await.expect_healthy();
+}
+
+/// The voters of each role.
+async fn voters(cluster: &Cluster) -> Vec<BTreeSet<String>> {
+    let mut all = Vec::new();
+    for role in Role::ALL {
+        let members = ["cluster", "members", "--role", role.as_str(), "-o", "name"];
+        all.push(cluster.dsctl(&members).await.expect(0).stdout.lines().map(Into::into).collect());
+    }
+    all
+}
+
+fn in_every_role(names: &[&str]) -> Vec<BTreeSet<String>> {
+    vec![names.iter().map(|name| (*name).to_owned()).collect(); 3]
+}
+
+#[tokio::test]
+async fn one_port_has_every_role_and_protocol() {
+    let mut cluster = machines::start(3, "").await;
+    put(&cluster, "a").await;
+    for node in &cluster.nodes {
+        let at = &node.listen;
+        web::ask(at, "GET /v1/lock/show/a", b"").await.expect(200);
+        assert_eq!(web::ask(at, "GET /v1/queue/stats/a", b"").await.expect(200)["ready"], 1);
+        assert_eq!(web::ask(at, "GET /", b"").await.status / 100, 2, "the page");
+        let mut redis = Resp::open(at).await;
+        assert!(redis.ask("GET a").await.contains('a'));
+        let target = [("X-Amz-Target", "AmazonSQS.GetQueueUrl"), ("Content-Type", SQS)];
+        let url = web::ask_with(at, "POST /", &target, br#"{"QueueName": "a"}"#).await;
+        assert!(url.expect(200)["QueueUrl"].as_str().unwrap().ends_with("/a"));
+
+        let is_ready =
+            async || http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200");
+        cluster.wait_until("it to be ready", async || is_ready().await.then_some(())).await;
+        let metrics = http_get(&node.metrics, "/metrics").await;
+        for role in Role::ALL {
+            let of_role = |line: &&str| line.contains(&format!("role=\"{role}\""));
+            let mut lines = metrics.lines().filter(of_role);
+            assert!(lines.any(|line| line.starts_with("dsync_raft_term")), "{role}: {metrics}");
+        }
+        assert_eq!(metrics.matches("# TYPE dsync_raft_term ").count(), 1);
+    }
+    is_healthy(&cluster.endpoints()).await;
+
+    // The loss of a machine is one finding, and stops no role.
+    cluster.node(0).kill();
+    put(&cluster, "b").await;
+    let found = Diagnosis::of(&cluster.endpoints()).await;
+    assert_eq!((&*found.verdict, &*found.root().1), ("failed", "m1"), "{}", found.run);
+    let findings = found.findings();
+    assert_eq!(findings.iter().collect::<BTreeSet<_>>().len(), findings.len(), "{}", found.run);
+
+    cluster.kill_all();
+    cluster.spawn_all().await;
+    all_serve(&cluster).await;
+    assert_eq!([has(&cluster, "a").await, has(&cluster, "b").await], [[true; 3]; 2]);
+    assert_eq!(cluster.stop_all().await, [0, 0, 0]);
+}
+
+#[tokio::test]
+async fn one_machine_is_durable_and_grows_to_three_and_five() {
+    let mut cluster = machines::prepare(5, 1, "");
+    let join = format!("JOIN={}\n", cluster.nodes[0].listen);
+    cluster.node(0).edit(&join, "");
+    cluster.node(0).spawn();
+    all_serve(&cluster).await;
+    put(&cluster, "a").await;
+    cluster.node(0).kill();
+    cluster.spawn_all().await;
+    assert_eq!(has(&cluster, "a").await, [true; 3]);
+
+    for (new, all) in [(1..3, &["m1", "m2", "m3"][..]), (3..5, &["m1", "m2", "m3", "m4", "m5"])] {
+        let mut add = vec!["cluster", "add", "--timeout", "60s"];
+        add.extend(cluster.nodes[new].iter().map(|node| node.listen.as_str()));
+        dsctl::run(&cluster.nodes[0].listen, &add).await.expect(0);
+        assert_eq!(voters(&cluster).await, in_every_role(all));
+    }
+
+    cluster.dsctl(&["raft", "transfer", "m2", "--timeout", "30s"]).await.expect(0);
+    for role in Role::ALL {
+        let leader =
+            cluster.dsctl(&["raft", "leader", "--role", role.as_str(), "-o", "name"]).await;
+        assert_eq!(leader.expect(0).stdout.trim(), "m2", "{role}");
+    }
+
+    cluster.dsctl(&["cluster", "remove", "m1", "m2", "--timeout", "60s"]).await.expect(0);
+    for at in [0, 1] {
+        assert_eq!(cluster.node(at).exit_code(ENDS_WITHIN).await, 77);
+    }
+    assert_eq!(voters(&cluster).await, in_every_role(&["m3", "m4", "m5"]));
+    assert_eq!(has(&cluster, "a").await, [true; 3]);
+    let rest: Vec<_> = cluster.nodes[2..].iter().map(|node| node.listen.as_str()).collect();
+    is_healthy(&rest.join(",")).await;
+}
+
+#[tokio::test]
+async fn a_node_that_has_left_one_role_serves_the_others() {
+    let mut cluster = machines::start(3, "").await;
+    let remove = ["cluster", "remove", "m3", "--timeout", "60s"];
+    cluster.dsctl(&[&remove[..], &["--role", "queue"]].concat()).await.expect(64);
+    // As far as a command comes that is interrupted.
+    let (client, target) = (cluster.client("admin"), target_of(None, Some(Role::Queue)));
+    let begins = async || {
+        let request = AdminRequest::Members(MemberRequest::Remove(vec!["m3".to_owned()]));
+        let options = CallOptions { target: target.clone(), ..CallOptions::default() };
+        client.admin(request, options).await.ok()?.result.ok()
+    };
+    cluster.wait_until("the removal", begins).await;
+    let is_told = async || {
+        let found = Diagnosis::of(&cluster.endpoints()).await;
+        let is_of_m3 =
+            |one: &_| ["DS-RAFT-016", "m3"].iter().all(|it| format!("{one:?}").contains(it));
+        found.findings().iter().any(is_of_m3).then_some(())
+    };
+    cluster.wait_until("the doctor to tell", is_told).await;
+    assert!(cluster.node(2).is_running());
+    put(&cluster, "a").await;
+
+    cluster.dsctl(&remove).await.expect(0);
+    assert_eq!(cluster.node(2).exit_code(ENDS_WITHIN).await, 77);
+    assert_eq!(voters(&cluster).await, in_every_role(&["m1", "m2"]));
+}
+
+#[tokio::test]
+async fn a_lost_disk_is_filled_again_for_every_role() {
+    let mut cluster = machines::start(3, "").await;
+    put(&cluster, "a").await;
+    for at in [2, 0] {
+        cluster.node(at).kill();
+        cluster.node(at).wipe();
+        cluster.node(at).spawn();
+        all_serve(&cluster).await;
+    }
+    cluster.node(1).kill();
+    assert_eq!(has(&cluster, "a").await, [true; 3]);
+}
+
+/// As "A majority is gone" in `docs/operations.md` has it.
+#[tokio::test]
+async fn the_last_disk_brings_back_all_roles_and_the_tokens() {
+    let mut cluster = machines::start(3, &closed()).await;
+    let token = create(&cluster.endpoints(), "ci", &[]).await;
+    cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
+    put(&cluster, "a").await;
+    cluster.stop_all().await;
+    cluster.nodes[1..].iter_mut().for_each(Node::wipe);
+    let data = cluster.nodes[0].data_dir.clone();
+    let file = |role: Role| data.with_extension(role.as_str()).display().to_string();
+    for role in Role::ALL {
+        let folder = data.join(role.as_str()).display().to_string();
+        dsctl::run("", &["raft", "snapshot", "save", "--from", &folder, &file(role)])
+            .await
+            .expect(0);
+        std::fs::remove_dir_all(folder).unwrap();
+    }
+    machines::found(&mut cluster).await;
+    for role in Role::ALL {
+        cluster.dsctl(&["restore", &file(role), "--yes"]).await.expect(0);
+    }
+    assert_eq!(has(&cluster, "a").await, [true; 3]);
+    assert_eq!(accepts(&cluster.nodes[2], &token).await, Some(true));
+}
+
+#[tokio::test]
+async fn with_a_redis_only_locks_are_on_raft() {
+    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
+    let mut cluster = machines::prepare(4, 3, &lines);
+    let newcomer = cluster.nodes.pop().unwrap();
+    machines::found(&mut cluster).await;
+    put(&cluster, "a").await;
+    let keys: u64 = redis::cmd("DBSIZE").query(&mut redis.connection()).unwrap();
+    assert!(keys > 0);
+    cluster.dsctl(&["raft", "leader", "--role", "queue"]).await.expect(76);
+
+    cluster.nodes.push(newcomer);
+    cluster.spawn_all().await;
+    cluster.nodes[3].until_logged("dsctl cluster add").await;
+    cluster.dsctl(&["cluster", "add", "m4", "--timeout", "60s"]).await.expect(0);
+    cluster.dsctl(&["cluster", "remove", "m1", "--timeout", "60s"]).await.expect(0);
+    assert_eq!(cluster.node(0).exit_code(ENDS_WITHIN).await, 77);
+    assert_eq!(has(&cluster, "a").await, [true; 3]);
+}
+
+#[tokio::test]
+async fn it_forms_no_cluster_with_a_node_of_one_role() {
+    let mut cluster = machines::prepare(3, 3, "");
+    cluster.node(2).has_all_roles = false;
+    cluster.spawn_all().await;
+    cluster.nodes[0].until_logged(dsync::dial::MIXED).await;
+    let init = cluster.dsctl(&["cluster", "init", "--timeout", "3s"]).await;
+    assert!(init.code != 0 && init.stderr.contains(dsync::dial::MIXED), "{init}");
+}
+
+#[tokio::test]
+async fn the_data_of_one_kind_of_node_is_not_opened_by_the_other() {
+    let mut one = Cluster::start(1).await;
+    let mut all = machines::start(1, "").await;
+    for cluster in [&mut one, &mut all] {
+        cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
+        cluster.stop_all().await;
+        let node = cluster.node(0);
+        node.has_all_roles ^= true;
+        node.spawn();
+        assert_eq!(node.exit_code(ENDS_WITHIN).await, 78, "{}", node.tail(20));
+        assert!(node.tail(5).contains("DATA_DIR"), "{}", node.tail(20));
+        node.has_all_roles ^= true;
+        node.spawn();
+        all_serve(cluster).await;
+        cluster.dsctl(&["lock", "show", "kept"]).await.expect(0);
+    }
+}
+
+/// Nodes with one role, where no role knows of another.
+#[tokio::test]
+async fn clients_go_on_to_an_endpoint_that_reaches_the_role() {
+    let of =
+        |role| Plan { size: 1, role: Some(role), lines: "STORE=raft".into(), ..Plan::default() };
+    let (locks, mut jobs) = (Cluster::start(1).await, Cluster::start_plan(of(Role::Queue)).await);
+    let both = [locks.endpoints(), jobs.endpoints()];
+    for endpoints in [both.join(","), format!("{},{}", both[1], both[0])] {
+        for command in [&["queue", "push", "q", "x"][..], &["queue", "stats"], &["lock", "list"]] {
+            dsctl::run(&endpoints, command).await.expect(0);
+        }
+        dsctl::run(&endpoints, &["cache", "get", "k"]).await.expect(76);
+    }
+    // That is an outage, and not a wrong list.
+    jobs.kill_all();
+    dsctl::run(&both.join(","), &["queue", "stats"]).await.expect(69);
+}

@@ -1,0 +1,124 @@
+//! `dsctl backup` and `dsctl restore`.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+
+use dsync_core::node::Role;
+use dsync_tests::process::machines::{self, has, put};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use serde_json::{Value, json};
+
+use super::cluster_tokens::{accepts, closed, create};
+
+fn file_in(cluster: &Cluster) -> String {
+    cluster.folder().join("dsync.backup").display().to_string()
+}
+
+fn parts(document: &Value) -> Vec<&str> {
+    document["parts"].as_array().unwrap().iter().map(|it| it["part"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn nine_processes_become_three() {
+    let mut old = Vec::new();
+    for role in Role::ALL {
+        let lines = closed() + if role == Role::Lock { "" } else { "STORE=raft" };
+        old.push(Cluster::start_plan(Plan { role: Some(role), lines, ..Plan::default() }).await);
+    }
+    let endpoints = old.iter().map(Cluster::endpoints).collect::<Vec<_>>().join(",");
+    let ask = async |arguments: &[&str]| {
+        dsctl::run(&endpoints, &[arguments, &["-o", "json", "--timeout", "30s"]].concat())
+            .await
+            .ok()
+    };
+    let held = ask(&["lock", "acquire", "a", "--ttl", "1h"]).await;
+    ask(&["queue", "push", "a", "a"]).await;
+    ask(&["cache", "set", "a", "a"]).await;
+    let (kept, gone) =
+        (create(&endpoints, "kept", &[]).await, create(&endpoints, "gone", &[]).await);
+    let file = file_in(&old[0]);
+    assert_eq!(parts(&ask(&["backup", &file]).await), ["lock", "queue", "cache", "tokens"]);
+    old.iter_mut().for_each(Cluster::kill_all);
+
+    let new = machines::start(3, &closed()).await;
+    new.dsctl(&["restore", &file]).await.expect(64);
+    assert_eq!(has(&new, "a").await, [false; 3], "nobody has agreed");
+    new.dsctl(&["restore", &file, "--yes"]).await.expect(0);
+    assert_eq!(has(&new, "a").await, [true; 3]);
+    let shown = new.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
+    assert_eq!(shown["holders"][0]["token"], held["token"]);
+
+    // A token that was revoked after the backup does not come back with it.
+    new.dsctl(&["token", "revoke", "gone"]).await.expect(0);
+    new.dsctl(&["restore", &file, "--yes"]).await.expect(0);
+    for node in &new.nodes {
+        assert_eq!(
+            (accepts(node, &kept).await, accepts(node, &gone).await),
+            (Some(true), Some(false))
+        );
+    }
+}
+
+#[tokio::test]
+async fn what_is_left_to_redis_is_said() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
+    let cluster = machines::start(1, &lines).await;
+    let file = file_in(&cluster);
+    let saved = cluster.dsctl(&["backup", &file, "-o", "json"]).await.ok();
+    assert_eq!((parts(&saved), &saved["in_redis"]), (vec!["lock"], &json!(["queue", "cache"])));
+    let told = cluster.dsctl(&["backup", &file]).await;
+    assert!(told.to_string().contains("queue and cache nodes keep their data in Redis"), "{told}");
+
+    // A backup with more than this cluster can take changes nothing.
+    let other = machines::start(1, "").await;
+    put(&other, "a").await;
+    other.dsctl(&["backup", &file]).await.expect(0);
+    cluster.dsctl(&["restore", &file, "--yes"]).await.expect(76);
+    assert_eq!(has(&cluster, "a").await, [false; 3]);
+}
+
+#[tokio::test]
+async fn a_damaged_file_restores_nothing() {
+    let cluster = machines::start(1, "").await;
+    put(&cluster, "before").await;
+    let file = file_in(&cluster);
+    cluster.dsctl(&["backup", &file]).await.expect(0);
+    put(&cluster, "after").await;
+    let whole = fs::read(&file).unwrap();
+    // In the last role, so that the others could have been restored by then.
+    let last = whole.windows(10).position(|bytes| bytes == b"cache.snap").unwrap();
+    let mut flipped = whole.clone();
+    flipped[last + 512 + 40] ^= 1;
+    for damaged in [&flipped[..], &whole[..last], &whole[..last + 520], b"", b"no backup"] {
+        fs::write(&file, damaged).unwrap();
+        cluster.dsctl(&["restore", &file, "--yes"]).await.expect(65);
+        assert_eq!(has(&cluster, "after").await, [true; 3]);
+    }
+
+    fs::write(&file, whole).unwrap();
+    cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
+    assert_eq!(has(&cluster, "before").await, [true; 3]);
+    assert_eq!(has(&cluster, "after").await, [true, false, false], "locks are merged");
+
+    // The snapshot of one role will do.
+    cluster.dsctl(&["raft", "snapshot", "save", &file, "--role", "cache"]).await.expect(0);
+    put(&cluster, "last").await;
+    cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
+    assert_eq!(has(&cluster, "last").await, [true, true, false]);
+}
+
+#[tokio::test]
+async fn a_role_that_is_down_fails_the_backup_and_the_last_one_stays() {
+    let locks = Cluster::start(1).await;
+    let (role, lines) = (Some(Role::Queue), "STORE=raft".to_owned());
+    let mut jobs = Cluster::start_plan(Plan { size: 1, role, lines, ..Plan::default() }).await;
+    let (endpoints, file) =
+        (format!("{},{}", locks.endpoints(), jobs.endpoints()), file_in(&locks));
+    let saved = dsctl::run(&endpoints, &["backup", &file, "-o", "json"]).await.ok();
+    assert_eq!((parts(&saved), &saved["absent"]), (vec!["lock", "queue"], &json!(["cache"])));
+    let before = fs::read(&file).unwrap();
+    jobs.kill_all();
+    dsctl::run(&endpoints, &["backup", &file]).await.expect(69);
+    assert_eq!(fs::read(&file).unwrap(), before);
+}

@@ -1,0 +1,196 @@
+//! Tokens that are created and revoked at one node, and hold at all.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::io::Write as _;
+use std::time::Duration;
+
+use dsync::CallOptions;
+use dsync::api::{AdminRequest, TokenChange};
+use dsync::secure::{ClusterSecret, Token};
+use dsync_core::access::{ClusterTokens, Right, TokenList};
+use dsync_core::node::Role;
+use dsync_tests::process::cluster::client_of;
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::local::wait_until;
+use dsync_tests::process::machines::{self, all_serve};
+use dsync_tests::process::{Access, Cluster, Node, Plan, Redis, RedisPlan, dsctl};
+
+const SECRET: ClusterSecret = ClusterSecret::new([5; 32]);
+
+/// The line that closes a node. From now on the test is its admin.
+pub(super) fn closed() -> String {
+    Access::of(&[SECRET], Right::Admin).enter();
+    format!("CLUSTER_SECRET={}\n", SECRET.print())
+}
+
+pub(super) async fn create(endpoints: &str, name: &str, more: &[&str]) -> Token {
+    let create = [&["token", "create", name, "--role", "admin", "-o", "json"], more].concat();
+    Token::parse(dsctl::run(endpoints, &create).await.ok()["token"].as_str().unwrap()).unwrap()
+}
+
+/// `None` while the node does not listen.
+pub(super) async fn accepts(node: &Node, token: &Token) -> Option<bool> {
+    let mut ping = dsctl::command(&node.listen, &["node", "ping", &node.listen, "--count", "1"]);
+    ping.env("DSCTL_TOKEN", token.expose());
+    match dsctl::run_command(ping).await.code {
+        0 => Some(true),
+        77 => Some(false),
+        _ => None,
+    }
+}
+
+/// The first thing that a node says of a token.
+async fn first_answer(node: &Node, token: &Token) -> bool {
+    wait_until("the node to listen", async || accepts(node, token).await).await
+}
+
+async fn holds_at_every_node(mut cluster: Cluster) {
+    let first = cluster.nodes[0].listen.clone();
+    let (old, kept) = (create(&first, "old", &[]).await, create(&first, "kept", &[]).await);
+    for node in &cluster.nodes {
+        wait_until("the node to accept it", async || accepts(node, &old).await?.then_some(()))
+            .await;
+    }
+
+    cluster.node(2).kill();
+    let new = create(&first, "new", &[]).await;
+    dsctl::run(&first, &["token", "revoke", "old"]).await.expect(0);
+    // The node that was told is gone, too.
+    cluster.node(0).kill();
+    cluster.node(2).spawn();
+    assert!(!first_answer(&cluster.nodes[2], &old).await, "not for a moment");
+    assert_eq!(accepts(&cluster.nodes[2], &new).await, Some(true));
+
+    cluster.kill_all();
+    cluster.node(1).wipe();
+    cluster.spawn_all().await;
+    for node in &cluster.nodes {
+        let knows = async || accepts(node, &kept).await?.then_some(());
+        wait_until("the node to know the tokens", knows).await;
+        assert_eq!(accepts(node, &old).await, Some(false), "{}", node.name);
+    }
+    let listed = cluster.dsctl(&["token", "list", "-o", "name"]).await;
+    assert_eq!(listed.expect(0).stdout, "kept\nnew\n");
+
+    // The name is free again, and the old token stays revoked.
+    let again = create(&first, "old", &[]).await;
+    let answers =
+        (accepts(&cluster.nodes[1], &again).await, accepts(&cluster.nodes[1], &old).await);
+    assert_eq!(answers, (Some(true), Some(false)));
+    cluster.dsctl(&["token", "create", "kept", "--role", "reader"]).await.expect(64);
+    cluster.dsctl(&["token", "revoke", "none"]).await.expect(66);
+}
+
+#[tokio::test]
+async fn at_nodes_with_all_roles() {
+    holds_at_every_node(machines::start(3, &closed()).await).await;
+}
+
+#[tokio::test]
+async fn at_lock_nodes() {
+    holds_at_every_node(Cluster::start_plan(Plan { lines: closed(), ..Plan::default() }).await)
+        .await;
+}
+
+#[tokio::test]
+async fn at_queue_nodes_on_redis() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let lines = format!("{}REDIS_HOST=127.0.0.1\nREDIS_PORT={}", closed(), redis.port());
+    let mut cluster = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
+    cluster.spawn_all().await;
+    cluster.dsctl(&["cluster", "wait", "--for", "nodes=3", "--timeout", "60s"]).await.expect(0);
+    holds_at_every_node(cluster).await;
+}
+
+/// Each node has its own copy of a `TOKENS_FILE` with the token `ci`.
+async fn with_copies_of_a_file() -> (Cluster, Vec<String>, Token) {
+    let mut cluster = Cluster::prepare(Plan { lines: closed(), ..Plan::default() });
+    let file = |node: &Node| node.env_file.with_extension("tokens").display().to_string();
+    let files: Vec<String> = cluster.nodes.iter().map(file).collect();
+    let token = create("", "ci", &["--file", &files[0]]).await;
+    let list = fs::read(&files[0]).unwrap();
+    for (node, file) in cluster.nodes.iter().zip(&files) {
+        fs::write(file, &list).unwrap();
+        let mut settings = fs::OpenOptions::new().append(true).open(&node.env_file).unwrap();
+        writeln!(settings, "TOKENS_FILE={file}").unwrap();
+    }
+    cluster.spawn_all().await;
+    all_serve(&cluster).await;
+    (cluster, files, token)
+}
+
+#[tokio::test]
+async fn a_token_that_is_revoked_in_one_file_comes_back_by_no_other() {
+    let (mut cluster, files, token) = with_copies_of_a_file().await;
+    assert_eq!(accepts(&cluster.nodes[2], &token).await, Some(true));
+    let revoke = ["token", "revoke", "ci", "--file", &files[0], "--timeout", "30s"];
+    cluster.dsctl(&revoke).await.expect(0);
+    for node in &cluster.nodes {
+        assert_eq!(accepts(node, &token).await, Some(false), "{}", node.name);
+    }
+    Diagnosis::with(&cluster.endpoints(), &["doctor", "cluster", "health", "--wait", "30s"])
+        .await
+        .expect_healthy();
+
+    cluster.stop_all().await;
+    fs::copy(&files[1], &files[0]).unwrap();
+    cluster.spawn_all().await;
+    for node in &cluster.nodes {
+        assert!(!first_answer(node, &token).await, "{}", node.name);
+    }
+
+    // The doctor names the token that only one file has, and no list to copy.
+    create("", "late", &["--file", &files[0]]).await;
+    let differs = async || {
+        let found = Diagnosis::of(&cluster.endpoints()).await.document.to_string();
+        found.contains("DS-SEC-009").then_some(found).filter(|found| found.contains("late"))
+    };
+    let found = wait_until("the doctor to name the token", differs).await;
+    assert!(!found.contains("probably"), "{found}");
+}
+
+#[tokio::test]
+async fn what_one_node_is_told_reaches_the_others() {
+    let (cluster, files, token) = with_copies_of_a_file().await;
+    let list = TokenList::parse(&fs::read_to_string(&files[0]).unwrap()).unwrap();
+    let list = ClusterTokens::of([], [list.entries[0].revocation()]).print();
+    let options = CallOptions { timeout: Duration::from_secs(20), ..CallOptions::default() };
+    let client = client_of(vec![cluster.nodes[0].listen.clone()], "admin");
+    let told = client.admin(AdminRequest::Tokens(TokenChange { list }), options).await;
+    told.unwrap().result.unwrap();
+    for node in &cluster.nodes {
+        let refuses = async || (!accepts(node, &token).await?).then_some(());
+        wait_until("the node to refuse it", refuses).await;
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_that_only_a_minority_has_is_no_success() {
+    let mut cluster = machines::start(3, &closed()).await;
+    let token = create(&cluster.endpoints(), "ci", &[]).await;
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    let revoke = cluster.dsctl(&["token", "revoke", "ci"]).await;
+    assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
+    assert_eq!(accepts(&cluster.nodes[0], &token).await, Some(false));
+}
+
+#[tokio::test]
+async fn only_an_admin_changes_tokens_and_a_damaged_list_stops_the_start() {
+    let mut cluster = machines::start(1, &closed()).await;
+    create(&cluster.endpoints(), "ci", &[]).await;
+    for change in [&["token", "create", "mine", "--role", "admin"][..], &["token", "revoke", "ci"]]
+    {
+        let mut command = dsctl::command(&cluster.endpoints(), change);
+        command.env("DSCTL_TOKEN", SECRET.token(Right::Writer).expose());
+        dsctl::run_command(command).await.expect(77);
+    }
+
+    cluster.stop_all().await;
+    let node = cluster.node(0);
+    fs::write(node.data_dir.join("stored-tokens"), "\0\0\0").unwrap();
+    node.spawn();
+    assert_ne!(node.exit_code(Duration::from_secs(30)).await, 0);
+    assert!(node.tail(5).contains("stored-tokens cannot be read"), "{}", node.tail(20));
+}

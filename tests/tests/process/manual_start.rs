@@ -1,0 +1,48 @@
+//! "Start" of `docs/operations.md`, with its ports, on addresses of a network of the test's own.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+
+use dsync_core::node::Role;
+use dsync_tests::process::namespace::Namespace;
+use dsync_tests::process::node::Node;
+use tempfile::TempDir;
+
+use super::documents::blocks;
+use super::manual::{FOUNDED, TOKEN, page, shell, steps};
+
+#[tokio::test]
+async fn nine_nodes_serve_from_the_file_on_the_page() {
+    let name = "manual_start::nine_nodes_serve_from_the_file_on_the_page";
+    let Some(_network) = Namespace::enter(name) else { return };
+    let (folder, (blocks, _)) = (TempDir::new().unwrap(), blocks(&page()));
+    let here = folder.path();
+    shell(here, "", &blocks[0].commands);
+    let first = fs::read_to_string(here.join("lock1.env")).unwrap();
+
+    let mut nodes = Vec::new();
+    for (role, port) in Role::ALL.into_iter().zip([8001, 9001, 7001]) {
+        for machine in 1..=3 {
+            let mut node = Node::prepare(here, &format!("{role}-{machine}"), port, 0, "");
+            let own = first
+                .replace("lock-1", &node.name)
+                .replace("/lock1", &format!("/{role}{machine}"))
+                .replace("NODE_PORT=8001", &format!("NODE_PORT={port}"))
+                .replace("NODE_HOST=0.0.0.0", &format!("NODE_HOST=10.0.0.{machine}"))
+                .replace("ADVERTISE=10.0.0.1:8001", &format!("ADVERTISE=10.0.0.{machine}:{port}"))
+                .replace("10.0.0.", "127.0.0.");
+            fs::write(&node.env_file, own.replace("=lock\n", &format!("={role}\n"))).unwrap();
+            node.role = role;
+            // In another working folder than that of the secret.
+            node.spawn();
+            nodes.push(node);
+        }
+    }
+    for node in &nodes {
+        node.until_logged("dsctl cluster init").await;
+    }
+    shell(here, "", &steps(FOUNDED));
+    shell(here, "", &blocks[2].commands);
+    shell(here, "127.0.0.2:8001", "CLUSTER_SECRET_FILE=cluster.secret dsctl queue stats");
+    shell(here, "", &steps(TOKEN));
+}
