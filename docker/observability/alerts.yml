@@ -1,5 +1,5 @@
 # Alerts: critical ones need immediate action. Each description has the command to run next.
-# They need the label role (lock, queue or cache) on every target: docs/metrics.md shows how to set it.
+# They need the label role (all, lock, queue or cache) on every target: docs/metrics.md shows how to set it.
 groups:
   - name: dsync
     rules:
@@ -11,12 +11,12 @@ groups:
           summary: "{{ $labels.instance }} cannot be scraped"
           description: "dsctl doctor cluster health shows the reason (DS-NET-002)."
       - alert: DsyncNoRole
-        expr: up{job=~"dsync.*",role!~"lock|queue|cache"}
+        expr: up{job=~"dsync.*",role!~"all|lock|queue|cache"} or dsync_build_info{exported_role="lock"}
         for: 15s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no label role: alerts about the nodes of a type do not work"
-          description: "Add labels: {role: lock} (or queue, cache) to its targets in the configuration of Prometheus."
+          summary: "{{ $labels.instance }} lacks the right label role: alerts about the nodes of a type do not work"
+          description: "In the configuration of Prometheus, add labels: {role: lock} (or queue, cache) to its targets; for a node with all roles, {role: all} and honor_labels: true."
       - alert: DsyncRoleDown
         expr: sum by (role) (up{job=~"dsync.*"}) == 0
         for: 15s
@@ -47,7 +47,7 @@ groups:
           summary: "the {{ $labels.role }} nodes keep holding elections"
           description: "Slow disks or overloaded CPUs; dsctl doctor cluster raft (DS-RAFT-005)."
       - alert: DsyncSlowDisk
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(dsync_raft_fsync_duration_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (instance, role, le) (rate(dsync_raft_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -62,7 +62,7 @@ groups:
           summary: "jobs move to the dead letters: they failed too often, were rejected, or were dropped from a full queue"
           description: "dsctl queue list, then dsctl queue dlq list Q."
       - alert: DsyncRedisDown
-        expr: dsync_queue_redis_up == 0 and on (instance) dsync_raft_state{state="none"} == 1
+        expr: dsync_queue_redis_up == 0 and on (instance, role) dsync_raft_state{state="none"} == 1
         for: 15s
         labels: {severity: critical}
         annotations:
