@@ -18,10 +18,7 @@ impl NodeService {
     pub async fn greet_round(&self) {
         let parts = &*self.parts;
         let first = self.greet().await;
-        if let Some(security) = parts.security.as_ref().filter(|_| parts.me.config.is_first_role())
-        {
-            security.exchange_tokens(&parts.greeter.connections()).await;
-        }
+        self.exchange_tokens().await;
         let (me, mut answers) = self.greet_told_of().await.unwrap_or(first);
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;
@@ -52,6 +49,15 @@ impl NodeService {
         }
         parts.storage.step(&me, &answers).await;
         parts.storage.settle(&parts.greeter).await;
+    }
+
+    /// The roles of a process share their tokens, so one does this for all.
+    async fn exchange_tokens(&self) {
+        let parts = &*self.parts;
+        if let Some(security) = parts.security.as_ref().filter(|_| parts.me.config.is_first_role())
+        {
+            security.exchange_tokens(&parts.greeter.connections()).await;
+        }
     }
 
     /// Greets again if others have told of further nodes: no cluster is founded or chosen before those were asked.

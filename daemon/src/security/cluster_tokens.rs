@@ -39,7 +39,8 @@ impl Security {
         let path = dir.join(FILE);
         let list = match read_all(&RealFs, &path) {
             Ok(bytes) => ClusterTokens::parse(&String::from_utf8_lossy(&bytes)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ClusterTokens::default()),
+            // Also in a folder that cannot be reached: a node on Redis serves without one.
+            Err(_) if path.symlink_metadata().is_err() => Ok(ClusterTokens::default()),
             Err(error) => Err(error.to_string()),
         };
         let list = list.map_err(|why| {
@@ -79,9 +80,7 @@ impl Security {
         }
         after.check(&before).map_err(|why| Fault::new(Code::LimitReached, why))?;
         self.tokens.merge(&more);
-        if !more.is_empty() {
-            self.store_tokens().await?;
-        }
+        self.store_tokens().await?;
         let (list, accepted) = (self.tokens.of_cluster().0.print(), self.tokens.accepted().print());
         Ok(TokenReport { list, accepted })
     }
@@ -115,11 +114,13 @@ impl Security {
 
     /// Reloads `TOKENS_FILE`, and stores what other nodes have told, forever.
     pub(super) async fn follow_tokens(self: &Arc<Self>) {
-        let mut changes = self.tokens.changes();
+        let (mut changes, mut has_failed) = (self.tokens.changes(), false);
         loop {
-            if let Err(fault) = self.store_tokens().await {
+            let failure = self.store_tokens().await.err();
+            if let Some(fault) = failure.as_ref().filter(|_| !has_failed) {
                 tracing::warn!("{}", fault.message);
             }
+            has_failed = failure.is_some();
             drop(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await);
             self.tokens.read_again();
         }

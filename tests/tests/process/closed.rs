@@ -221,14 +221,11 @@ async fn a_node_that_keeps_its_list_is_named() {
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let revoked = cluster.dsctl(&["token", "revoke", "ci", "--file", path]).await;
-    let told = &revoked.expect(75).stderr;
-    assert!(
-        told.contains("2 of 3 nodes already refuse it") && told.contains("node-lock-3"),
-        "{told}"
-    );
+    assert!(revoked.expect(0).stderr.contains("3 of 3 nodes already refuse it"), "{revoked}");
+    cluster.dsctl(&["token", "create", "new", "--role", "writer", "--file", path]).await.expect(0);
     let health = ["doctor", "cluster", "health", "-o", "json"];
-    let differs = cluster.dsctl(&health).await;
-    assert!(differs.stdout.contains("DS-SEC-009"), "{differs}");
+    let differs = async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-009").then_some(());
+    cluster.wait_until("the doctor to tell that they differ", differs).await;
     // A line that is none: the list of before counts.
     std::fs::write(&linked, "writer bot\n").unwrap();
     let broken = async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-008").then_some(());

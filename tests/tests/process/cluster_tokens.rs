@@ -72,11 +72,12 @@ async fn holds_at_every_node(mut cluster: Cluster) {
     }
     let listed = cluster.dsctl(&["token", "list", "-o", "name"]).await;
     assert_eq!(listed.expect(0).stdout, "kept\nnew\n");
+    only_its_name_is_free_again(&cluster, &old).await;
+}
 
-    // The name is free again, and the old token stays revoked.
-    let again = create(&first, "old", &[]).await;
-    let answers =
-        (accepts(&cluster.nodes[1], &again).await, accepts(&cluster.nodes[1], &old).await);
+async fn only_its_name_is_free_again(cluster: &Cluster, old: &Token) {
+    let again = create(&cluster.nodes[0].listen, "old", &[]).await;
+    let answers = (accepts(&cluster.nodes[1], &again).await, accepts(&cluster.nodes[1], old).await);
     assert_eq!(answers, (Some(true), Some(false)));
     cluster.dsctl(&["token", "create", "kept", "--role", "reader"]).await.expect(64);
     cluster.dsctl(&["token", "revoke", "none"]).await.expect(66);
@@ -171,9 +172,36 @@ async fn a_revocation_that_only_a_minority_has_is_no_success() {
     let token = create(&cluster.endpoints(), "ci", &[]).await;
     cluster.node(1).kill();
     cluster.node(2).kill();
-    let revoke = cluster.dsctl(&["token", "revoke", "ci"]).await;
-    assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
-    assert_eq!(accepts(&cluster.nodes[0], &token).await, Some(false));
+    cluster.dsctl(&["token", "create", "more", "--role", "reader"]).await.expect(69);
+    // By the token itself, and then again.
+    for by in [token.clone(), SECRET.token(Right::Admin)] {
+        let mut revoke = dsctl::command(&cluster.endpoints(), &["token", "revoke", "ci"]);
+        revoke.env("DSCTL_TOKEN", by.expose());
+        let revoke = dsctl::run_command(revoke).await;
+        assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
+        assert_eq!(accepts(&cluster.nodes[0], &token).await, Some(false));
+    }
+}
+
+#[tokio::test]
+async fn nor_is_one_of_which_an_endpoint_would_never_hear() {
+    let of = |role| Plan {
+        size: 1,
+        role: Some(role),
+        lines: closed() + "STORE=raft",
+        ..Plan::default()
+    };
+    let locks = Cluster::start_plan(of(Role::Lock)).await;
+    let mut jobs = Cluster::start_plan(of(Role::Queue)).await;
+    let endpoints = format!("{},{}", locks.endpoints(), jobs.endpoints());
+    let token = create(&endpoints, "ci", &[]).await;
+    jobs.kill_all();
+    let revoke = dsctl::run(&endpoints, &["token", "revoke", "ci"]).await;
+    assert!(revoke.expect(75).stderr.contains(&jobs.endpoints()), "{revoke}");
+    jobs.spawn_all().await;
+    assert!(first_answer(&jobs.nodes[0], &token).await);
+    dsctl::run(&endpoints, &["token", "revoke", "ci"]).await.expect(0);
+    assert_eq!(accepts(&jobs.nodes[0], &token).await, Some(false));
 }
 
 #[tokio::test]

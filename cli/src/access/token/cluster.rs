@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::{AdminReply, AdminRequest, TokenChange};
 use dsync_core::Code;
 use dsync_core::access::{ClusterTokens, Entry, TokenList, check_name};
-use dsync_ops::cluster::survey::processes;
+use dsync_ops::cluster::survey::{processes, silent_endpoints};
 use dsync_ops::node::NodeReply;
 use dsync_ops::{Backend as _, Served};
 use futures::future::join_all;
@@ -15,6 +15,7 @@ use serde_json::json;
 use super::revoked;
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
+use crate::settings::local_endpoints;
 
 /// Maximum time for one node, which writes to its disk.
 const EACH: Duration = Duration::from_secs(2);
@@ -30,6 +31,8 @@ pub(crate) struct Answers {
     count: usize,
     /// The others.
     failures: Vec<(String, Failure)>,
+    /// Endpoints that are silent, and that no running node knows: none may ever tell them.
+    strangers: Vec<String>,
 }
 
 impl Answers {
@@ -40,6 +43,38 @@ impl Answers {
     /// The nodes that have answered, for a message.
     fn counted(&self) -> String {
         format!("{} of {} nodes", self.count, self.count + self.failures.len())
+    }
+
+    /// Any working cluster has a node of a majority.
+    fn is_majority(&self) -> bool {
+        self.count > self.failures.len()
+    }
+
+    /// The nodes that know only their `TOKENS_FILE`.
+    fn earlier(&self) -> Vec<&str> {
+        let earlier = self.failures.iter().filter(|(_, it)| it.fault.code == Code::Incompatible);
+        earlier.map(|(node, _)| node.as_str()).collect()
+    }
+
+    /// Fails unless what these nodes know of a revocation reaches all others.
+    fn reach_all(&self, name: &str) -> Result<()> {
+        let (why, fix) = if !self.earlier().is_empty() {
+            let why = format!("{} run an earlier version", self.earlier().join(", "));
+            (why, format!("run `dsctl token revoke {name} --file FILE` with their TOKENS_FILE"))
+        } else if !self.is_majority() {
+            let first = self.failures.first().map(|(_, it)| it.fault.message.as_str());
+            let why = format!("only {} have stored it ({})", self.counted(), first.unwrap_or("-"));
+            (why, format!("start or mend {}, and run this again", self.missing()))
+        } else if !self.strangers.is_empty() {
+            let why = format!("nothing answers at {}", self.strangers.join(", "));
+            (
+                why,
+                "start those nodes, or take them out of the endpoints; then run this again".into(),
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(Code::Timeout, format!("{name} may still be accepted: {why}")).hint(fix))
     }
 }
 
@@ -69,6 +104,9 @@ pub(crate) async fn send(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
         }
     }
     if all.count > 0 {
+        if ctx.settings.endpoints != local_endpoints() {
+            all.strangers = silent_endpoints(ctx, &nodes).await;
+        }
         return Ok(all);
     }
     // A refusal tells more than a node that is down.
@@ -94,11 +132,14 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let name = entry.name.clone();
     check_name(&name).map_err(Failure::usage)?;
     let before = send(&ClusterTokens::default(), ctx).await?;
-    if let Some((node, _)) =
-        before.failures.iter().find(|(_, it)| it.fault.code == Code::Incompatible)
-    {
+    if let Some(node) = before.earlier().first() {
         let text = format!("{node} runs an earlier version, and would not know the token");
         return Err(Failure::new(Code::Incompatible, text).hint("upgrade it first, or use --file"));
+    }
+    // Otherwise the others could neither list nor revoke it.
+    if !before.is_majority() {
+        return Err(Failure::new(Code::Unavailable, format!("only {} answer", before.counted()))
+            .hint(format!("nothing was done; start {}", before.missing())));
     }
     if before.accepted.entries().any(|one| one.name == name) {
         return Err(Failure::usage(format!("the cluster already has a token {name}")).hint(
@@ -125,29 +166,28 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     let before = send(&ClusterTokens::default(), ctx).await?;
     let tokens: Vec<&Entry> = before.accepted.entries().filter(|one| one.name == name).collect();
     let Some(first) = tokens.first() else {
+        // A revocation keeps no name, so this may be the repetition of one that has not reached all.
+        before.reach_all(name)?;
         let text = format!("{} were asked, and none accepts a token {name:?}", before.counted());
-        return Err(Failure::new(Code::NotFound, text).hint(
-            "`dsctl token list` lists them; for nodes that are down or of an earlier version, use --file",
-        ));
+        return Err(Failure::new(Code::NotFound, text).hint("`dsctl token list` lists them"));
     };
     let sent = send(&ClusterTokens::of([], tokens.iter().map(|one| one.revocation())), ctx).await;
+    if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
+        ctx.out.note(&format!(
+            "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it while it is there: also run \
+             `dsctl token revoke {name} --file FILE`"
+        ));
+    }
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
     if tokens.iter().any(|one| Some(one.hash) == own) {
         // The nodes end the connections before they can answer.
         let check = Ctx::again(ctx).admin(AdminRequest::Ping, None).await;
         if check.is_err_and(|failure| failure.fault.code == Code::Denied) {
+            before.reach_all(name)?;
             let text = format!("{name} revoked: it was the token of this command");
             return ctx.out.done("TokenRevoked", json!({"name": name}), &text);
         }
     }
-    let all = sent?;
-    // Any working cluster has a node of a majority.
-    if all.count <= all.failures.len() {
-        let text = format!("only {} have stored that {name} is revoked", all.counted());
-        return Err(Failure::new(Code::Timeout, text).hint(format!(
-            "start {}: they accept it until they reach one of those",
-            all.missing()
-        )));
-    }
+    sent?.reach_all(name)?;
     revoked::check(first, ctx).await
 }
