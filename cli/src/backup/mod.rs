@@ -1,6 +1,7 @@
 //! `dsctl backup` and `dsctl restore`: every role that is on Raft, and the tokens, in one file.
 
 mod archive;
+mod tokens;
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -9,7 +10,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dsync::api::{CacheRequest, LockRequest, QueueRequest};
 use dsync::backup::{HEADER_MAX, Header};
-use dsync_core::access::ClusterTokens;
 use dsync_core::doctor::PROBE_NAME;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
@@ -20,7 +20,6 @@ use dsync_ops::{Backend as _, Call};
 use serde_json::json;
 
 use self::archive::{Draft, Kind, Part};
-use crate::access::token::cluster as tokens;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -72,16 +71,6 @@ async fn place_of(role: Role, ctx: &Ctx) -> Result<Place> {
     )))
 }
 
-/// The tokens of the cluster; `None`: it has no secret, or an earlier version.
-async fn merge_tokens(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<ClusterTokens>> {
-    match tokens::send(more, ctx).await {
-        Ok(answers) => Ok(Some(answers.list)),
-        Err(failure) if failure.fault.code == Code::Conflict => Ok(None),
-        Err(failure) if failure.fault.code == Code::Incompatible && more.is_empty() => Ok(None),
-        Err(failure) => Err(failure),
-    }
-}
-
 /// Writes the backup. It fails as a whole if a role cannot be saved, and an existing file stays.
 pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
     let file = &output::replaceable(file)?;
@@ -99,7 +88,8 @@ async fn write(file: &Path, ctx: &Ctx) -> Result<View> {
     let (mut in_redis, mut absent) = (Vec::new(), Vec::new());
     for role in Role::ALL {
         match place_of(role, ctx).await? {
-            Place::Raft(route) => {
+            Place::Raft(_) => {
+                let route = snapshot::leader_of(Some(role), ctx).await?.route;
                 snapshot::copy(&mut |piece| draft.write(piece).map_err(failed), route, ctx).await?;
                 draft.end(Kind::State(role)).map_err(failed)?;
             }
@@ -107,11 +97,8 @@ async fn write(file: &Path, ctx: &Ctx) -> Result<View> {
             Place::Nowhere => absent.push(role.as_str()),
         }
     }
-    if let Some(list) = merge_tokens(&ClusterTokens::default(), ctx).await? {
-        draft
-            .write(list.print().as_bytes())
-            .and_then(|()| draft.end(Kind::Tokens))
-            .map_err(failed)?;
+    if let Some(text) = tokens::save(ctx).await? {
+        draft.write(text.as_bytes()).and_then(|()| draft.end(Kind::Tokens)).map_err(failed)?;
     }
     let parts = draft.finish(file).map_err(failed)?;
     let item = |part: &Part| json!({"part": part.kind.as_str(), "bytes": part.size});
@@ -160,11 +147,14 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
         names.join(", ")
     );
     output::confirm(&question, ctx.settings.yes)?;
-    let (mut items, mut results) = (Vec::new(), Vec::new());
+    let (mut items, mut results, mut signals) = (Vec::new(), Vec::new(), Signals::ending()?);
     for (at, part) in parts.iter().enumerate() {
         let done = names.get(..at).unwrap_or_default();
-        let (count, result) =
-            restore_part((&mut from, file), *part, ctx).await.map_err(|it| half_done(it, done))?;
+        let restored = tokio::select! {
+            restored = restore_part((&mut from, file), *part, ctx) => restored,
+            signal = signals.next_ending() => Err(interrupted(signal)),
+        };
+        let (count, result) = restored.map_err(|it| half_done(it, done))?;
         items.push(json!({"part": part.kind.as_str(), "bytes": part.size, "restored": count}));
         results.push(Cell::text(result));
     }
@@ -210,16 +200,7 @@ async fn restore_part(
         let text = back.map_or(report, |back| format!("{back}{how}"));
         return Ok((back.map(|back| back.count), text));
     }
-    let text = io::read_to_string(from.take(size)).map_err(failed)?;
-    let list = ClusterTokens::parse(&text).map_err(|why| failed(io::Error::other(why)))?;
-    let Some(now) = merge_tokens(&list, ctx).await? else {
-        return Ok((None, "none: this cluster keeps no tokens".to_owned()));
-    };
-    let count = list.entries().filter(|one| now.entries().any(|other| other == *one)).count();
-    Ok((
-        u64::try_from(count).ok(),
-        format!("{count} {}", if count == 1 { "token" } else { "tokens" }),
-    ))
+    tokens::restore(&io::read_to_string(from.take(size)).map_err(failed)?, ctx).await
 }
 
 fn half_done(mut failure: Failure, done: &[&str]) -> Failure {

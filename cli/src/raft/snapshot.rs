@@ -14,8 +14,8 @@ use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::Document;
 use dsync_ops::node::NodeRoute;
-use dsync_ops::raft::Restored;
-use dsync_ops::raft::group_route;
+use dsync_ops::raft::group_route::{self, GroupRoute};
+use dsync_ops::raft::{Restored, group, verdict};
 use dsync_ops::{Backend as _, Served};
 use serde_json::json;
 
@@ -39,7 +39,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
         return save_to_stdout(role, ctx).await;
     }
     let file = &output::replaceable(file)?;
-    let place = group_route::of(role, ctx).await?;
+    let place = leader_of(role, ctx).await?;
     let role = place.role;
     let draft = file.with_extension(format!("part.{}", std::process::id()));
     let mut signals = Signals::ending()?;
@@ -61,7 +61,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
 
 /// Writes the state to stdout. Other data may come before and after it.
 async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
-    let place = group_route::of(role, ctx).await?;
+    let place = leader_of(role, ctx).await?;
     let mut signals = Signals::ending()?;
     let mut to = |piece: &[u8]| ctx.out.bytes(piece);
     let (total, node) = tokio::select! {
@@ -114,6 +114,25 @@ async fn copy_to(draft: &Path, way: NodeRoute, ctx: &Ctx) -> Result<(u64, String
     let copied = copy(&mut to, way, ctx).await?;
     file.sync_all().map_err(|error| cannot("write", draft, &error))?;
     Ok(copied)
+}
+
+/// The way to a group that has a leader. Without one, the request for a snapshot would wait for all the time that
+/// is meant for making it.
+pub(crate) async fn leader_of(role: Option<Role>, ctx: &Ctx) -> Result<GroupRoute> {
+    const PAUSE: Duration = Duration::from_millis(200);
+    loop {
+        let place = group_route::of(role, ctx).await?;
+        let groups = group::groups(ctx, Some(place.role)).await?;
+        let Some(why) = groups.iter().find_map(|it| verdict::leader(it).err()) else {
+            return Ok(place);
+        };
+        if ctx.left() <= 5 * PAUSE {
+            return Err(Failure::new(Code::Unavailable, why).hint(
+                "start a majority; if that is gone, stop a node and use `dsctl raft snapshot save --from DATA_DIR`",
+            ));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// Passes on the state of a group in pieces. Returns its size, and the node that sent it.

@@ -1,11 +1,13 @@
 //! `dsctl backup` and `dsctl restore`.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 
+use dsync::secure::ClusterSecret;
+use dsync_core::access::Right;
 use dsync_core::node::Role;
 use dsync_tests::process::machines::{self, has, put};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl};
 use serde_json::{Value, json};
 
 use super::cluster_tokens::{accepts, closed, create};
@@ -56,6 +58,35 @@ async fn nine_processes_become_three() {
             (accepts(node, &kept).await, accepts(node, &gone).await),
             (Some(true), Some(false))
         );
+    }
+}
+
+#[tokio::test]
+async fn tokens_do_not_come_to_a_cluster_with_another_secret() {
+    let first = machines::start(1, &closed()).await;
+    let token = create(&first.endpoints(), "ops", &[]).await;
+    put(&first, "a").await;
+    first.dsctl(&["backup", &file_in(&first)]).await.expect(0);
+
+    let secret = ClusterSecret::new([6; 32]);
+    Access::of(std::slice::from_ref(&secret), Right::Admin).enter();
+    let other = machines::start(1, &format!("CLUSTER_SECRET={}", secret.print())).await;
+    let restored = other.dsctl(&["restore", &file_in(&first), "--yes"]).await;
+    assert!(restored.expect(0).stdout.contains("another secret"), "{restored}");
+    assert_eq!(has(&other, "a").await, [true; 3]);
+    assert_eq!(accepts(&other.nodes[0], &token).await, Some(false));
+}
+
+#[tokio::test]
+async fn without_a_majority_it_names_the_other_way() {
+    let mut cluster = machines::start(2, "").await;
+    cluster.node(1).kill();
+    let no_leader = async || (cluster.dsctl(&["raft", "leader"]).await.code != 0).then_some(());
+    cluster.wait_until("the leader to go", no_leader).await;
+    let file = file_in(&cluster);
+    for save in [&["backup", &file][..], &["raft", "snapshot", "save", &file]] {
+        let run = cluster.dsctl(&[save, &["--timeout", "3s"]].concat()).await;
+        assert!(run.expect(69).stderr.contains("--from"), "{run}");
     }
 }
 
