@@ -130,6 +130,15 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     if args.goal != Goal::AllUp {
         return Ok(met);
     }
+    // No directory has a lost voter whose address another node has taken.
+    let groups = group::groups(ctx, args.of.role()).await.unwrap_or_default();
+    let leaders = groups.iter().filter_map(|group| verdict::leader(group).ok());
+    let is_asked = |name: &String| replies.iter().any(|one| one.known.label() == name);
+    if let Some((name, ..)) = leaders.flat_map(|it| &it.voters).find(|(name, ..)| !is_asked(name)) {
+        let text =
+            format!("{met}, but not the voter {name}: start it, or `dsctl cluster remove {name}`");
+        return Err(Fault::unavailable(text));
+    }
     // They may not exist yet, or no longer, so they are not waited for.
     let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
     // Beside a node with all roles, nothing is expected at the default ports of other roles.

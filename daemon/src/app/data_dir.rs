@@ -49,21 +49,18 @@ pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
     })
 }
 
-/// Refuses a folder that a node with another `NODE_TYPE` has used: this one would not see its data.
-pub(super) fn check_layout(config: &NodeConfig) -> Result<(), Explanation> {
+/// The refusal of a folder that a node with another `NODE_TYPE` has used: this one would not see its data.
+pub(super) fn of_another_type(config: &NodeConfig) -> Option<Explanation> {
     let (dir, fs) = (Path::new(&config.data_dir), &RealFs);
     let found = if config.has_all_roles {
         Owner::of(fs, dir).map(|owner| owner.role.as_str())
     } else {
         Owner::of(fs, &dir.join(Role::Lock.as_str())).map(|_| ALL_ROLES)
     };
-    let Ok(found) = found else {
-        return Ok(());
-    };
-    let (dir, wanted) = (dir.display(), config.node_type());
+    let (found, dir, wanted) = (found.ok()?, dir.display(), config.node_type());
     let what =
         format!("DATA_DIR {dir} has the data of NODE_TYPE={found}, not of NODE_TYPE={wanted}");
-    Err(Explanation::new(what).advise(Fix::start(format!(
+    Some(Explanation::new(what).advise(Fix::start(format!(
         "set NODE_TYPE={found}, or another DATA_DIR; `dsctl backup` and `dsctl restore` move data"
     ))))
 }

@@ -54,7 +54,9 @@ pub(super) async fn start(
     recent: &Recent,
     nodes: usize,
 ) -> Result<(RunningNode, Option<HttpServer>), CannotStart> {
-    data_dir::check_layout(&config).map_err(CannotStart::config)?;
+    if let Some(why) = data_dir::of_another_type(&config) {
+        return Err(CannotStart::config(why));
+    }
     let security = Security::open(&config).map_err(CannotStart::config)?;
     if let Some(security) = &security {
         security.load_tokens(Path::new(&config.data_dir)).map_err(CannotStart::internal)?;

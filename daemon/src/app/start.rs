@@ -16,6 +16,7 @@ use crate::app::config::{self, Loaded};
 use crate::app::threads::runtime;
 use crate::app::{data_dir, demo, dev, exit, last_words, report, run};
 use crate::raft::fs::{RealFs, write_new};
+use crate::raft::identity::Owner;
 use crate::raft::offline::{self, EmptyMachine};
 use crate::roles::cache::BackingState;
 use crate::roles::lock::LockState;
@@ -149,6 +150,11 @@ fn cluster(level: &str, work: impl AsyncFnOnce(Recent) -> ExitCode) -> ExitCode 
 
 /// Creates a backup, and prints its owner for `dsctl`.
 fn backup(args: &BackupArgs) -> ExitCode {
+    if Owner::of(&RealFs, &args.from.join(Role::Lock.as_str())).is_ok() {
+        let why =
+            "is that of a node with all roles: save each of its folders lock, queue and cache";
+        return fail(exit::INTERNAL, format_args!("{} {why}", args.from.display()));
+    }
     let (owner, whole) = match offline::backup(&RealFs, &args.from, machine_of) {
         Ok(done) => done,
         Err(why) => return fail(exit::INTERNAL, why),

@@ -14,7 +14,7 @@ use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role};
 use tokio::time::Instant;
 
-use super::NodeService;
+use super::{NodeService, Parts};
 use crate::roles::cache::Hit;
 use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::task::join_few;
@@ -116,13 +116,23 @@ impl NodeHandler for Roles {
         self.of(Role::Queue).queue(call, head, request)
     }
 
-    fn cache(
+    async fn cache(
         &self,
         call: Call,
         head: RequestHeader,
         request: CacheRequest,
-    ) -> impl Future<Output = NodeAnswer<CacheReply>> {
-        NodeHandler::cache(self.of(Role::Cache), call, head, request)
+    ) -> NodeAnswer<CacheReply> {
+        let service = self.of(Role::Cache);
+        let Parts { me, storage, forwarder, .. } = &*service.parts;
+        // Clients avoid a node without a cluster, but the greeting tells them only of the first role.
+        if me.config.has_all_roles
+            && storage.raft().is_some()
+            && storage.cluster().borrow().is_none()
+        {
+            let text = format!("{} is not a member of a cache cluster yet", me.name);
+            return forwarder.answer(Err(Fault::unavailable(text)));
+        }
+        NodeHandler::cache(service, call, head, request).await
     }
 
     async fn admin(

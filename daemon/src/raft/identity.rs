@@ -73,6 +73,8 @@ pub enum IdentityError {
         found: String,
         /// The NODE_ID of this process.
         wanted: String,
+        /// That node has joined a cluster.
+        is_member: bool,
     },
     /// It belongs to a node of another role.
     OtherRole {
@@ -370,7 +372,12 @@ fn check(dir: &Path, stored: &Stored, node: &str, role: Role) -> Result<(), Iden
     let path = dir.to_path_buf();
     if stored.node != node {
         let (found, wanted) = (stored.node.clone(), node.to_owned());
-        return Err(IdentityError::OtherNode { path, found, wanted });
+        return Err(IdentityError::OtherNode {
+            path,
+            found,
+            wanted,
+            is_member: stored.cluster.is_some(),
+        });
     }
     if stored.role != role {
         return Err(IdentityError::OtherRole { path, found: stored.role, wanted: role });

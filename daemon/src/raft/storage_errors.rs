@@ -76,11 +76,16 @@ impl IdentityError {
                 dir.display()
             ))
             .advise(or_rejoin("Restore the files of the folder (is their disk mounted?)")),
-            Self::OtherNode { path, found, wanted } => {
+            Self::OtherNode { path, found, wanted, is_member } => {
+                let or = if *is_member {
+                    ""
+                } else {
+                    "; to rename it, empty DATA_DIR: it never was a member"
+                };
                 of_dir(path, &format!("{BELONGS_TO}{found:?}, this is node {wanted:?}"))
                     .of(Condition::DataDirOfNode { node: found.clone() })
                     .advise(Fix::start(format!(
-                        "set DATA_DIR to this node's own directory, or NODE_ID to {found:?}"
+                        "set DATA_DIR to this node's own directory, or NODE_ID to {found:?}{or}"
                     )))
             }
             Self::OtherRole { path, found, wanted } => of_dir(

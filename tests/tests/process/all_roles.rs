@@ -1,5 +1,4 @@
 //! Nodes that have all roles: `NODE_TYPE=all`.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,6 +14,7 @@ use dsync_tests::process::resp::Resp;
 use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, dsctl, web};
 
 use super::cluster_tokens::{accepts, closed, create};
+use super::manual::{MAJORITY_OF_ALL, shell, steps};
 
 const SQS: &str = "application/x-amz-json-1.0";
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
@@ -71,8 +71,8 @@ async fn one_port_has_every_role_and_protocol() {
     put(&cluster, "b").await;
     let found = Diagnosis::of(&cluster.endpoints()).await;
     assert_eq!((&*found.verdict, &*found.root().1), ("failed", "m1"), "{}", found.run);
-    let findings = found.findings();
-    assert_eq!(findings.iter().collect::<BTreeSet<_>>().len(), findings.len(), "{}", found.run);
+    let down = found.findings().into_iter().filter(|(id, ..)| id == "DS-NET-002");
+    assert_eq!(down.count(), 1, "{}", found.run);
 
     cluster.kill_all();
     cluster.spawn_all().await;
@@ -117,19 +117,67 @@ async fn one_machine_is_durable_and_grows_to_three_and_five() {
     is_healthy(&rest.join(",")).await;
 }
 
+/// As far as a command comes that is interrupted.
+async fn in_one_role(cluster: &Cluster, role: Role, request: MemberRequest) {
+    let client = cluster.client("admin");
+    let begins = async || {
+        let options = CallOptions { target: target_of(None, Some(role)), ..CallOptions::default() };
+        client.admin(AdminRequest::Members(request.clone()), options).await.ok()?.result.ok()
+    };
+    cluster.wait_until("the change to begin", begins).await;
+}
+
+#[tokio::test]
+async fn a_node_that_has_joined_one_role_stops_no_client_and_no_removal() {
+    let mut cluster = machines::prepare(4, 3, "");
+    let mut newcomer = cluster.nodes.pop().unwrap();
+    machines::found(&mut cluster).await;
+    newcomer.spawn();
+    in_one_role(&cluster, Role::Lock, MemberRequest::Add(vec![newcomer.listen.clone()])).await;
+    let votes = async || {
+        let all = cluster.dsctl(&["cluster", "members", "--role", "lock", "-o", "json"]).await.ok();
+        (all["items"][3]["state"] == "voter").then_some(())
+    };
+    cluster.wait_until("it to vote", votes).await;
+    let endpoints = format!("{},{}", newcomer.listen, cluster.endpoints());
+    dsctl::run(&endpoints, &["cache", "set", "k", "v", "--timeout", "20s"]).await.expect(0);
+
+    cluster.dsctl(&["cluster", "remove", "m3", "m4", "--timeout", "60s"]).await.expect(0);
+    assert_eq!(voters(&cluster).await, in_every_role(&["m1", "m2"]));
+}
+
+#[tokio::test]
+async fn a_new_machine_at_the_address_of_a_lost_one_does_not_hide_it() {
+    let mut cluster = machines::start(3, "").await;
+    let node = cluster.node(2);
+    node.kill();
+    node.wipe();
+    node.edit("NODE_ID=m3", "NODE_ID=typo");
+    node.spawn();
+    node.until_logged("node{id=typo}").await;
+    node.kill();
+    node.edit("NODE_ID=typo", "NODE_ID=new3");
+    node.spawn();
+    assert_eq!(node.exit_code(ENDS_WITHIN).await, 78);
+    assert!(node.tail(5).contains("to rename it, empty DATA_DIR"), "{}", node.tail(20));
+    node.wipe();
+    node.spawn();
+
+    let address = node.listen.clone();
+    let add = async || (cluster.dsctl(&["cluster", "add", &address]).await.code == 0).then_some(());
+    cluster.wait_until("it to be added", add).await;
+    let wait = cluster.dsctl(&["cluster", "wait", "--for", "all-up"]).await;
+    assert!(wait.expect(75).stderr.contains("m3"), "{wait}");
+    cluster.dsctl(&["cluster", "remove", "m3", "--timeout", "60s"]).await.expect(0);
+    assert_eq!(voters(&cluster).await, in_every_role(&["m1", "m2", "new3"]));
+}
+
 #[tokio::test]
 async fn a_node_that_has_left_one_role_serves_the_others() {
     let mut cluster = machines::start(3, "").await;
     let remove = ["cluster", "remove", "m3", "--timeout", "60s"];
     cluster.dsctl(&[&remove[..], &["--role", "queue"]].concat()).await.expect(64);
-    // As far as a command comes that is interrupted.
-    let (client, target) = (cluster.client("admin"), target_of(None, Some(Role::Queue)));
-    let begins = async || {
-        let request = AdminRequest::Members(MemberRequest::Remove(vec!["m3".to_owned()]));
-        let options = CallOptions { target: target.clone(), ..CallOptions::default() };
-        client.admin(request, options).await.ok()?.result.ok()
-    };
-    cluster.wait_until("the removal", begins).await;
+    in_one_role(&cluster, Role::Queue, MemberRequest::Remove(vec!["m3".to_owned()])).await;
     let is_told = async || {
         let found = Diagnosis::of(&cluster.endpoints()).await;
         let is_of_m3 =
@@ -159,7 +207,6 @@ async fn a_lost_disk_is_filled_again_for_every_role() {
     assert_eq!(has(&cluster, "a").await, [true; 3]);
 }
 
-/// As "A majority is gone" in `docs/operations.md` has it.
 #[tokio::test]
 async fn the_last_disk_brings_back_all_roles_and_the_tokens() {
     let mut cluster = machines::start(3, &closed()).await;
@@ -168,15 +215,14 @@ async fn the_last_disk_brings_back_all_roles_and_the_tokens() {
     put(&cluster, "a").await;
     cluster.stop_all().await;
     cluster.nodes[1..].iter_mut().for_each(Node::wipe);
-    let data = cluster.nodes[0].data_dir.clone();
-    let file = |role: Role| data.with_extension(role.as_str()).display().to_string();
-    for role in Role::ALL {
-        let folder = data.join(role.as_str()).display().to_string();
-        dsctl::run("", &["raft", "snapshot", "save", "--from", &folder, &file(role)])
-            .await
-            .expect(0);
-        std::fs::remove_dir_all(folder).unwrap();
-    }
+    let (data, folder) =
+        (cluster.nodes[0].data_dir.display().to_string(), cluster.folder().to_owned());
+    let file = |role: Role| folder.join(format!("{role}.snap")).display().to_string();
+    let whole =
+        dsctl::run("", &["raft", "snapshot", "save", "--from", &data, &file(Role::Lock)]).await;
+    assert!(whole.expect(65).stderr.contains("each of its folders"), "{whole}");
+    let steps = steps(MAJORITY_OF_ALL).replace("/var/lib/dsync/node", &data);
+    shell(&folder, "", &steps.replace("systemctl", "true"));
     machines::found(&mut cluster).await;
     for role in Role::ALL {
         cluster.dsctl(&["restore", &file(role), "--yes"]).await.expect(0);

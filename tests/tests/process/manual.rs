@@ -26,12 +26,14 @@ use tokio::time::{Instant, sleep};
 
 use super::documents::{BROKEN, Block, blocks};
 
+pub(super) const WRITTEN: &str = "a file is written";
 pub(super) const FOUNDED: &str = "a cluster is founded";
 pub(super) const TOKEN: &str = "a token is created and revoked";
 const ADDED: &str = "members are added";
 const REMOVED: &str = "a member is removed";
 const REPLACED: &str = "a node is replaced";
 const MAJORITY: &str = "a majority is gone";
+pub(super) const MAJORITY_OF_ALL: &str = "a majority with all roles is gone";
 const FORMED: &str = "a new cluster is formed";
 const RAISED: &str = "versions are raised";
 const REDIS_SAVED: &str = "Redis is backed up";
@@ -60,13 +62,13 @@ pub(super) fn steps(name: &str) -> String {
 fn every_procedure_is_followed() {
     let (blocks, _) = blocks(&page());
     let names: Vec<String> = blocks.iter().filter_map(name_of).collect();
-    let redis = [&[REDIS_SAVED, REDIS_RESTORED][..], &IN_COMPOSE].concat();
+    let [saved, restored, upgraded] = IN_COMPOSE;
     assert_eq!(
         names,
         [
-            &[FOUNDED][..],
-            &redis,
-            &[TOKEN, ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, FORMED, RAISED]
+            &[WRITTEN, FOUNDED, REDIS_SAVED, REDIS_RESTORED][..],
+            &[saved, restored, TOKEN, upgraded],
+            &[ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, MAJORITY_OF_ALL, FORMED, RAISED]
         ]
         .concat()
     );

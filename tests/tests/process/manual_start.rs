@@ -1,5 +1,4 @@
 //! "Start" of `docs/operations.md`, with its ports, on addresses of a network of the test's own.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 
@@ -9,7 +8,7 @@ use dsync_tests::process::node::Node;
 use tempfile::TempDir;
 
 use super::documents::blocks;
-use super::manual::{FOUNDED, TOKEN, page, shell, steps};
+use super::manual::{FOUNDED, TOKEN, WRITTEN, page, shell, steps};
 
 #[tokio::test]
 async fn nine_nodes_serve_from_the_file_on_the_page() {
@@ -17,7 +16,7 @@ async fn nine_nodes_serve_from_the_file_on_the_page() {
     let Some(_network) = Namespace::enter(name) else { return };
     let (folder, (blocks, _)) = (TempDir::new().unwrap(), blocks(&page()));
     let here = folder.path();
-    shell(here, "", &blocks[0].commands);
+    shell(here, "", &steps(WRITTEN));
     let first = fs::read_to_string(here.join("lock1.env")).unwrap();
 
     let mut nodes = Vec::new();

@@ -37,7 +37,9 @@ impl Operation for Accept {
     async fn run(self, backend: &dyn Backend) -> Result<ClusterAcceptance> {
         let role = self.of.role().unwrap_or(Role::Lock);
         let mut nodes = survey::node_infos(backend).await?;
-        nodes.retain(|one| one.known.role != Some(role));
+        let mut met = std::collections::BTreeSet::new();
+        // A node with all roles is there once for each.
+        nodes.retain(|one| one.known.role != Some(role) && met.insert(one.known.address.clone()));
         let results = join_all(nodes.iter().map(|one| accept_at(one, role, backend))).await;
         let (mut items, mut failure) = (Vec::new(), None);
         for (one, result) in nodes.iter().zip(results) {

@@ -111,7 +111,7 @@ async fn ask_all(
     request: MemberRequest,
     backend: &dyn Backend,
 ) -> Result<ClusterMembers> {
-    let (mut answers, mut unknown) = (Vec::new(), None);
+    let (mut answers, mut unknown, mut lacking) = (Vec::new(), None, Vec::new());
     let is_removal = matches!(request, MemberRequest::Remove(_));
     for group in groups {
         match ask(group, request.clone(), backend).await {
@@ -119,6 +119,7 @@ async fn ask_all(
             // An earlier request has not come so far, or further.
             Err(error) if is_removal && error.fault.code == Code::NotFound => {
                 unknown.get_or_insert(error);
+                lacking.push(group);
             }
             Err(mut error) if !answers.is_empty() && request != MemberRequest::Show => {
                 let more =
@@ -130,7 +131,31 @@ async fn ask_all(
             Err(error) => return Err(error),
         }
     }
+    if let MemberRequest::Remove(nodes) = &request
+        && !answers.is_empty()
+    {
+        for group in lacking {
+            answers.push(remove_those_in(group, nodes, backend).await?);
+        }
+    }
     merged(answers).ok_or_else(|| unknown.unwrap_or_else(|| Error::unexpected("the cluster")))
+}
+
+/// Removes from a group those of the nodes that it has.
+async fn remove_those_in(
+    group: &GroupRoute,
+    nodes: &[String],
+    backend: &dyn Backend,
+) -> Result<ClusterMembers> {
+    let members = ask(group, MemberRequest::Show, backend).await?;
+    let is_member = |given: &&String| {
+        members.items.iter().any(|one| one.address == **given || same_node(&one.node, given))
+    };
+    let nodes: Vec<String> = nodes.iter().filter(is_member).cloned().collect();
+    if nodes.is_empty() {
+        return Ok(members);
+    }
+    ask(group, MemberRequest::Remove(nodes), backend).await
 }
 
 fn roles_of<'a>(groups: impl IntoIterator<Item = &'a ClusterMembers>) -> String {
@@ -157,7 +182,7 @@ fn merged(groups: Vec<ClusterMembers>) -> Option<ClusterMembers> {
         if !groups.iter().all(|group| has(&group)) {
             let roles = roles_of(groups.iter().filter(has));
             advice
-                .push(format!("{node} is a member only as a {roles} node: add or remove it again"));
+                .push(format!("{node} is a member only as a {roles} node: repeat the command that added or removed it"));
         }
     }
     let stuck = pending.and_then(|group| group.stuck.clone());
