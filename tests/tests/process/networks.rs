@@ -386,13 +386,12 @@ async fn a_second_process_with_the_name_of_a_node_is_shown_beside_it() {
     let mut twin = Node::prepare(folder.path(), &real.name, port, metrics, &lines);
     twin.spawn();
     let shown = async || {
-        let shown = dsctl::run(&others[0], &["raft", "peers"]).await;
-        shown.stdout.contains(&twin.listen).then(|| shown.stdout + &shown.stderr)
+        let shown = dsctl::run(&others[0], &["cluster", "status"]).await.stdout;
+        (shown.contains("two nodes have the NODE_ID") && shown.contains(&twin.listen)).then_some(())
     };
-    let shown = cluster.wait_until("the second process", shown).await;
-    for words in [real.listen.as_str(), "3 of 3 voters up", "two nodes have the NODE_ID"] {
-        assert!(shown.contains(words), "{words}: {shown}");
-    }
+    cluster.wait_until("the second process", shown).await;
+    let peers = dsctl::run(&others[0], &["raft", "peers"]).await.to_string();
+    assert!(peers.contains(&real.listen) && peers.contains("3 of 3 voters up"), "{peers}");
 }
 
 #[tokio::test]

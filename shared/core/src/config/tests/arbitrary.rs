@@ -64,6 +64,7 @@ proptest! {
             .map(|(i, (key, value))| EnvLine { number: i + 1, key: key.name().to_owned(), value })
             .collect();
         let inputs = Inputs {
+            routes: Vec::new(),
             texts: Vec::new(),
             flags: flags
                 .into_iter()
