@@ -1,15 +1,24 @@
 //! What only `dsctl` knows of a cluster: its node files, and which nodes it connects to directly.
 
 use dsync::Client;
-use dsync::api::{AdminReply, AdminRequest};
+use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::name::Name;
 use dsync_ops::cluster::survey::learn;
-use dsync_ops::node::{NodeRef, NodeRoute};
+use dsync_ops::node::{NodeRef, NodeReply, NodeRoute};
 use dsync_ops::{Error, parse};
 
 use crate::connect;
 use crate::ctx::{Ctx, unexpected};
 use crate::error::Result;
+use crate::settings::local_endpoints;
+
+/// The endpoints that the user has named, that are not among these nodes, and do not answer.
+pub(crate) async fn silent_endpoints(nodes: &[NodeReply<NodeInfo>], ctx: &Ctx) -> Vec<String> {
+    if ctx.settings.endpoints == local_endpoints() {
+        return Vec::new();
+    }
+    dsync_ops::cluster::survey::silent_endpoints(ctx, nodes).await
+}
 
 /// Every node that the cluster or a node file names.
 pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {

@@ -8,15 +8,14 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dsync::api::{CacheRequest, LockRequest, QueueRequest};
+use dsync::api::{AdminReply, AdminRequest};
 use dsync::backup::{HEADER_MAX, Header};
-use dsync_core::doctor::PROBE_NAME;
-use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
-use dsync_ops::node::NodeRoute;
+use dsync_ops::Backend as _;
+use dsync_ops::cluster::survey;
+use dsync_ops::node::{NodeRef, NodeRoute};
 use dsync_ops::raft::{Restored, group_route};
-use dsync_ops::{Backend as _, Call};
 use serde_json::json;
 
 use self::archive::{Draft, Kind, Part};
@@ -26,6 +25,7 @@ use crate::exit::Exit;
 use crate::output::{self, Cell, Table, View, human};
 use crate::raft::snapshot::{self, cannot};
 use crate::signals::{Signals, interrupted};
+use crate::survey::silent_endpoints;
 
 /// The file of a backup.
 #[derive(Debug, Args)]
@@ -53,22 +53,34 @@ async fn place_of(role: Role, ctx: &Ctx) -> Result<Place> {
         }
         Err(error) => error,
     };
-    // Nodes that are all down may be in no directory. Only a request tells them from nodes that do not exist.
-    ctx.renew_time();
-    let refusal = match role {
-        Role::Lock => {
-            let request = LockRequest::Get { lock: Name::parse("lock", PROBE_NAME)? };
-            dsync_ops::Backend::lock(ctx, request).await.err()
-        }
-        Role::Queue => ctx.queue(QueueRequest::Ring { queue: None }, Call::of(ctx)).await.err(),
-        Role::Cache => ctx.cache(CacheRequest::View, Call::of(ctx)).await.err(),
-    };
-    if refusal.is_some_and(|refusal| refusal.fault.code == Code::WrongRole) {
+    if is_absent(role, ctx).await? {
         return Ok(Place::Nowhere);
     }
     Err(Failure::from(error).hint(format!(
         "nothing was done; start the {role} nodes, or use `dsctl raft snapshot` for one of the other roles"
     )))
+}
+
+/// Whether the cluster has no nodes of that role. Those that are all down may be in no directory, so nothing else
+/// that could be one of them may be missing.
+async fn is_absent(role: Role, ctx: &Ctx) -> Result<bool> {
+    ctx.renew_time();
+    let nodes = survey::node_infos(ctx).await?;
+    let may_be = |one: &NodeRef| one.node.is_none() || one.role.is_none_or(|its| its == role);
+    if nodes.iter().any(|one| may_be(&one.known))
+        || !survey::unheard(&nodes).is_empty()
+        || !silent_endpoints(&nodes, ctx).await.is_empty()
+    {
+        return Ok(false);
+    }
+    ctx.renew_time();
+    let answer = ctx.admin_at(&NodeRoute::default(), AdminRequest::Report).await;
+    Ok(match answer.map(|served| served.reply) {
+        // It remembers the voters of a role that no longer answers.
+        Ok(AdminReply::Report(it)) => it.local_problems.iter().all(|it| it.check != "DS-WRITE-006"),
+        Ok(_) => true,
+        Err(error) => error.fault.code == Code::Incompatible,
+    })
 }
 
 /// Writes the backup. It fails as a whole if a role cannot be saved, and an existing file stays.
@@ -88,8 +100,7 @@ async fn write(file: &Path, ctx: &Ctx) -> Result<View> {
     let (mut in_redis, mut absent) = (Vec::new(), Vec::new());
     for role in Role::ALL {
         match place_of(role, ctx).await? {
-            Place::Raft(_) => {
-                let route = snapshot::leader_of(Some(role), ctx).await?.route;
+            Place::Raft(route) => {
                 snapshot::copy(&mut |piece| draft.write(piece).map_err(failed), route, ctx).await?;
                 draft.end(Kind::State(role)).map_err(failed)?;
             }

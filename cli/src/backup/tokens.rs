@@ -39,7 +39,10 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
         return Ok((None, "none: this cluster keeps no tokens".to_owned()));
     };
     if !origins(ctx).iter().any(|line| text.contains(line)) {
-        return Ok((None, "none: they are from a cluster with another secret".to_owned()));
+        return Ok((
+            None,
+            "none: they were saved under another secret; create new ones".to_owned(),
+        ));
     }
     let now = merge(&list, ctx).await?.unwrap_or_default();
     let (added, revoked) = (only_in(&now, &before), only_in(&before, &now));

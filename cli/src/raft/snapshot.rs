@@ -14,8 +14,7 @@ use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::Document;
 use dsync_ops::node::NodeRoute;
-use dsync_ops::raft::group_route::{self, GroupRoute};
-use dsync_ops::raft::{Restored, group, verdict};
+use dsync_ops::raft::{Restored, group_route};
 use dsync_ops::{Backend as _, Served};
 use serde_json::json;
 
@@ -39,7 +38,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
         return save_to_stdout(role, ctx).await;
     }
     let file = &output::replaceable(file)?;
-    let place = leader_of(role, ctx).await?;
+    let place = group_route::of(role, ctx).await?;
     let role = place.role;
     let draft = file.with_extension(format!("part.{}", std::process::id()));
     let mut signals = Signals::ending()?;
@@ -61,7 +60,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
 
 /// Writes the state to stdout. Other data may come before and after it.
 async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
-    let place = leader_of(role, ctx).await?;
+    let place = group_route::of(role, ctx).await?;
     let mut signals = Signals::ending()?;
     let mut to = |piece: &[u8]| ctx.out.bytes(piece);
     let (total, node) = tokio::select! {
@@ -116,22 +115,17 @@ async fn copy_to(draft: &Path, way: NodeRoute, ctx: &Ctx) -> Result<(u64, String
     Ok(copied)
 }
 
-/// The way to a group that has a leader. Without one, the request for a snapshot would wait for all the time that
+/// Fails in the usual time if the group has no majority. The request for a snapshot would wait for all the time that
 /// is meant for making it.
-pub(crate) async fn leader_of(role: Option<Role>, ctx: &Ctx) -> Result<GroupRoute> {
-    const PAUSE: Duration = Duration::from_millis(200);
-    loop {
-        let place = group_route::of(role, ctx).await?;
-        let groups = group::groups(ctx, Some(place.role)).await?;
-        let Some(why) = groups.iter().find_map(|it| verdict::leader(it).err()) else {
-            return Ok(place);
-        };
-        if ctx.left() <= 5 * PAUSE {
-            return Err(Failure::new(Code::Unavailable, why).hint(
+async fn check_majority(way: &NodeRoute, ctx: &Ctx) -> Result<()> {
+    ctx.renew_time();
+    match ctx.admin_at(way, AdminRequest::RaftProbe).await {
+        Err(error) if matches!(error.fault.code, Code::Unavailable | Code::Timeout) => {
+            Err(Failure::new(Code::Unavailable, error.into_fault().message).hint(
                 "start a majority; if that is gone, stop a node and use `dsctl raft snapshot save --from DATA_DIR`",
-            ));
+            ))
         }
-        tokio::time::sleep(PAUSE).await;
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 
@@ -141,6 +135,7 @@ pub(crate) async fn copy(
     mut way: NodeRoute,
     ctx: &Ctx,
 ) -> Result<(u64, String)> {
+    check_majority(&way, ctx).await?;
     let (mut id, mut offset) = (0_u64, 0_u64);
     let bar = progress::bytes(&ctx.out, 0, "saving".to_owned());
     loop {

@@ -80,7 +80,10 @@ impl Security {
         }
         after.check(&before).map_err(|why| Fault::new(Code::LimitReached, why))?;
         self.tokens.merge(&more);
-        self.store_tokens().await?;
+        // A node that cannot store must still tell its tokens, or none could be revoked.
+        if !more.is_empty() {
+            self.store_tokens().await?;
+        }
         let (list, accepted) = (self.tokens.of_cluster().0.print(), self.tokens.accepted().print());
         Ok(TokenReport { list, accepted })
     }

@@ -81,13 +81,22 @@ async fn tokens_do_not_come_to_a_cluster_with_another_secret() {
 async fn without_a_majority_it_names_the_other_way() {
     let mut cluster = machines::start(2, "").await;
     cluster.node(1).kill();
-    let no_leader = async || (cluster.dsctl(&["raft", "leader"]).await.code != 0).then_some(());
-    cluster.wait_until("the leader to go", no_leader).await;
     let file = file_in(&cluster);
     for save in [&["backup", &file][..], &["raft", "snapshot", "save", &file]] {
         let run = cluster.dsctl(&[save, &["--timeout", "3s"]].concat()).await;
         assert!(run.expect(69).stderr.contains("--from"), "{run}");
     }
+}
+
+#[tokio::test]
+async fn a_cluster_need_not_have_every_role() {
+    let (role, lines) = (Some(Role::Queue), "STORE=raft".to_owned());
+    let jobs = Cluster::start_plan(Plan { size: 1, role, lines, ..Plan::default() }).await;
+    let lines = format!("CLUSTER_ADDRESSES={}", jobs.endpoints());
+    let locks = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
+    locks.dsctl(&["cluster", "wait", "--for", "nodes=2", "--timeout", "30s"]).await.expect(0);
+    let saved = locks.dsctl(&["backup", &file_in(&locks), "-o", "json"]).await.ok();
+    assert_eq!((parts(&saved), &saved["absent"]), (vec!["lock", "queue"], &json!(["cache"])));
 }
 
 #[tokio::test]

@@ -205,6 +205,21 @@ async fn nor_is_one_of_which_an_endpoint_would_never_hear() {
 }
 
 #[tokio::test]
+async fn a_node_that_cannot_store_says_so_and_revokes_all_the_same() {
+    let cluster = machines::start(1, &closed()).await;
+    let (node, endpoints) = (&cluster.nodes[0], cluster.endpoints());
+    let tokens =
+        [("a", create(&endpoints, "a", &[]).await), ("b", create(&endpoints, "b", &[]).await)];
+    let file = node.data_dir.join("stored-tokens");
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    for (name, token) in &tokens {
+        cluster.dsctl(&["token", "revoke", name]).await.expect(70);
+        assert_eq!(accepts(node, token).await, Some(false), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn only_an_admin_changes_tokens_and_a_damaged_list_stops_the_start() {
     let mut cluster = machines::start(1, &closed()).await;
     create(&cluster.endpoints(), "ci", &[]).await;

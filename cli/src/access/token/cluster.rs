@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::{AdminReply, AdminRequest, TokenChange};
 use dsync_core::Code;
 use dsync_core::access::{ClusterTokens, Entry, TokenList, check_name};
-use dsync_ops::cluster::survey::{processes, silent_endpoints};
+use dsync_ops::cluster::survey::processes;
 use dsync_ops::node::NodeReply;
 use dsync_ops::{Backend as _, Served};
 use futures::future::join_all;
@@ -15,7 +15,7 @@ use serde_json::json;
 use super::revoked;
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
-use crate::settings::local_endpoints;
+use crate::survey::silent_endpoints;
 
 /// Maximum time for one node, which writes to its disk.
 const EACH: Duration = Duration::from_secs(2);
@@ -104,9 +104,7 @@ pub(crate) async fn send(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
         }
     }
     if all.count > 0 {
-        if ctx.settings.endpoints != local_endpoints() {
-            all.strangers = silent_endpoints(ctx, &nodes).await;
-        }
+        all.strangers = silent_endpoints(&nodes, ctx).await;
         return Ok(all);
     }
     // A refusal tells more than a node that is down.
@@ -152,6 +150,12 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     } else {
         format!(", and pass it on to {}", all.missing())
     };
+    if !all.strangers.is_empty() {
+        ctx.out.note(&format!(
+            "nothing answers at {}: a node there may never learn of it",
+            all.strangers.join(", ")
+        ));
+    }
     let authorities = ctx.settings.access.iter().flat_map(|access| &access.authorities);
     let authorities: Vec<String> = authorities.map(ToString::to_string).collect();
     Ok(format!(
@@ -167,8 +171,8 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     let tokens: Vec<&Entry> = before.accepted.entries().filter(|one| one.name == name).collect();
     let Some(first) = tokens.first() else {
         // A revocation keeps no name, so this may be the repetition of one that has not reached all.
-        before.reach_all(name)?;
         let text = format!("{} were asked, and none accepts a token {name:?}", before.counted());
+        before.reach_all(name).inspect_err(|_| ctx.out.note(&text))?;
         return Err(Failure::new(Code::NotFound, text).hint("`dsctl token list` lists them"));
     };
     let sent = send(&ClusterTokens::of([], tokens.iter().map(|one| one.revocation())), ctx).await;
