@@ -366,10 +366,10 @@ async fn several_values_come_from_files_and_are_printed_whole() {
 async fn an_invalidation_goes_on_beyond_its_timeout() {
     let nodes = start().await;
     let set = dsync::cache::Set::new("x").tag("t").unwrap();
-    let sets = (0..30_000).map(|number| (number.to_string(), set.clone()));
+    let sets = (0..60_000).map(|number| (number.to_string(), set.clone()));
     assert!(nodes.client(0).set_many(sets).await.unwrap().iter().all(Result::is_ok));
-    let done = cache(&nodes, &["invalidate", "--tag", "t", "--timeout", "1s"]).await.ok();
-    assert_eq!(done["deleted"], 30_000);
+    let done = cache(&nodes, &["invalidate", "--tag", "t", "--timeout", "3s"]).await.ok();
+    assert_eq!(done["deleted"], 60_000);
     assert!(items(&cache(&nodes, &["keys"]).await.ok()).is_empty());
 }
 

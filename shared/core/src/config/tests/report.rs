@@ -19,7 +19,7 @@ fn all_problems_at_once() {
         refused.to_string(),
         "10 problems in the configuration; nothing was started
   1. node.env:2: NODE_TYPE: \"lokc\" is not a node type
-     fix: --node-type lock (or queue, or cache), or NODE_TYPE=lock in the .env file
+     fix: --node-type lock (or queue, cache, or all), or NODE_TYPE=lock in the .env file
   2. node.env:1: NODE_ID: \"lock node\" is not a node id
      fix: 1 to 64 letters, digits, '.', '_' and '-', such as NODE_ID=lock-node-1; or NODE_ID=auto
   3. node.env:3: NODE_HOST: \"http://localhost\" is not a host name: it contains ':'
