@@ -57,8 +57,18 @@ impl<K, V> RankMap<K, V> {
 
     /// Of those at the beginning for which `is_before` holds, and for none behind them: how many.
     pub(crate) fn count_while(&self, is_before: impl Fn(&K) -> bool) -> usize {
-        let (block, at) = self.end_of(is_before);
-        self.blocks.range(..block).map(VecDeque::len).sum::<usize>() + at
+        self.count_between(|_| false, is_before)
+    }
+
+    /// How many more the second predicate holds for than the first.
+    pub(crate) fn count_between(
+        &self,
+        is_before_first: impl Fn(&K) -> bool,
+        is_before_end: impl Fn(&K) -> bool,
+    ) -> usize {
+        let ((from, passed), (block, at)) =
+            (self.end_of(is_before_first), self.end_of(is_before_end));
+        self.blocks.range(from..block).map(VecDeque::len).sum::<usize>() + at - passed
     }
 
     /// The keys after those, in order.

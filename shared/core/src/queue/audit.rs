@@ -68,8 +68,11 @@ impl QueueMachine {
 impl Queue {
     fn audit_sizes(&self, audit: &mut Audit) {
         let order = &self.order;
-        let places =
-            order.ready.len() + order.delayed.len() + order.leases.len() + order.dead.len();
+        let places = order.ready.len()
+            + order.delayed.len()
+            + order.waiting.len()
+            + order.leases.len()
+            + order.dead.len();
         for (what, is, must) in [
             ("ids", order.live.ids.len() + order.letters.ids.len(), self.jobs.len()),
             ("places", places, self.jobs.len()),
@@ -101,6 +104,7 @@ impl Queue {
             JobState::Delayed { due_ms, .. } => {
                 ("delayed jobs", order.delayed.contains_key(&(*due_ms, no)))
             }
+            JobState::Waiting => ("delayed jobs", order.waiting.contains_key(&no)),
             JobState::Leased { token, until_ms } => {
                 ("leases", order.leases.contains_key(&(*until_ms, *token, no)))
             }

@@ -1,10 +1,9 @@
 //! Changes of one job that is named by its id.
 
 use super::ends::Exit;
-use super::extra::Place;
 use super::machine::Step;
 use super::state::{JobNo, JobState, Queue};
-use super::{JobChange, JobId, Outcome, State};
+use super::{JobChange, JobId, Outcome, State, WITH_GENERATIONS};
 
 impl Queue {
     pub(super) fn change_job(
@@ -39,8 +38,11 @@ impl Queue {
 
     /// A leased job keeps its lease, and its place in its group: its consumer may still be at work.
     fn cancel(&mut self, step: &mut Step<'_>, no: JobNo, state: State) {
+        let is_latest = step.format >= WITH_GENERATIONS;
         self.change(no, |job| {
             let extra = job.extra_mut();
+            // The last push of the id is cancelled, whatever becomes of this job.
+            extra.is_superseded |= is_latest && extra.successor.is_some();
             (extra.is_cancelled, extra.successor) = (true, None);
         });
         if state != State::Leased {
@@ -50,24 +52,23 @@ impl Queue {
 
     /// False: it shall run now, but waits for its group.
     fn reschedule(&mut self, step: &mut Step<'_>, no: JobNo, delay: u64, at: Option<u64>) -> bool {
-        let place = self.jobs.get(no).and_then(|job| Some(job.group()?.1));
-        let is_waiting = matches!(place, Some(Place::Waiting { .. }));
+        let is_waiting = self.order.waiting.contains_key(&no);
         match self.stored_due(step.time(), delay, at) {
             None if is_waiting => return false,
             None => self.make_ready(step, no),
-            Some(due_ms) => self.change(no, |job| {
-                job.state = JobState::Delayed { due_ms, head: false };
-                if is_waiting {
-                    job.extra_mut().place = Place::Outside;
+            Some(due_ms) => {
+                self.change(no, |job| job.state = JobState::Delayed { due_ms, head: false });
+                if is_waiting || step.format >= WITH_GENERATIONS {
+                    self.leave_group(step, no);
                 }
-            }),
+            }
         }
         true
     }
 
     fn force_release(&mut self, step: &mut Step<'_>, no: JobNo, reason: &str) {
         self.change(no, |job| job.note(&forced_text(reason)));
-        self.give_up_lease(step, no);
+        self.give_up_lease(step, no, 0);
         // It is the only one that returns.
         step.heads.clear();
     }

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Ack, BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, HEADERS_MAX,
-    INSTANT_MAX_MS, JobChange, JobOptions, LEASE_MAX_MS, LEASE_MIN_MS, LONG_DELAY_MAX_MS, Limits,
-    NewJob, PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, Push, RESULT_MAX, SCHEDULE_BYTES_MAX,
-    ScheduleSwap, Settings, SqsSettings, Submission,
+    Ack, BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, Fire,
+    HEADERS_MAX, INSTANT_MAX_MS, JobChange, JobOptions, LEASE_MAX_MS, LEASE_MIN_MS,
+    LONG_DELAY_MAX_MS, Limits, NewJob, PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, Postpone, Push,
+    RESULT_MAX, SCHEDULE_BYTES_MAX, ScheduleSwap, Settings, SqsSettings, Submission,
 };
 use crate::fault::{Code, Fault};
+use crate::format::Format;
+use crate::record::Record as _;
 use crate::superseded_queue_command;
 
 /// Maximum size of a reason or an error message in a request.
@@ -58,12 +60,23 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         | Command::Purge
         | Command::Delete
         | Command::GiveBack { .. }
+        | Command::Abandon(_)
         | Command::ClearFence { .. }
         | Command::SetClock { .. } => Ok(()),
         Command::Progress { text, .. } => check_size("the progress", text.len(), PROGRESS_MAX),
         Command::ChangeJob { change, .. } => check_change(change),
         Command::Configure { settings } => check_settings(settings),
         Command::SwapSchedule(swap) => check_swap(swap),
+        Command::Fire(Fire { swap, redrive_ttl_ms }) => {
+            check_swap(swap).and(check_long_delay("the ttl", *redrive_ttl_ms))
+        }
+        Command::Adjust(change) => {
+            check_limits(&change.limits(&Limits::default()))?;
+            change.settings(None).as_ref().map_or(Ok(()), check_settings)
+        }
+        Command::Postpone(Postpone { receipts, delay_ms }) => {
+            check_count("receipts:", receipts.len()).and(check_delay("the delay", *delay_ms))
+        }
         Command::Once { command, .. } if matches!(**command, Command::Once { .. }) => {
             Err(invalid("a Once command contains another one", "use only one"))
         }
@@ -207,9 +220,17 @@ fn check_limits(limits: &Limits) -> Result<(), Fault> {
 
 fn check_push(push: &Push) -> Result<(), Fault> {
     if !push.is_basic {
+        for item in &push.jobs {
+            if item.generation > 0 && push.jobs.len() > 1 {
+                return Err(invalid("only a push of one job can be waited for", "push it alone"));
+            }
+            of_job(&item.submission.job, check_long_delay("the ttl", item.redrive_ttl_ms))?;
+        }
         return check_submissions(push.submissions());
     }
-    if push.submissions().any(|one| one.options != JobOptions::default()) {
+    if push.since() > Format::FIRST
+        || push.submissions().any(|one| one.options != JobOptions::default())
+    {
         return Err(invalid("a job of a basic push has options", "leave them out"));
     }
     check_jobs(push.submissions().map(|one| &one.job), check_short_times)

@@ -14,6 +14,7 @@ mod new_job;
 mod query;
 mod records;
 mod rules;
+mod settings_change;
 mod stored_schedule;
 mod submission;
 mod superseded;
@@ -24,7 +25,8 @@ pub use self::details::{JobDetails, JobEnd, JobLookup, JobResult, QueueDetails};
 pub use self::job_change::JobChange;
 pub use self::new_job::{Backoff, NewJob};
 pub use self::query::{JobView, Query, QueryResult};
-pub use self::records::{Ack, Push, PushItem};
+pub use self::records::{Abandon, Ack, Fire, Postpone, Push, PushItem, Standing};
+pub use self::settings_change::SettingsChange;
 pub use self::stored_schedule::{ScheduleFilter, ScheduleSwap, StoredSchedule};
 pub use self::submission::{
     Fence, GROUP_HEADER, History, IfExists, JobOptions, Submission, TIMEOUT_HEADER,
@@ -188,6 +190,18 @@ pub enum Command {
     /// Acknowledges jobs. It supersedes `Ack` and `Complete`, which nodes translate to it.
     #[doc(hidden)]
     Finish(Ack),
+    /// Changes some limits and settings. The outcome is `Set`. This and all later commands came with format 4.
+    #[doc(hidden)]
+    Adjust(Box<SettingsChange>),
+    /// A `Release` after which the jobs wait.
+    #[doc(hidden)]
+    Postpone(Postpone),
+    /// A `GiveBack` that also holds if the pop was repeated.
+    #[doc(hidden)]
+    Abandon(Abandon),
+    /// A `SwapSchedule` whose job is late. Only nodes send it.
+    #[doc(hidden)]
+    Fire(Fire),
 }
 
 /// The minimum active format for [`Command::Once`] in a log.
@@ -197,3 +211,7 @@ pub const WITH_ONCE: Format = Format(2);
 /// The first format with the options of jobs, settings, results and schedules.
 #[doc(hidden)]
 pub const WITH_OPTIONS: Format = Format(3);
+
+/// The first format with changes of single settings, generations, one order in a group, and complete exports.
+#[doc(hidden)]
+pub const WITH_GENERATIONS: Format = Format(4);

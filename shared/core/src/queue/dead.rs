@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::JobId;
 use super::machine::Step;
 use super::state::{End, JobNo, Queue};
+use super::{JobId, WITH_GENERATIONS};
 
 impl Queue {
     /// Removes all that is ready, delayed or leased.
     pub(super) fn purge(&mut self, step: &mut Step<'_>) -> u64 {
+        if step.format >= WITH_GENERATIONS && self.group_limit().is_some() {
+            self.keep_leased_places();
+        }
         let jobs = self.jobs.take_live();
         let mut order = std::mem::take(&mut self.order);
         self.order.dead = std::mem::take(&mut order.dead);
@@ -18,6 +21,7 @@ impl Queue {
         self.order.ends = std::mem::take(&mut order.ends);
         self.order.result_bytes = order.result_bytes;
         self.order.alarms = std::mem::take(&mut order.alarms);
+        self.purged_leases.iter().for_each(|(token, lease)| self.order.groups.hold(*token, lease));
         let count = u64::try_from(jobs.len()).unwrap_or(u64::MAX);
         self.totals.purged += count;
         step.dropped.push(Self { jobs, order, ..Self::default() });
@@ -50,7 +54,7 @@ impl Queue {
                 }
                 job.state = state;
             });
-            self.join_group(*no);
+            self.join_group(step, *no);
         }
         step.woken |= !chosen.is_empty();
         let count = u64::try_from(chosen.len()).unwrap_or(u64::MAX);

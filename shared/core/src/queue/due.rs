@@ -1,15 +1,13 @@
-//! When delayed jobs are due: after a time, at an instant, or when their group has room.
+//! When delayed jobs are due: after a time, or at an instant.
 //!
-//! Cluster time stands still while there is no quorum, so an instant cannot be kept as a delay. All
-//! three share one index, each in a range of its own, so that a correction of the time of day moves
+//! Cluster time stands still while there is no quorum, so an instant cannot be kept as a delay.
+//! Both share one index, each in a range of its own, so that a correction of the time of day moves
 //! no job.
 
 use super::state::{JobNo, Queue};
 
 /// Numbers from here on are instants: this, plus milliseconds since 1970.
 pub(super) const INSTANTS: u64 = 1 << 60;
-/// The job waits for its group.
-pub(super) const NEVER: u64 = u64::MAX;
 
 /// The time of day as the log has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -20,15 +18,15 @@ pub(super) struct Clock {
 
 impl Clock {
     /// When a job is due, in cluster time.
-    pub(super) fn due_ms(self, stored: u64) -> Option<u64> {
+    pub(super) fn due_ms(self, stored: u64) -> u64 {
         let in_cluster_time = |at: u64| at.saturating_add_signed(self.offset_ms.saturating_neg());
-        (stored != NEVER).then(|| instant_of(stored).map_or(stored, in_cluster_time))
+        instant_of(stored).map_or(stored, in_cluster_time)
     }
 }
 
 /// The instant that a stored time is.
-pub(super) fn instant_of(stored: u64) -> Option<u64> {
-    stored.checked_sub(INSTANTS).filter(|_| stored != NEVER)
+pub(super) const fn instant_of(stored: u64) -> Option<u64> {
+    stored.checked_sub(INSTANTS)
 }
 
 impl Queue {
@@ -44,14 +42,14 @@ impl Queue {
             return (delay_ms > 0).then(|| now.saturating_add(delay_ms));
         };
         let is_overdue = self.first_delayed(clock).is_some_and(|(due, _)| due <= now);
-        (is_overdue || clock.due_ms(stored) > Some(now)).then_some(stored)
+        (is_overdue || clock.due_ms(stored) > now).then_some(stored)
     }
 
     fn first_instant(&self) -> Option<(u64, JobNo)> {
         let delayed = &self.order.delayed;
         delayed.last().filter(|((due, _), ())| *due >= INSTANTS)?;
         let (first, ()) = delayed.ranks_past(|(due, _)| *due < INSTANTS).next()?;
-        (first.0 != NEVER).then_some(*first)
+        Some(*first)
     }
 
     pub(super) fn has_instants(&self) -> bool {
@@ -62,14 +60,14 @@ impl Queue {
     pub(super) fn first_delayed(&self, clock: Clock) -> Option<(u64, JobNo)> {
         let first = self.order.delayed.first().map(|(key, ())| *key)?;
         let both = std::iter::once(first).chain(self.first_instant());
-        both.filter_map(|(stored, no)| Some((clock.due_ms(stored)?, no))).min()
+        both.map(|(stored, no)| (clock.due_ms(stored), no)).min()
     }
 
-    /// The delayed jobs in the order in which they are due, without the first `skip`.
+    /// The delayed jobs in the order in which they are due, then those that wait for their group, without the first `skip`.
     pub(super) fn delayed_from(&self, skip: usize, clock: Clock) -> impl Iterator<Item = JobNo> {
         let all = &self.order.delayed;
         let delays = all.count_while(|(due, _)| *due < INSTANTS);
-        let timed = all.count_while(|(due, _)| *due < NEVER);
+        let timed = all.len();
         let from =
             move |rank| all.ranks_from(rank).map(move |((due, no), ())| (clock.due_ms(*due), *no));
         // How many of those that are skipped have a delay, and not an instant.
@@ -91,6 +89,7 @@ impl Queue {
             (Some(_), _) => by_delay.next(),
             (None, _) => by_instant.next(),
         });
-        merged.chain(from(skip.max(timed))).map(|(_, no)| no)
+        let waiting = self.order.waiting.ranks_from(skip - skipped).map(|(no, ())| *no);
+        merged.map(|(_, no)| no).chain(waiting)
     }
 }

@@ -4,12 +4,34 @@ use std::sync::Arc;
 
 use super::extra::{Extra, Place, StoredEnd};
 use super::machine::Step;
-use super::state::{Job, JobNo, Queue};
-use super::{DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt, WITH_OPTIONS};
+use super::push::Carried;
+use super::state::{AckedId, Job, JobNo, Queue};
+use super::{
+    DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt, WITH_GENERATIONS, WITH_OPTIONS,
+};
 
 /// How long the receipt of an acknowledged job is known at least, whatever the dedup window is: as
 /// long as a client may repeat the ack.
 pub(super) const RECEIPT_MS: u64 = 16_000;
+
+/// Set in the token of a remembered id if the end of the job was more than "done". Tokens do not reach it.
+const HAD_END: u64 = 1 << 63;
+
+impl AckedId {
+    const fn token(self) -> u64 {
+        self.token & !HAD_END
+    }
+
+    /// Whether it tells all of the job's end: it had no result, and was not cancelled.
+    pub(super) const fn is_whole_end(self) -> bool {
+        self.token & HAD_END == 0
+    }
+}
+
+/// The key of an end that was waited for, once another job has its id.
+pub(super) fn former_key(bits: u128, generation: u64) -> u128 {
+    xxhash_rust::xxh3::xxh3_128_with_seed(&bits.to_be_bytes(), generation)
+}
 
 /// How a job has left the queue.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +55,7 @@ impl Queue {
     }
 
     pub(super) fn after_exit(&mut self, step: &mut Step<'_>, job: Job, exit: Exit<'_>) {
-        let Extra { group, place, retention_ms, successor, .. } =
+        let Extra { group, place, retention_ms, successor, generation, is_superseded, .. } =
             job.extra.map(|extra| *extra).unwrap_or_default();
         if let Some(group) = group.filter(|_| place == Place::Admitted) {
             self.admit(step, &group);
@@ -42,18 +64,36 @@ impl Queue {
             (Exit::Replaced, _) => return,
             (Exit::Done(_) | Exit::Cancelled, Some(next)) => {
                 self.forget_done(step.now_ms, &job.id);
-                return self.take_in(step, &next.job, &next.options);
+                return self.take_in(
+                    step,
+                    (&next.job, &next.options),
+                    Carried::generation(generation),
+                );
             }
-            (Exit::Done(result), None) => (false, result),
-            (Exit::Cancelled, None) => (true, None),
+            (Exit::Done(result), None) if !is_superseded => (false, result),
+            (Exit::Done(_) | Exit::Cancelled, None) => (true, None),
         };
-        let unasked = if is_cancelled || result.is_some() { DEFAULT_RETENTION_MS } else { 0 };
+        let has_end = is_cancelled || result.is_some();
+        if has_end
+            && step.format >= WITH_GENERATIONS
+            && let Some(done) = self.done.get_mut(&job.id)
+        {
+            done.token |= HAD_END;
+        }
+        let unasked = if has_end || generation > 0 { DEFAULT_RETENTION_MS } else { 0 };
         let of_queue = self.extra.settings.and_then(|settings| settings.retention_ms);
         let kept_ms = retention_ms.or(of_queue).unwrap_or(unasked);
         if kept_ms > 0 {
             let (at_ms, result) = (step.now_ms, result.cloned().map(Arc::new));
             let until_ms = at_ms.saturating_add(kept_ms);
-            self.keep_end(job.id.bits(), StoredEnd { is_cancelled, result, at_ms, until_ms });
+            self.forget_end(job.id.bits());
+            // So the new one is never the first to go.
+            if step.format >= WITH_GENERATIONS {
+                self.limit_ends(ENDS_MAX - 1);
+            }
+            let end = StoredEnd { is_cancelled, result, at_ms, until_ms, generation };
+            self.keep_end(job.id.bits(), end);
+            self.limit_ends(ENDS_MAX);
         }
     }
 
@@ -62,40 +102,57 @@ impl Queue {
         if self.jobs.get(no).is_none_or(|job| job.extra.is_none()) {
             return;
         }
-        let (mut freed, mut successor) = (None, None);
+        self.leave_group(step, no);
+        let (mut successor, mut generation) = (None, 0);
         self.change(no, |job| {
-            let extra = job.extra_mut();
-            if std::mem::take(&mut extra.place) == Place::Admitted {
-                freed.clone_from(&extra.group);
-            }
-            successor = extra.successor.take();
+            (successor, generation) = (job.extra_mut().successor.take(), job.generation());
         });
-        if let Some(group) = freed {
-            self.admit(step, &group);
-        }
         if let Some(next) = successor {
             self.discard(step, no, Exit::Replaced);
-            self.take_in(step, &next.job, &next.options);
+            self.take_in(step, (&next.job, &next.options), Carried::generation(generation));
+        }
+    }
+
+    /// The generation of what has this id. A job that has none gets the wanted one.
+    pub(super) fn await_job(&mut self, now: u64, id: &JobId, wanted: u64) -> u64 {
+        let Some(no) = self.order.find(id) else {
+            let end = self.extra.ends.get(&id.bits()).filter(|end| end.until_ms > now);
+            return end.map_or(0, |end| end.generation);
+        };
+        let generation = self.jobs.get(no).map(Job::generation).filter(|own| *own > 0);
+        generation.unwrap_or_else(|| {
+            self.change(no, |job| job.extra_mut().generation = wanted);
+            wanted
+        })
+    }
+
+    /// A new job has the id of an end. If that was waited for, its waiters still find it.
+    pub(super) fn make_way(&mut self, bits: u128) {
+        if let Some(end) = self.forget_end(bits).filter(|end| end.generation > 0) {
+            let key = former_key(bits, end.generation);
+            self.forget_end(key);
+            self.keep_end(key, end);
         }
     }
 
     fn keep_end(&mut self, bits: u128, end: StoredEnd) {
-        self.forget_end(bits);
         self.order.ends.insert((end.until_ms, bits));
         self.order.result_bytes += end.bytes();
         self.extra.ends.insert(bits, end);
-        if let Some((_, first)) =
-            self.order.ends.first().filter(|_| self.order.ends.len() > ENDS_MAX)
-        {
+    }
+
+    /// Forgets the end that expires first, if there are more than so many.
+    fn limit_ends(&mut self, most: usize) {
+        if let Some((_, first)) = self.order.ends.first().filter(|_| self.order.ends.len() > most) {
             self.forget_end(*first);
         }
     }
 
-    pub(super) fn forget_end(&mut self, bits: u128) {
-        if let Some(end) = self.extra.ends.remove(&bits) {
-            self.order.ends.remove(&(end.until_ms, bits));
-            self.order.result_bytes -= end.bytes();
-        }
+    fn forget_end(&mut self, bits: u128) -> Option<StoredEnd> {
+        let end = self.extra.ends.remove(&bits)?;
+        self.order.ends.remove(&(end.until_ms, bits));
+        self.order.result_bytes -= end.bytes();
+        Some(end)
     }
 
     /// Forgets the end that expires first, if it has.
@@ -122,13 +179,13 @@ impl Queue {
         };
         self.order.done.remove(&(done.until_ms, id.clone()));
         if done.until_ms > now {
-            self.keep_receipt(now, id, done.token);
+            self.keep_receipt(now, id, done.token());
         }
     }
 
     /// Whether a job was acknowledged with this receipt lately.
     pub(super) fn was_acked(&self, Receipt { id, token }: &Receipt) -> bool {
-        let has = |key: &JobId| self.done.get(key).is_some_and(|done| done.token == *token);
+        let has = |key: &JobId| self.done.get(key).is_some_and(|done| done.token() == *token);
         has(id) || has(&receipt_key(id, *token))
     }
 }

@@ -4,7 +4,7 @@ use super::extra::{QueueExtra, Readmission};
 use super::machine::Step;
 use super::pop::PopOptions;
 use super::state::{Bucket, Queue};
-use super::{Ack, Command, Limits, Outcome, Popped, Settings, Settled};
+use super::{Ack, Command, Limits, Outcome, Popped, Postpone, Settings, SettingsChange, Settled};
 use crate::superseded_queue_command;
 
 /// The outcome of a command on a missing queue, if the queue need not be created.
@@ -14,12 +14,15 @@ pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
         | Command::Pause { .. }
         | Command::Limit { .. }
         | Command::Configure { .. }
+        | Command::Adjust(_)
+        | Command::Fire(_)
         | Command::SwapSchedule(_) => None,
         Command::Pop { .. } => Some(Outcome::Popped(Popped::default())),
         Command::Finish(_)
         | Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }
+        | Command::Postpone(_)
         | Command::Extend { .. }
         | Command::Progress { .. } => Some(Outcome::Settled(vec![Settled::Stale; command.items()])),
         Command::Resume | Command::SetClock { .. } => Some(Outcome::Set),
@@ -28,6 +31,7 @@ pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
         | Command::Redrive { .. }
         | Command::PurgeDead { .. }
         | Command::GiveBack { .. }
+        | Command::Abandon(_)
         | Command::ClearFence { .. } => Some(Outcome::Moved(0)),
         Command::ChangeJob { .. } => Some(Outcome::JobChanged { before: None, is_changed: false }),
         Command::Once { command, .. } => of_no_queue(command),
@@ -38,10 +42,7 @@ pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
 impl Queue {
     pub(super) fn execute_command(&mut self, step: &mut Step<'_>, command: &Command) -> Outcome {
         match command {
-            Command::Enqueue(push) => {
-                let pushed = push.submissions().map(|one| self.submit(step, one, push.is_basic));
-                Outcome::Pushed(pushed.collect())
-            }
+            Command::Enqueue(push) => self.push(step, push),
             Command::Pop { request, max, lease_ms, ack, consumer } => {
                 let lease_ms = Settings::lease_ms(self.extra.settings.as_ref(), *lease_ms);
                 let options =
@@ -57,7 +58,12 @@ impl Queue {
             Command::Reject { receipts, error } => {
                 self.settle(step, receipts, |queue, step, r| queue.reject(step, r, error))
             }
-            Command::Release { receipts } => self.settle(step, receipts, Self::release),
+            Command::Release { receipts } => {
+                self.settle(step, receipts, |queue, step, r| queue.release(step, r, 0))
+            }
+            Command::Postpone(Postpone { receipts, delay_ms }) => {
+                self.settle(step, receipts, |queue, step, r| queue.release(step, r, *delay_ms))
+            }
             Command::Extend { receipts, lease_ms } => {
                 self.settle(step, receipts, |queue, step, r| queue.extend(step, r, *lease_ms))
             }
@@ -78,7 +84,11 @@ impl Queue {
             Command::ClearFence { name } => {
                 Outcome::Moved(self.extra.fences.remove(name).is_some().into())
             }
-            Command::SwapSchedule(swap) => self.swap_schedule(step, swap),
+            Command::Adjust(change) => self.adjust(step, change),
+            Command::SwapSchedule(swap) => {
+                self.swap_schedule(step, swap, swap.job.clone().map(Into::into))
+            }
+            Command::Fire(fire) => self.swap_schedule(step, &fire.swap, fire.item()),
             // The machine has taken note.
             Command::SetClock { .. } => Outcome::Set,
             Command::Purge => Outcome::Moved(self.purge(step)),
@@ -91,9 +101,16 @@ impl Queue {
             Command::Redrive { ids, max } => Outcome::Moved(self.redrive(step, ids, *max)),
             Command::PurgeDead { ids, max } => Outcome::Moved(self.purge_dead(ids, *max)),
             Command::GiveBack { request } => Outcome::Moved(self.give_back(step, *request)),
+            Command::Abandon(abandon) => Outcome::Moved(self.take_back(step, abandon.request)),
             Command::Once { command, .. } => self.execute_command(step, command),
             superseded_queue_command!() => self.execute_command(step, &command.current()),
         }
+    }
+
+    fn adjust(&mut self, step: &mut Step<'_>, change: &SettingsChange) -> Outcome {
+        let settings = change.settings(self.extra.settings);
+        self.limit(step, &change.limits(&self.limits));
+        settings.map_or(Outcome::Set, |settings| self.configure(step, &settings))
     }
 
     fn limit(&mut self, step: &mut Step<'_>, limits: &Limits) -> Outcome {

@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::state::{Job, JobNo, Queue};
 use super::{JobId, JobOptions, JobResult, Settings, StoredSchedule, Submission};
 use crate::name::Name;
+use crate::record::Record;
 use crate::tree::Tree;
 
 /// The options of a job, and what was done to it by its id.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct Extra {
     pub(super) group: Option<Name>,
     pub(super) place: Place,
@@ -23,6 +25,18 @@ pub(super) struct Extra {
     pub(super) is_cancelled: bool,
     /// It is added when this job has ended.
     pub(super) successor: Option<Arc<Submission>>,
+    /// What its waiters know it by. A job that replaces or follows it takes this over; 0: nobody has waited.
+    #[serde(skip)]
+    #[record(tag = 1, since = 4)]
+    pub(super) generation: u64,
+    /// It is leased, and a later push has taken its id: it is not delivered again, and its result is nobody's.
+    #[serde(skip)]
+    #[record(tag = 2, since = 4)]
+    pub(super) is_superseded: bool,
+    /// It was delivered while its group had a limit, and has not left the group since.
+    #[serde(skip)]
+    #[record(tag = 3, since = 4)]
+    pub(super) has_begun: bool,
 }
 
 /// Where a job stands in its group.
@@ -31,9 +45,9 @@ pub(super) enum Place {
     /// It has no group, was never due, or is dead.
     #[default]
     Outside,
-    /// It counts for the limit of its group.
+    /// It has joined its group, and is ready, leased, or waits for a retry.
     Admitted,
-    /// It is delayed until there is room; jobs of a lower rank come first, then those pushed earlier.
+    /// It has joined, and waits for a place with this rank: see `groups.rs`.
     Waiting { rank: u8 },
 }
 
@@ -45,12 +59,17 @@ pub(super) struct Readmission {
 }
 
 /// How a job has ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct StoredEnd {
     pub(super) is_cancelled: bool,
     pub(super) result: Option<Arc<JobResult>>,
     pub(super) at_ms: u64,
     pub(super) until_ms: u64,
+    /// That of its job.
+    #[serde(skip)]
+    #[record(tag = 1, since = 4)]
+    pub(super) generation: u64,
 }
 
 /// The same for a queue.
@@ -97,6 +116,14 @@ impl Job {
 
     pub(super) fn is_cancelled(&self) -> bool {
         self.extra.as_ref().is_some_and(|extra| extra.is_cancelled)
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.extra.as_ref().is_some_and(|extra| extra.is_superseded)
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.extra.as_ref().map_or(0, |extra| extra.generation)
     }
 
     /// Its time limit, if its delivery has reached that by this time.

@@ -52,6 +52,6 @@ impl Default for Limits {
 pub enum Overflow {
     /// It is refused.
     Reject,
-    /// The oldest ready job of the lowest priority goes to the dead letters to make room.
+    /// The oldest job of the lowest priority that is ready, or waits for its group, goes to the dead letters to make room.
     DropOldest,
 }

@@ -1,7 +1,8 @@
 //! The queries that show all about jobs.
 
 use super::due::{Clock, instant_of};
-use super::extra::{Extra, Place};
+use super::ends::former_key;
+use super::extra::{Extra, StoredEnd};
 use super::query::count;
 use super::state::{Job, JobState, Queue};
 use super::{
@@ -21,17 +22,24 @@ impl Queue {
             return JobLookup::Present(Box::new(job.details(time, whole)));
         }
         if let Some(end) = self.extra.ends.get(&id.bits()).filter(|end| end.until_ms > now) {
-            return JobLookup::Ended(JobEnd {
-                is_cancelled: end.is_cancelled,
-                result: end.result.as_deref().cloned(),
-                ago_ms: Some(now.saturating_sub(end.at_ms)),
-                kept_ms: Some(end.until_ms - now),
-            });
+            return end.found(now);
         }
-        if self.done.get(id).is_some_and(|done| done.until_ms > now) {
+        // A job whose result is gone is forgotten: "done" would read as an empty result.
+        if self.done.get(id).is_some_and(|done| done.until_ms > now && done.is_whole_end()) {
             return JobLookup::Ended(JobEnd::REMEMBERED);
         }
         JobLookup::Unknown
+    }
+
+    /// The job of a generation, or its end.
+    pub(super) fn awaited(&self, time: (u64, Clock), id: &JobId, generation: u64) -> JobLookup {
+        if let Some(job) = self.job(id).filter(|job| job.generation() == generation) {
+            return JobLookup::Present(Box::new(job.details(time, false)));
+        }
+        let keys = [id.bits(), former_key(id.bits(), generation)];
+        let mut ends = keys.iter().filter_map(|key| self.extra.ends.get(key));
+        let end = ends.find(|end| end.generation == generation && end.until_ms > time.0);
+        end.map_or(JobLookup::Unknown, |end| end.found(time.0))
     }
 
     /// The cursor is the number of jobs before the page.
@@ -47,7 +55,7 @@ impl Queue {
         let (mut items, mut bytes) = (Vec::new(), 0);
         for job in numbers.iter().filter_map(|no| self.jobs.get(*no)) {
             let details = job.details(time, whole);
-            bytes += details.view.size() + details.progress.as_ref().map_or(0, String::len);
+            bytes += details.size();
             items.push(details);
             if bytes >= SCAN_BYTES {
                 break;
@@ -65,10 +73,28 @@ impl Queue {
         let fence = |(name, token): (&Option<_>, &u64)| Fence { name: name.clone(), token: *token };
         QueueDetails {
             settings: self.extra.settings,
-            waiting_for_group: count(self.order.groups.waiting()),
+            waiting_for_group: count(self.order.waiting.len()),
             schedules: count(self.extra.schedules.len()),
             fences: self.extra.fences.iter().map(fence).collect(),
         }
+    }
+}
+
+impl JobDetails {
+    /// Approximate size in an answer.
+    pub(super) fn size(&self) -> usize {
+        self.view.size() + self.progress.as_ref().map_or(0, String::len)
+    }
+}
+
+impl StoredEnd {
+    fn found(&self, now: u64) -> JobLookup {
+        JobLookup::Ended(JobEnd {
+            is_cancelled: self.is_cancelled,
+            result: self.result.as_deref().cloned(),
+            ago_ms: Some(now.saturating_sub(self.at_ms)),
+            kept_ms: Some(self.until_ms - now),
+        })
     }
 }
 
@@ -79,7 +105,7 @@ impl JobEnd {
 }
 
 impl Job {
-    fn details(&self, time: (u64, Clock), whole: bool) -> JobDetails {
+    pub(super) fn details(&self, time: (u64, Clock), whole: bool) -> JobDetails {
         let ((now, _), mut view) = (time, self.view(time));
         if whole {
             view.payload.clone_from(&self.payload);
@@ -87,9 +113,9 @@ impl Job {
         let (token, at_ms) = match self.state {
             JobState::Leased { token, .. } => (Some(token), None),
             JobState::Delayed { due_ms, .. } => (None, instant_of(due_ms)),
-            JobState::Ready { .. } | JobState::Dead { .. } => (None, None),
+            JobState::Ready { .. } | JobState::Waiting | JobState::Dead { .. } => (None, None),
         };
-        let Extra { group, place, timeout_ms, retention_ms, progress, is_cancelled, successor } =
+        let Extra { group, timeout_ms, retention_ms, progress, is_cancelled, successor, .. } =
             self.extra.as_deref().cloned().unwrap_or_default();
         JobDetails {
             view,
@@ -100,7 +126,7 @@ impl Job {
             ttl_left_ms: (self.ttl_ms > 0).then(|| self.expires_ms.saturating_sub(now)),
             at_ms,
             group,
-            waits_for_group: matches!(place, Place::Waiting { .. }),
+            waits_for_group: self.state == JobState::Waiting,
             timeout_ms,
             retention_ms,
             progress,

@@ -10,7 +10,8 @@
 //!
 //! # States of a job
 //! A job exists from its push until it is acknowledged or removed. It is always in exactly one
-//! state: *ready*, *delayed* (pushed with a delay, or waiting for a retry), *leased*, or *dead*.
+//! state: *ready*, *delayed* (pushed with a delay, or waiting for a retry), *waiting* for its group (which
+//! callers see as delayed), *leased*, or *dead*.
 //! Ready jobs are delivered by priority, 9 first, and within a priority in the order in which they
 //! became ready. A job that was leased before goes to the head of its priority, all others to the
 //! tail. A delayed job becomes ready when it is due: at the tail, or after a failure at the head.
@@ -58,11 +59,7 @@
 //! - **If it exists**: see [`IfExists`]. A job that is replaced counts as purged. A successor is added
 //!   when its predecessor is done, cancelled or dead, even to a full queue, and in place of the dead
 //!   letter.
-//! - **Groups**: a job joins its group when it is due. It is *admitted* if fewer than
-//!   `max_per_group` are and none waits, and stays so until it ends; else it waits, as a delayed job.
-//!   Waiting jobs are admitted at the tail: by priority and push, or with a limit of 1 by push alone.
-//!   A pop sets a job aside if more than the limit are admitted, so a new limit holds for old jobs;
-//!   and it admits some of those for which a new limit has made room.
+//! - **Groups**: `groups.rs` has the rule. A job that gets a place is ready at the tail.
 //! - **Cancel** and **time limit**: the lease is no longer extended, but it is not cut short, for its
 //!   consumer believes in it. A cancelled job is removed when the lease ends, but for an ack. A cancel
 //!   removes the successor too, and a later `Submit` of the id becomes one.
@@ -71,6 +68,15 @@
 //!   it was cancelled. A new job with the id removes that.
 //! - **Acks** can be repeated for 16 s, whatever the dedup window is.
 //! - **Queues**: at [`QUEUES_MAX`], one that has nothing but counters makes room for a new one.
+//!
+//! # Rules since format 4
+//! - **Generations**: a push that is waited for gives its job a generation, which a job that replaces or follows it takes
+//!   over. Its end is kept like a result, also when a new job has the id. Under an id there is only ever the job or the
+//!   end of its last push: if that is cancelled while it follows, the id is cancelled, whatever becomes of the running job.
+//! - A leased job that was **replaced** is not delivered again.
+//! - An acknowledged job whose **result is gone** is unknown to a lookup, though its id is remembered.
+//! - The answer of a **pop** stays as long as one of its jobs is leased, to be repeated or given back.
+//! - `DropOldest` also drops jobs that wait for their group, and a lease keeps its place there after a purge.
 //!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.
@@ -92,16 +98,19 @@
 mod audit;
 mod by_id;
 pub(crate) mod bytes;
+mod census;
 mod check;
 mod command;
 mod dead;
 mod due;
 mod ends;
 mod execute;
+pub mod export;
 mod extra;
 mod groups;
 pub mod history;
 mod id;
+mod job_state;
 mod jobs;
 mod limits;
 mod lookup;
@@ -122,6 +131,7 @@ mod state;
 mod view;
 
 pub use audit::Audit;
+pub use census::CENSUS_PAGE;
 pub use check::check;
 pub use command::*;
 pub use id::{ID_MAX, JobId, Receipt};
@@ -132,7 +142,7 @@ pub use partition::{PARTITIONS, partition_of};
 pub(crate) use query::{JOBS_PAGE, QUEUES_PAGE};
 pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
 pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings, SqsSettings};
-pub(crate) use settle::kept_error;
+pub(crate) use settle::{EXPIRED, kept_error};
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
 pub use view::{JobEventCounts, Stats, Totals};
 
@@ -153,8 +163,7 @@ pub const DEFAULT_LEASE_MS: u64 = 30_000;
 pub const LEASE_MIN_MS: u64 = 100;
 /// Maximum lease.
 pub const LEASE_MAX_MS: u64 = DAY_MS;
-/// Maximum time for which the answer of a pop is stored, however long its leases are. After that,
-/// the client has given up.
+/// Maximum time for which the answer of a pop is stored if none of its jobs is leased any more.
 pub const POP_MEMORY_MS: u64 = 60_000;
 /// Maximum delay, backoff, ttl and dedup window: 30 days.
 pub const DELAY_MAX_MS: u64 = 30 * DAY_MS;

@@ -34,9 +34,23 @@ pub enum Outcome {
     },
     /// Outcome of `SwapSchedule`; false: the record had another stamp, and nothing was changed.
     Swapped(bool),
+    /// Outcome of a push of one job that is waited for.
+    #[doc(hidden)]
+    Awaited {
+        pushed: Pushed,
+        /// What to wait for; 0: the queue has no such job, and keeps no such end.
+        generation: u64,
+    },
 }
 
 impl Outcome {
+    /// The same for a caller that need not know whether the queue has told a generation; 0: it has not.
+    #[doc(hidden)]
+    pub fn with_generation(self) -> (Self, u64) {
+        let Self::Awaited { pushed, generation } = self else { return (self, 0) };
+        (Self::Pushed(vec![pushed]), generation)
+    }
+
     /// Turns an outcome without an effect into an error.
     ///
     /// # Errors
@@ -53,7 +67,8 @@ impl Outcome {
             | Self::Set
             | Self::Moved(_)
             | Self::JobChanged { .. }
-            | Self::Swapped(_) => Ok(self),
+            | Self::Swapped(_)
+            | Self::Awaited { .. } => Ok(self),
         }
     }
 
@@ -64,6 +79,7 @@ impl Outcome {
             Self::Invalid(_) => Some(Code::InvalidArgument),
             Self::LimitReached(_) => Some(Code::LimitReached),
             Self::Pushed(jobs) => jobs.iter().find_map(Pushed::refusal),
+            Self::Awaited { pushed, .. } => pushed.refusal(),
             Self::Settled(all) => all.contains(&Settled::Stale).then_some(Code::Conflict),
             Self::JobChanged { before: None, .. } => Some(Code::NotFound),
             Self::JobChanged { is_changed, .. } => (!is_changed).then_some(Code::Conflict),
@@ -85,6 +101,7 @@ impl Outcome {
                     }
                 }
             }
+            Self::Awaited { .. } => return self.clone().with_generation().0.job_counts(command),
             Self::Popped(popped) => counts.delivered = popped.jobs.len(),
             Self::Settled(all) => {
                 let count = |what| all.iter().filter(|one| **one == what).count();
@@ -94,7 +111,8 @@ impl Outcome {
                 counts.stale = count(Settled::Stale);
             }
             Self::Swapped(is_swapped) => {
-                let pushes = matches!(command, Command::SwapSchedule(swap) if swap.job.is_some());
+                let pushes = matches!(command, Command::SwapSchedule(swap) if swap.job.is_some())
+                    || matches!(command, Command::Fire(_));
                 counts.pushed = usize::from(*is_swapped && pushes);
             }
             Self::Set

@@ -5,7 +5,7 @@ use super::machine::Step;
 use super::state::{Bucket, Job, JobNo, JobState, Queue, StoredPop};
 use super::{
     BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Rate, Receipt, SWEEP_MAX, Settings,
-    WITH_ONCE, WITH_OPTIONS,
+    WITH_GENERATIONS, WITH_ONCE, WITH_OPTIONS,
 };
 use crate::format::Format;
 use crate::name::Name;
@@ -24,6 +24,10 @@ const WITH_STRICT_TTL: Format = Format(3);
 
 impl Queue {
     pub(super) fn pop(&mut self, step: &mut Step<'_>, options: &PopOptions<'_>) -> Popped {
+        if self.pops.get(&options.request).is_some_and(|pop| pop.is_overdue && !self.has_lease(pop))
+        {
+            self.forget_pop(options.request);
+        }
         if let Some(before) = self.pops.get_mut(&options.request) {
             before.claimed = true;
             let before = before.clone();
@@ -77,9 +81,43 @@ impl Queue {
         } else {
             let most = if step.format >= WITH_ONCE { POP_MEMORY_MS } else { u64::MAX };
             let until_ms = step.now_ms.saturating_add(options.lease_ms.min(most));
-            self.remember_pop(options.request, StoredPop { until_ms, jobs: taken, claimed: false });
+            let pop = StoredPop { until_ms, jobs: taken, claimed: false, is_overdue: false };
+            self.remember_pop(options.request, pop);
         }
         popped
+    }
+
+    fn remember_pop(&mut self, request: u128, pop: StoredPop) {
+        self.order.pops.insert((pop.until_ms, request));
+        self.pops.insert(request, pop);
+    }
+
+    fn forget_pop(&mut self, request: u128) -> Option<StoredPop> {
+        let pop = self.pops.remove(&request)?;
+        self.order.pops.remove(&(pop.until_ms, request));
+        Some(pop)
+    }
+
+    fn has_lease(&self, pop: &StoredPop) -> bool {
+        pop.jobs.iter().any(|(no, token)| {
+            self.jobs.get(*no).is_some_and(|job| job.leased_until(*token).is_some())
+        })
+    }
+
+    /// Deletes the answers whose time is over, at most `most`. One whose jobs are still leased stays: it may not have
+    /// arrived, and its caller may be cut off.
+    pub(super) fn forget_pops(&mut self, step: &Step<'_>, most: usize) {
+        for _ in 0..most {
+            let first = self.order.pops.first().filter(|(until, _)| *until <= step.now_ms);
+            let Some((_, request)) = first.copied() else { return };
+            if let Some(pop) = self.forget_pop(request)
+                && step.format >= WITH_GENERATIONS
+                && self.has_lease(&pop)
+            {
+                let until_ms = step.now_ms.saturating_add(POP_MEMORY_MS);
+                self.remember_pop(request, StoredPop { until_ms, is_overdue: true, ..pop });
+            }
+        }
     }
 
     /// The part of an earlier answer that is still valid.
@@ -92,11 +130,13 @@ impl Queue {
         Popped { jobs: jobs.collect(), ..Popped::default() }
     }
 
-    /// Returns jobs that nobody received to the head, in their old order.
     pub(super) fn give_back(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
-        if self.pops.get(&request).is_none_or(|pop| pop.claimed) {
-            return 0;
-        }
+        let is_claimed = self.pops.get(&request).is_some_and(|pop| pop.claimed);
+        if is_claimed { 0 } else { self.take_back(step, request) }
+    }
+
+    /// Returns the jobs of a pop to the head, in their old order.
+    pub(super) fn take_back(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
         let jobs = self.forget_pop(request).map(|pop| pop.jobs).unwrap_or_default();
         let mut count = 0;
         for (no, token) in jobs.into_iter().rev() {
@@ -104,7 +144,7 @@ impl Queue {
             let Some(id) = held.map(|job| job.id.clone()) else {
                 continue;
             };
-            self.release(step, &Receipt { id, token });
+            self.release(step, &Receipt { id, token }, 0);
             count += 1;
         }
         count
@@ -120,11 +160,13 @@ impl Queue {
         let token = *step.token;
         let until_ms = step.now_ms.saturating_add(options.lease_ms);
         let leased_ms = (step.format >= WITH_OPTIONS).then_some(step.now_ms);
+        let is_limited = step.format >= WITH_GENERATIONS && self.group_limit().is_some();
         self.change(no, |job| {
             job.state = JobState::Leased { token, until_ms };
             job.leased_ms = leased_ms;
             if let Some(extra) = &mut job.extra {
                 extra.progress = None;
+                extra.has_begun = is_limited && extra.group.is_some();
             }
             job.attempts = job.attempts.saturating_add(1);
             job.consumer = Some(options.consumer.clone());

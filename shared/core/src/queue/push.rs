@@ -3,31 +3,60 @@
 use std::sync::Arc;
 
 use super::ends::Exit;
-use super::extra::Extra;
+use super::extra::{Extra, Place};
 use super::machine::Step;
-use super::state::{JobNo, JobState, Queue};
+use super::state::{Job, JobNo, JobState, Queue};
 use super::{
-    DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, JobOptions, NewJob, Overflow, Pushed,
-    State, Submission, WITH_ONCE,
+    DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, JobOptions, NewJob, Outcome, Overflow,
+    Push, PushItem, Pushed, Standing, State, Submission, WITH_GENERATIONS, WITH_ONCE,
 };
 
+/// What a new job has besides its options: see [`PushItem`].
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Carried {
+    /// That of the job whose id it takes over.
+    pub(super) generation: u64,
+    redrive_ttl_ms: u64,
+    standing: Option<Standing>,
+}
+
+impl Carried {
+    pub(super) fn generation(generation: u64) -> Self {
+        Self { generation, ..Self::default() }
+    }
+}
+
 impl Queue {
+    pub(super) fn push(&mut self, step: &mut Step<'_>, push: &Push) -> Outcome {
+        if let (Some(wanted), [item]) = (push.generation(), push.jobs.as_slice()) {
+            let pushed = self.submit(step, item, false);
+            let is_there = pushed.is_accepted() || matches!(pushed, Pushed::Duplicate { .. });
+            let id = &item.submission.job.id;
+            let generation = if is_there { self.await_job(step.now_ms, id, wanted) } else { 0 };
+            return Outcome::Awaited { pushed, generation };
+        }
+        Outcome::Pushed(push.jobs.iter().map(|one| self.submit(step, one, push.is_basic)).collect())
+    }
+
     /// A job that is being cancelled is as good as gone, so it makes no duplicate of the next one.
     /// The client of a basic push cannot be told that its job follows.
     pub(super) fn submit(
         &mut self,
         step: &mut Step<'_>,
-        new: &Submission,
+        item: &PushItem,
         is_basic: bool,
     ) -> Pushed {
+        let PushItem { submission: new, redrive_ttl_ms, standing, .. } = item;
+        let carried =
+            Carried { generation: 0, redrive_ttl_ms: *redrive_ttl_ms, standing: *standing };
         let found = self.order.find(&new.job.id);
         let leased = found.filter(|_| !is_basic && !self.order.leases.is_empty());
         let extra = leased.and_then(|no| self.jobs.get(no)?.extra.as_ref());
         if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
             let options = JobOptions { if_exists: IfExists::Again, ..new.options.clone() };
-            return self.push_beside(step, found, &new.job, &options);
+            return self.push_beside(step, found, (&new.job, &options), carried);
         }
-        self.push_beside(step, found, &new.job, &new.options)
+        self.push_beside(step, found, (&new.job, &new.options), carried)
     }
 
     /// Pushes a job; `found` is the one that has its id.
@@ -35,8 +64,8 @@ impl Queue {
         &mut self,
         step: &mut Step<'_>,
         found: Option<JobNo>,
-        job: &NewJob,
-        options: &JobOptions,
+        (job, options): (&NewJob, &JobOptions),
+        mut carried: Carried,
     ) -> Pushed {
         if let Some(refusal) = options.fence.as_ref().and_then(|fence| self.pass(fence)) {
             self.totals.refused += 1;
@@ -49,7 +78,7 @@ impl Queue {
                 return Pushed::Duplicate { state };
             }
             (Some(State::Leased), _) | (Some(State::Ready | State::Delayed), IfExists::Again) => {
-                return self.follow(job, options);
+                return self.follow(step, job, options);
             }
             (Some(State::Ready | State::Delayed), IfExists::Replace) => false,
             (Some(State::Dead | State::Done) | None, _) => {
@@ -62,11 +91,12 @@ impl Queue {
         }
         let old = state.and_then(|_| self.order.find(&job.id));
         if let Some(no) = old {
+            carried.generation = self.jobs.get(no).map_or(0, Job::generation);
             self.discard(step, no, Exit::Replaced);
         } else if state.is_some() {
             self.forget_done(step.now_ms, &job.id);
         }
-        self.take_in(step, job, options);
+        self.take_in(step, (job, options), carried);
         if old.is_some() { Pushed::Replaced } else { Pushed::Created }
     }
 
@@ -84,7 +114,8 @@ impl Queue {
     }
 
     /// Keeps a job until the one that has its id has ended.
-    fn follow(&mut self, job: &NewJob, options: &JobOptions) -> Pushed {
+    fn follow(&mut self, step: &Step<'_>, job: &NewJob, options: &JobOptions) -> Pushed {
+        let replaces = options.if_exists == IfExists::Replace && step.format >= WITH_GENERATIONS;
         let job = options.filled(job, None);
         let options = JobOptions {
             if_exists: IfExists::Again,
@@ -94,7 +125,11 @@ impl Queue {
         };
         if let Some(no) = self.order.find(&job.id) {
             let next = Arc::new(Submission { job, options });
-            self.change(no, |job| job.extra_mut().successor = Some(next));
+            self.change(no, |job| {
+                let extra = job.extra_mut();
+                extra.successor = Some(next);
+                extra.is_superseded |= replaces;
+            });
         }
         Pushed::Follows
     }
@@ -115,35 +150,59 @@ impl Queue {
     }
 
     /// Adds a job whose id is free.
-    pub(super) fn take_in(&mut self, step: &mut Step<'_>, job: &NewJob, options: &JobOptions) {
+    pub(super) fn take_in(
+        &mut self,
+        step: &mut Step<'_>,
+        (job, options): (&NewJob, &JobOptions),
+        carried: Carried,
+    ) {
         self.totals.pushed += 1;
         step.woken = true;
         if !self.extra.ends.is_empty() {
-            self.forget_end(job.id.bits());
+            self.make_way(job.id.bits());
         }
         let due_ms = self.stored_due(step.time(), job.delay_ms, options.at_ms);
         let new = options.filled(job, self.extra.settings.as_ref());
         let no = self.add((step.now_ms, due_ms), new, Extra::of(options));
-        if let Some(history) = &options.history {
-            self.restore_history(step, no, history, due_ms.is_none());
-        } else if due_ms.is_none() && options.group.is_some() {
-            self.join_group(no);
+        if carried.generation > 0 {
+            self.change(no, |job| job.extra_mut().generation = carried.generation);
+        }
+        if carried.redrive_ttl_ms > 0 && job.ttl_ms > 0 {
+            self.change(no, |job| job.ttl_ms = carried.redrive_ttl_ms);
+        }
+        let past = options.history.as_deref();
+        if let Some(History { consumer: Some(consumer), errors, attempts, .. }) = past {
+            self.change(no, |job| {
+                (job.consumer, job.attempts) = (Some(consumer.clone()), *attempts);
+                job.errors.clone_from(errors);
+            });
+        }
+        if let Some(cause) = past.and_then(|past| past.cause.clone()) {
+            self.dead_letter(step, no, cause);
+        } else if options.group.is_some() {
+            let was_delivered = past.is_some_and(|past| past.consumer.is_some());
+            let usual =
+                Standing::usual(due_ms.is_none(), was_delivered, self.group_limit().is_some());
+            self.take_stand(step, no, carried.standing.unwrap_or(usual));
         }
     }
 
-    fn restore_history(&mut self, step: &mut Step<'_>, no: JobNo, past: &History, is_due: bool) {
-        if past.consumer.is_some() {
-            self.change(no, |job| {
-                job.consumer.clone_from(&past.consumer);
-                job.errors.clone_from(&past.errors);
-                job.attempts = past.attempts;
-            });
+    /// Puts a new job where it stands in its group.
+    fn take_stand(&mut self, step: &Step<'_>, no: JobNo, standing: Standing) {
+        let is_due =
+            self.jobs.get(no).is_some_and(|job| matches!(job.state, JobState::Ready { .. }));
+        let is_latest = step.format >= WITH_GENERATIONS;
+        if is_latest && standing == Standing::Begun {
+            self.change(no, |job| job.extra_mut().has_begun = true);
         }
-        if let Some(cause) = &past.cause {
-            self.dead_letter(step, no, cause.clone());
-        } else if is_due || past.consumer.is_some() {
-            // One that waits for a retry holds its group.
-            self.join_group(no);
+        if standing == Standing::Outside && !is_due {
+            return;
+        }
+        if is_due || !is_latest {
+            self.join_group(step, no);
+        } else {
+            // It waits for a retry: it keeps its time, whether or not it has a place.
+            self.change(no, |job| job.extra_mut().place = Place::Admitted);
         }
     }
 
@@ -156,18 +215,20 @@ impl Queue {
         }
     }
 
-    /// Moves the next job of the lowest priority to the dead letters, if the overflow policy says
-    /// so.
+    /// Moves the next job of the lowest priority to the dead letters, or an older one that waits for its group, if the
+    /// overflow policy says so.
     fn make_room(&mut self, step: &mut Step<'_>) -> bool {
         if self.limits.overflow == Overflow::Reject {
             return false;
         }
         let ready = &self.order.ready;
-        let Some(((lowest, _), _)) = ready.last() else {
-            return false;
-        };
-        let first = ready.ranks_past(|(rank, _)| rank < lowest).next();
-        let Some(no) = first.map(|(_, no)| *no) else {
+        let first = ready.last().and_then(|((lowest, _), _)| {
+            let (_, no) = ready.ranks_past(|(rank, _)| rank < lowest).next()?;
+            Some((self.jobs.get(*no)?.priority, *no))
+        });
+        let waiting =
+            self.order.groups.first_droppable().filter(|_| step.format >= WITH_GENERATIONS);
+        let Some((_, no)) = first.into_iter().chain(waiting).min() else {
             return false;
         };
         self.dead_letter(
@@ -200,17 +261,6 @@ impl Queue {
                 return;
             }
             self.totals.purged += u64::from(self.remove(no).is_some());
-        }
-    }
-}
-
-impl JobState {
-    pub(super) fn state(&self) -> State {
-        match self {
-            Self::Ready { .. } => State::Ready,
-            Self::Delayed { .. } => State::Delayed,
-            Self::Leased { .. } => State::Leased,
-            Self::Dead { .. } => State::Dead,
         }
     }
 }

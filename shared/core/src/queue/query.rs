@@ -60,6 +60,15 @@ impl QueueMachine {
                 Some(found) => found.schedules(filter),
                 None => QueryResult::Schedules { items: Vec::new(), more: false },
             },
+            Query::Awaited { id, generation, .. } => QueryResult::Lookup(
+                found.map_or(JobLookup::Unknown, |found| found.awaited(time, id, *generation)),
+            ),
+            Query::Census { cursor, with_dead, .. } => QueryResult::Census(
+                found.map(|found| found.census(time.1, cursor, *with_dead)).unwrap_or_default(),
+            ),
+            Query::Fetch { keys, .. } => {
+                QueryResult::Fetched(found.unwrap_or(&Queue::default()).fetch(time, keys))
+            }
             Query::Audit { queue } => {
                 let mut audit = Audit::new(queue.clone());
                 loop {
@@ -96,7 +105,7 @@ impl Queue {
         Stats {
             queue: name.clone(),
             ready: count(order.ready.len()),
-            delayed: count(order.delayed.len()),
+            delayed: count(order.delayed.len() + order.waiting.len()),
             leased: count(order.leases.len()),
             dead: count(order.dead.len()),
             oldest_ms: self.oldest().map(|pushed| now.saturating_sub(pushed)),
@@ -134,7 +143,8 @@ impl Queue {
                 (page.collect(), order.ready.len())
             }
             State::Delayed => {
-                (self.delayed_from(skip, clock).take(limit).collect(), order.delayed.len())
+                let all = order.delayed.len() + order.waiting.len();
+                (self.delayed_from(skip, clock).take(limit).collect(), all)
             }
             State::Leased => {
                 let page = order.leases.ranks_from(skip).take(limit).map(|((.., no), ())| *no);
@@ -166,10 +176,8 @@ impl Queue {
 impl Job {
     pub(super) fn view(&self, (now, clock): (u64, Clock)) -> JobView {
         let (time_ms, cause) = match &self.state {
-            JobState::Ready { .. } => (0, None),
-            JobState::Delayed { due_ms, .. } => {
-                (clock.due_ms(*due_ms).unwrap_or(0).saturating_sub(now), None)
-            }
+            JobState::Ready { .. } | JobState::Waiting => (0, None),
+            JobState::Delayed { due_ms, .. } => (clock.due_ms(*due_ms).saturating_sub(now), None),
             JobState::Leased { until_ms, .. } => (until_ms.saturating_sub(now), None),
             JobState::Dead { since_ms, cause } => {
                 (now.saturating_sub(*since_ms), Some(cause.clone()))

@@ -46,6 +46,7 @@ impl ReplyCache {
     pub(super) fn keep(&mut self, now: u64, key: u128, outcome: &Outcome, format: Format) {
         let has_effect = match outcome {
             Outcome::Pushed(jobs) => jobs.iter().any(Pushed::is_accepted),
+            Outcome::Awaited { pushed, .. } => pushed.is_accepted(),
             Outcome::Popped(popped) => !popped.jobs.is_empty(),
             Outcome::Moved(count) => *count > 0 || format >= WITH_NONE_MOVED,
             Outcome::Settled(_)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::machine::Step;
 use super::state::Queue;
 use super::{
-    BATCH_BYTES_MAX, JobId, Outcome, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
+    BATCH_BYTES_MAX, JobId, Outcome, PushItem, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
     ScheduleSwap, StoredSchedule,
 };
 
@@ -24,8 +24,13 @@ pub(super) fn too_many_text() -> String {
 }
 
 impl Queue {
-    pub(super) fn swap_schedule(&mut self, step: &mut Step<'_>, swap: &ScheduleSwap) -> Outcome {
-        let ScheduleSwap { name, expected, new, job } = swap;
+    pub(super) fn swap_schedule(
+        &mut self,
+        step: &mut Step<'_>,
+        swap: &ScheduleSwap,
+        job: Option<PushItem>,
+    ) -> Outcome {
+        let ScheduleSwap { name, expected, new, .. } = swap;
         let stamp = self.extra.schedules.get(name).map(|stored| stored.stamp);
         if stamp == new.as_ref().map(|new| new.stamp) {
             return Outcome::Swapped(true);
@@ -36,7 +41,7 @@ impl Queue {
         if stamp.is_none() && self.extra.schedules.len() >= SCHEDULES_MAX {
             return Outcome::LimitReached(too_many_text());
         }
-        let pushed = job.as_ref().map(|one| self.submit(step, one, false));
+        let pushed = job.map(|one| self.submit(step, &one, false));
         if let Some(Pushed::Refused(_) | Pushed::StaleFence(_)) = pushed {
             return Outcome::LimitReached(NO_ROOM.to_owned());
         }

@@ -18,7 +18,7 @@ pub struct Settings {
     pub backoff: Option<Backoff>,
     /// How long the end and the result of a job are kept, if it does not say; 0: not at all.
     pub retention_ms: Option<u64>,
-    /// Maximum number of jobs of one group that are ready, leased or wait for a retry; 0: no limit.
+    /// Maximum number of jobs of one group that run, or wait for a retry, at the same time; 0: no limit.
     pub max_per_group: u32,
     /// The rate of deliveries, instead of [`Limits::rate_per_s`]. A change of that removes it.
     pub rate: Option<Rate>,
@@ -47,6 +47,15 @@ pub struct Rate {
     pub jobs: u32,
     /// The time, from 1 ms to 30 days.
     pub per_ms: u64,
+}
+
+impl Rate {
+    /// Jobs per second, rounded up.
+    #[doc(hidden)]
+    pub fn per_second(self) -> u32 {
+        let whole = (u64::from(self.jobs) * 1_000).div_ceil(self.per_ms.max(1));
+        u32::try_from(whole).unwrap_or(u32::MAX)
+    }
 }
 
 impl Settings {

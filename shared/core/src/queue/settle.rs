@@ -5,6 +5,9 @@ use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
 use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
 
+/// The cause of a dead letter whose time to live was over.
+pub(crate) const EXPIRED: &str = "expired: its time to live was over";
+
 impl Queue {
     pub(super) fn settle(
         &mut self,
@@ -31,7 +34,13 @@ impl Queue {
     }
 
     /// The answer for a receipt without a lease: the earlier one if the same command is repeated.
-    fn not_leased(&self, receipt: &Receipt, wanted: SettleKind) -> Settled {
+    fn not_leased(
+        &mut self,
+        step: &mut Step<'_>,
+        receipt: &Receipt,
+        wanted: SettleKind,
+    ) -> Settled {
+        self.settle_purged(step, receipt);
         match self.job(&receipt.id).filter(|job| job.ended == Some((receipt.token, wanted))) {
             Some(job) if job.is_dead() => Settled::Dead,
             Some(_) => Settled::Done,
@@ -46,6 +55,7 @@ impl Queue {
         result: Option<&JobResult>,
     ) -> Settled {
         let Some(no) = self.leased(receipt) else {
+            self.settle_purged(step, receipt);
             return if self.was_acked(receipt) { Settled::Done } else { Settled::Stale };
         };
         self.remember_receipt(step, receipt);
@@ -90,7 +100,7 @@ impl Queue {
         error: &str,
     ) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, SettleKind::Nacked);
+            return self.not_leased(step, receipt, SettleKind::Nacked);
         };
         self.ended(no, receipt.token, SettleKind::Nacked);
         let pause = delay_ms.or_else(|| {
@@ -106,7 +116,7 @@ impl Queue {
         error: &str,
     ) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, SettleKind::Rejected);
+            return self.not_leased(step, receipt, SettleKind::Rejected);
         };
         if self.ends_cancelled(step, no) {
             return Settled::Done;
@@ -119,26 +129,31 @@ impl Queue {
         Settled::Dead
     }
 
-    pub(super) fn release(&mut self, step: &mut Step<'_>, receipt: &Receipt) -> Settled {
+    pub(super) fn release(
+        &mut self,
+        step: &mut Step<'_>,
+        receipt: &Receipt,
+        pause: u64,
+    ) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            return self.not_leased(receipt, SettleKind::Released);
+            return self.not_leased(step, receipt, SettleKind::Released);
         };
         self.ended(no, receipt.token, SettleKind::Released);
-        self.give_up_lease(step, no)
+        self.give_up_lease(step, no, pause)
     }
 
     /// Ends a lease without counting the delivery.
-    pub(super) fn give_up_lease(&mut self, step: &mut Step<'_>, no: JobNo) -> Settled {
+    pub(super) fn give_up_lease(&mut self, step: &mut Step<'_>, no: JobNo, pause: u64) -> Settled {
         if self.ends_cancelled(step, no) {
             return Settled::Done;
         }
         self.change(no, |job| job.attempts = job.attempts.saturating_sub(1));
+        step.woken |= self.limits.max_in_flight > 0;
         if self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms) {
             self.outlived(step, no);
-            step.woken |= self.limits.max_in_flight > 0;
             return Settled::Dead;
         }
-        self.back_to_head(step, no);
+        self.come_back(step, no, pause);
         Settled::Done
     }
 
@@ -192,13 +207,22 @@ impl Queue {
             self.dead_letter(step, no, cause);
             return Settled::Dead;
         }
+        self.come_back(step, no, pause);
+        Settled::Done
+    }
+
+    /// A job whose lease has ended is delivered again after a pause, unless a later push has replaced it.
+    fn come_back(&mut self, step: &mut Step<'_>, no: JobNo, pause: u64) {
+        if self.jobs.get(no).is_some_and(Job::is_superseded) {
+            return self.discard(step, no, Exit::Cancelled);
+        }
         if pause == 0 {
             self.back_to_head(step, no);
         } else {
             let due_ms = step.now_ms.saturating_add(pause);
             self.change(no, |job| job.state = JobState::Delayed { due_ms, head: true });
         }
-        Settled::Done
+        self.after_return(step, no);
     }
 
     pub(super) fn back_to_head(&mut self, step: &mut Step<'_>, no: JobNo) {
@@ -211,7 +235,7 @@ impl Queue {
     /// A job that is due goes to the tail, or waits for its group.
     pub(super) fn make_ready(&mut self, step: &mut Step<'_>, no: JobNo) {
         step.woken = true;
-        if self.join_group(no) {
+        if self.join_group(step, no) {
             let state = self.ready_at(End::Tail);
             self.change(no, |job| job.state = state);
         }
@@ -239,13 +263,20 @@ impl Queue {
     /// their number.
     pub(super) fn sweep(&mut self, step: &mut Step<'_>, most: usize) -> usize {
         let mut count = 0;
-        for end in [Self::end_lease, Self::end_life, Self::end_delay, Self::end_retention] {
+        for end in [
+            Self::end_lease,
+            Self::end_purged_lease,
+            Self::end_life,
+            Self::end_delay,
+            Self::end_retention,
+        ] {
             while count < most && end(self, step) {
                 count += 1;
             }
             self.in_order(step);
         }
-        self.forget(step.now_ms, most);
+        self.forget_ids(step.now_ms, most);
+        self.forget_pops(step, most);
         count
     }
 
@@ -284,7 +315,7 @@ impl Queue {
     /// Moves a job to the dead letters because its time to live is over.
     fn outlived(&mut self, step: &mut Step<'_>, no: JobNo) {
         step.outlived += 1;
-        self.dead_letter(step, no, "expired: its time to live was over".to_owned());
+        self.dead_letter(step, no, EXPIRED.to_owned());
     }
 
     fn end_delay(&mut self, step: &mut Step<'_>) -> bool {

@@ -105,17 +105,27 @@ impl<'de> Visitor<'de> for Parts {
     }
 }
 
-fn appendices(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 2]> {
-    let jobs = queues.values().flat_map(|queue| queue.jobs.values());
-    Ok([Appendix::of(queues.values())?, Appendix::of(jobs)?])
+fn appendices(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 5]> {
+    let jobs = || queues.values().flat_map(|queue| queue.jobs.values());
+    Ok([
+        Appendix::of(queues.values())?,
+        Appendix::of(jobs())?,
+        Appendix::of(jobs().filter_map(|job| job.extra.as_deref()))?,
+        Appendix::of(queues.values().flat_map(|queue| queue.extra.ends.values()))?,
+        Appendix::of(queues.values().flat_map(|queue| queue.pops.values()))?,
+    ])
 }
 
 fn add_appendices(
     queues: &mut BTreeMap<Name, Queue>,
-    [own, jobs]: [Appendix; 2],
+    [own, jobs, extras, ends, pops]: [Appendix; 5],
 ) -> record::Result<()> {
     own.add_to(queues.values_mut())?;
-    jobs.add_to(queues.values_mut().flat_map(|queue| queue.jobs.values_mut()))
+    jobs.add_to(queues.values_mut().flat_map(|queue| queue.jobs.values_mut()))?;
+    let all = queues.values_mut().flat_map(|queue| queue.jobs.values_mut());
+    extras.add_to(all.filter_map(|job| job.extra.as_deref_mut()))?;
+    ends.add_to(queues.values_mut().flat_map(|queue| queue.extra.ends.values_mut()))?;
+    pops.add_to(queues.values_mut().flat_map(|queue| queue.pops.values_mut()))
 }
 
 impl QueueMachine {
@@ -235,7 +245,9 @@ impl Queue {
             job.expires_ms = moved(job.expires_ms);
             job.leased_ms = job.leased_ms.map(&moved);
             match &mut job.state {
-                JobState::Ready { .. } | JobState::Delayed { due_ms: INSTANTS.., .. } => {}
+                JobState::Ready { .. }
+                | JobState::Waiting
+                | JobState::Delayed { due_ms: INSTANTS.., .. } => {}
                 JobState::Delayed { due_ms: at, .. }
                 | JobState::Leased { until_ms: at, .. }
                 | JobState::Dead { since_ms: at, .. } => *at = moved(*at),
@@ -243,6 +255,7 @@ impl Queue {
         }
         self.done.values_mut().for_each(|done| done.until_ms = moved(done.until_ms));
         self.pops.values_mut().for_each(|pop| pop.until_ms = moved(pop.until_ms));
+        self.purged_leases.values_mut().for_each(|lease| lease.until_ms = moved(lease.until_ms));
         for end in self.extra.ends.values_mut() {
             (end.at_ms, end.until_ms) = (moved(end.at_ms), moved(end.until_ms));
         }
@@ -268,7 +281,10 @@ impl Queue {
                 JobState::Leased { token, .. } if token > last_token => {
                     return Some("a job with a token that was never issued");
                 }
-                JobState::Leased { .. } | JobState::Delayed { .. } | JobState::Dead { .. } => {}
+                JobState::Leased { .. }
+                | JobState::Delayed { .. }
+                | JobState::Waiting
+                | JobState::Dead { .. } => {}
             }
         }
         if counters.max() > Some(COUNTED_MAX) {

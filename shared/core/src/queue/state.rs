@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::due::Clock;
 use super::extra::{Extra, QueueExtra, StoredEnd};
-use super::groups::Groups;
+use super::groups::{Groups, PurgedLease};
 use super::id::JobId;
+pub(super) use super::job_state::JobState;
 use super::jobs::Jobs;
 use super::limits::Limits;
 use super::view::Totals;
@@ -64,33 +65,26 @@ pub(super) enum SettleKind {
     Released,
 }
 
-/// The state of a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum JobState {
-    /// Ready, at this position of its priority; smaller ones are delivered first.
-    Ready { order: i64 },
-    /// Delayed until this time, see `due.rs`; `head`: then it goes to the head, as after a failure.
-    Delayed { due_ms: u64, head: bool },
-    /// Leased with this token until this time.
-    Leased { token: u64, until_ms: u64 },
-    /// Dead since this time, for this reason.
-    Dead { since_ms: u64, cause: String },
-}
-
 /// The remembered id of an acknowledged job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AckedId {
+    /// That of its receipt; `ends.rs` has a use for the highest bit.
     pub(super) token: u64,
     pub(super) until_ms: u64,
 }
 
 /// The stored answer of a pop.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
+#[record(stored)]
 pub(super) struct StoredPop {
     pub(super) until_ms: u64,
     pub(super) jobs: Vec<(JobNo, u64)>,
     /// It was repeated, so the client has the jobs.
     pub(super) claimed: bool,
+    /// Its own time is over: it counts only while one of its jobs is leased.
+    #[serde(skip)]
+    #[record(tag = 1, since = 4)]
+    pub(super) is_overdue: bool,
 }
 
 /// Token bucket for the delivery rate, in which a delivery costs the milliseconds of the rate.
@@ -120,6 +114,10 @@ pub(super) struct Queue {
     /// Since format 3; a snapshot has it at its end.
     #[serde(skip)]
     pub(super) extra: QueueExtra,
+    /// By their tokens.
+    #[serde(skip)]
+    #[record(tag = 1, since = 4)]
+    pub(super) purged_leases: Tree<u64, PurgedLease>,
     #[serde(skip)]
     pub(super) order: Indexes,
 }
@@ -131,6 +129,8 @@ pub(super) struct Indexes {
     pub(super) ready: RankMap<(u8, i64), JobNo>,
     /// By the time at which they are due.
     pub(super) delayed: RankMap<(u64, JobNo), ()>,
+    /// Those that wait for their group.
+    pub(super) waiting: RankMap<JobNo, ()>,
     /// By end of the lease and token.
     pub(super) leases: RankMap<(u64, u64, JobNo), ()>,
     /// Expiry times of ready and delayed jobs.
@@ -213,6 +213,7 @@ impl Indexes {
             JobState::Delayed { due_ms, .. } => {
                 self.delayed.insert((*due_ms, no), ());
             }
+            JobState::Waiting => self.waiting.insert(no, ()),
             JobState::Leased { token, until_ms } => {
                 self.leases.insert((*until_ms, *token, no), ());
             }
@@ -234,6 +235,9 @@ impl Indexes {
             JobState::Delayed { due_ms, .. } => {
                 self.delayed.remove(&(*due_ms, no));
             }
+            JobState::Waiting => {
+                self.waiting.remove(&no);
+            }
             JobState::Leased { token, until_ms } => {
                 self.leases.remove(&(*until_ms, *token, no));
             }
@@ -251,7 +255,10 @@ impl Indexes {
 impl Job {
     pub(super) fn may_expire(&self) -> bool {
         self.expires_ms != u64::MAX
-            && matches!(self.state, JobState::Ready { .. } | JobState::Delayed { .. })
+            && matches!(
+                self.state,
+                JobState::Ready { .. } | JobState::Delayed { .. } | JobState::Waiting
+            )
     }
 }
 
@@ -265,6 +272,7 @@ impl Queue {
             limits: self.limits.clone(),
             paused: self.paused.clone(),
             extra: self.extra.clone(),
+            purged_leases: self.purged_leases.clone(),
             order: Indexes::default(),
             ..*self
         }
@@ -284,6 +292,7 @@ impl Queue {
         order.result_bytes = ends.values().map(StoredEnd::bytes).sum();
         let alarms = schedules.iter().filter_map(|(name, one)| Some((one.next_ms?, name.clone())));
         order.alarms = alarms.collect();
+        self.purged_leases.iter().for_each(|(token, lease)| order.groups.hold(*token, lease));
         self.order = order;
     }
 
@@ -381,21 +390,8 @@ impl Queue {
         }
     }
 
-    /// Stores the answer of a pop.
-    pub(super) fn remember_pop(&mut self, request: u128, pop: StoredPop) {
-        self.order.pops.insert((pop.until_ms, request));
-        self.pops.insert(request, pop);
-    }
-
-    /// Deletes the stored answer of a pop.
-    pub(super) fn forget_pop(&mut self, request: u128) -> Option<StoredPop> {
-        let pop = self.pops.remove(&request)?;
-        self.order.pops.remove(&(pop.until_ms, request));
-        Some(pop)
-    }
-
-    /// Deletes expired ids and answers, at most `most` of each.
-    pub(super) fn forget(&mut self, now: u64, most: usize) {
+    /// Deletes expired ids, at most `most`.
+    pub(super) fn forget_ids(&mut self, now: u64, most: usize) {
         for _ in 0..most {
             let Some((until, _)) = self.order.done.first() else {
                 break;
@@ -405,17 +401,6 @@ impl Queue {
             }
             if let Some((_, id)) = self.order.done.pop_first() {
                 self.done.remove(&id);
-            }
-        }
-        for _ in 0..most {
-            let Some((until, _)) = self.order.pops.first() else {
-                break;
-            };
-            if *until > now {
-                break;
-            }
-            if let Some((_, id)) = self.order.pops.pop_first() {
-                self.pops.remove(&id);
             }
         }
     }
@@ -431,6 +416,7 @@ impl Queue {
         let lease = order.leases.first().map(|((at, ..), ())| *at);
         let delayed = self.first_delayed(clock).map(|(at, _)| at);
         let life = order.expiries.first().map(|(at, _)| *at);
-        [lease, delayed, life].into_iter().flatten().min()
+        let purged = order.groups.first_purged().map(|(at, _)| at);
+        [lease, delayed, life, purged].into_iter().flatten().min()
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{NAME_MAX, PAYLOAD_MAX, SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
 use crate::fault::{Code, Fault};
 use crate::lock::DAY_MS;
-use crate::queue::{self, Command, IfExists, JobId, SCHEDULE_BYTES_MAX, Submission};
+use crate::queue::{self, Command, History, IfExists, JobId, SCHEDULE_BYTES_MAX, Submission};
 
 /// Maximum length of an expression together with its zone.
 const TIMING_MAX: usize = 512;
@@ -137,5 +137,16 @@ impl Schedule {
             one.job.headers.push((header.to_owned(), value.to_owned()));
         }
         one
+    }
+}
+
+/// Counts the time to live of a job from the time that it is for, so many milliseconds ago. If nothing is left, it is
+/// pushed as a dead letter.
+pub fn make_late(Submission { job, options }: &mut Submission, late_ms: u64) {
+    if job.ttl_ms > late_ms {
+        job.ttl_ms -= late_ms;
+    } else if job.ttl_ms > 0 {
+        let cause = Some(queue::EXPIRED.to_owned());
+        options.history = Some(Box::new(History { cause, ..History::default() }));
     }
 }

@@ -38,8 +38,24 @@ pub struct Firing {
     pub record: Record,
     /// The time that gets a job.
     pub time_ms: Option<u64>,
-    /// The number of times that get none, counted up to [`CATCH_UP_MAX`].
-    pub missed: usize,
+    /// The first and the last time that it has dealt with.
+    span: (u64, u64),
+}
+
+impl Firing {
+    /// The number of times that get no job, counted up to [`CATCH_UP_MAX`]. That takes as many steps of the calendar.
+    pub fn missed(&self, calendar: Calendar<'_>) -> usize {
+        let (first, last) = self.span;
+        let passed = successors(Some(first), |time| (*time < last).then(|| calendar(*time))?);
+        passed.filter(|one| *one <= last && Some(*one) != self.time_ms).take(CATCH_UP_MAX).count()
+    }
+
+    /// The step after it, if the schedule is catching up with all its times: these need not be searched for again.
+    pub fn next(&self, now_ms: u64, calendar: Calendar<'_>) -> Option<Self> {
+        let is_all = self.record.schedule.missed == Missed::All;
+        let time = self.record.next_ms.filter(|time| is_all && *time <= now_ms)?;
+        Some(self.record.step((time, time), Some(time), calendar))
+    }
 }
 
 impl Record {
@@ -54,14 +70,12 @@ impl Record {
             Missed::All => first_of_latest(CATCH_UP_MAX),
         };
         let time_ms = (self.schedule.missed != Missed::Skip || !is_missed(time)).then_some(time);
-        let passed = times(Some(pending), calendar).take_while(|one| *one <= time);
-        let missed = passed.filter(|one| Some(*one) != time_ms).take(CATCH_UP_MAX).count();
-        let (next_ms, last_ms) = (calendar(time), time_ms.or(self.last_ms));
-        Some(Firing {
-            record: Self { next_ms, last_ms, problem: None, ..self.clone() },
-            time_ms,
-            missed,
-        })
+        Some(self.step((pending, time), time_ms, calendar))
+    }
+
+    fn step(&self, span: (u64, u64), time_ms: Option<u64>, calendar: Calendar<'_>) -> Firing {
+        let (next_ms, last_ms) = (calendar(span.1), time_ms.or(self.last_ms));
+        Firing { record: Self { next_ms, last_ms, problem: None, ..self.clone() }, time_ms, span }
     }
 
     /// The public view.

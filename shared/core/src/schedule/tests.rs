@@ -46,7 +46,7 @@ fn fired(interval_ms: u64, missed: Missed, now_ms: u64) -> (Vec<u64>, usize) {
     let (mut times, mut missed) = (Vec::new(), 0);
     while let Some(step) = record.fire(now_ms, &calendar(interval_ms)) {
         times.extend(step.time_ms);
-        missed += step.missed;
+        missed += step.missed(&calendar(interval_ms));
         record = step.record;
     }
     assert_eq!(
@@ -142,4 +142,30 @@ fn one_wrong_clock_does_not_count() {
     assert_eq!(time_of_day(&[HOUR], 1, None), Some(HOUR));
     assert!(is_settled(&[HOUR + 9, HOUR], 3));
     assert!(!is_settled(&[0, HOUR], 3) && !is_settled(&[HOUR, HOUR], 4));
+}
+
+#[test]
+fn catching_up_takes_one_step_of_the_calendar_for_each_job() {
+    let steps = std::cell::Cell::new(0);
+    let counted = |ms| calendar(MINUTE)(ms).inspect(|_| steps.set(steps.get() + 1));
+    let (record, _) = changed(None, &put(every(MINUTE, Missed::All)), 0);
+    let first = record.fire(24 * HOUR, &counted);
+    steps.set(0);
+    let all: Vec<_> = std::iter::successors(first, |step| step.next(24 * HOUR, &counted)).collect();
+    assert_eq!((all.len(), all.last().unwrap().time_ms), (CATCH_UP_MAX, Some(24 * HOUR)));
+    assert!(all.iter().skip(1).all(|step| step.missed(&counted) == 0));
+    assert_eq!(steps.get(), CATCH_UP_MAX - 1);
+}
+
+#[test]
+fn a_time_to_live_counts_from_the_time_that_the_job_is_for() {
+    let late = |ttl_ms, late_ms| {
+        let mut one = every(HOUR, Missed::RunOnce).job;
+        one.job.ttl_ms = ttl_ms;
+        make_late(&mut one, late_ms);
+        (one.job.ttl_ms, one.options.history.is_some_and(|past| past.cause.is_some()))
+    };
+    assert_eq!(late(MINUTE, 1_000), (59_000, false));
+    assert_eq!(late(MINUTE, 5 * HOUR), (MINUTE, true));
+    assert_eq!(late(0, 5 * HOUR), (0, false));
 }

@@ -41,6 +41,15 @@ fn one_at_a_time_the_order_of_pushes_counts_and_otherwise_the_priority() {
 }
 
 #[test]
+fn a_job_that_gets_its_place_goes_behind_the_ready_ones() {
+    let mut bench = limited(1);
+    for text in ["a1", "a2", "b1", "c1"] {
+        push(&mut bench, text, 0);
+    }
+    assert_eq!(drained(&mut bench), ["a1", "b1", "c1", "a2"]);
+}
+
+#[test]
 fn a_retry_holds_the_group_and_a_dead_or_cancelled_job_frees_it() {
     let mut bench = limited(1);
     for text in ["a1", "a2", "a3"] {

@@ -6,7 +6,8 @@ use super::{JobDetails, JobLookup, QueueDetails, ScheduleFilter, StoredSchedule,
 use crate::access::Right;
 use crate::format::Format;
 use crate::name::Name;
-use crate::queue::{JobId, State, Stats, WITH_OPTIONS};
+use crate::queue::export::{CensusPage, Fetched, JobKey};
+use crate::queue::{JobId, State, Stats, WITH_GENERATIONS, WITH_OPTIONS};
 use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// A query.
@@ -89,6 +90,15 @@ pub enum Query {
         /// Which ones.
         filter: ScheduleFilter,
     },
+    /// A `Lookup` that finds only the job or the end of one generation.
+    #[doc(hidden)]
+    Awaited { queue: Name, id: JobId, generation: u64 },
+    /// One page of the list of all jobs, for an export. It has every job that is there from its first page to its last.
+    #[doc(hidden)]
+    Census { queue: Name, cursor: Vec<u8>, with_dead: bool },
+    /// The first of these jobs, whole: as many as fit into an answer.
+    #[doc(hidden)]
+    Fetch { queue: Name, keys: Vec<JobKey> },
 }
 
 impl Query {
@@ -111,6 +121,8 @@ impl Query {
             Self::Successor { .. } => read("queue job successor", WITH_OPTIONS),
             Self::Details { .. } => read("queue details", WITH_OPTIONS),
             Self::Schedules { .. } => read("queue schedules", WITH_OPTIONS),
+            Self::Awaited { .. } => read("queue job show", WITH_GENERATIONS),
+            Self::Census { .. } | Self::Fetch { .. } => read("queue scan", WITH_GENERATIONS),
         }
     }
 
@@ -126,7 +138,20 @@ impl Query {
             | Self::Scan { queue, .. }
             | Self::Successor { queue, .. }
             | Self::Details { queue }
-            | Self::Schedules { queue, .. } => Some(queue),
+            | Self::Schedules { queue, .. }
+            | Self::Awaited { queue, .. }
+            | Self::Census { queue, .. }
+            | Self::Fetch { queue, .. } => Some(queue),
+        }
+    }
+
+    /// What a caller asks who waits for a job; generation 0: for whichever has the id.
+    #[doc(hidden)]
+    pub fn awaited(queue: Name, id: JobId, generation: u64) -> Self {
+        if generation == 0 {
+            Self::Lookup { queue, id, whole: false }
+        } else {
+            Self::Awaited { queue, id, generation }
         }
     }
 }
@@ -174,6 +199,12 @@ pub enum QueryResult {
         /// More follow.
         more: bool,
     },
+    /// Result of `Census`.
+    #[doc(hidden)]
+    Census(CensusPage),
+    /// Result of `Fetch`.
+    #[doc(hidden)]
+    Fetched(Fetched),
 }
 
 /// The public view of a job.

@@ -1,6 +1,8 @@
-//! The one push and the one ack.
+//! The values of commands that can gain fields.
 
-use super::{Command, JobResult, NewJob, Submission, WITH_OPTIONS};
+use serde::{Deserialize, Serialize};
+
+use super::{Command, JobResult, NewJob, ScheduleSwap, Submission, WITH_OPTIONS};
 use crate::format::Format;
 use crate::queue::Receipt;
 use crate::record::{OptionalFields, Record};
@@ -23,6 +25,76 @@ pub struct Push {
 pub struct PushItem {
     /// The job and the options of format 3.
     pub submission: Submission,
+    /// Not 0: the caller will wait for the end of this job, which is the only one of the push. The job gets this
+    /// generation, unless it takes over that of another job with its id. The outcome is `Awaited`.
+    #[record(tag = 1, since = 4)]
+    pub generation: u64,
+    /// The time to live after a redrive, if that of the job is only what is left of it; else 0.
+    #[record(tag = 2, since = 4)]
+    pub redrive_ttl_ms: u64,
+    /// Where it stood in its group when it was exported; `None`: as [`Standing::usual`] says.
+    #[record(tag = 3, since = 4)]
+    pub standing: Option<Standing>,
+}
+
+/// Where a job stands in its group, apart from when it is due.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// It joins when it is due.
+    Outside,
+    /// It has joined.
+    Joined,
+    /// It has been delivered under a limit, so it comes before those that have not.
+    Begun,
+}
+
+impl Standing {
+    /// That of a job which says only whether it is due and was delivered before, in a queue with or without a limit.
+    pub const fn usual(is_due: bool, was_delivered: bool, is_limited: bool) -> Self {
+        if was_delivered && is_limited {
+            Self::Begun
+        } else if was_delivered || is_due {
+            Self::Joined
+        } else {
+            Self::Outside
+        }
+    }
+}
+
+/// Returns jobs to the queue for later, without counting the delivery.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct Postpone {
+    /// The deliveries.
+    pub receipts: Vec<Receipt>,
+    /// The delay before the next one.
+    pub delay_ms: u64,
+}
+
+/// Returns the jobs of a pop that nobody has received. Only whoever has made its request id can know that.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
+pub struct Abandon {
+    /// Request id of the pop.
+    pub request: u128,
+}
+
+/// Changes the record of a schedule, and pushes a job that has only a part of its time to live left.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct Fire {
+    /// The record and the job.
+    pub swap: Box<ScheduleSwap>,
+    /// See [`PushItem::redrive_ttl_ms`].
+    pub redrive_ttl_ms: u64,
+}
+
+impl Fire {
+    pub(in crate::queue) fn item(&self) -> Option<PushItem> {
+        let job = self.swap.job.clone()?;
+        Some(PushItem { redrive_ttl_ms: self.redrive_ttl_ms, ..job.into() })
+    }
 }
 
 /// Acknowledges jobs. They are removed, and their ids are remembered for the dedup window.
@@ -38,7 +110,7 @@ pub struct Ack {
 
 impl From<Submission> for PushItem {
     fn from(submission: Submission) -> Self {
-        Self { submission }
+        Self { submission, generation: 0, redrive_ttl_ms: 0, standing: None }
     }
 }
 
@@ -46,6 +118,11 @@ impl Push {
     /// The first format that has a command with this meaning.
     pub(super) fn first_format(&self) -> Format {
         self.since().max(if self.is_basic { Format::FIRST } else { WITH_OPTIONS })
+    }
+
+    /// The generation for which its caller will wait.
+    pub(in crate::queue) fn generation(&self) -> Option<u64> {
+        self.jobs.first().map(|item| item.generation).filter(|generation| *generation > 0)
     }
 
     /// Its jobs with their options.
@@ -84,8 +161,36 @@ impl Command {
     /// Pushes jobs.
     #[doc(hidden)]
     pub fn push(jobs: Vec<Submission>) -> Self {
-        let jobs = jobs.into_iter().map(PushItem::from).collect();
+        Self::push_items(jobs.into_iter().map(PushItem::from).collect())
+    }
+
+    /// The same, with what came with format 4.
+    #[doc(hidden)]
+    pub fn push_items(jobs: Vec<PushItem>) -> Self {
         Self::Enqueue(Push { jobs, ..Push::default() })
+    }
+
+    /// Pushes a job for whose end the caller will wait. `request` is the id of the request, so that a repetition is equal.
+    #[doc(hidden)]
+    pub fn awaited_push(job: PushItem, request: u128) -> Self {
+        let generation = xxhash_rust::xxh3::xxh3_64(&request.to_be_bytes()).max(1);
+        Self::push_items(vec![PushItem { generation, ..job }])
+    }
+
+    /// Returns jobs to the queue without counting the delivery, at once if the delay is 0.
+    #[doc(hidden)]
+    pub fn release(receipts: Vec<Receipt>, delay_ms: u64) -> Self {
+        if delay_ms == 0 {
+            Self::Release { receipts }
+        } else {
+            Self::Postpone(Postpone { receipts, delay_ms })
+        }
+    }
+
+    /// Returns the jobs of a pop whose caller has given up.
+    #[doc(hidden)]
+    pub const fn abandon(request: u128) -> Self {
+        Self::Abandon(Abandon { request })
     }
 
     /// Pushes jobs in the way that every format has: see [`Push::is_basic`].

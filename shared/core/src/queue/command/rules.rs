@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Command, IfExists, JobChange, Submission, WITH_ONCE, WITH_OPTIONS};
+use super::{
+    Abandon, Command, Fire, IfExists, JobChange, Postpone, Submission, WITH_GENERATIONS, WITH_ONCE,
+    WITH_OPTIONS,
+};
 use crate::access::Right;
 use crate::format::Format;
 use crate::lanes::OrderKey;
@@ -112,6 +115,17 @@ impl Command {
             // Refused if a client sends them.
             Self::SwapSchedule(_) => latest("queue swap", Admin, Manage, Idempotent).unaudited(),
             Self::SetClock { .. } => latest("queue clock", Admin, Manage, Idempotent).unaudited(),
+            Self::Fire(_) => {
+                Spec::new("queue swap", Admin, Manage, Idempotent, WITH_GENERATIONS).unaudited()
+            }
+            // The audit log has the names of the commands that it stands for.
+            Self::Adjust(change) => {
+                let is_limit = change.is_of_limits();
+                let name = if is_limit { "queue limit" } else { "queue configure" };
+                Spec::new(name, Admin, Manage, WITHIN_ONCE, WITH_GENERATIONS)
+            }
+            Self::Postpone(_) => settle("queue release", WITH_GENERATIONS).releases(),
+            Self::Abandon(_) => settle("queue give-back", WITH_GENERATIONS),
         }
     }
 
@@ -133,26 +147,40 @@ impl Command {
     /// Whether only nodes may send it.
     #[doc(hidden)]
     pub const fn is_internal(&self) -> bool {
-        matches!(self, Self::Once { .. } | Self::SwapSchedule(_) | Self::SetClock { .. })
+        matches!(
+            self,
+            Self::Once { .. } | Self::SwapSchedule(_) | Self::SetClock { .. } | Self::Fire(_)
+        )
     }
 
-    /// The same for nodes of an earlier format, whose queues have no defaults; `None`: the command
-    /// needs no other form, or has none.
+    /// The nearest command that an earlier format has; `None`: the command needs no other form, or has none.
     #[doc(hidden)]
     pub fn for_format(&self, format: Format) -> Option<Self> {
-        if format >= WITH_OPTIONS {
-            return None;
+        let mut command = None::<Self>;
+        while command.as_ref().unwrap_or(self).spec().since > format {
+            command = Some(command.as_ref().unwrap_or(self).earlier()?);
         }
-        if let Self::Enqueue(push) = &*self.current() {
-            let fits =
-                push.since() == Format::FIRST && push.submissions().all(Submission::fits_a_push);
-            let jobs = push.submissions().map(|one| one.job.clone());
-            return fits.then(|| Self::basic_push(jobs.collect()));
+        command
+    }
+
+    /// One step back. Format 3 does without what a push gained since, and before it queues have no defaults.
+    #[doc(hidden)]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no earlier form")]
+    pub fn earlier(&self) -> Option<Self> {
+        match self.current().into_owned() {
+            Self::Enqueue(push) if push.since() > Format::FIRST => {
+                Some(Self::push(push.submissions().cloned().collect()))
+            }
+            Self::Enqueue(push) if push.submissions().all(Submission::fits_a_push) => {
+                Some(Self::basic_push(push.submissions().map(|one| one.job.clone()).collect()))
+            }
+            Self::Pop { request, max, lease_ms: 0, ack, consumer } => {
+                Some(Self::Pop { request, max, lease_ms: DEFAULT_LEASE_MS, ack, consumer })
+            }
+            Self::Abandon(Abandon { request }) => Some(Self::GiveBack { request }),
+            Self::Fire(Fire { swap, .. }) => Some(Self::SwapSchedule(swap)),
+            _ => None,
         }
-        let Self::Pop { request, max, lease_ms: 0, ack, consumer } = self.clone() else {
-            return None;
-        };
-        Some(Self::Pop { request, max, lease_ms: DEFAULT_LEASE_MS, ack, consumer })
     }
 
     /// Whether it needs the time of day.
@@ -180,7 +208,9 @@ impl Command {
             Self::Nack { receipts, error, .. } | Self::Reject { receipts, error } => {
                 (Items::Returned(receipts.as_slice()), error.as_str())
             }
-            Self::Release { receipts } => (Items::Returned(receipts.as_slice()), ""),
+            Self::Release { receipts } | Self::Postpone(Postpone { receipts, .. }) => {
+                (Items::Returned(receipts.as_slice()), "")
+            }
             Self::Redrive { ids, max } | Self::PurgeDead { ids, max } => {
                 (Items::UpTo(*max, ids.as_slice()), "")
             }
@@ -199,7 +229,10 @@ impl Command {
             | Self::Configure { .. }
             | Self::ClearFence { .. }
             | Self::SwapSchedule(_)
-            | Self::SetClock { .. } => (Items::None, ""),
+            | Self::SetClock { .. }
+            | Self::Adjust(_)
+            | Self::Abandon(_)
+            | Self::Fire(_) => (Items::None, ""),
             Self::Submit { jobs } => (Items::Jobs(jobs.len()), ""),
             Self::Complete { receipt, .. } => (Items::Receipts(std::slice::from_ref(receipt)), ""),
             Self::Progress { receipt, text } => {
@@ -232,6 +265,7 @@ impl Command {
             // Clients fill in the limits that they leave as they are, so a repetition may have others.
             Self::Limit { .. } => part(b"limit"),
             Self::Configure { .. } => part(b"configure"),
+            Self::Adjust(change) => part(format!("{change:?}").as_bytes()),
             Self::ChangeJob { id, change } => part(format!("{id} {change:?}").as_bytes()),
             Self::ClearFence { name } => part(format!("clear {name:?}").as_bytes()),
             Self::Pop { .. }
@@ -244,6 +278,9 @@ impl Command {
             | Self::Progress { .. }
             | Self::SwapSchedule(_)
             | Self::SetClock { .. }
+            | Self::Postpone(_)
+            | Self::Abandon(_)
+            | Self::Fire(_)
             | Self::Once { .. } => return false,
         }
         true
@@ -327,7 +364,7 @@ impl Command {
             push.size()
         } else if let Self::Finish(ack) = self {
             ack.optional_size()
-        } else if let Self::SwapSchedule(swap) = self {
+        } else if let Self::SwapSchedule(swap) | Self::Fire(Fire { swap, .. }) = self {
             let record = swap.new.as_ref().map_or(0, |new| new.definition.len());
             swap.name.as_str().len() + record + swap.job.as_ref().map_or(0, Submission::size)
         } else {

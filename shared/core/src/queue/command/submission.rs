@@ -53,7 +53,7 @@ pub enum IfExists {
     /// Nothing, and the client reports an error.
     Refuse,
     /// The new job takes the place of the old one, and its delay begins anew. If the old one is
-    /// leased, as [`Again`](Self::Again).
+    /// leased, that happens when its lease ends, however it does.
     Replace,
     /// The new job is added when the old one has ended, or at once if it has. Of several, the last
     /// one counts.

@@ -22,19 +22,35 @@ pub struct Calls<'a> {
     begun: Option<PartialOutcome>,
     woken: bool,
     full: bool,
+    deadline_ms: Option<u64>,
 }
 
 impl<'a> Calls<'a> {
     /// Commands for a queue, while that format is active.
     pub fn new(format: Format, queue: &'a Name, commands: &'a [Command]) -> Self {
         let (left, outcomes) = (Command::all_current(commands), Vec::new());
-        Self { format, queue, left, outcomes, begun: None, woken: false, full: false }
+        Self {
+            format,
+            queue,
+            left,
+            outcomes,
+            begun: None,
+            woken: false,
+            full: false,
+            deadline_ms: None,
+        }
+    }
+
+    /// From this time of Redis on, its pops take no jobs: nobody would receive them.
+    #[must_use]
+    pub fn with_deadline(self, deadline_ms: Option<u64>) -> Self {
+        Self { deadline_ms, ..self }
     }
 
     /// The next call of [`COMMANDS`](super::COMMANDS); `now_ms` is for tests with their own clock.
     pub fn call(&self, now_ms: Option<u64>) -> Call {
         let resumed = self.begun.as_ref().map(|begun| begun.pushed.len());
-        encode_at(self.format, self.queue, (&self.left, resumed), now_ms)
+        encode_at(self.format, self.queue, (&self.left, resumed), (now_ms, self.deadline_ms))
     }
 
     /// Whether a part of the commands was carried out.

@@ -189,6 +189,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::Resume
         | Command::Limit { .. }
         | Command::Configure { .. }
+        | Command::Adjust(_)
         | Command::SetClock { .. } => Ok(Outcome::Set),
         Command::Finish(_) | Command::Progress { .. } => {
             Ok(Outcome::Settled(vec![if count > 0 { Settled::Done } else { Settled::Stale }]))
@@ -199,7 +200,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
             let before = before.map(|(_, state)| state);
             Ok(Outcome::JobChanged { before, is_changed: count % 2 == 1 })
         }
-        Command::SwapSchedule(_) => Ok(match count {
+        Command::SwapSchedule(_) | Command::Fire(_) => Ok(match count {
             0 | 1 => Outcome::Swapped(count == 1),
             2 => Outcome::LimitReached(NO_ROOM.to_owned()),
             3 => Outcome::LimitReached(too_many_text()),
@@ -210,6 +211,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::Redrive { .. }
         | Command::PurgeDead { .. }
         | Command::GiveBack { .. }
+        | Command::Abandon(_)
         | Command::ClearFence { .. } => Ok(Outcome::Moved(count)),
         Command::Push { .. }
         | Command::Submit { .. }
@@ -220,6 +222,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }
+        | Command::Postpone(_)
         | Command::Extend { .. }
         | Command::Once { .. } => {
             Err(format!("the script answered {} with a number", command.spec().name))
@@ -254,6 +257,7 @@ impl PartialOutcome {
             | Outcome::Popped(_)
             | Outcome::Set
             | Outcome::JobChanged { .. }
+            | Outcome::Awaited { .. }
             | Outcome::Swapped(_) => {
                 return outcome;
             }
@@ -272,19 +276,28 @@ fn push(
     let all = letters.iter().map(|letter| pushed(*letter, limit, larger));
     let all: Vec<Pushed> = all.collect::<Read<_>>()?;
     let is_whole = letters.len() == command.items();
+    let is_awaited = matches!(command, Command::Enqueue(push) if push.generation().is_some());
+    let awaited = all.first().filter(|_| is_awaited).map(|one| (one.clone(), next_number(larger)));
     if is_whole && letters.contains(&b'm') && !all.iter().any(Pushed::is_accepted) {
         return Ok(Outcome::LimitReached(NO_MEMORY.to_owned()));
+    }
+    if let Some((pushed, generation)) = awaited {
+        return Ok(Outcome::Awaited { pushed, generation: generation? });
     }
     Ok(Outcome::Pushed(all))
 }
 
-/// `larger`: the tokens that have refused jobs.
+fn next_number(numbers: &mut impl Iterator<Item = Reply>) -> Read<u64> {
+    Bytes(&numbers.next().unwrap_or(Reply::Nil).bytes()?).number(8)
+}
+
+/// `larger`: the tokens that have refused jobs, and the generations of those that are waited for.
 fn pushed(letter: u8, limit: &str, larger: &mut impl Iterator<Item = Reply>) -> Read<Pushed> {
     Ok(match letter {
         b'c' => Pushed::Created,
         b'p' => Pushed::Replaced,
         b'a' => Pushed::Follows,
-        b'e' => Pushed::StaleFence(Bytes(&larger.next().unwrap_or(Reply::Nil).bytes()?).number(8)?),
+        b'e' => Pushed::StaleFence(next_number(larger)?),
         b'n' => Pushed::Refused(fences_text()),
         b'm' => Pushed::Refused(NO_MEMORY.to_owned()),
         b'f' => Pushed::Refused(full_text(limit)),

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::coalesce::{Kind, Run, runs};
-use super::options::{encode_submission, is_plain, name_bytes, schedule_bytes, settings_bytes};
+use super::options::{
+    change_bytes, encode_item, is_plain, name_bytes, schedule_bytes, settings_bytes,
+};
 use super::{names_key, partition, queue_key};
 use crate::format::Format;
 use crate::name::Name;
 use crate::queue::by_id::forced_text;
 use crate::queue::{
-    Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Receipt, ScheduleSwap, WITH_ONCE,
-    kept_error,
+    Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, PushItem, Receipt,
+    ScheduleSwap, WITH_ONCE, kept_error,
 };
 use crate::redis::Call;
 use crate::redis::bytes::{put, put_sized};
@@ -40,19 +42,21 @@ pub(super) fn operation(command: &Command) -> Operation {
         Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }
+        | Command::Postpone(_)
         | Command::Extend { .. } => batched("S", Kind::Settle),
         Command::Pause { .. } => single("Z"),
         Command::Resume => single("R"),
         Command::Purge => single("U"),
         Command::Delete => single("W"),
         Command::Limit { .. } => single("L"),
-        Command::GiveBack { .. } => single("G"),
+        Command::GiveBack { .. } | Command::Abandon(_) => single("G"),
+        Command::Adjust(_) => single("M"),
         Command::Finish(_) => single("C"),
         Command::Progress { .. } => single("O"),
         Command::ChangeJob { .. } => single("J"),
         Command::Configure { .. } => single("F"),
         Command::ClearFence { .. } => single("E"),
-        Command::SwapSchedule(_) => single("Y"),
+        Command::SwapSchedule(_) | Command::Fire(_) => single("Y"),
         Command::SetClock { .. } => single("N"),
         Command::Redrive { .. } => Operation { is_long: true, ..single("D") },
         Command::PurgeDead { .. } => Operation { is_long: true, ..single("X") },
@@ -77,7 +81,7 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_at(Format::LATEST, queue, (&Command::all_current(commands), None), now_ms)
+    encode_at(Format::LATEST, queue, (&Command::all_current(commands), None), (now_ms, None))
 }
 
 /// Encodes commands for that active format. `resumed`: they are the remainder of an earlier call,
@@ -86,12 +90,13 @@ pub(super) fn encode_at(
     format: Format,
     queue: &Name,
     (commands, resumed): (&[Command], Option<usize>),
-    now_ms: Option<u64>,
+    (now_ms, deadline_ms): (Option<u64>, Option<u64>),
 ) -> Call {
     let runs = runs(commands);
     // Redis refuses only these when it is full.
-    let adds =
-        |one: &Command| Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_));
+    let adds = |one: &Command| {
+        Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_) | Command::Fire(_))
+    };
     let brings = if commands.iter().any(adds) { "P" } else { "" };
     let first = if format < WITH_ONCE { "F" } else { "" };
     let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
@@ -100,6 +105,9 @@ pub(super) fn encode_at(
         if !how.contains(&letter) {
             how.push(letter);
         }
+    }
+    if let Some(deadline_ms) = deadline_ms {
+        how.extend(format!("<{deadline_ms}").into_bytes());
     }
     let mut args = vec![clock(now_ms), queue.as_str().as_bytes().to_vec(), how];
     for run in &runs {
@@ -110,8 +118,7 @@ pub(super) fn encode_at(
 
 /// The letter by which the script knows beforehand that it needs the part for this command.
 fn part_for(command: &Command) -> Option<u8> {
-    let has_options =
-        matches!(command, Command::Enqueue(push) if !push.submissions().all(is_plain));
+    let has_options = matches!(command, Command::Enqueue(push) if !push.jobs.iter().all(is_plain));
     match Kind::of(command) {
         Kind::Pop => Some(b't'),
         Kind::Settle => Some(b's'),
@@ -168,12 +175,12 @@ fn key_bytes(command: &Command) -> Vec<u8> {
 fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
     match command {
         Command::Enqueue(push) => {
-            for one in push.submissions() {
+            for one in &push.jobs {
                 if push.is_basic {
-                    let job = &one.job;
+                    let job = &one.submission.job;
                     encode_job(args, job_head(job, &job.headers), job, &job.headers);
                 } else {
-                    encode_submission(args, one);
+                    encode_item(args, one);
                 }
             }
             return push.jobs.len();
@@ -191,7 +198,9 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::ChangeJob { id, change } => encode_change(args, id, change),
         Command::Configure { settings } => args.push(settings_bytes(settings)),
         Command::ClearFence { name } => args.push(name_bytes(name.as_ref()).into()),
-        Command::SwapSchedule(swap) => encode_swap(args, swap),
+        Command::Adjust(change) => args.extend(change_bytes(change)),
+        Command::SwapSchedule(swap) => encode_swap(args, swap, swap.job.clone().map(Into::into)),
+        Command::Fire(fire) => encode_swap(args, &fire.swap, fire.item()),
         Command::Pop { request, max, lease_ms, ack, consumer } => {
             let mut wish = Vec::with_capacity(13);
             put(&mut wish, 4, u64::from(*max));
@@ -204,6 +213,9 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         }
         Command::Reject { receipts, error } => encode_settle(args, "j", None, error, receipts),
         Command::Release { receipts } => encode_settle(args, "r", None, "", receipts),
+        Command::Postpone(Postpone { receipts, delay_ms }) => {
+            encode_settle(args, "r", Some(*delay_ms), "", receipts);
+        }
         Command::Extend { receipts, lease_ms } => {
             encode_settle(args, "e", Some(*lease_ms), "", receipts);
         }
@@ -214,7 +226,8 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
             args.extend([number(*max), number(ids.len())]);
             args.extend(ids.iter().map(id_bytes));
         }
-        Command::GiveBack { request } => args.push(request_bytes(*request)),
+        Command::GiveBack { request } => args.extend([request_bytes(*request), Vec::new()]),
+        Command::Abandon(Abandon { request }) => args.extend([request_bytes(*request), "*".into()]),
         Command::Once { command, .. } => return encode_command(args, command),
         superseded_queue_command!() => return encode_command(args, &command.current()),
     }
@@ -232,11 +245,12 @@ fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
     args.extend([id_bytes(id), kind.into(), one, other]);
 }
 
-fn encode_swap(args: &mut Vec<Vec<u8>>, ScheduleSwap { name, expected, new, job }: &ScheduleSwap) {
+fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap, job: Option<PushItem>) {
+    let ScheduleSwap { name, expected, new, .. } = swap;
     let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
     args.extend([name.as_str().into(), eight_bytes(*expected), new, number(job.is_some())]);
     if let Some(one) = job {
-        encode_submission(args, one);
+        encode_item(args, &one);
     }
 }
 
@@ -305,12 +319,9 @@ fn receipt_bytes(receipt: &Receipt) -> Vec<u8> {
     bytes
 }
 
-/// Limits in the format of the script. The default limits are an empty value.
-fn limits_bytes(limits: &Limits) -> Vec<u8> {
+/// Limits in the format of the script.
+pub(super) fn limits_bytes(limits: &Limits) -> Vec<u8> {
     let mut bytes = Vec::new();
-    if *limits == Limits::default() {
-        return bytes;
-    }
     put(&mut bytes, 8, limits.max_jobs);
     put(&mut bytes, 1, u64::from(limits.overflow == Overflow::DropOldest));
     put(&mut bytes, 4, u64::from(limits.max_in_flight));
@@ -356,6 +367,9 @@ impl Command {
                 Self::Reject { receipts: left(receipts)?, error: error.clone() }
             }
             Self::Release { receipts } => Self::Release { receipts: left(receipts)? },
+            Self::Postpone(Postpone { receipts, delay_ms }) => {
+                Self::Postpone(Postpone { receipts: left(receipts)?, delay_ms: *delay_ms })
+            }
             Self::Extend { receipts, lease_ms } => {
                 Self::Extend { receipts: left(receipts)?, lease_ms: *lease_ms }
             }
@@ -380,6 +394,9 @@ impl Command {
             | Self::Configure { .. }
             | Self::ClearFence { .. }
             | Self::SwapSchedule(_)
+            | Self::Adjust(_)
+            | Self::Abandon(_)
+            | Self::Fire(_)
             | Self::SetClock { .. } => return None,
         })
     }

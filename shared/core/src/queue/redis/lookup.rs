@@ -1,7 +1,9 @@
 //! Decodes the replies of `lua/lookup.lua`.
 
-use super::options::{name, schedule, settings};
+use super::decode::state;
+use super::options::{STANDINGS, name, schedule, settings};
 use super::query::view;
+use crate::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use crate::queue::{
     Fence, JobDetails, JobEnd, JobId, JobLookup, JobResult, QueryResult, QueueDetails,
 };
@@ -52,9 +54,11 @@ pub(super) fn lookup(answer: Reply, now: u64) -> Read<JobLookup> {
     }
     let mut bytes = Bytes(&end);
     let (at_ms, until_ms, how) = (bytes.number(6)?, bytes.number(6)?, bytes.take(1)?);
+    // The generation.
+    bytes.take(if how.iter().all(u8::is_ascii_uppercase) { 8 } else { 0 })?;
     Ok(JobLookup::Ended(JobEnd {
-        is_cancelled: how == b"c",
-        result: (how == b"r").then(|| JobResult(bytes.0.to_vec())),
+        is_cancelled: how.eq_ignore_ascii_case(b"c"),
+        result: how.eq_ignore_ascii_case(b"r").then(|| JobResult(bytes.0.to_vec())),
         ago_ms: Some(now.saturating_sub(at_ms)),
         kept_ms: Some(until_ms.saturating_sub(now)),
     }))
@@ -64,6 +68,43 @@ pub(super) fn scan(answer: Reply, now: u64) -> Read<QueryResult> {
     let [items, next] = answer.array()?;
     let items = items.list()?.into_iter().map(|one| details(one, now)).collect::<Read<_>>()?;
     Ok(QueryResult::Scan { items, next: next.option().map(Reply::bytes).transpose()? })
+}
+
+pub(super) fn census(answer: Reply) -> Read<CensusPage> {
+    let [jobs, priority, ready, redriven, next] = answer.array()?;
+    let counted = |job: Reply| {
+        let job = job.bytes()?;
+        let mut bytes = Bytes(&job);
+        Ok(Counted {
+            number: bytes.number(6)?,
+            key: JobKey(bytes.take(16)?.to_vec()),
+            priority: bytes.narrow(1)?,
+            state: state(bytes.narrow(1)?)?,
+            time_ms: bytes.number(8)?,
+            group: name(&bytes.text(1)?)?,
+        })
+    };
+    let priority = u8::try_from(priority.count()?).unwrap_or(0);
+    Ok(CensusPage {
+        jobs: jobs.list()?.into_iter().map(counted).collect::<Read<_>>()?,
+        ready: ready.bytes()?.chunks(16).map(|id| (priority, JobKey(id.to_vec()))).collect(),
+        redriven: redriven.count()?,
+        next: next.option().map(Reply::bytes).transpose()?,
+    })
+}
+
+pub(super) fn fetched(answer: Reply, now_ms: u64) -> Read<Fetched> {
+    let exported = |job: Reply| {
+        let [found, standing, superseded] = job.array()?;
+        let standing = STANDINGS.get(usize::try_from(standing.count()?).unwrap_or(usize::MAX));
+        Ok(Exported {
+            details: details(found, now_ms)?,
+            standing: *standing.ok_or("the script answered an unknown standing")?,
+            is_superseded: superseded.count()? > 0,
+        })
+    };
+    let jobs = answer.list()?.into_iter().map(|job| job.option().map(exported).transpose());
+    Ok(Fetched { now_ms, jobs: jobs.collect::<Read<_>>()? })
 }
 
 pub(super) fn queue_details(answer: Reply) -> Read<QueueDetails> {

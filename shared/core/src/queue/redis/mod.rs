@@ -17,6 +17,7 @@
 //! - A ready job that outlives its time, is cancelled, replaced or rescheduled leaves its entry in a list behind. A call comes across 2 000 such entries at most:
 //!   a pop that finds no other gives nothing, and says to ask again at once; one that has found some gives no more;
 //!   and a push to a full queue that drops its oldest job may be refused.
+//! - A call may say until when its pops are wanted: after that they give nothing, and say to ask again at once.
 //!
 //! # Keys
 //! See `lua/common.lua`. All keys of a partition have the same hash tag, so that a call affects
@@ -61,6 +62,7 @@ pub const COMMANDS: &str = concat!(
     include_str!("lua/window.lua"),
     include_str!("lua/once.lua"),
     include_str!("lua/settle.lua"),
+    include_str!("lua/groups.lua"),
     include_str!("lua/extra.lua"),
     include_str!("lua/options.lua"),
     include_str!("lua/push.lua"),
@@ -156,6 +158,7 @@ mod tests {
             format!("RECEIPT_MS = {}\n", crate::queue::ends::RECEIPT_MS),
             format!("ADMITTED_MAX = {}\n", crate::queue::groups::ADMITTED_MAX),
             format!("READMITTED_MAX = {}\n", crate::queue::groups::READMITTED_MAX),
+            format!("BEGUN = {}\n", crate::queue::groups::BEGUN),
             format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
             format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),
             format!("SCHEDULES_MAX = {}\n", crate::queue::SCHEDULES_MAX),
@@ -164,6 +167,7 @@ mod tests {
         }
         for line in [
             format!("PEEK_BYTES = {PEEK_BYTES}\n"),
+            format!("CENSUS_PAGE = {}\n", crate::queue::CENSUS_PAGE.get()),
             format!("SCAN_PAGE = {}\n", crate::queue::lookup::SCAN_PAGE),
             format!("SCAN_BYTES = {}\n", crate::queue::lookup::SCAN_BYTES),
             format!("SCAN_BYTES = {}\n", crate::queue::schedules::SCHEDULES_PAGE_BYTES),

@@ -1,18 +1,22 @@
 //! The formats in Redis of what came with format 3: the Rust side of JOB, OPTIONS, SETTINGS and
 //! SCHEDULE in `lua/common.lua`, in both directions.
 
-use super::encode::{encode_job, job_head};
+use super::encode::{encode_job, job_head, limits_bytes};
 use super::record::Record;
+use crate::format::Format;
 use crate::name::Name;
 use crate::queue::{
-    Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, NewJob, Rate, Settings, SqsSettings,
-    StoredSchedule, Submission,
+    Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, Limits, NewJob, PushItem, Rate, Settings,
+    SettingsChange, SqsSettings, Standing, StoredSchedule, Submission,
 };
+use crate::record::Record as _;
 use crate::redis::bytes::{Bytes, put, put_sized};
 use crate::redis::reply::Read;
 
 const IF_EXISTS: [IfExists; 4] =
     [IfExists::Keep, IfExists::Refuse, IfExists::Replace, IfExists::Again];
+
+pub(super) const STANDINGS: [Standing; 3] = [Standing::Outside, Standing::Joined, Standing::Begun];
 
 /// Appends a number that may be missing: one more than it is, or 0.
 fn put_option(into: &mut Vec<u8>, number: Option<u64>) {
@@ -40,18 +44,27 @@ pub(super) fn name(text: &str) -> Read<Option<Name>> {
 
 /// Whether a job needs no OPTIONS, and so takes the same short way through the script as that of a
 /// `Push`.
-pub(super) fn is_plain(Submission { job, options }: &Submission) -> bool {
-    options.is_plain() && job.delay_ms.max(job.ttl_ms) <= DELAY_MAX_MS
+pub(super) fn is_plain(item: &PushItem) -> bool {
+    let Submission { job, options } = &item.submission;
+    options.is_plain()
+        && job.delay_ms.max(job.ttl_ms) <= DELAY_MAX_MS
+        && item.since() == Format::FIRST
 }
 
-pub(super) fn encode_submission(args: &mut Vec<Vec<u8>>, one: &Submission) {
-    let (Submission { job, options }, is_plain) = (one, is_plain(one));
+pub(super) fn encode_item(args: &mut Vec<Vec<u8>>, item: &PushItem) {
+    let (Submission { job, options }, is_plain) = (&item.submission, is_plain(item));
     let added = (!is_plain).then(|| options.headers(&job.headers));
     let headers = added.as_ref().unwrap_or(&job.headers);
     let mut head = job_head(job, headers);
     head.push(u8::from(options.default_attempts) + 2 * u8::from(options.default_backoff));
     if !is_plain {
         put_options(&mut head, job, options);
+    }
+    if item.since() > Format::FIRST {
+        put(&mut head, 8, item.generation);
+        put(&mut head, 6, item.redrive_ttl_ms);
+        let standing = STANDINGS.iter().position(|one| Some(*one) == item.standing);
+        put_sized(&mut head, 1, standing.map_or(0, |at| at + 1));
     }
     encode_job(args, head, job, headers);
 }
@@ -128,6 +141,41 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
     put(&mut bytes, 4, rate.map_or(0, |rate| rate.jobs.into()));
     put(&mut bytes, 4, rate.map_or(0, |rate| rate.per_ms));
     bytes
+}
+
+/// The limits and their mask, the settings and their mask, and whether the queue must have settings. A mask has a letter
+/// for each byte: `y` if the change sets it, `n` if not, and `?` for a burst that follows the rate.
+pub(super) fn change_bytes(change: &SettingsChange) -> [Vec<u8>; 5] {
+    let part = |width, is_given| vec![if is_given { b'y' } else { b'n' }; width];
+    let follows = change.burst.is_none() && change.rate.is_some();
+    let of_limits = [
+        part(8, change.max_jobs.is_some()),
+        part(1, change.overflow.is_some()),
+        part(4, change.max_in_flight.is_some()),
+        part(4, change.rate.is_some()),
+        if follows { vec![b'?'; 4] } else { part(4, change.burst.is_some()) },
+        part(8, change.dedup_ms.is_some()),
+    ];
+    let of_settings = [
+        part(6, change.lease_ms.is_some()),
+        part(6, change.max_attempts.is_some()),
+        part(10, change.backoff.is_some()),
+        part(6, change.retention_ms.is_some()),
+        part(4, change.max_per_group.is_some()),
+        part(4, change.sqs_delay_s.is_some()),
+        part(4, change.sqs_wait_s.is_some()),
+        part(4, change.sqs_ttl_s.is_some()),
+        part(4, change.sqs_message_bytes.is_some()),
+        part(8, change.rate.is_some()),
+    ];
+    let (limits, settings) = (change.limits(&Limits::default()), change.settings(None));
+    [
+        limits_bytes(&limits),
+        of_limits.concat(),
+        settings_bytes(&settings.unwrap_or_default()),
+        of_settings.concat(),
+        part(1, settings.is_some()),
+    ]
 }
 
 pub(super) fn settings(value: &[u8]) -> Read<Settings> {

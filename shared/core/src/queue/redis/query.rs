@@ -2,11 +2,12 @@
 
 use super::decode::state as state_of;
 use super::encode::{clock, id_bytes, number};
-use super::lookup::{lookup, queue_details, scan, schedules};
+use super::lookup::{census, fetched, lookup, queue_details, scan, schedules};
 use super::options::successor;
 use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
 use crate::name::Name;
+use crate::queue::export::FETCH_MAX;
 use crate::queue::view::fitting;
 use crate::queue::{
     Backoff, INSTANT_MAX_MS, JOBS_PAGE, JobView, QUEUES_PAGE, Query, QueryResult, ScheduleFilter,
@@ -60,6 +61,16 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
         }
         Query::Scan { queue, state, cursor, whole } => {
             one(queue, vec!["A".into(), cursor.clone(), letter(*state).into(), number(*whole)])
+        }
+        Query::Awaited { queue, id, generation } => {
+            one(queue, vec!["G".into(), id_bytes(id), generation.to_be_bytes().to_vec()])
+        }
+        Query::Census { queue, cursor, with_dead } => {
+            one(queue, vec!["I".into(), cursor.clone(), number(*with_dead)])
+        }
+        Query::Fetch { queue, keys } => {
+            let keys = keys.iter().take(FETCH_MAX).map(|key| key.0.clone());
+            one(queue, std::iter::once("F".into()).chain(keys).collect())
         }
         Query::Successor { queue, id } => one(queue, vec!["N".into(), id_bytes(id)]),
         Query::Details { queue } => one(queue, vec!["D".into()]),
@@ -138,7 +149,11 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
             let found = answer.option().map(|answer| view(answer, now)).transpose()?;
             Ok(QueryResult::Job(found.map(|(view, ..)| view)))
         }
-        Query::Lookup { .. } => lookup(answer, now).map(QueryResult::Lookup),
+        Query::Lookup { .. } | Query::Awaited { .. } => {
+            lookup(answer, now).map(QueryResult::Lookup)
+        }
+        Query::Census { .. } => census(answer).map(QueryResult::Census),
+        Query::Fetch { .. } => fetched(answer, now).map(QueryResult::Fetched),
         Query::Scan { .. } => scan(answer, now),
         Query::Successor { .. } => {
             let found = answer.option().map(|value| successor(&value.bytes()?)).transpose()?;

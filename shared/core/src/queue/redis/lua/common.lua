@@ -23,18 +23,25 @@
 --   d    HASH    id -> since6, cause (2+), marks (4+), RECORD of a dead letter
 --   x    ZSET    MEMBER -> died ms
 --   tW.N HASH    id -> token8, until8: acknowledged, with `until` in the N-th slice of W ms; also
---                under token8 and the second half of the id, if the id is not remembered for as long as a receipt
+--                under token8 and the second half of the id, if the id is not remembered for as long as a receipt;
+--                then `!` if the job had a result or was cancelled
 --   pHEX STRING  until8 claimed1, then token8 id of each job that the pop request HEX was given
+--   P    ZSET    HEX -> when to look next whether that pop, whose lease is long, still has a job
 --   aN   HASH    key16 -> what was answered to a command that is carried out once, in the N-th slice;
---                key16 and `+` -> what a command that moves dead letters has left
+--                key16 and `+` -> what a command that moves dead letters has left, or the generation of a push
 --   n    nothing: a key that is named and never there
 --   u    HASH    id -> EXTRA of a job that is ready, delayed or leased, if it has one
 --   v    HASH    id -> EXTRA of a dead letter
 --   s    HASH    id -> the job that follows when this one has ended: JOB (4+), and the rest of its RECORD
---   k    HASH    group -> number of its admitted jobs
---   h    ZSET    group (1+), rank1, MEMBER -> 0: waits for its group
---   j    HASH    id -> END: ended6, kept until6, c (cancelled), d (done) or r and the result
---   i    ZSET    id -> until when its END is kept
+--   k    HASH    group -> number of its admitted jobs and purged leases
+--   h    ZSET    TICKET -> 0: waits for its group
+--   H    ZSET    TICKET -> 0: admitted, and not leased. This and the next three since format 4
+--   Z    ZSET    MEMBER -> priority: waits for its group
+--   W    HASH    token8 id -> group: a lease whose job was purged
+--   L    ZSET    token8 id -> end of that lease ms
+--   j    HASH    id -> END: ended6, kept until6, c (cancelled), d (done) or r and the result. A capital letter is followed
+--                by generation8; such an END is under id generation8 once another job has the id
+--   i    ZSET    field of `j` -> until when its END is kept
 --   f    HASH    name of a fence -> token8
 --   q    HASH    name -> SCHEDULE: stamp8, next?, definition
 --   o    ZSET    name of a schedule -> next ms, or NEVER
@@ -47,12 +54,15 @@
 -- MARKS:  attempts4, how1 and token8 of what ended the last lease, consumer (1+), number of errors1,
 --         errors (2+ each), oldest first.
 -- MEMBER: no6 id priority1, so that equal times keep the order of pushes.
+-- TICKET: group (1+), rank1, MEMBER.
 -- JOB:    as it is pushed: id, delay4, HEAD from the priority on. Since format 3 then defaults1 (1: the attempts are
 --         the queue's, 2: the backoff), and OPTIONS if it has any.
 -- OPTIONS: if-exists1, delay6, ttl6, instant?, time limit4, retention?, group (1+), token8 and name of a fence (2+),
---         MARKS (4+), `x` and the cause of a dead letter (2+). What is empty is missing.
--- EXTRA:  a table in MessagePack: group; admitted, or waiting (its entry in `h`); timeout; retention; ttl, if too long
---         for HEAD; at; moved (rescheduled or imported: it goes to the tail); progress; cancelled; successor.
+--         MARKS (4+), `x` and the cause of a dead letter (2+). What is empty is missing. Since format 4 there may follow
+--         generation8, ttl of a redrive6, standing1 (1: outside, 2: joined, 3: begun).
+-- EXTRA:  a table in MessagePack: group; admitted, or waiting (its entry in `h`); ticket (that in `H`); begun; timeout;
+--         retention; ttl, if HEAD has another; at; moved (rescheduled or imported: it goes to the tail); progress;
+--         cancelled; successor; superseded; generation.
 -- SETTINGS: lease?, attempts?, first pause?, longest pause4, retention?, jobs of a group4, for SQS16, rate4, its ms4.
 -- A number with `?` has 6 bytes, and is one more than its value; 0: missing.
 
@@ -71,6 +81,8 @@ local STATE = '>I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8'
 -- Arguments of one call of Redis, below what Lua's stack holds; even, for pairs.
 local CHUNK = 1000
 
+-- The rules of format 4 hold.
+local latest = format >= 4
 local COUNTERS = fenced and 'S' or 's'
 local base = sub(KEYS[1], 1, -2)
 local C, B, L, W, Z = KEYS[1], base .. 'b', base .. 'l', base .. 'w', base .. 'z'

@@ -1,11 +1,9 @@
--- What only some jobs have: their EXTRA, their place in a group, and what follows when they end. These calls go to
+-- What only some jobs have: their EXTRA, and what follows when they end. These calls go to
 -- Redis at once, one job at a time, but for the lists.
 
 parts.extra = is_rare and function()
   local U, V, NEXT = base .. 'u', base .. 'v', base .. 's'
-  local H, K, J, I = base .. 'h', base .. 'k', base .. 'j', base .. 'i'
-  local ADMITTED_MAX = 100
-  local READMITTED_MAX = 20
+  local J, I = base .. 'j', base .. 'i'
   local ENDS_MAX = 100000
   local DEFAULT_RETENTION = 3600000
 
@@ -19,123 +17,25 @@ parts.extra = is_rare and function()
     if next(extra) then call('HSET', key or U, id, cmsgpack.pack(extra)) else call('HDEL', key or U, id) end
   end
 
-  local function prefix_of(group)
-    return char(#group) .. group
-  end
-
-  local function admitted(group)
-    return tonumber(call('HGET', K, group) or 0)
-  end
-
-  -- The entry of the job that is admitted next, and its MEMBER.
-  local function next_of(group)
-    local prefix = prefix_of(group)
-    local entry = call('ZRANGEBYLEX', H, '[' .. prefix, '(' .. prefix .. '\255', 'LIMIT', 0, 1)[1]
-    return entry, entry and sub(entry, -23)
-  end
-
-  local function has_room(group)
-    return limits.group == 0 or admitted(group) < limits.group
-  end
-
-  -- One at a time, jobs run in the order of their pushes, whatever their priority.
-  local function rank_of(member)
-    return limits.group == 1 and 0 or 9 - priority_of(member)
-  end
-
-  local function set_aside(member, extra)
-    extra.waiting = prefix_of(extra.group) .. char(rank_of(member)) .. member
-    call('ZADD', H, 0, extra.waiting)
-    call('ZADD', Z, integer(NEVER), member)
-  end
-
-  local function enter(extra)
-    extra.admitted = true
-    call('HINCRBY', K, extra.group, 1)
-  end
-
-  -- The job gives up its place. True: there is room for another.
-  local function leave(extra)
-    local was_admitted = extra.admitted
-    if extra.waiting then call('ZREM', H, extra.waiting) end
-    if was_admitted and call('HINCRBY', K, extra.group, -1) <= 0 then call('HDEL', K, extra.group) end
-    extra.waiting, extra.admitted = nil, nil
-    return was_admitted
-  end
-
-  -- A job that is due takes its place in its group, if it has one. False: it waits there. The caller stores `extra`.
+  -- A job that is due joins its group, if it has one. False: it waits there. The caller stores `extra`.
   local function join(member, extra)
-    if not extra.group or extra.admitted then return true end
-    work = work + HANDLED * 2
-    if not has_room(extra.group) or next_of(extra.group) then
-      set_aside(member, extra)
-      return false
-    end
-    enter(extra)
-    return true
+    return not extra.group or need('groups').join(member, extra)
   end
 
-  -- Makes waiting jobs of a group ready, as far as it has room.
-  local function admit(group)
-    for _ = 1, ADMITTED_MAX do
-      local entry, member = next_of(group)
-      if not entry or not has_room(group) then return end
-      local id = id_of(member)
-      local extra = get(id)
-      leave(extra)
-      enter(extra)
-      put(id, extra)
-      call('ZREM', Z, member)
-      enqueue('tail', priority_of(member), id)
-      woken, work = true, work + MOVED
-      -- More have room only after the limit was raised: each of those that are admitted admits others.
-      if work >= WORK_MAX * 2 then return end
-    end
+  -- The job leaves its group, which may give a place to another.
+  local function leave(extra)
+    extra.begun = nil
+    if extra.group and need('groups').leave(extra) then need('groups').admit(extra.group) end
   end
 
-  -- Goes on to admit the jobs for which a new limit has made room, from there or from where the last call has stopped.
-  -- True: some may be left.
-  local function readmit(from)
-    from = from or call('HGET', C, 'w')
-    for _ = 1, READMITTED_MAX do
-      local entry = call('ZRANGEBYLEX', H, from, '+', 'LIMIT', 0, 1)[1]
-      if not entry then
-        from = nil
-        break
-      end
-      local group = sub(entry, 2, 1 + byte(entry))
-      admit(group)
-      if not has_room(group) or not next_of(group) then from = '(' .. prefix_of(group) .. '\255' end
-      if work >= WORK_MAX / 2 then break end
-    end
-    if from then call('HSET', C, 'w', from) else call('HDEL', C, 'w') end
-    flush_lists('RPUSH', 'tail')
-    return from ~= nil
-  end
-
-  -- Before a job is delivered. False: it was set aside instead, because its group has too many admitted jobs, or a
-  -- job that comes before it waits.
-  local function deliver(id, record, was_delivered)
+  -- Before a job is delivered. False: it was set aside instead. `refused`: what the jobs before it have shown.
+  local function deliver(id, record, was_delivered, refused)
     local extra = get(id)
     work = work + HANDLED
-    if extra.group and limits.group > 0 then
-      local member, entry = member_of(record, id), next_of(extra.group)
-      local is_behind = false
-      if entry and not was_delivered then
-        local rank, no = unpackb('>I1I6', entry, #entry - 23)
-        local own = rank_of(member)
-        is_behind = rank < own or (rank == own and no < unpackb('>I6', member))
-      end
-      if is_behind or admitted(extra.group) > limits.group then
-        leave(extra)
-        set_aside(member, extra)
-        put(id, extra)
-        admit(extra.group)
-        work = work + MOVED
-        return false
-      end
+    if extra.group and not need('groups').deliver(id, member_of(record, id), extra, was_delivered, refused) then
+      return false
     end
-    if extra.progress or extra.moved then
+    if extra.progress or extra.moved or (extra.group and latest) then
       extra.progress, extra.moved = nil, nil
       put(id, extra)
     end
@@ -158,14 +58,58 @@ parts.extra = is_rare and function()
     many('ZREM', I, ids)
   end
 
+  -- The generation of an END, if it has one.
+  local function generation_of(ended)
+    return ended and byte(ended, 13) < 97 and sub(ended, 14, 21)
+  end
+
+  -- New jobs have these ids. Those who wait for their ends still find them.
+  local function make_way(ids)
+    for n, ended in ipairs(latest and fetch('HMGET', J, ids) or {}) do
+      local generation = generation_of(ended)
+      if generation then
+        call('HSET', J, ids[n] .. generation, ended)
+        call('ZADD', I, integer((unpackb('>I6', ended, 7))), ids[n] .. generation)
+        work = work + #ended
+      end
+    end
+    forget_ends(ids)
+  end
+
+  -- The generation of what has this id. A job that has none gets the wanted one.
+  local function await(id, wanted)
+    local key = (call('HEXISTS', B, id) == 1 and U) or (call('HEXISTS', D, id) == 1 and V)
+    if not key then
+      local ended = call('HGET', J, id)
+      return ended and unpackb('>I6', ended, 7) > now and generation_of(ended) or NO_TOKEN
+    end
+    local extra = get(id, key)
+    if not extra.generation then
+      extra.generation = wanted
+      put(id, extra, key)
+    end
+    return extra.generation
+  end
+
+  -- Forgets the end that expires first, if there are more than so many.
+  local function limit_ends(most)
+    if call('ZCARD', I) > most then forget_ends(call('ZRANGE', I, 0, 0)) end
+  end
+
   local function keep_end(one, extra)
-    local unasked = (one.how == 'cancelled' or one.result) and DEFAULT_RETENTION or 0
+    local how = (one.how == 'cancelled' or extra.superseded) and 'c' or one.result and 'r' or 'd'
+    if latest and how ~= 'd' and one.how == 'done' and limits.dedup > 0 then
+      add('done', one.id, one.detail .. pack('>I8', now + limits.dedup) .. '!')
+    end
+    local unasked = (how ~= 'd' or extra.generation) and DEFAULT_RETENTION or 0
     local kept = extra.retention or (settings and settings.retention) or unasked
     if kept == 0 then return end
-    local how = one.how == 'cancelled' and 'c' or one.result and 'r' or 'd'
-    call('HSET', J, one.id, pack('>I6I6', now, now + kept) .. how .. (one.result or ''))
+    -- So the new one is never the first to go.
+    if latest then limit_ends(ENDS_MAX - 1) end
+    local rest = (extra.generation and string.upper(how) .. extra.generation or how) .. (how == 'r' and one.result or '')
+    call('HSET', J, one.id, pack('>I6I6', now, now + kept) .. rest)
     call('ZADD', I, integer(now + kept), one.id)
-    if call('ZCARD', I) > ENDS_MAX then forget_ends(call('ZRANGE', I, 0, 0)) end
+    if not latest then limit_ends(ENDS_MAX) end
   end
 
   -- A dead letter is removed.
@@ -175,13 +119,23 @@ parts.extra = is_rare and function()
     s.purged, work = s.purged + 1, work + #record
   end
 
-  -- One job is done, dead, cancelled or replaced, and that is written.
+  -- The lease of a job has ended, and it is back in the order of its group: another one may come before it.
+  local function after_return(id, member, extra)
+    if not extra.group then return end
+    need('groups').line_up(member, extra)
+    put(id, extra)
+    need('groups').admit(extra.group)
+  end
+
+  -- What `has_ended` has noted of one job, now that it is written.
   local function after_end(one)
     local id = one.id
+    if one.how == 'stale' then return need('groups').free_place(one.detail .. id) end
     local extra = get(id)
+    if one.how == 'returned' then return after_return(id, one.detail, extra) end
     local has_successor = extra.successor
     if next(extra) then call('HDEL', U, id) end
-    if leave(extra) then admit(extra.group) end
+    leave(extra)
     local successor = has_successor and call('HGET', NEXT, id)
     if successor then call('HDEL', NEXT, id) end
     if one.how == 'replaced' then return end
@@ -189,7 +143,8 @@ parts.extra = is_rare and function()
       if one.how == 'dead' then discard_letter(id) else need('window').forget_id(id) end
       local head, from = unpackb('>I4c0', successor)
       local options = need('options').read(head)
-      options.marks, options.cause = nil, nil
+      options.marks, options.cause, options.standing, options.redrive_ttl = nil, nil, nil, nil
+      options.generation = extra.generation
       need('push').take_in(id, head, sub(successor, from), options)
       work = work + MOVED + #successor
       flush()
@@ -205,7 +160,7 @@ parts.extra = is_rare and function()
   local function flush_ends()
     local fresh, ended = later.fresh, later.ended
     later.fresh, later.ended = nil, nil
-    if fresh and call('EXISTS', J) == 1 then forget_ends(fresh) end
+    if fresh and call('EXISTS', J) == 1 then make_way(fresh) end
     for _, one in ipairs(ended or {}) do after_end(one) end
     return ended
   end
@@ -239,6 +194,6 @@ parts.extra = is_rare and function()
   return {
     get = get, put = put, join = join, leave = leave, deliver = deliver, exceeded_limit = exceeded_limit,
     is_renewable = is_renewable, forget_ends = forget_ends, discard_letter = discard_letter, flush = flush_ends,
-    revive = revive, readmit = readmit, take_out = take_out, discard = discard
+    revive = revive, await = await, take_out = take_out, discard = discard
   }
 end

@@ -6,8 +6,10 @@ local SCAN_BYTES = 262144
 -- Bytes of a cursor after which it takes note of no further job.
 local CURSOR_BYTES = 131072
 local SCHEDULES_PAGE = 100
+local CENSUS_PAGE = 1000
 
--- A view with what else there is: the token of its lease, and its EXTRA. The number of bytes that is sent.
+-- A view with what else there is: the token of its lease, and its EXTRA. The number of bytes that is sent,
+-- and the EXTRA as a table.
 local function details(found)
   local id, state = found[1], found[2]
   local value = call('HGET', base .. (state == 'x' and 'v' or 'u'), id)
@@ -18,16 +20,17 @@ local function details(found)
     found, held and sub(held, 1, 8), extra.group or false, extra.waiting and 1 or 0, extra.timeout or 0,
     extra.retention or -1, extra.ttl or -1, is_instant and extra.at or -1, extra.progress or false,
     extra.cancelled and 1 or 0, extra.successor and 1 or 0
-  }, 256 + #found[3] + #(found[4] or '') + #(found[7] or '') + #(value or '')
+  }, 256 + #found[3] + #(found[4] or '') + #(found[7] or '') + #(value or ''), extra
 end
 
+-- A job whose result is gone is forgotten: "done" would read as an empty result.
 local function is_remembered(id)
   local slices = call('HGET', C, 'd') or ''
   for at = 1, #slices, 32 do
     local width, _, _, ends = unpackb('>I8I8I8I8', slices, at)
     for slice = floor(now / width), floor(ends / width) do
       local value = call('HGET', base .. 't' .. width .. '.' .. integer(slice), id)
-      if value and unpackb('>I8', value, 9) > now then return true end
+      if value and unpackb('>I8', value, 9) > now then return #value == 16 end
     end
   end
 end
@@ -36,11 +39,84 @@ end
 -- its id is remembered; else false.
 local function lookup()
   is_whole = ARGV[4] == '1'
-  local found = job()
+  local found = job(ARGV[3])
   if found then return (details(found)) end
   local ended = call('HGET', base .. 'j', ARGV[3])
   if ended and unpackb('>I6', ended, 7) > now then return ended end
   return is_remembered(ARGV[3]) and '' or false
+end
+
+-- The same, for only the job or the END of the generation ARGV[4].
+local function awaited()
+  local id, generation = ARGV[3], ARGV[4]
+  local found = job(id)
+  if found then
+    local answer, _, extra = details(found)
+    if extra.generation == generation then return answer end
+  end
+  for _, ended in ipairs(call('HMGET', base .. 'j', id, id .. generation)) do
+    if ended and byte(ended, 13) < 97 and sub(ended, 14, 21) == generation and unpackb('>I6', ended, 7) > now then
+      return ended
+    end
+  end
+  return false
+end
+
+-- MEMBER, state1, time8 and group (1+) of some jobs of `b` or `d`, from that cursor of Redis; and the next one.
+local function count_jobs(key, cursor, bytes)
+  -- Redis hands over whole records.
+  local most = floor(READ_BYTES / 2 * call('HLEN', key) / max(bytes, 1))
+  local after, found = unpack(call('HSCAN', key, cursor, 'COUNT', max(1, min(most, SCAN_PAGE))))
+  local jobs = {}
+  for at = 1, #found, 2 do
+    local id, record, state, time, _ = found[at], found[at + 1], 'x', 0, nil
+    if key == D then time, _, _, record = open_dead(record) end
+    local member, value = member_of(record, id), call('HGET', base .. (key == D and 'v' or 'u'), id)
+    if key == B then
+      time = tonumber(call('ZSCORE', Z, member) or 0)
+      state = (time > 0 and 'z') or (call('HEXISTS', W, id) == 1 and 'l') or 'r'
+    end
+    local group = value and cmsgpack.unpack(value).group or ''
+    jobs[#jobs + 1] = member .. state .. pack('>I8', time) .. char(#group) .. group
+  end
+  return jobs, after
+end
+
+-- A page of a census from the cursor ARGV[3], with the dead letters if ARGV[4] says so: jobs; a priority, and ids from
+-- its list; the total of redrives; the next cursor, or false. A cursor is b, d or a priority, and a number.
+local function census()
+  local part, at = string.match(ARGV[3], '^([bd%d])(%d+)$')
+  if not part then part, at = 'b', '0' end
+  load_state(load_of(base) or string.rep('\0', 160))
+  if part == 'b' or part == 'd' then
+    local jobs, after = count_jobs(part == 'b' and B or D, at, part == 'b' and s.bytes or s.dead_bytes)
+    if after == '0' then part = part == 'b' and ARGV[4] == '1' and 'd' or '9' end
+    return { jobs, 0, '', s.redriven, part .. after }
+  end
+  at = min(tonumber(at), NEVER)
+  for priority = tonumber(part), 0, -1 do
+    local ids = call('LRANGE', base .. 'r' .. priority, integer(at), integer(at + CENSUS_PAGE - 1))
+    if #ids > 0 then return { {}, priority, concat(ids), s.redriven, priority .. integer(at + #ids) } end
+    at = 0
+  end
+  return { {}, 0, '', s.redriven, false }
+end
+
+-- The first jobs of the ids from ARGV[3] on, each with its standing and whether it is superseded; false: it is gone.
+local function fetch_jobs()
+  local items, bytes = {}, 0
+  is_whole = true
+  for at = 3, #ARGV do
+    local found = job(ARGV[at])
+    items[at - 2] = false
+    if found then
+      local answer, size, extra = details(found)
+      local standing = (extra.begun and 2) or ((extra.admitted or extra.waiting) and 1) or 0
+      items[at - 2], bytes = { answer, standing, extra.superseded and 1 or 0 }, bytes + size
+    end
+    if bytes >= SCAN_BYTES then break end
+  end
+  return items
 end
 
 -- Gives ready jobs to `take` until that has enough. Gives where to go on, or false: priority1 entries4, then the
@@ -117,6 +193,8 @@ end
 local READ = {
   S = function() return stats_of(base) end,
   N = function() return call('HGET', base .. 's', ARGV[3]) end,
-  Q = queues, V = peek, J = job, C = audit, L = lookup, A = scan, D = queue_details, Y = schedules
+  J = function() return job(ARGV[3]) end,
+  Q = queues, V = peek, C = audit, L = lookup, A = scan, D = queue_details, Y = schedules, G = awaited, I = census,
+  F = fetch_jobs
 }
 return { now, READ[ARGV[2]]() }

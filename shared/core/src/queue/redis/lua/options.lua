@@ -3,12 +3,17 @@
 parts.options = is_rare and function()
   local FENCES_MAX = 1000
   local REPLACE, AGAIN = 2, 3
+  local OUTSIDE, JOINED, BEGUN = 1, 2, 3
   local extra_of = need('extra')
 
   local function read(head)
-    local exists, delay, ttl, at, timeout, retention, group, fence, marks, cause =
+    local exists, delay, ttl, at, timeout, retention, group, fence, marks, cause, more =
       unpackb('>I1I6I6I6I4I6I1c0I2c0I4c0I2c0', head, JOB_BYTES + 2)
+    local awaited, redrive_ttl, standing = NO_TOKEN, 0, 0
+    if more <= #head then awaited, redrive_ttl, standing = unpackb('>c8I6I1', head, more) end
     return {
+      awaited = awaited ~= NO_TOKEN and awaited or nil, standing = standing > 0 and standing or nil,
+      redrive_ttl = ttl > 0 and redrive_ttl > 0 and redrive_ttl or nil,
       exists = exists, delay = delay, ttl = ttl, at = at > 0 and at - 1 or nil,
       timeout = timeout > 0 and timeout or nil, retention = retention > 0 and retention - 1 or nil,
       group = group ~= '' and group or nil, fence = fence ~= '' and fence or nil,
@@ -50,12 +55,25 @@ parts.options = is_rare and function()
     if not first or (first > 0 and first <= now) then return at end
   end
 
+  -- Puts a new job where it stands in its group. False: it waits there.
+  local function take_stand(member, extra, options, due)
+    local usual = (options.marks and limits.group > 0 and BEGUN) or ((options.marks or not due) and JOINED) or OUTSIDE
+    local standing = options.standing or usual
+    extra.begun = latest and standing == BEGUN or nil
+    if due and standing == OUTSIDE then return true end
+    if not due or not latest then return extra_of.join(member, extra) end
+    -- It waits for a retry: it keeps its time, whether or not it has a place.
+    need('groups').enter(member, extra)
+    return true
+  end
+
   -- Puts a new job, which has its record, where it belongs.
   local function place(id, record, options)
     local member, due = member_of(record, id), due_of(options.delay, options.at)
     local extra = {
       group = options.group, timeout = options.timeout, retention = options.retention, at = due and options.at,
-      ttl = options.ttl > unpackb('>I4', record, 38) and options.ttl or nil
+      ttl = options.redrive_ttl or (options.ttl > unpackb('>I4', record, 38) and options.ttl or nil),
+      generation = options.generation
     }
     if options.cause then
       add('unlive', member)
@@ -64,8 +82,7 @@ parts.options = is_rare and function()
     else
       if options.marks then add('marks', id, options.marks) end
       extra.moved = due and options.marks and true
-      -- One that waits for a retry holds its group.
-      local is_free = (due and not options.marks) or extra_of.join(member, extra)
+      local is_free = not extra.group or take_stand(member, extra, options, due)
       if is_free and due then add('delay', integer(due), member) end
       if is_free and not due then enqueue('tail', priority_of(member), id) end
     end
@@ -95,21 +112,25 @@ parts.options = is_rare and function()
     end
     local state = push.state_of(id) or (need('window').done_of({ id })[1] and 'o')
     local is_pending = state == 'r' or state == 'z'
-    if state and options.exists < REPLACE and not is_leaving(id) then
+    local is_after_cancel = state == 'l' and is_leaving(id)
+    if state and options.exists < REPLACE and not is_after_cancel then
       s.duplicates = s.duplicates + 1
       return state
     elseif state == 'l' or (is_pending and options.exists == AGAIN) then
       local extra = extra_of.get(id)
       extra.successor = true
+      if latest and options.exists == REPLACE and not is_after_cancel then extra.superseded = true end
       extra_of.put(id, extra)
       call('HSET', base .. 's', id, pack('>I4', #head) .. head .. rest)
       return 'a'
     elseif is_pending then
+      options.generation = extra_of.get(id).generation
       remove(id, 'replaced')
     elseif not options.cause and not push.find_room(call('HLEN', B), {}) then
       s.refused = s.refused + 1
       return 'f'
     elseif state == 'x' and call('HEXISTS', D, id) == 1 then
+      options.generation = extra_of.get(id, base .. 'v').generation
       extra_of.discard_letter(id)
     elseif state == 'o' then
       need('window').forget_id(id)
@@ -123,6 +144,8 @@ parts.options = is_rare and function()
   local function cancel(id, state)
     local extra = extra_of.get(id)
     if extra.successor then call('HDEL', base .. 's', id) end
+    -- The last push of the id is cancelled, whatever becomes of this job.
+    if latest and extra.successor then extra.superseded = true end
     extra.cancelled, extra.successor = true, nil
     extra_of.put(id, extra)
     if state ~= 'l' then remove(id, 'cancelled') end
@@ -136,8 +159,8 @@ parts.options = is_rare and function()
     local record = call('HGET', B, id)
     local member = member_of(record, id)
     work = work + #record
-    if extra.waiting then extra_of.leave(extra) end
     extra_of.take_out(id, member)
+    if extra.waiting or (latest and due) then extra_of.leave(extra) end
     extra.at, extra.moved = due and at, due and true
     if due then
       add('delay', integer(due), member)

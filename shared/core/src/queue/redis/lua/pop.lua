@@ -6,10 +6,11 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   local MARKS_MAX = WORK_MAX / 2
   -- The limit of the headers of a job.
   local HEADERS_MAX = 8192
-  -- However long a lease is, whoever has not heard the answer by then has given up.
+  -- After this time an answer is kept only while one of its jobs is leased.
   local POP_MEMORY_MS = 60000
   local HEAD_FROM_LIFE = '>I6I1I4I2'
   local DEFAULT_LEASE = 30000
+  local LEASE_MAX_MS = '86400000'
   -- Jobs that one pop gives where they are taken one by one.
   local GROUPED_MAX = 250
 
@@ -18,6 +19,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   local pool
   -- A pop had to stop while it was setting jobs aside.
   local is_unfinished = false
+  local is_late = now >= (tonumber(string.match(ARGV[3], '<(%d+)')) or NEVER)
 
   -- Ids of a list from which those are taken out that stand for no job.
   local function without_stale(priority, ids)
@@ -142,8 +144,41 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     return jobs
   end
 
+  -- Whether a job of that answer is still leased by it.
+  local function has_lease(value)
+    local receipts = {}
+    for at = 10, #value, 24 do receipts[#receipts + 1] = sub(value, at, at + 23) end
+    work = work + #receipts * SEEN
+    for _, ends in ipairs(fetch('ZMSCORE', L, receipts)) do
+      if ends then return true end
+    end
+    return false
+  end
+
+  -- Redis keeps the answers of these pops for the whole of their long leases: they may not have arrived, and their
+  -- callers may be cut off. For each, up to two earlier ones are removed that have no job left.
+  local function keep_long(names)
+    local key, next_look = base .. 'P', integer(now + POP_MEMORY_MS)
+    local overdue = call('ZRANGE', key, '-inf', integer(now), 'BYSCORE', 'LIMIT', 0, #names * 2)
+    local kept, gone, gone_keys = {}, {}, {}
+    for _, name in ipairs(overdue) do
+      local value = call('GET', base .. 'p' .. name)
+      if value and (unpackb('>I8', value) > now or has_lease(value)) then
+        names[#names + 1] = name
+      else
+        gone[#gone + 1], gone_keys[#gone_keys + 1] = name, base .. 'p' .. name
+      end
+    end
+    for n, name in ipairs(names) do kept[n * 2 - 1], kept[n * 2] = next_look, name end
+    if #gone > 0 then call('UNLINK', unpack(gone_keys)) end
+    many('ZREM', key, gone)
+    many('ZADD', key, kept)
+    call('PEXPIRE', key, LEASE_MAX_MS)
+  end
+
   -- The next job of the pool that may be delivered, if it fits into so many bytes or is the `first`: its place.
   local function next_job(want, room, marks_room, first)
+    local refused = extras and {}
     while not is_unfinished do
       if pool.next > #pool.ids then
         fill_pool(want, room + marks_room)
@@ -155,7 +190,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       if life > 0 and life <= now then return end
       if not first and size + headers > room then return end
       pool.next = at + 1
-      if not extras or need('extra').deliver(pool.ids[at], pool.records[at], pool.marks[at]) then
+      if not extras or need('extra').deliver(pool.ids[at], pool.records[at], pool.marks[at], refused) then
         return at, life, size, headers
       end
       flush_lists('RPUSH', 'tail')
@@ -184,7 +219,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
         add('gone', id)
         if pool.marks[at] then add('unmark', id) end
         remember_done(id, token8)
-        has_ended(id, 'done')
+        has_ended(id, 'done', token8)
       else
         local receipt = token8 .. id
         memory[given] = receipt
@@ -216,7 +251,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     for n, value in ipairs(call('MGET', unpack(names))) do remembered[names[n]] = value end
     local leased = limits.in_flight > 0 and call('ZCARD', L) or 0
     pool = { ids = {}, next = 1 }
-    local answered, once, kept = {}, {}, {}
+    local answered, once, kept, long = {}, {}, {}, {}
     if keys then once = need('once').names() end
     for n = 1, count do
       if n > 1 and work >= WORK_MAX then break end
@@ -227,16 +262,18 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       local known = once[n] and (answered[once[n]] or need('once').known({ once[n] })[once[n]])
       if known then
         answers[n], work = cmsgpack.unpack(known), work + #known * 2
-      elseif before and unpackb('>I8', before) > now then
+      elseif before and (unpackb('>I8', before) > now or (latest and has_lease(before))) then
         answers[n] = again(names[n], before)
       elseif paused then
         answers[n] = { 'paused', paused }
+      elseif is_late then
+        answers[n] = { 'none', 0 }
       else
         local is_readmitting = extras and call('HEXISTS', C, 'w') == 1
         if is_readmitting then
           put_back()
           flush()
-          is_readmitting = need('extra').readmit()
+          is_readmitting = need('groups').readmit()
         end
         local limit = allowed(most, leased)
         local limited = limits.in_flight > 0 or limits.rate > 0
@@ -247,6 +284,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
           leased = leased + given
           local keep = min(lease, POP_MEMORY_MS)
           local value = pack('>I8', now + keep) .. '\0' .. concat(memory)
+          if latest and lease > keep then long[#long + 1], keep = ARGV[at + n * 3 - 2], lease end
           call('SET', names[n], value, 'PX', integer(keep + SPARE_MS))
           remembered[names[n]] = value
         elseif given > 0 and once[n] then
@@ -260,6 +298,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     put_back()
     flush()
     if #kept > 0 then need('once').keep(kept) end
+    if #long > 0 then keep_long(long) end
     return answers, at + 1 + count * 3
   end
 

@@ -27,24 +27,38 @@ parts.push = (brings or is_rare) and function()
     return call('LPOP', list)
   end
 
-  -- Sends the next job of the lowest priority to the dead letters; its id, or nil if none is ready, or too many
-  -- entries without a job stand before it.
-  local function drop_oldest()
-    if s.lists >= UNTRIMMED then return end
-    for priority = 0, 9 do
+  -- Takes out the next job of the lowest priority, or an older one that waits for its group: its id and its record.
+  local function take_oldest()
+    local waiting = extras and latest and need('groups').first_droppable()
+    for priority = 0, waiting and priority_of(waiting) or 9 do
       local id = take_first(priority)
-      if id then
+      local record = id and call('HGET', B, id)
+      if id and waiting and priority == priority_of(waiting) and unpackb('>I6', waiting) < unpackb('>I6', record) then
+        call('LPUSH', list_of(priority), id)
+        work = work + #record
+      elseif id then
         need('dead').trim(priority)
-        local record, marks = call('HGET', B, id), call('HGET', M, id) or ''
-        local _, _, ends = unpackb(HEAD, record)
-        if ends > 0 then add('unlive', member_of(record, id)) end
-        local cause = 'dropped: the queue was full at ' .. integer(limits.jobs) .. ' jobs'
-        add('dead', { id = id, cause = cause, marks = marks, record = record })
-        has_ended(id, 'dead')
-        work = work + MOVED + #record + #marks
-        return id
+        return id, record
       end
     end
+    if not waiting then return end
+    call('ZREM', Z, waiting)
+    return id_of(waiting), call('HGET', B, id_of(waiting))
+  end
+
+  -- Sends that job to the dead letters; its id, or nil if there is none, or too many entries without a job stand
+  -- before it.
+  local function drop_oldest()
+    if s.lists >= UNTRIMMED then return end
+    local id, record = take_oldest()
+    if not id then return end
+    local marks, _, _, ends = call('HGET', M, id) or '', unpackb(HEAD, record)
+    if ends > 0 then add('unlive', member_of(record, id)) end
+    local cause = 'dropped: the queue was full at ' .. integer(limits.jobs) .. ' jobs'
+    add('dead', { id = id, cause = cause, marks = marks, record = record })
+    has_ended(id, 'dead')
+    work = work + MOVED + #record + #marks
+    return id
   end
 
   -- Whether the queue, which has so many jobs, can take another after it has dropped some if it may; and how many it
@@ -91,10 +105,19 @@ parts.push = (brings or is_rare) and function()
     return 'r'
   end
 
+  -- The generation for which the caller of a job with this answer waits. `name`: of the request, if it has one.
+  local function generation_for(id, wanted, answer, name, is_repeated)
+    if is_repeated then return need('once').known({ name .. '+' })[name .. '+'] or NO_TOKEN end
+    if string.find(answer, '[fmen]') then return NO_TOKEN end
+    local generation = need('extra').await(id, wanted)
+    if name and string.find(answer, ACCEPTED) then need('once').keep({ name .. '+', generation }) end
+    return generation
+  end
+
   -- `count`, then for each job its JOB and `id text, headers, payload`. Gives a letter per job: created, p replaced,
   -- a follows, where the duplicate is (r, z, l, x, o for done), full, no memory, e for a stale fence, n for too many
-  -- of them; the limit; and the larger token for each `e`. It ends early only if the jobs make much work: those that
-  -- are left have no letter.
+  -- of them; the limit; and the larger token for each `e`, and the generation of each job that is waited for. It ends
+  -- early only if the jobs make much work: those that are left have no letter.
   local function push(at)
     local count = tonumber(ARGV[at])
     local ids, answers, larger, bytes = {}, {}, {}, 0
@@ -129,7 +152,8 @@ parts.push = (brings or is_rare) and function()
       local has_options = #head > JOB_BYTES + 1
       local answer = not has_options and (here[id] or (any_dead and call('HEXISTS', D, id) == 1 and 'x')
         or (any_live and call('HEXISTS', B, id) == 1 and place_of(id)) or (done[n] and 'o'))
-      if before ~= '' and string.find(sub(before, place, place), ACCEPTED) then
+      local is_repeated = before ~= '' and string.find(sub(before, place, place), ACCEPTED)
+      if is_repeated then
         answer = sub(before, place, place)
       elseif answer then
         -- Without memory the push may be refused for its other jobs, and come again and again.
@@ -152,6 +176,8 @@ parts.push = (brings or is_rare) and function()
         end
       end
       answers[n] = answer
+      local wanted = has_options and need('options').read(head).awaited
+      if wanted then larger[#larger + 1] = generation_for(id, wanted, answer, names[command], is_repeated) end
       -- Nothing can be dropped from lists that are not trimmed: the next call does that first.
       local stops = work >= WORK_MAX or s.lists >= UNTRIMMED
       if names[command] and (n + 1 == first or stops) then

@@ -170,9 +170,8 @@ local function peek()
   return { all > skip + #views and 1 or 0, views, rest }
 end
 
--- The job of id ARGV[3], or false.
-local function job()
-  local id = ARGV[3]
+-- The job of an id, or false.
+local function job(id)
   local record = call('HGET', B, id)
   if not record then return call('HEXISTS', D, id) == 1 and view(id, 'x', 0) end
   local held = call('HGET', W, id)

@@ -79,10 +79,11 @@ parts.set = is_rare and function()
 
   local function purge(at)
     local count = call('HLEN', B)
+    if extras then need('groups').purge() end
     local keys = { B, L, W, Z, M, E, G }
     for priority = 0, 9 do keys[#keys + 1] = base .. 'r' .. priority end
     call('UNLINK', unpack(keys))
-    if extras then unlink('uskh') end
+    if extras then unlink('us') end
     s.bytes, s.stale, s.lists, s.padded = 0, 0, 0, 0
     s.purged = s.purged + count
     return count, at
@@ -91,13 +92,14 @@ parts.set = is_rare and function()
   -- Remembered pops go by themselves: their leases are lost, so they give nothing.
   local function delete(at)
     local count = call('HLEN', B) + call('HLEN', D)
+    limits.group = 0
     purge(at)
     for _, set in ipairs(slices) do
       for slice = set.first, floor(set.ends / set.width) do
         call('UNLINK', base .. 't' .. set.width .. '.' .. integer(slice))
       end
     end
-    unlink('dxcvjifqoy')
+    unlink('dxcvjifqoykWL')
     for name in pairs(s) do s[name] = 0 end
     slices, slices_changed, packed, paused = {}, false, false, false
     packed_settings, had_extras, extras, alarm = false, false, false, false
@@ -123,29 +125,55 @@ parts.set = is_rare and function()
     return text and text ~= '' and unpackb('>I4', text, 14) or 0
   end
 
-  local function limit(at)
+  local DEFAULT_LIMITS = pack('>I8I1I4I4I4I8', 0, 0, 0, 0, 0, DEFAULT_DEDUP)
+
+  local function store_limits(text)
     -- A client that knows only whole rates must be able to change the rate.
-    if packed_settings and whole_rate(ARGV[at]) ~= whole_rate(packed_limits) then
+    if packed_settings and whole_rate(text) ~= whole_rate(packed_limits) then
       packed_settings = sub(packed_settings, 1, -9) .. NO_TOKEN
       call('HSET', C, 'o', packed_settings)
     end
-    set_limits(ARGV[at])
-    if ARGV[at] == '' then call('HDEL', C, 'l') else call('HSET', C, 'l', ARGV[at]) end
+    set_limits(text ~= DEFAULT_LIMITS and text)
+    if packed_limits then call('HSET', C, 'l', text) else call('HDEL', C, 'l') end
     woken = true
+  end
+
+  local function store_settings(text)
+    local rate, before = sub(text, -8), packed_settings and sub(packed_settings, -8)
+    local group = limits.group
+    packed_settings = text
+    call('HSET', C, 'o', packed_settings)
+    set_limits(packed_limits)
+    if limits.group ~= group then need('groups').readmit('-') end
+    -- Or the first job under a rate of one a day would wait for a day.
+    if rate ~= NO_TOKEN and rate ~= before then s.level, s.filled = max(limits.burst, 1) * limits.per, now end
+    extras, woken = extras or settings.retention, true
+  end
+
+  local function limit(at)
+    store_limits(ARGV[at])
     return 1, at + 1
   end
 
   local function configure(at)
-    local rate, before = sub(ARGV[at], -8), packed_settings and sub(packed_settings, -8)
-    local group = limits.group
-    packed_settings = ARGV[at]
-    call('HSET', C, 'o', packed_settings)
-    set_limits(packed_limits)
-    if limits.group ~= group then need('extra').readmit('-') end
-    -- Or the first job under a rate of one a day would wait for a day.
-    if rate ~= NO_TOKEN and rate ~= before then s.level, s.filled = max(limits.burst, 1) * limits.per, now end
-    extras, woken = extras or settings.retention, true
+    store_settings(ARGV[at])
     return 1, at + 1
+  end
+
+  -- The new bytes where the mask has one of these letters, and the old ones elsewhere.
+  local function merged(old, new, mask, letters)
+    local bytes = {}
+    for at = 1, #new do bytes[at] = sub(string.find(letters, sub(mask, at, at), 1, true) and new or old, at, at) end
+    return concat(bytes)
+  end
+
+  -- `limits, mask, SETTINGS, mask`, and y if the queue must have settings: see `change_bytes` in `options.rs`.
+  local function adjust(at)
+    local follows = limits.burst == 0 or limits.burst == floor(whole_rate(packed_limits) / 10)
+    local own = packed_settings and merged(packed_settings, ARGV[at + 2], ARGV[at + 3], 'y')
+    store_limits(merged(packed_limits or DEFAULT_LIMITS, ARGV[at], ARGV[at + 1], follows and 'y?' or 'y'))
+    if own or ARGV[at + 4] == 'y' then store_settings(own or ARGV[at + 2]) end
+    return 1, at + 5
   end
 
   local function clear_fence(at)
@@ -206,6 +234,6 @@ parts.set = is_rare and function()
 
   return {
     Z = pause, R = resume, L = limit, U = purge, W = delete, D = redrive, X = purge_dead, F = configure,
-    E = clear_fence, Y = swap, N = set_clock, forget_spare_queue = forget_spare_queue
+    M = adjust, E = clear_fence, Y = swap, N = set_clock, forget_spare_queue = forget_spare_queue
   }
 end

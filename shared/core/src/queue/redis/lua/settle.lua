@@ -29,13 +29,14 @@ local function ack(at, result)
       remember_done(id, token8)
       if limits.dedup < RECEIPT_MS then remember_receipt(id, token8) end
       if extras then
-        has_ended(id, 'done', result)
+        has_ended(id, 'done', token8, result)
         -- What follows is about as much work as a failed delivery.
         freed = freed + MOVED * FREED
       end
       answers[place] = 'd'
     else
       stale[#stale + 1], stale[#stale + 2], stale_at[#stale_at + 1] = id, token8 .. sub(id, 9), place
+      if latest then has_ended(id, 'stale', token8) end
     end
   end
   s.bytes, s.acked = s.bytes - bytes, s.acked + count_acked
@@ -128,11 +129,32 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     return 'x', not (extras and need('extra').get(id).successor) and marks
   end
 
+  -- A job whose lease has ended is delivered again after a pause, unless a later push has replaced it. Gives the answer
+  -- and the marks.
+  local function come_back(id, held, marks, pause)
+    local head = sub(held, 9, 49)
+    if extras and latest and need('extra').get(id).superseded then
+      need('extra').discard(id, head, 'cancelled')
+      return 'd', false
+    end
+    local member, _, _, ends, priority = member_of(head, id), unpackb(HEAD, head)
+    add('marks', id, marks)
+    if ends > 0 then add('live', integer(ends), member) end
+    if pause == 0 then
+      enqueue('head', priority, id)
+      woken = true
+    else
+      add('delay', integer(now + pause), member)
+    end
+    if latest then has_ended(id, 'returned', member) end
+    return 'd', marks
+  end
+
   -- A failed delivery of the job that was leased as `held` says: another try, or the dead letters.
   -- `pause` nil: its backoff. `how` nil: the lease ran out. Gives the answer and the marks.
   local function fail(id, held, marks, text, pause, how)
     if ends_cancelled(id, held) then return 'd', false end
-    local _, _, ends, priority, size, headers, most, first, longest = unpackb(HEAD, held, 9)
+    local _, _, ends, _, size, headers, most, first, longest = unpackb(HEAD, held, 9)
     local attempts, before, token8, errors = read_marks(marks)
     attempts = attempts + 1
     if how then before, token8 = how, sub(held, 1, 8) end
@@ -151,37 +173,23 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
       moving = moving + size + headers
       return die(id, cause, marks)
     end
-    add('marks', id, marks)
-    local member = member_of(sub(held, 9, 49), id)
-    if ends > 0 then add('live', integer(ends), member) end
-    pause = pause or backoff(id, first, longest, attempts)
-    if pause == 0 then
-      enqueue('head', priority, id)
-      woken = true
-    else
-      add('delay', integer(now + pause), member)
-    end
-    return 'd', marks
+    return come_back(id, held, marks, pause or backoff(id, first, longest, attempts))
   end
 
-  -- Not counted, and at the head again, unless its life is over. `text`: why it is taken from its consumer. Gives the
-  -- answer and the marks.
-  local function release(id, held, marks, text)
+  -- Not counted, and at the head again after the pause, unless its life is over. `text`: why it is taken from its
+  -- consumer. Gives the answer and the marks.
+  local function release(id, held, marks, text, pause)
     if ends_cancelled(id, held) then return 'd', false end
-    local _, _, ends, priority, size, headers = unpackb(HEAD, held, 9)
+    local _, _, ends, _, size, headers = unpackb(HEAD, held, 9)
     local attempts, how, token8, errors = read_marks(marks)
     if text then errors = note(errors, text) else how, token8 = RELEASED, sub(held, 1, 8) end
     marks = write_marks(attempts, how, token8, sub(held, 50), errors)
+    woken = woken or limits.in_flight > 0
     if ends > 0 and ends <= now then
       moving = moving + size + headers
-      woken = woken or limits.in_flight > 0
       return die(id, EXPIRED, marks)
     end
-    add('marks', id, marks)
-    if ends > 0 then add('live', integer(ends), member_of(sub(held, 9, 49), id)) end
-    enqueue('head', priority, id)
-    woken = true
-    return 'd', marks
+    return come_back(id, held, marks, pause or 0)
   end
 
   -- Takes a leased job from its consumer; only if it has that token, unless that is empty.
@@ -254,13 +262,14 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
           add('unlease', receipt)
           add('unhold', id)
           if kind == 'r' then
-            answer, marks[id] = release(id, value, marks[id])
+            answer, marks[id] = release(id, value, marks[id], nil, ms)
           else
             answer, marks[id] = fail(id, value, marks[id], text, kind == 'n' and ms or nil, HOW[kind])
           end
           dead[id] = answer == 'x'
         elseif kind ~= 'e' then
           answer = repeated(id, token8, HOW[kind], marks[id], dead[id])
+          if latest then has_ended(id, 'stale', token8) end
         end
         answers[#answers + 1] = answer
       end
@@ -361,6 +370,10 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local function sweep()
     local left = SWEEP_MAX
     left = left - end_leases(left)
+    if extras and latest then
+      for _, receipt in ipairs(over(base .. 'L', left, MOVED)) do need('groups').free_place(receipt) end
+      flush()
+    end
     -- The end of one job may admit another, whose life is over too: so one by one.
     while left > 0 do
       local count = end_lives(extras and 1 or left)
@@ -372,11 +385,12 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   end
 
   -- `request` of a pop: what it took and nobody received goes back to the head, in its old order. The last
-  -- ones first, if they are too many for one command.
+  -- ones first, if they are too many for one command. Then `*` if that is so even after the pop was repeated.
   local function give_back(at)
     local name = base .. 'p' .. ARGV[at]
     local value = call('GET', name)
-    if not value or unpackb('>I8', value) <= now or byte(value, 9) ~= 0 then return 0, at + 1 end
+    if not value or (not latest and unpackb('>I8', value) <= now) then return 0, at + 2 end
+    if ARGV[at + 1] ~= '*' and byte(value, 9) ~= 0 then return 0, at + 2 end
     local left = max(#value - MOVED_JOBS * 24, 9)
     if left == 9 then call('UNLINK', name) else call('SET', name, sub(value, 1, left), 'KEEPTTL') end
     local receipts, ids = {}, {}
@@ -395,7 +409,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     end
     count_work(#ids)
     flush()
-    return count, at + 1
+    return count, at + 2
   end
 
   return {

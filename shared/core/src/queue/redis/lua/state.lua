@@ -41,10 +41,11 @@ load_state(packed or string.rep('\0', 160))
 -- of these two writes anything.
 -- ARGV[3]: P: it brings jobs. F: nodes of the first format are about, which take the first entry of a list for a
 -- job. A number: it goes on with what a call has left, of whose first push so many jobs are answered.
+-- < and a number: from that time on, nobody waits for its pops.
 local full = false
 local brings = sub(ARGV[3], 1, 1) == 'P'
 local first_format = not fenced and string.find(ARGV[3], 'F', 1, true)
-local resumed = tonumber(string.match(ARGV[3], '%d+'))
+local resumed = tonumber(string.match(ARGV[3], '^%u*(%d+)'))
 if first_format then STALE_MAX = math.huge end
 if brings then
   local tried = redis.pcall('ZADD', base .. 'n', 'XX', '0', '')
@@ -125,9 +126,10 @@ local function add(name, one, other)
   if other then list[last + 2] = other end
 end
 
--- The job is done, dead, cancelled or replaced: what follows from that is done when it is written.
-local function has_ended(id, how, result)
-  if extras then add('ended', { id = id, how = how, result = result }) end
+-- The job is done, dead, cancelled or replaced; or its lease has ended, and it has returned, or its receipt is stale.
+-- What follows from that is done when it is written.
+local function has_ended(id, how, detail, result)
+  if extras then add('ended', { id = id, how = how, detail = detail, result = result }) end
 end
 
 -- The job is ready, at that end of its priority: head or tail.
@@ -236,6 +238,7 @@ local function next_due()
   if leased > 0 then due = first_of(L, due) end
   if delayed > 0 then due = first_of(Z, due) end
   if bit.band(s.lists, LIVES) ~= 0 then due = first_of(E, due) end
+  if extras and latest then due = first_of(base .. 'L', due) end
   -- At once.
   if s.lists >= UNTRIMMED and (due == 0 or due > now) then due = now end
   return due, count_live() - delayed - leased

@@ -1,0 +1,98 @@
+//! The machine's answers to the queries of an export.
+
+use std::ops::Bound;
+
+use super::due::Clock;
+use super::export::{CensusPage, Counted, Exported, Fetched, JobKey};
+use super::extra::Place;
+use super::lookup::{SCAN_BYTES, SCAN_PAGE};
+use super::query::count;
+use super::state::{JobNo, JobState, Queue};
+use super::{JobId, PRIORITY_MAX, Standing};
+use crate::tunable_limit::TunableLimit;
+
+/// Maximum number of jobs on one page of a census.
+pub static CENSUS_PAGE: TunableLimit = TunableLimit::new("queue: page of a census", 1, 1_000);
+
+/// A cursor begins with one of these, which is followed by the last id, or by the number of ready jobs so far.
+const BY_ID: u8 = b'i';
+const READY: u8 = b'r';
+
+fn key_of(id: &JobId) -> JobKey {
+    JobKey(id.as_str().into())
+}
+
+fn id_of(key: &[u8]) -> Option<JobId> {
+    JobId::parse(std::str::from_utf8(key).ok()?).ok()
+}
+
+impl Queue {
+    /// All jobs in the order of their ids, which nothing changes; then the order of the ready ones.
+    pub(super) fn census(&self, clock: Clock, cursor: &[u8], with_dead: bool) -> CensusPage {
+        let most = CENSUS_PAGE.get();
+        let (part, at) = cursor.split_first().unwrap_or((&BY_ID, &[]));
+        if *part == READY {
+            let skip = at.try_into().map_or(0, u64::from_be_bytes);
+            let page = self.order.ready.ranks_from(usize::try_from(skip).unwrap_or(usize::MAX));
+            let ready: Vec<_> = page
+                .take(most)
+                .filter_map(|((rank, _), no)| {
+                    Some((PRIORITY_MAX - rank, key_of(&self.jobs.get(*no)?.id)))
+                })
+                .collect();
+            let seen = skip.saturating_add(count(most)).to_be_bytes();
+            let next = (ready.len() == most).then(|| [&[READY][..], &seen].concat());
+            return CensusPage { ready, next, ..CensusPage::default() };
+        }
+        let after = (id_of(at).map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let letters =
+            self.order.letters.ids.range(after.clone()).take(if with_dead { most } else { 0 });
+        let mut page: Vec<_> = self.order.live.ids.range(after).take(most).chain(letters).collect();
+        page.sort_unstable();
+        page.truncate(most);
+        let last = page.last().filter(|_| page.len() == most);
+        let next = last.map_or(vec![READY], |(id, _)| [&[BY_ID], id.as_str().as_bytes()].concat());
+        let jobs = page.into_iter().filter_map(|(_, no)| self.counted(*no, clock)).collect();
+        CensusPage { jobs, next: Some(next), ..CensusPage::default() }
+    }
+
+    fn counted(&self, number: JobNo, clock: Clock) -> Option<Counted> {
+        let job = self.jobs.get(number)?;
+        let time_ms = match job.state {
+            JobState::Ready { .. } | JobState::Leased { .. } => 0,
+            JobState::Delayed { due_ms, .. } => clock.due_ms(due_ms),
+            JobState::Waiting => u64::MAX,
+            JobState::Dead { since_ms, .. } => since_ms,
+        };
+        let (state, group) = (job.state.state(), job.group().map(|(group, _)| group.clone()));
+        Some(Counted {
+            key: key_of(&job.id),
+            number,
+            state,
+            priority: job.priority,
+            time_ms,
+            group,
+        })
+    }
+
+    pub(super) fn fetch(&self, time: (u64, Clock), keys: &[JobKey]) -> Fetched {
+        let (mut jobs, mut bytes) = (Vec::new(), 0);
+        for JobKey(key) in keys.iter().take(SCAN_PAGE) {
+            let job = id_of(key).and_then(|id| self.job(&id)).map(|job| {
+                let standing = match job.extra.as_deref() {
+                    Some(extra) if extra.has_begun => Standing::Begun,
+                    Some(extra) if extra.place != Place::Outside => Standing::Joined,
+                    Some(_) | None => Standing::Outside,
+                };
+                let (details, is_superseded) = (job.details(time, true), job.is_superseded());
+                Exported { details, standing, is_superseded }
+            });
+            bytes += job.as_ref().map_or(0, |job| job.details.size());
+            jobs.push(job);
+            if bytes >= SCAN_BYTES {
+                break;
+            }
+        }
+        Fetched { now_ms: time.0, jobs }
+    }
+}
