@@ -214,8 +214,7 @@ impl NodeConnection {
             head.take_role();
         }
         if request.spec().since > self.format() {
-            let earlier = request.for_earlier_version();
-            request = earlier.filter(|it| it.spec().since <= self.format()).ok_or_else(|| {
+            request = request.for_format(self.format()).ok_or_else(|| {
                 CallError::Unreadable(format!(
                     "{} runs an earlier version of dsd, which does not know this request",
                     self.greeting().id

@@ -43,6 +43,8 @@
 //! # Source
 //! Visibility timeouts: Amazon SQS. Handler results that ack, retry or archive: asynq, River.
 
+#[doc(hidden)]
+pub mod abandoned;
 mod acks;
 mod batch;
 mod call;

@@ -29,6 +29,14 @@ pub trait ServiceRequest: Clone + Send + Sync {
         None
     }
 
+    /// The latest of its earlier forms that this format has.
+    #[doc(hidden)]
+    fn for_format(&self, format: Format) -> Option<Self> {
+        let mut earlier =
+            std::iter::successors(self.for_earlier_version(), Self::for_earlier_version);
+        earlier.find(|request| request.spec().since <= format)
+    }
+
     /// The same request in today's form, as the rules of nodes expect it.
     #[must_use]
     fn into_current(self) -> Self {

@@ -248,7 +248,7 @@ impl ServiceRequest for QueueRequest {
 
     fn for_earlier_version(&self) -> Option<Self> {
         let Self::Do { queue, command, wait_ms, durability } = self else { return None };
-        let (queue, command) = (queue.clone(), command.for_format(FIRST)?);
+        let (queue, command) = (queue.clone(), command.earlier()?);
         Some(Self::Do { queue, command, wait_ms: *wait_ms, durability: *durability })
     }
 

@@ -68,7 +68,12 @@ pub(super) async fn lookup(
     id: &JobId,
     whole: bool,
 ) -> Result<JobLookup, QueueError> {
-    let seen = read(client, Query::Lookup { queue: queue.clone(), id: id.clone(), whole }).await?;
+    find(client, Query::Lookup { queue: queue.clone(), id: id.clone(), whole }).await
+}
+
+/// Sends a query for one job.
+pub(super) async fn find(client: &Client, query: Query) -> Result<JobLookup, QueueError> {
+    let seen = read(client, query).await?;
     let QueryResult::Lookup(found) = seen else { return Err(unexpected(&seen)) };
     Ok(found)
 }

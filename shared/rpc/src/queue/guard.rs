@@ -424,8 +424,18 @@ impl JobGuard {
     /// # Cancel safety
     /// See [`Self::ack`].
     pub async fn release(self) -> Result<(), QueueError> {
-        let receipts = vec![self.receipt().clone()];
-        self.say(Command::Release { receipts }).await.map(drop)
+        self.release_after(Duration::ZERO).await
+    }
+
+    /// Like [`Self::release`], but the job is delivered again only after `delay`, at most 30 days.
+    ///
+    /// # Errors
+    /// See [`Self::ack`]; and `Incompatible` until the upgrade of the cluster to format 4 is finished.
+    ///
+    /// # Cancel safety
+    /// See [`Self::ack`].
+    pub async fn release_after(self, delay: Duration) -> Result<(), QueueError> {
+        self.say(Command::release(vec![self.receipt().clone()], millis(delay))).await.map(drop)
     }
 
     /// Changes the length of the lease, which starts again now and is renewed as before.
@@ -441,7 +451,7 @@ impl JobGuard {
     }
 }
 
-fn is_too_new(error: &QueueError) -> bool {
+pub(super) fn is_too_new(error: &QueueError) -> bool {
     matches!(error, QueueError::Fault(fault) if fault.code == Code::Incompatible)
 }
 

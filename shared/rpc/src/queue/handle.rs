@@ -4,12 +4,14 @@ use std::time::{Duration, SystemTime};
 
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Command, JobChange, JobEnd, JobId, JobLookup, Outcome, Query, QueryResult, Settings, State,
+    Command, JobChange, JobEnd, JobId, JobLookup, Outcome, Query, QueryResult, Settings,
+    SettingsChange, State,
 };
 use tokio::time::Instant;
 
-use super::call::{CommandOptions, ask, lookup, read, unexpected};
+use super::call::{CommandOptions, ask, find, lookup, read, unexpected};
 use super::error::QueueError;
+use super::guard::is_too_new;
 use super::job::instant_ms;
 use crate::client::Client;
 use crate::dial::millis;
@@ -37,7 +39,7 @@ pub struct Queue {
 /// How a job has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finished {
-    /// It was acknowledged; with its result, if it has one that is still kept.
+    /// It was acknowledged; with its result, if it has one.
     Done(Option<Vec<u8>>),
     /// It was cancelled.
     Cancelled,
@@ -74,7 +76,24 @@ impl Queue {
         Ok(details.and_then(|details| details.settings).unwrap_or_default())
     }
 
-    /// Replaces **all** settings, and creates the queue if necessary.
+    /// Changes some settings, and creates the queue if necessary. Only those that `edit` changes are sent, so what
+    /// others change at the same time stays; except in a cluster whose upgrade to format 4 is not finished.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn update(&self, edit: impl FnOnce(&mut Settings)) -> Result<(), QueueError> {
+        let old = self.settings().await?;
+        let mut new = old;
+        edit(&mut new);
+        match self.ask(Command::Adjust(Box::new(SettingsChange::between(&old, &new)))).await {
+            Ok(Outcome::Set) => Ok(()),
+            Ok(other) => Err(QueueError::of(other)),
+            Err(error) if is_too_new(&error) => self.configure(new).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces **all** settings, and creates the queue if necessary. To change some, use [`update`](Self::update).
     ///
     /// # Errors
     /// See [`Queue`].
@@ -88,7 +107,7 @@ impl Queue {
     /// # Errors
     /// See [`Queue`].
     pub async fn create(&self) -> Result<(), QueueError> {
-        self.configure(self.settings().await?).await
+        self.update(|_| ()).await
     }
 
     /// Forgets the largest fencing token of that name, or of pushes without a name. Returns whether
@@ -115,12 +134,23 @@ impl Queue {
     /// job with its id follows it, this waits for that one. An outage does not end the wait.
     ///
     /// # Errors
-    /// `NoSuchJob`: the queue does not know the job, or has forgotten its end; see
+    /// `NoSuchJob`: the queue does not know the job, or has forgotten its end or its result; see
     /// [`Job::retention`](super::Job::retention). Else see [`Queue`].
     pub async fn wait(&self, id: &str, wait: Duration) -> Result<Option<Finished>, QueueError> {
-        let (id, begun, mut pause) = (JobId::parse(id)?, Instant::now(), LOOK_MIN);
+        self.wait_for(JobId::parse(id)?, 0, wait).await
+    }
+
+    /// The same for one generation; 0: for whichever job has the id.
+    pub(super) async fn wait_for(
+        &self,
+        id: JobId,
+        generation: u64,
+        wait: Duration,
+    ) -> Result<Option<Finished>, QueueError> {
+        let (begun, mut pause) = (Instant::now(), LOOK_MIN);
         loop {
-            let found = lookup(&self.client, &self.name, &id, false).await;
+            let query = Query::awaited(self.name.clone(), id.clone(), generation);
+            let found = find(&self.client, query).await;
             let left = wait.saturating_sub(begun.elapsed());
             match found {
                 Ok(JobLookup::Unknown) => {

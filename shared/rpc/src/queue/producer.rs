@@ -116,15 +116,17 @@ impl Producer {
         } else {
             self.submit(vec![job]).await?.pop()
         };
-        match pushed {
-            Some(pushed) => self.refusal(&pushed).map_or(Ok(pushed), Err),
-            None => Err(QueueError::of(Outcome::Pushed(Vec::new()))),
-        }
+        self.accepted(pushed)
+    }
+
+    fn accepted(&self, pushed: Option<Pushed>) -> Result<Pushed, QueueError> {
+        let pushed = pushed.ok_or_else(|| QueueError::of(Outcome::Pushed(Vec::new())))?;
+        self.refusal(&pushed).map_or(Ok(pushed), Err)
     }
 
     /// Pushes a job, and [waits](Queue::wait) at most `wait` for its end. `None`: it has not ended,
     /// and stays in the queue. Its end is kept for an hour, unless the job or the queue has a
-    /// retention.
+    /// retention. It is the end of this job or of one that has replaced it, even if another has its id by then.
     ///
     /// # Errors
     /// Those of [`Self::push`] and of [`Queue::wait`].
@@ -141,8 +143,15 @@ impl Producer {
         if !job.has_retention() && queue.settings().await?.retention_ms.is_none() {
             job = job.retention(Duration::from_millis(DEFAULT_RETENTION_MS));
         }
-        let pushed = self.push(job).await?;
-        queue.wait(pushed.id.as_str(), wait).await
+        let awaited = |mut jobs: Vec<Submission>| {
+            jobs.pop().map_or(Command::push(jobs), |job| {
+                Command::awaited_push(job.into(), rand::random())
+            })
+        };
+        let (mut pushed, generation) =
+            self.0.call().push(vec![job.into_submission()], awaited).await?;
+        let pushed = self.accepted(pushed.pop())?;
+        queue.wait_for(pushed.id, generation, wait).await
     }
 
     fn refusal(&self, pushed: &Pushed) -> Option<QueueError> {
@@ -247,18 +256,23 @@ impl ListCall for Pushes {
     }
 
     fn send(&self, jobs: Vec<Submission>) -> BoxFuture<'_, Answers<Pushed>> {
-        self.submit(jobs).boxed()
+        async { Ok(self.push(jobs, Command::push).await?.0) }.boxed()
     }
 }
 
 impl Pushes {
-    async fn submit(&self, mut jobs: Vec<Submission>) -> Answers<Pushed> {
+    /// The results, and the generation if the queue has told one.
+    async fn push(
+        &self,
+        mut jobs: Vec<Submission>,
+        command: impl FnOnce(Vec<Submission>) -> Command,
+    ) -> Result<(Vec<Pushed>, u64), QueueError> {
         fill_delays(&mut jobs);
         let ids: Vec<_> =
             jobs.iter().map(|one| (one.job.id.clone(), one.options.if_exists)).collect();
         let options = CommandOptions { durability: self.durability, ..CommandOptions::default() };
-        let asked = ask(&self.client, &self.queue, Command::push(jobs), options).await?;
-        let (outcome, durability) = asked;
+        let (outcome, durability) = ask(&self.client, &self.queue, command(jobs), options).await?;
+        let (outcome, generation) = outcome.with_generation();
         let Outcome::Pushed(states) = outcome else { return Err(QueueError::of(outcome)) };
         if states.len() != ids.len() {
             return Err(QueueError::of(Outcome::Pushed(states)));
@@ -270,7 +284,7 @@ impl Pushes {
             };
             Pushed { id, status, durability }
         };
-        Ok(ids.into_iter().zip(states).map(of).collect())
+        Ok((ids.into_iter().zip(states).map(of).collect(), generation))
     }
 }
 

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::abandoned::{Returned, give_back};
 use super::acks::Acks;
 use super::call::{CommandOptions, ask};
 use super::error::QueueError;
@@ -135,21 +136,30 @@ impl Source {
 
     /// Returns the jobs of an abandoned pop.
     fn give_back(&self, request: u128, runtime: &Handle) {
-        let (client, queue, unheard) =
-            (self.client.clone(), self.queue.clone(), Arc::clone(&self.unheard));
-        unheard.send_modify(|count| *count += 1);
+        let (client, queue) = (self.client.clone(), self.queue.clone());
+        self.unheard.send_modify(|count| *count += 1);
+        let unheard = Unheard(Arc::clone(&self.unheard));
         runtime.spawn(async move {
-            let give_back = Command::GiveBack { request };
-            // If this is not received, the leases end.
-            let given = ask(&client, &queue, give_back.clone(), CommandOptions::default()).await;
-            if matches!(given, Ok((Outcome::Moved(0), _))) {
-                // The pop may still have been in flight; by then, its node knows that nobody waits
-                // for it.
-                tokio::time::sleep(OVERTAKEN).await;
-                drop(ask(&client, &queue, give_back, CommandOptions::default()).await);
-            }
-            unheard.send_modify(|count| *count -= 1);
+            let send = || async {
+                match ask(&client, &queue, Command::abandon(request), CommandOptions::default())
+                    .await
+                {
+                    Ok((Outcome::Moved(jobs), _)) => Returned::Jobs(jobs),
+                    Err(error) if error.is_retryable() => Returned::Unanswered,
+                    Ok(_) | Err(_) => Returned::Refused,
+                }
+            };
+            give_back(send, OVERTAKEN, unheard).await;
         });
+    }
+}
+
+/// Counts as an abandoned pop until it is dropped.
+struct Unheard(Arc<watch::Sender<usize>>);
+
+impl Drop for Unheard {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
     }
 }
 
