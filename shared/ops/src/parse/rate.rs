@@ -20,8 +20,7 @@ pub struct RateLimit(pub Option<Rate>);
 impl RateLimit {
     /// Jobs per second, rounded up; 0: no limit.
     pub fn per_second(self) -> u32 {
-        let whole = |rate: Rate| (u64::from(rate.jobs) * 1_000).div_ceil(rate.per_ms.max(1));
-        u32::try_from(self.0.map_or(0, whole)).unwrap_or(u32::MAX)
+        self.0.map_or(0, Rate::per_second)
     }
 
     /// The rate, unless it is a whole number per second.

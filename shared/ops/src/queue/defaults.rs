@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Settings};
+use dsync_core::queue::{Limits, Settings, SettingsChange};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::job::backoff_from;
-use super::service::{details, execute};
+use super::service::{adjust, details};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::view::{Table, View};
@@ -91,22 +91,25 @@ struct NewDefaults {
 }
 
 impl NewDefaults {
-    /// The defaults that are given, and the current ones for the others.
-    fn merged(&self, now: Settings, unset: &[DefaultArg]) -> Result<Settings> {
-        fn one<T>(given: Option<T>, now: Option<T>, is_unset: bool) -> Result<Option<T>> {
-            match (given, is_unset) {
-                (Some(_), true) => Err(Error::usage("a default is both given and unset")),
-                (None, true) => Ok(None),
-                (given, false) => Ok(given.or(now)),
-            }
+    fn change(&self, unset: &[DefaultArg], creates: bool) -> Result<SettingsChange> {
+        let ms = |time: Option<_>| time.map(human::millis);
+        let is_given = |which: &DefaultArg| match which {
+            DefaultArg::Lease => self.lease.is_some(),
+            DefaultArg::MaxAttempts => self.max_attempts.is_some(),
+            DefaultArg::Backoff => self.backoff.is_some(),
+            DefaultArg::Retention => self.retention.is_some(),
+        };
+        if unset.iter().any(is_given) {
+            return Err(Error::usage("a default is both given and unset"));
         }
-        let (ms, is) = (|time: Option<_>| time.map(human::millis), |which| unset.contains(&which));
-        Ok(Settings {
-            lease_ms: one(ms(self.lease), now.lease_ms, is(DefaultArg::Lease))?,
-            max_attempts: one(self.max_attempts, now.max_attempts, is(DefaultArg::MaxAttempts))?,
-            backoff: one(self.backoff.map(backoff_from), now.backoff, is(DefaultArg::Backoff))?,
-            retention_ms: one(ms(self.retention), now.retention_ms, is(DefaultArg::Retention))?,
-            ..now
+        let changes = |which| is_given(&which) || unset.contains(&which);
+        Ok(SettingsChange {
+            creates,
+            lease_ms: changes(DefaultArg::Lease).then(|| ms(self.lease)),
+            max_attempts: changes(DefaultArg::MaxAttempts).then_some(self.max_attempts),
+            backoff: changes(DefaultArg::Backoff).then(|| self.backoff.map(backoff_from)),
+            retention_ms: changes(DefaultArg::Retention).then(|| ms(self.retention)),
+            ..SettingsChange::default()
         })
     }
 
@@ -118,16 +121,12 @@ impl NewDefaults {
     ) -> Result<QueueDefaults> {
         let found = details(backend, &self.queue).await?;
         let now = found.as_ref().and_then(|found| found.settings);
-        let mut settings = self.merged(now.unwrap_or_default(), unset)?;
-        // Only a queue with settings stays while it is empty.
-        let changes = settings != now.unwrap_or_default() || creates && now.is_none();
+        let (change, mut settings) = (self.change(unset, creates)?, now.unwrap_or_default());
+        let changes = change.settings(now) != now;
         if changes {
-            execute(backend, &self.queue, Command::Configure { settings }).await?.set()?;
-            if backend.has_chosen_id() {
-                // A queue that knows the request id has changed nothing.
-                let found = details(backend, &self.queue).await.map_err(Error::done)?;
-                settings = found.and_then(|found| found.settings).unwrap_or_default();
-            }
+            adjust(backend, &self.queue, change, (&Limits::default(), now)).await?;
+            let found = details(backend, &self.queue).await.map_err(Error::done)?;
+            settings = found.and_then(|found| found.settings).unwrap_or_default();
         } else if found.is_none() {
             backend.note(&format!("there is no queue {}", self.queue));
         }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use dsync::api::Durability;
 use dsync_core::name::Name;
-use dsync_core::queue::{Backoff, Command, IfExists, JobId, LONG_DELAY_MAX_MS, Submission, check};
+use dsync_core::queue::{
+    Backoff, Command, IfExists, JobId, LONG_DELAY_MAX_MS, PushItem, Submission, check,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -25,8 +27,8 @@ pub fn blank() -> Submission {
 }
 
 /// The job, if it meets all rules that do not depend on a queue.
-pub(super) fn checked(job: Submission) -> Result<Submission> {
-    check(&Command::push(vec![job.clone()])).map_err(Error::unsent)?;
+pub(super) fn checked(job: PushItem) -> Result<PushItem> {
+    check(&Command::push_items(vec![job.clone()])).map_err(Error::unsent)?;
     Ok(job)
 }
 

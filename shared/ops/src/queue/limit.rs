@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Limits, Overflow, Rate, Settings};
+use dsync_core::queue::{Limits, Overflow, Rate, Settings, SettingsChange};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{details, execute, find, if_supported};
+use super::service::{adjust, details, find, if_supported};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::parse::RateLimit;
@@ -36,7 +36,7 @@ pub struct Limit {
     /// Maximum number of jobs leased at the same time; 0: no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
     max_in_flight: Option<u32>,
-    /// Maximum number of jobs of one group that are ready, leased or wait for a retry; 0: no limit
+    /// Maximum number of jobs of one group that run, or wait for a retry, at the same time; 0: no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
     max_per_group: Option<u32>,
     /// Maximum deliveries, on average: 50 or 0.5 per second, 100/m or 1/10s; 0: no limit
@@ -55,35 +55,27 @@ pub struct Limit {
 enum OverflowArg {
     /// It is refused
     Reject,
-    /// The oldest ready job of the lowest priority goes to the dead letters
+    /// The oldest job of the lowest priority that is ready, or waits for its group, goes to the dead letters
     DropOldest,
 }
 
 word_parameters!(OverflowArg);
 
 impl Limit {
-    /// The limits that are given, and the current ones for the others.
-    fn merged(&self, now: &Limits) -> Limits {
-        let overflow = match self.overflow {
-            Some(OverflowArg::Reject) => Overflow::Reject,
-            Some(OverflowArg::DropOldest) => Overflow::DropOldest,
-            None => now.overflow,
-        };
-        let rate = self.rate.map(RateLimit::per_second);
-        Limits {
-            max_jobs: self.max_jobs.unwrap_or(now.max_jobs),
-            overflow,
-            max_in_flight: self.max_in_flight.unwrap_or(now.max_in_flight),
-            rate_per_s: rate.unwrap_or(now.rate_per_s),
-            burst: self.burst.unwrap_or_else(|| now.burst_with(rate)),
-            dedup_ms: self.dedup.map_or(now.dedup_ms, human::millis),
+    fn change(&self) -> SettingsChange {
+        SettingsChange {
+            max_jobs: self.max_jobs,
+            overflow: self.overflow.map(|how| match how {
+                OverflowArg::Reject => Overflow::Reject,
+                OverflowArg::DropOldest => Overflow::DropOldest,
+            }),
+            max_in_flight: self.max_in_flight,
+            rate: self.rate.map(|rate| (rate.per_second(), rate.fraction())),
+            burst: self.burst,
+            dedup_ms: self.dedup.map(human::millis),
+            max_per_group: self.max_per_group,
+            ..SettingsChange::default()
         }
-    }
-
-    /// The same for the limits that are among the settings.
-    fn merged_settings(&self, now: Settings) -> Settings {
-        let max_per_group = self.max_per_group.unwrap_or(now.max_per_group);
-        Settings { max_per_group, rate: self.rate.map_or(now.rate, RateLimit::fraction), ..now }
     }
 }
 
@@ -92,30 +84,13 @@ impl Operation for Limit {
     type Answer = QueueLimits;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
-        let (queue, none) = (&self.queue, Settings::default());
-        let (now, settings_now) = current(backend, queue).await?;
-        let (limits, settings) =
-            (self.merged(&now), self.merged_settings(settings_now.unwrap_or(none)));
-        let configures = settings != settings_now.unwrap_or(none);
-        if configures && settings_now.is_none() {
-            // Its error says why, before anything is changed.
-            details(backend, queue).await?;
+        let (queue, change) = (&self.queue, self.change());
+        let (mut limits, mut settings) = current(backend, queue).await?;
+        if change.limits(&limits) != limits || change.settings(settings) != settings {
+            adjust(backend, queue, change, (&limits, settings)).await?;
+            (limits, settings) = current(backend, queue).await.map_err(Error::done)?;
         }
-        let limits_change = limits != now;
-        // First, because a change of the whole rate removes a fraction.
-        if limits_change {
-            execute(backend, queue, Command::Limit { limits: limits.clone() }).await?.set()?;
-        }
-        if configures {
-            let reply = execute(backend, queue, Command::Configure { settings }).await;
-            reply.map_err(|error| if limits_change { error.done() } else { error })?.set()?;
-        }
-        if (limits_change || configures) && backend.has_chosen_id() {
-            // A queue that knows the request id has changed nothing.
-            let (limits, settings) = current(backend, queue).await.map_err(Error::done)?;
-            return Ok(QueueLimits::of(queue, &limits, settings.as_ref()));
-        }
-        Ok(QueueLimits::of(queue, &limits, settings_now.map(|_| &settings)))
+        Ok(QueueLimits::of(queue, &limits, settings.as_ref()))
     }
 }
 
@@ -154,7 +129,7 @@ pub(super) struct LimitFields {
 /// The limits that `limit` and `show` add.
 #[derive(Debug, Serialize, JsonSchema)]
 struct FurtherLimits {
-    /// Maximum number of jobs of one group that are ready, leased or wait for a retry.
+    /// Maximum number of jobs of one group that run, or wait for a retry, at the same time.
     max_per_group: u32,
     /// The exact rate, such as `50/s` or `1/10s`.
     rate: Option<String>,
@@ -238,6 +213,6 @@ mod tests {
         let given = Given::of_request(Limit::specs(), "q".to_owned(), query, b"").unwrap();
         let now = Limits { max_jobs: 5, rate_per_s: 7, dedup_ms: 9, ..Limits::default() };
         let wanted = Limits { max_jobs: 0, overflow: Overflow::DropOldest, ..now };
-        assert_eq!(Limit::read(&given).unwrap().merged(&now), wanted);
+        assert_eq!(Limit::read(&given).unwrap().change().limits(&now), wanted);
     }
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobDetails, JobId, JobView, Query, QueryResult, Receipt, State};
+use dsync_core::queue::{
+    GROUP_HEADER, JobDetails, JobId, JobView, Query, QueryResult, Receipt, State,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -48,7 +50,7 @@ pub struct Peek {
 pub(super) enum StateArg {
     /// Ready to be delivered
     Ready,
-    /// Not due yet, or waiting to be retried
+    /// Not due yet, or waiting for a retry or for its group
     Delayed,
     /// Delivered, and leased to a consumer
     Leased,
@@ -207,6 +209,9 @@ pub(super) struct JobFacts {
     /// If it is delayed: time until it is due.
     #[serde(skip_serializing_if = "Option::is_none")]
     due_ms: Option<u64>,
+    /// If it is delayed, for what: its `time`, or a place in its `group`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<&'static str>,
     /// If it is leased: time until the lease ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_in_ms: Option<u64>,
@@ -235,10 +240,15 @@ pub(super) struct JobFacts {
     payload: Payload,
 }
 
+fn waits_for(job: &JobView, is_for_group: bool) -> Option<&'static str> {
+    (job.state == State::Delayed).then_some(if is_for_group { "group" } else { "time" })
+}
+
 impl JobFacts {
     pub(super) fn detailed(job: &JobDetails) -> Self {
         let receipt = job.token.map(|token| Receipt { id: job.view.id.clone(), token }.to_string());
-        Self { receipt, leased_for_ms: job.leased_for_ms, ..Self::of(&job.view) }
+        let waits_for = waits_for(&job.view, job.waits_for_group);
+        Self { receipt, leased_for_ms: job.leased_for_ms, waits_for, ..Self::of(&job.view) }
     }
 
     /// The cause of a dead letter, with its last error.
@@ -282,6 +292,11 @@ impl JobFacts {
             attempts: job.attempts,
             max_attempts: job.max_attempts,
             age_ms: job.age_ms,
+            // A delayed job that is due waits for nothing else.
+            waits_for: waits_for(
+                job,
+                job.time_ms == 0 && job.headers.iter().any(|(name, _)| name == GROUP_HEADER),
+            ),
             due_ms: time_if(State::Delayed),
             expires_in_ms: time_if(State::Leased),
             died_ms_ago: time_if(State::Dead),

@@ -6,12 +6,12 @@ use clap::Args;
 use dsync::api::Durability;
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Command, DEFAULT_RETENTION_MS, IfExists, JobId, Outcome, Pushed, Submission,
+    Command, DEFAULT_RETENTION_MS, IfExists, JobId, Outcome, PushItem, Pushed,
 };
 
 use super::fence::FenceFlags;
 use super::job::{DurabilityArg, JobFields, blank};
-use super::jobs::until_ended;
+use super::jobs::{Generation, until_ended};
 use super::pushed::{QueuePush, QueuePushList, SentJob, durability_not_reached};
 use super::reader::{JobText, read_job};
 use super::repetition;
@@ -70,8 +70,8 @@ impl Operation for Push {
             new.options.retention_ms = retention_for_a_wait(backend, &queue).await?;
         }
         let (sent, wanted) = (SentJob::of(&new), fields.durability.map(Into::into));
-        let Pushes { mut pushed, reached, mistaken } =
-            push(backend, &queue, vec![new], wanted).await?;
+        let Pushes { mut pushed, reached, mistaken, generation } =
+            push(backend, &queue, (vec![new.into()], wait.is_some()), wanted).await?;
         if !mistaken.is_empty() {
             return Err(id_reused(queue.as_str()));
         }
@@ -82,11 +82,15 @@ impl Operation for Push {
         let mut answer = QueuePush::of(&queue, &sent.id, &pushed, reached);
         answer.shortfall = durability_not_reached(wanted, reached, "the job is", request_id);
         answer.note = sent.note(&pushed).inspect(|note| backend.note(note));
+        answer.generation = generation.map(|generation| generation.to_string());
         if let Some(wait) = wait {
-            let job = until_ended(backend, &queue, &sent.id, wait).await.map_err(|mut error| {
-                error.fault.message = format!("job {} is pushed; {}", sent.id, error.fault.message);
-                error.of_request(request_id).done()
-            })?;
+            let job = until_ended(backend, &queue, (&sent.id, generation), wait).await.map_err(
+                |mut error| {
+                    error.fault.message =
+                        format!("job {} is pushed; {}", sent.id, error.fault.message);
+                    error.of_request(request_id).done()
+                },
+            )?;
             answer.job = Some(Box::new(job));
         }
         Ok(answer)
@@ -112,6 +116,8 @@ pub struct PushBatch {
     fence: FenceFlags,
     /// Wait until the push is this durable; the answer says what was reached
     durability: Option<DurabilityArg>,
+    /// The caller will wait for the end of the job, which must be the only one: its item has a generation for job-wait
+    awaited: bool,
 }
 
 impl Operation for PushBatch {
@@ -128,14 +134,17 @@ impl Operation for PushBatch {
             })
         };
         let jobs = self.jobs.iter().zip(0..).map(read).collect::<Result<Vec<_>>>()?;
-        let sent: Vec<_> = jobs.iter().map(SentJob::of).collect();
+        let sent: Vec<_> = jobs.iter().map(|item| SentJob::of(&item.submission)).collect();
         let wanted = self.durability.map(Into::into);
-        let Pushes { mut pushed, reached, mistaken } =
-            push(backend, &self.queue, jobs, wanted).await?;
+        let Pushes { mut pushed, reached, mistaken, generation } =
+            push(backend, &self.queue, (jobs, self.awaited), wanted).await?;
         for (_, one) in pushed.iter_mut().enumerate().filter(|(at, _)| mistaken.contains(at)) {
             *one = Pushed::Refused("the request id was already used for another job".to_owned());
         }
         let mut list = QueuePushList::of(&self.queue, &sent, &pushed, reached);
+        if let Some(item) = list.items.first_mut() {
+            item.push.generation = generation.map(|generation| generation.to_string());
+        }
         if mistaken.is_empty() {
             return Ok(list);
         }
@@ -153,22 +162,30 @@ struct Pushes {
     reached: Durability,
     /// The indexes of the duplicates that are none: the request id was used for other jobs.
     mistaken: Vec<usize>,
+    /// What to wait for, if that was asked and the nodes can tell.
+    generation: Option<Generation>,
 }
 
 async fn push(
     backend: &dyn Backend,
     queue: &Name,
-    jobs: Vec<Submission>,
+    (jobs, is_awaited): (Vec<PushItem>, bool),
     durability: Option<Durability>,
 ) -> Result<Pushes> {
     let named_by_request = repetition::named_by_request(backend, &jobs);
-    let (count, command) = (jobs.len(), Command::push(jobs));
+    let count = jobs.len();
+    let command = match jobs.as_slice() {
+        _ if !is_awaited => Command::push_items(jobs),
+        [job] => Command::awaited_push(job.clone(), backend.request_id()),
+        _ => return Err(Error::usage("only a push of one job can be awaited")),
+    };
     let reply = execute_as(backend, queue, command, Call::of(backend), durability).await?;
-    if let Outcome::Pushed(pushed) = reply.outcome
+    if let (Outcome::Pushed(pushed), generation) = reply.outcome.with_generation()
         && pushed.len() == count
     {
         let mistaken = repetition::mistaken(backend, queue, &named_by_request, &pushed).await?;
-        return Ok(Pushes { pushed, reached: reply.durability, mistaken });
+        let generation = (generation > 0).then_some(Generation(generation));
+        return Ok(Pushes { pushed, reached: reply.durability, mistaken, generation });
     }
     Err(Error::unexpected(&reply.served_by))
 }

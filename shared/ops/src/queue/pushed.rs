@@ -113,6 +113,9 @@ pub struct QueuePush {
     /// For people: why the job will not run, although the push has succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<&'static str>,
+    /// If the job is waited for: what job-wait needs to find its end, even after another job has taken its id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<String>,
     /// After a wait: the job when it had ended, or when the wait had.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<Box<QueueJobStatus>>,
@@ -131,7 +134,17 @@ impl QueuePush {
             Pushed::Refused(_) | Pushed::StaleFence(_) => ("refused", None),
         };
         let (queue, id, durability) = (queue.to_string(), id.to_string(), durability.as_str());
-        Self { queue, id, status, durability, state, note: None, job: None, shortfall: None }
+        Self {
+            queue,
+            id,
+            status,
+            durability,
+            state,
+            note: None,
+            generation: None,
+            job: None,
+            shortfall: None,
+        }
     }
 }
 
@@ -193,7 +206,7 @@ impl QueuePushList {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueuePushItem {
     #[serde(flatten)]
-    push: QueuePush,
+    pub(super) push: QueuePush,
     /// Why it was refused.
     error: Option<String>,
     /// If it was refused: `queue_full`, `job_exists`, `stale_fence` or `request_id_reused`.

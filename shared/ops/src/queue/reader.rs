@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use clap::ValueEnum;
 use dsync_core::name::Name;
-use dsync_core::queue::{History, IfExists, JobId, Submission};
+use dsync_core::queue::{History, IfExists, JobId, PushItem, Standing, Submission};
 use serde_json::Value;
 
 use super::job::{Due, IfExistsArg, Properties, checked};
-use crate::parameters::{Base64, Given, Parameter, RawObject, Shape, Verbatim};
+use crate::parameters::{Base64, Given, Parameter, RawObject, Shape, Verbatim, word_parameters};
 use crate::{Error, Parameters, Result, human};
 
 /// One job of a batch
@@ -37,7 +38,24 @@ struct JobObject {
     errors: Vec<String>,
     /// Of an exported dead letter: why it is one
     cause: Option<String>,
+    /// Of an exported job: its time to live after a redrive, if ttl is only what was left
+    redrive_ttl: Option<Duration>,
+    /// Of an exported job: where it stands in its group
+    standing: Option<StandingArg>,
 }
+
+/// Where a job stands in its group.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum StandingArg {
+    /// It joins when it is due
+    Outside,
+    /// It has joined
+    Joined,
+    /// It has been delivered under a limit, so it comes before those that have not
+    Begun,
+}
+
+word_parameters!(StandingArg);
 
 /// A job of a batch, as it is written.
 #[derive(Debug)]
@@ -59,7 +77,7 @@ impl Parameter for JobText {
 /// Reads a job. What it omits is taken from `template`, and a missing id is made of `id_bits`.
 ///
 /// All rules are checked, so that one job cannot make a node refuse a whole batch.
-pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<Submission> {
+pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<PushItem> {
     if !json.trim_start().starts_with('{') {
         return Err(Error::usage("it is not a JSON object"));
     }
@@ -71,7 +89,7 @@ pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<Subm
 }
 
 impl JobObject {
-    fn job(self, mut new: Submission, has_headers: bool, id_bits: u128) -> Result<Submission> {
+    fn job(self, mut new: Submission, has_headers: bool, id_bits: u128) -> Result<PushItem> {
         new.job.payload = match (self.payload, self.payload_base64) {
             // A table with both columns has `null` in one of them.
             (None | Some(Verbatim::Null), Some(Base64(bytes))) => bytes,
@@ -98,7 +116,13 @@ impl JobObject {
         let Self { consumer, attempts, errors, cause, .. } = self;
         let history = History { consumer, attempts: attempts.unwrap_or(0), errors, cause };
         new.options.history = (history != History::default()).then(|| Box::new(history));
-        checked(new)
+        let standing = self.standing.map(|standing| match standing {
+            StandingArg::Outside => Standing::Outside,
+            StandingArg::Joined => Standing::Joined,
+            StandingArg::Begun => Standing::Begun,
+        });
+        let redrive_ttl_ms = self.redrive_ttl.map_or(0, human::millis);
+        checked(PushItem { redrive_ttl_ms, standing, ..new.into() })
     }
 }
 
@@ -122,7 +146,7 @@ mod tests {
             JobFlags::read(&Given::of_request(JobFlags::specs(), String::new(), query, b"")?)?;
         let mut template = flags.template()?;
         (template.options.at_ms, template.options.if_exists) = (Some(7), IfExists::Replace);
-        read_job(line, &template, 0xff)
+        Ok(read_job(line, &template, 0xff)?.submission)
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    GROUP_HEADER, JobId, JobView, Popped, Pushed, Query, QueryResult, State, Submission,
+    GROUP_HEADER, JobId, JobView, Popped, PushItem, Pushed, Query, QueryResult, State, Submission,
     TIMEOUT_HEADER,
 };
 use futures::future::try_join_all;
@@ -17,13 +17,18 @@ const AT_ONCE: usize = 32;
 /// The jobs whose id follows from a request id that the caller chose, each with its index.
 pub(super) fn named_by_request(
     backend: &dyn Backend,
-    jobs: &[Submission],
+    jobs: &[PushItem],
 ) -> Vec<(usize, Submission)> {
     if !backend.has_chosen_id() {
         return Vec::new();
     }
     let ids = (0..).map(|at| JobId::random(backend.request_id().wrapping_add(at)));
-    let named = jobs.iter().zip(ids).enumerate().filter(|(_, (new, id))| new.job.id == *id);
+    let named = jobs
+        .iter()
+        .map(|item| &item.submission)
+        .zip(ids)
+        .enumerate()
+        .filter(|(_, (new, id))| new.job.id == *id);
     named.map(|(at, (job, _))| (at, job.clone())).collect()
 }
 

@@ -3,7 +3,10 @@
 use dsync::api::{Durability, QueueReply, QueueRequest};
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Outcome, Query, QueryResult, QueueDetails, Stats, check};
+use dsync_core::queue::{
+    Command, Limits, Outcome, Query, QueryResult, QueueDetails, Settings, SettingsChange, Stats,
+    check,
+};
 
 use crate::{Backend, Call, Error, Result, Served, human};
 
@@ -61,6 +64,33 @@ pub async fn execute_as(
     };
     let outcome = outcome.into_result().map_err(|fault| Error::from(fault).of_request(call.id))?;
     Ok(CommandReply { outcome, durability, served_by: by })
+}
+
+/// Changes some limits and settings. `now` are those that the queue had a moment ago: only nodes before format 4 need
+/// them, for they take all at once, so that there one of two changes at the same time may be lost.
+pub async fn adjust(
+    backend: &dyn Backend,
+    queue: &Name,
+    change: SettingsChange,
+    now: (&Limits, Option<Settings>),
+) -> Result<()> {
+    let (limits, settings) = (change.limits(now.0), change.settings(now.1));
+    let command = Command::Adjust(Box::new(change));
+    if let Some(reply) = if_supported(execute(backend, queue, command).await)? {
+        return reply.set();
+    }
+    let (limits_change, settings) = (limits != *now.0, settings.filter(|_| settings != now.1));
+    if limits_change && settings.is_some() {
+        // Before format 3 its error says why, before anything is changed.
+        details(backend, queue).await?;
+    }
+    // First, because a change of the whole rate removes a fraction.
+    if limits_change {
+        execute(backend, queue, Command::Limit { limits }).await?.set()?;
+    }
+    let Some(settings) = settings else { return Ok(()) };
+    let reply = execute(backend, queue, Command::Configure { settings }).await;
+    reply.map_err(|error| if limits_change { error.done() } else { error })?.set()
 }
 
 /// The reply to a query.

@@ -143,6 +143,9 @@ pub struct Release {
     /// The deliveries.
     #[command(flatten)]
     of: Receipts,
+    /// Delay before the next delivery, at most 30d [default: none]
+    #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
+    delay: Option<Duration>,
 }
 
 impl Operation for Release {
@@ -150,7 +153,7 @@ impl Operation for Release {
     type Answer = QueueReceiptList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
-        let command = |receipts| Command::Release { receipts };
+        let command = |receipts| Command::release(receipts, self.delay.map_or(0, human::millis));
         self.of.settle(backend, "release", &command).await
     }
 }

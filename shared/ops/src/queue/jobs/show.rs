@@ -1,5 +1,6 @@
 //! `queue job show` and `queue job wait`.
 
+use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
@@ -8,9 +9,11 @@ use dsync_core::name::Name;
 use dsync_core::queue::{JobId, JobLookup, Query, QueryResult};
 use schemars::JsonSchema;
 use serde::Serialize;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{NamedJob, QueueJobStatus};
+use crate::parameters::{Parameter, Shape};
 use crate::queue::service::query;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
@@ -45,6 +48,7 @@ impl Operation for Show {
 /// ended in time.
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue job wait reports march --wait 10m")]
+#[expect(clippy::struct_field_names, reason = "it is the name of the flag")]
 pub struct Wait {
     #[command(flatten)]
     job: NamedJob,
@@ -52,6 +56,35 @@ pub struct Wait {
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse::wait, allow_hyphen_values = true)]
     #[param(about = "Maximum time to wait, at most 20s; the answer has the state of the job then")]
     pub wait: Duration,
+    /// From the answer to a push: wait only for that job, or one that has replaced it [default: whichever has the id]
+    #[arg(skip)]
+    generation: Option<Generation>,
+}
+
+/// Tells the jobs apart that have had one id. It is a text, as some callers cannot hold 64 bits in a number.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::queue) struct Generation(pub(in crate::queue) u64);
+
+impl fmt::Display for Generation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "g{:016x}", self.0)
+    }
+}
+
+impl Parameter for Generation {
+    const SHAPE: Shape = String::SHAPE;
+
+    fn schema() -> Value {
+        String::schema()
+    }
+
+    fn parse(name: &str, value: &Value) -> Result<Self> {
+        let text = String::parse(name, value)?;
+        let number = text.strip_prefix('g').and_then(|hex| u64::from_str_radix(hex, 16).ok());
+        number
+            .map(Self)
+            .ok_or_else(|| Error::usage(format!("{name} is not what a push has answered")))
+    }
 }
 
 impl Operation for Wait {
@@ -59,7 +92,8 @@ impl Operation for Wait {
     type Answer = QueueJobEnd;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobEnd> {
-        let job = until_ended(backend, &self.job.queue, &self.job.id, self.wait).await?;
+        let job = until_ended(backend, &self.job.queue, (&self.job.id, self.generation), self.wait)
+            .await?;
         Ok(QueueJobEnd { job })
     }
 }
@@ -95,13 +129,21 @@ pub(super) async fn status(
     id: &JobId,
     whole: bool,
 ) -> Result<QueueJobStatus> {
+    look_up(backend, (queue, id), Query::Lookup { queue: queue.clone(), id: id.clone(), whole })
+        .await
+}
+
+async fn look_up(
+    backend: &dyn Backend,
+    (queue, id): (&Name, &JobId),
+    lookup: Query,
+) -> Result<QueueJobStatus> {
     let read = |result| if let QueryResult::Lookup(job) = result { Some(job) } else { None };
-    let lookup = Query::Lookup { queue: queue.clone(), id: id.clone(), whole };
     match query(backend, lookup, read).await?.found {
         JobLookup::Present(job) => Ok(QueueJobStatus::present(queue, &job)),
         JobLookup::Ended(end) => Ok(QueueJobStatus::ended(queue, id, end)),
         JobLookup::Unknown => Err(Error::new(Code::NotFound, format!("{queue} has no job {id}"))
-            .hint("it was never pushed, was purged, or ended longer ago than its retention")),
+            .hint("it was never pushed, was purged, or its end and its result are no longer kept")),
     }
 }
 
@@ -109,13 +151,14 @@ pub(super) async fn status(
 pub(in crate::queue) async fn until_ended(
     backend: &dyn Backend,
     queue: &Name,
-    id: &JobId,
+    (id, generation): (&JobId, Option<Generation>),
     wait: Duration,
 ) -> Result<QueueJobStatus> {
     let (until, mut pause) = (Instant::now() + wait, FIRST_PAUSE);
     loop {
         backend.renew_time();
-        let found = status(backend, queue, id, false).await;
+        let lookup = Query::awaited(queue.clone(), id.clone(), generation.map_or(0, |one| one.0));
+        let found = look_up(backend, (queue, id), lookup).await;
         let goes_on = match &found {
             Ok(job) => !job.has_ended(),
             Err(error) => error.fault.retryable,
