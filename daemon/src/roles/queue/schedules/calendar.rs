@@ -6,6 +6,8 @@ use croner::parser::{CronParser, FixedTimeRule};
 use croner::{Cron, Weekday};
 use dsync_core::Code;
 use dsync_core::error::Fault;
+use dsync_core::format::Format;
+use dsync_core::queue::WITH_GENERATIONS;
 use dsync_core::schedule::Timing;
 use jiff::Timestamp;
 use jiff::civil::{Date, date};
@@ -37,11 +39,8 @@ impl Times {
         match timing {
             Timing::Every { interval_ms } => Ok(Self::Every { interval_ms: *interval_ms }),
             Timing::Cron { expression, zone } => {
-                let zone = ZONES.get(zone).map_err(|_| {
-                    Fault::new(Code::InvalidArgument, format!("there is no time zone {zone:?}"))
-                        .hint("use a name such as Europe/Berlin, America/New_York or UTC")
-                })?;
-                let cron = parse(expression)?;
+                let zone = ZONES.get(zone).map_err(|_| no_zone(zone))?;
+                let cron = parse(expression, true)?;
                 Ok(if has_a_date(&cron) { Self::Cron(Box::new(cron), zone) } else { Self::Never })
             }
         }
@@ -63,13 +62,76 @@ impl Times {
     }
 }
 
-fn parse(expression: &str) -> Result<Cron, Fault> {
-    let invalid = |why: String| {
+fn no_zone(zone: &str) -> Fault {
+    Fault::new(Code::InvalidArgument, format!("there is no time zone {zone:?}"))
+        .hint("use a name such as Europe/Berlin, America/New_York or UTC")
+}
+
+/// Checks what only a new schedule must meet: those that are stored go on as they were read.
+pub(super) fn check_new(timing: &Timing, format: Format) -> Result<(), Fault> {
+    let Timing::Cron { expression, zone } = timing else { return Ok(()) };
+    // The library has this name for a zone that it does not know, and takes it for UTC.
+    if zone.eq_ignore_ascii_case("Etc/Unknown") {
+        return Err(no_zone(zone));
+    }
+    if format < WITH_GENERATIONS
+        && parse(expression, false).is_err()
+        && parse(expression, true).is_ok()
+    {
+        let text = "a step without a range, as in 0/5, needs the latest format: finish the upgrade of the queue nodes first";
+        return Err(Fault::new(Code::Incompatible, text).hint("or write the range, as in 0-59/5"));
+    }
+    Ok(())
+}
+
+/// The fields of an expression, and what each may have.
+const FIELDS: [(&str, &str); 5] = [
+    ("minute", "0 to 59"),
+    ("hour", "0 to 23"),
+    ("day of the month", "1 to 31"),
+    ("month", "1 to 12, or jan to dec"),
+    ("day of the week", "0 to 7, or sun to sat"),
+];
+
+/// Names the first field that cannot be read by itself, and says what it may be.
+fn wrong_field(parser: CronParser, fields: &[&str]) -> Option<(String, String)> {
+    fields.iter().zip(FIELDS).enumerate().find_map(|(at, (field, (name, values)))| {
+        let alone: Vec<_> =
+            (0..FIELDS.len()).map(|one| if one == at { *field } else { "*" }).collect();
+        parser.parse(&alone.join(" ")).err()?;
+        let hint = format!(
+            "use {values}; a range goes upward, so write one that wraps as two, as in 22-23,0-6"
+        );
+        Some((format!("its {name} cannot be {field:?}"), hint))
+    })
+}
+
+/// `open_steps`: `N/step` is taken as a range from N to the end of its field.
+fn parse(expression: &str, open_steps: bool) -> Result<Cron, Fault> {
+    let refused = |why: &str, hint: &str| {
         Fault::new(Code::InvalidArgument, format!("{expression:?} is not a cron expression: {why}"))
-            .hint("give minute, hour, day of the month, month and day of the week, as in '0 3 * * 1-5'")
+            .hint(hint.to_owned())
+    };
+    let invalid = |why: String| {
+        refused(
+            &why,
+            "give minute, hour, day of the month, month and day of the week, as in '0 3 * * 1-5'",
+        )
     };
     let fields: Vec<&str> = expression.split_whitespace().collect();
     let (wild_time, wild_day) = match fields.as_slice() {
+        [first, ..] if first.starts_with("CRON_TZ=") || first.starts_with("TZ=") => {
+            return Err(refused(
+                "it names a time zone",
+                "leave that out, and give the zone with --tz",
+            ));
+        }
+        [first, ..] if first.eq_ignore_ascii_case("@every") => {
+            return Err(refused(
+                "it is an interval",
+                "give that with --every, in place of the expression",
+            ));
+        }
         [word] if word.starts_with('@') => (word.eq_ignore_ascii_case("@hourly"), true),
         [minute, hour, day, _, weekday] => {
             let any_wild = |both: [&str; 2]| both.iter().any(|field| field.starts_with('*'));
@@ -80,8 +142,15 @@ fn parse(expression: &str) -> Result<Cron, Fault> {
     // Cron looks only at the first character of a field: for daylight saving, and for whether either
     // of the two days is enough.
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
-    let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
-    parser.parse(expression).map_err(|error| invalid(error.to_string()))
+    let parser = CronParser::builder()
+        .fixed_time_rule(rule)
+        .dom_and_dow(wild_day)
+        .sloppy_ranges(open_steps)
+        .build();
+    parser.parse(expression).map_err(|error| {
+        let field = wrong_field(parser, &fields).filter(|_| fields.len() == FIELDS.len());
+        field.map_or_else(|| invalid(error.to_string()), |(why, hint)| refused(&why, &hint))
+    })
 }
 
 /// In 28 years, every date falls on every day of the week.
@@ -162,6 +231,32 @@ mod tests {
         let is_never = |expression| matches!(times(expression, "UTC").unwrap(), Times::Never);
         assert!(["0 0 30 feb */5", "0 0 31 4,6 *"].into_iter().all(is_never));
         assert!(!["0 0 29 2 */7", "0 0 30 2 1", "0 0 L 2 *", "@yearly"].into_iter().any(is_never));
+    }
+
+    #[test]
+    fn a_step_may_begin_at_a_number_once_all_nodes_can_read_that() {
+        assert_eq!(next("50/5 * * * *", "01-01T00:00"), "01-01T00:50 01-01T00:55 01-01T01:50");
+        let check = |expression: &str, zone: &str, format| {
+            let timing = Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() };
+            check_new(&timing, Format(format)).err().map(|fault| fault.code)
+        };
+        assert_eq!(check("0/5 * * * *", "UTC", 3), Some(Code::Incompatible));
+        assert_eq!([check("0/5 * * * *", "UTC", 4), check("*/5 * * * *", "UTC", 3)], [None; 2]);
+        assert_eq!(check("@daily", "Etc/Unknown", 4), Some(Code::InvalidArgument));
+    }
+
+    #[test]
+    fn a_refusal_names_the_flag_or_the_field() {
+        for (bad, message, hint) in [
+            ("CRON_TZ=Asia/Tokyo 0 6 * * *", "time zone", "--tz"),
+            ("@every 5m", "interval", "--every"),
+            ("0 23-6 * * *", r#"its hour cannot be "23-6""#, "22-23,0-6"),
+            ("0 9 * * Monday", r#"its day of the week cannot be "Monday""#, "sun to sat"),
+        ] {
+            let fault = times(bad, "UTC").unwrap_err();
+            assert!(fault.message.contains(message), "{fault:?}");
+            assert!(fault.hint.is_some_and(|text| text.contains(hint)), "{bad}");
+        }
     }
 
     #[test]

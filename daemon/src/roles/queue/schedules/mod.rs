@@ -1,15 +1,18 @@
 //! Schedules, for every store: reads a record, lets the core decide, and swaps the record. Nodes that
 //! do so at the same time cannot harm each other, for only one swap succeeds.
 
+mod budget;
 pub(super) mod calendar;
 mod requests;
 mod scheduler;
 
 use dsync_core::Code;
 use dsync_core::error::Fault;
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Command, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
+    Command, Fire, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap,
+    StoredSchedule, WITH_GENERATIONS,
 };
 use dsync_core::schedule::Record;
 use tokio::time::Instant;
@@ -39,6 +42,9 @@ pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
         until: Instant,
     ) -> impl Future<Output = Result<QueryResult, Fault>> + Send;
 
+    /// The active format.
+    fn format(&self) -> Format;
+
     /// Checks that the store has room for more data, unless it refuses that by itself.
     fn check_room(&self) -> Result<(), Fault>;
 
@@ -63,14 +69,19 @@ async fn records(
     Ok((items, more))
 }
 
-/// Returns false if the record is not the expected one.
+/// Returns false if the record is not the expected one. `redrive_ttl_ms`: the whole time to live of a late job, or 0.
 async fn swap(
     host: &impl ScheduleHost,
     queue: &Name,
-    swap: ScheduleSwap,
+    (swap, redrive_ttl_ms): (ScheduleSwap, u64),
     until: Instant,
 ) -> Result<bool, Fault> {
-    let (command, wait) = (Command::SwapSchedule(Box::new(swap)), std::time::Duration::ZERO);
+    let (swap, wait) = (Box::new(swap), std::time::Duration::ZERO);
+    let command = if redrive_ttl_ms > 0 && host.format() >= WITH_GENERATIONS {
+        Command::Fire(Fire { swap, redrive_ttl_ms })
+    } else {
+        Command::SwapSchedule(swap)
+    };
     let outcome = host.service().execute_command(queue, (&command, None), wait, until).await?;
     Ok(outcome == Outcome::Swapped(true))
 }

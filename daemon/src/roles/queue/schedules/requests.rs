@@ -10,7 +10,7 @@ use dsync_core::schedule::{
 };
 use tokio::time::Instant;
 
-use super::calendar::{Times, text};
+use super::calendar::{Times, check_new, text};
 use super::{ScheduleHost, decode, encode, records, swap};
 
 /// Executes a request at this node.
@@ -25,6 +25,9 @@ pub(in crate::roles::queue) async fn answer(
 ) -> Result<QueueReply, Fault> {
     if request.spec().needs_disk_space {
         host.check_room()?;
+    }
+    if let ScheduleRequest::Change { change: ScheduleChange::Put(new), .. } = request {
+        check_new(&new.schedule.timing, host.format())?;
     }
     let reply = match request {
         ScheduleRequest::List { after } => {
@@ -78,7 +81,7 @@ async fn try_change(
         if let (ScheduleStatus::Pushed(id), Some(record)) = (&status, &record) {
             wanted.job = Some(record.schedule.job(name, id.clone(), &text(now_ms)));
         }
-        if !swap(host, queue, wanted, until).await? {
+        if !swap(host, queue, (wanted, 0), until).await? {
             return Ok(None);
         }
     }

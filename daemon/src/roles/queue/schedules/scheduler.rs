@@ -1,5 +1,6 @@
 //! Pushes the jobs of schedules when their times have come.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -7,12 +8,14 @@ use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
-use dsync_core::schedule::{Firing, GRACE_MS, Record, retry_ms};
+use dsync_core::schedule::{Firing, GRACE_MS, Record, make_late, retry_ms};
+use dsync_ops::human::millis;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
+use super::budget::{Budget, Share};
 use super::calendar::{Times, text};
 use super::{ScheduleHost, decode, encode, records, swap};
 use crate::task::spawn;
@@ -22,7 +25,9 @@ use crate::telemetry::ScheduleEvent;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of queues that are attended to at the same time.
 const QUEUES_TOGETHER: usize = 32;
-/// Time for one page of the schedules of a queue.
+/// Maximum number of jobs that one schedule pushes before the others have their turn.
+const JOBS_TOGETHER: usize = 50;
+/// Time for one request to the store.
 const ATTEMPT: Duration = Duration::from_secs(5);
 /// Pause of a queue after the store has failed.
 const AGAIN: Duration = Duration::from_millis(500);
@@ -30,6 +35,7 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Attends to the schedules until the future is dropped.
 pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
     let (mut busy, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+    let budget = Budget::default();
     loop {
         let mut pause = POLL_INTERVAL;
         let alarms = host.alarms(QUEUES_TOGETHER);
@@ -40,7 +46,7 @@ pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
                 if at_ms > now_ms {
                     pause = pause.min(Duration::from_millis(at_ms - now_ms));
                 } else if busy.len() < QUEUES_TOGETHER && busy.insert(queue.clone()) {
-                    let task = spawn(attend(host.clone(), queue.clone(), now_ms));
+                    let task = spawn(attend(host.clone(), queue.clone(), now_ms, budget.share()));
                     tasks.push(async move { (task.await, queue) });
                 }
             }
@@ -60,11 +66,12 @@ pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
 }
 
 /// Takes one step with each of the first schedules of a queue that are due.
-async fn attend(host: impl ScheduleHost, queue: Name, now_ms: u64) {
-    let until = Instant::now() + ATTEMPT;
-    let round = Round { host: &host, queue: &queue, now_ms, until };
+async fn attend(host: impl ScheduleHost, queue: Name, now_ms: u64, share: Share) {
+    let begun = Instant::now();
+    let round = Round { host: &host, queue: &queue, now_ms, begun, share };
     let done = async {
-        let (due, _) = records(&host, &queue, ScheduleFilter::DueBy(now_ms), until).await?;
+        let (due, _) =
+            records(&host, &queue, ScheduleFilter::DueBy(now_ms), begun + ATTEMPT).await?;
         let steps = due.into_iter().map(|(name, stored)| round.step(name, stored));
         join_all(steps).await.into_iter().collect::<Result<(), Fault>>()
     };
@@ -78,8 +85,18 @@ async fn attend(host: impl ScheduleHost, queue: Name, now_ms: u64) {
 struct Round<'a, H> {
     host: &'a H,
     queue: &'a Name,
+    /// The time of day when it began.
     now_ms: u64,
-    until: Instant,
+    begun: Instant,
+    share: Share,
+}
+
+/// The calendar of some times, which counts its steps.
+fn counted<'a>(times: &'a Times, steps: &'a Cell<usize>) -> impl Fn(u64) -> Option<u64> + 'a {
+    |ms| {
+        steps.set(steps.get() + 1);
+        times.after(ms)
+    }
 }
 
 impl<H: ScheduleHost> Round<'_, H> {
@@ -96,42 +113,69 @@ impl<H: ScheduleHost> Round<'_, H> {
                 return Ok(());
             }
         };
-        match self.fire(&name, stored.stamp, &record).await {
+        let mut current = (stored.stamp, record);
+        match self.fire(&name, &mut current).await {
             Err(fault) if matches!(fault.code, Code::LimitReached | Code::InvalidArgument) => {
-                self.put_off(&name, stored.stamp, record, &fault.message).await
+                self.put_off(&name, current.0, current.1, &fault.message).await
             }
             fired => fired,
         }
     }
 
-    async fn fire(&self, name: &JobId, stamp: u64, record: &Record) -> Result<(), Fault> {
-        let times = Times::of(&record.schedule.timing)?;
-        let Some(Firing { record: after, time_ms, missed }) =
-            record.fire(self.now_ms, &|ms| times.after(ms))
-        else {
-            return self.swap(name, stamp, encode(record)?).await.map(drop);
+    /// Pushes the jobs that are due, and keeps `current` at the stamp and the record that the store has.
+    async fn fire(&self, name: &JobId, current: &mut (u64, Record)) -> Result<(), Fault> {
+        let first = self.share.spend(|steps| {
+            let times = Times::of(&current.1.schedule.timing)?;
+            let firing = current.1.fire(self.now_ms, &counted(&times, steps));
+            Ok::<_, Fault>((times, firing))
+        });
+        let (times, Some(mut firing)) = first.await? else {
+            return self.swap(name, current.0, encode(&current.1)?).await.map(drop);
         };
-        let (time, mut job) = (time_ms.map(text), None);
-        if let Some(time) = &time {
+        for _ in 0..JOBS_TOGETHER {
+            let Some(stamp) = self.push(name, current.0, &firing).await? else { break };
+            let rest = self.share.spend(|steps| {
+                let calendar = counted(&times, steps);
+                (firing.missed(&calendar), firing.next(self.now_ms, &calendar))
+            });
+            let (missed, next) = rest.await;
+            self.report(name, current.1.next_ms, &firing, missed);
+            *current = (stamp, firing.record);
+            let Some(next) = next else { break };
+            firing = next;
+        }
+        Ok(())
+    }
+
+    /// Takes one step. Returns the new stamp; `None`: the record was changed by someone else.
+    async fn push(&self, name: &JobId, stamp: u64, firing: &Firing) -> Result<Option<u64>, Fault> {
+        let (schedule, mut job) = (&firing.record.schedule, None);
+        if let Some(time_ms) = firing.time_ms {
             self.host.check_room()?;
-            job = Some(after.schedule.job(name, JobId::parse(&format!("{name}@{time}"))?, time));
+            let time = text(time_ms);
+            let job =
+                job.insert(schedule.job(name, JobId::parse(&format!("{name}@{time}"))?, &time));
+            make_late(job, self.now_ms + millis(self.begun.elapsed()) - time_ms);
         }
-        let (expected, new) = (Some(stamp), Some(encode(&after)?));
-        let wanted = ScheduleSwap { name: name.clone(), expected, new, job };
-        if !swap(self.host, self.queue, wanted, self.until).await? {
-            return Ok(());
-        }
+        let whole_ttl_ms = job.as_ref().map_or(0, |_| schedule.job.job.ttl_ms);
+        let new = encode(&firing.record)?;
+        let (expected, stamp) = (Some(stamp), new.stamp);
+        let wanted = ScheduleSwap { name: name.clone(), expected, new: Some(new), job };
+        let until = Instant::now() + ATTEMPT;
+        Ok(swap(self.host, self.queue, (wanted, whole_ttl_ms), until).await?.then_some(stamp))
+    }
+
+    fn report(&self, name: &JobId, since_ms: Option<u64>, firing: &Firing, missed: usize) {
         let (queue, metrics) = (self.queue, &self.host.service().metrics);
         if missed > 0 {
-            let since = record.next_ms.map(text);
+            let since = since_ms.map(text);
             tracing::warn!(%queue, schedule = %name, missed, since, "a schedule has missed times");
             metrics.schedule_times(ScheduleEvent::Missed, missed);
         }
-        if let Some(time) = time {
+        if let Some(time) = firing.time_ms.map(text) {
             tracing::info!(%queue, schedule = %name, time, "a schedule has pushed its job");
             metrics.schedule_times(ScheduleEvent::Fired, 1);
         }
-        Ok(())
     }
 
     /// Notes why a time cannot get its job, and tries again later.
@@ -154,7 +198,7 @@ impl<H: ScheduleHost> Round<'_, H> {
     async fn swap(&self, name: &JobId, stamp: u64, new: StoredSchedule) -> Result<bool, Fault> {
         let wanted =
             ScheduleSwap { name: name.clone(), expected: Some(stamp), new: Some(new), job: None };
-        swap(self.host, self.queue, wanted, self.until).await
+        swap(self.host, self.queue, (wanted, 0), Instant::now() + ATTEMPT).await
     }
 
     fn report_failure(&self, name: &JobId, why: &str) {
