@@ -85,6 +85,8 @@ struct Job<M: Batched> {
     place: (Priority, OrderKey),
     reply: Reply<M>,
     submitted: Instant,
+    /// From then on it is not put into an entry.
+    deadline: Option<Instant>,
     /// Its share of the memory limit, until its entry was answered.
     memory: OwnedSemaphorePermit,
 }
@@ -95,6 +97,9 @@ pub enum NotProposed {
     /// Nothing was done.
     #[error("too many requests wait already")]
     QueueFull,
+    /// Nothing was done.
+    #[error("the deadline of the request has passed")]
+    Late,
     /// The engine's error.
     #[error(transparent)]
     NotDone(#[from] ProposeError),
@@ -106,6 +111,7 @@ impl From<NotProposed> for Fault {
             NotProposed::QueueFull => Self::unavailable(
                 "too many requests are waiting for the quorum; this one was refused",
             ),
+            NotProposed::Late => Self::unavailable("the quorum could not take the request in time"),
             NotProposed::NotDone(error) => fault_of(error),
         }
     }
@@ -170,12 +176,24 @@ impl<M: Batched> Proposer<M> {
     /// # Cancel safety
     /// Dropping the future leaves open whether the request is carried out.
     pub async fn submit(&self, item: M::Item) -> Result<M::Outcome, NotProposed> {
+        self.submit_by(item, None).await
+    }
+
+    /// The same for a request that must not be carried out after a deadline, because nobody would hear of it.
+    ///
+    /// # Errors
+    /// [`NotProposed::Late`] then; else see [`Self::submit`].
+    pub async fn submit_by(
+        &self,
+        item: M::Item,
+        deadline: Option<Instant>,
+    ) -> Result<M::Outcome, NotProposed> {
         let (reply, answer) = oneshot::channel();
         let (size, place) = (M::size(&item), M::place(&item));
         let permits = u32::try_from(size.max(COUNTED_MIN)).unwrap_or(u32::MAX);
         let memory = Arc::clone(place.0.of(&self.memory));
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
-        let job = Job { item, size, place, reply, submitted: Instant::now(), memory };
+        let job = Job { item, size, place, reply, submitted: Instant::now(), deadline, memory };
         self.jobs.try_send(job).map_err(|_| NotProposed::QueueFull)?;
         answer.await.map_err(|_| ProposeError::NotLeader(None))?
     }
@@ -287,6 +305,10 @@ impl<M: Batched> Task<M> {
                 self.lingering.pop_front().or_else(|| self.waiting.pop(Priority::Work))
         {
             self.bytes -= job.size;
+            if job.deadline.is_some_and(|deadline| self.ms(deadline) < now_ms) {
+                drop(job.reply.send(Err(NotProposed::Late)));
+                continue;
+            }
             let since_ms = self.ms(job.submitted);
             if M::is_new_work(&job.item)
                 && !self.backlog.admits(since_ms, job.reply.is_closed(), now_ms)

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use dsync_core::Effect;
+use dsync::queue::abandoned::{self, Returned};
 use dsync_core::name::Name;
 use dsync_core::queue::Command;
+use dsync_core::{Code, Effect};
 use dsync_ops::jobs::{QueueJobEnd, Wait};
 use dsync_ops::queue::service::execute;
 use dsync_ops::queue::{Pop, Push, QueueJobList, QueuePush};
@@ -91,17 +92,18 @@ async fn pop(mut context: Context) -> Result<Reply> {
 
 /// Returns the jobs of a pop whose response did not arrive.
 pub(super) async fn give_back(backend: NodeBackend, queue: Name) {
-    let backend = backend.renewed();
-    for pause in [Duration::ZERO, POP_IN_FLIGHT] {
-        tokio::time::sleep(pause).await;
-        let reply = execute(&backend, &queue, Command::GiveBack { request: backend.id }).await;
+    let send = || async {
+        let backend = backend.clone().renewed();
+        let reply = execute(&backend, &queue, Command::abandon(backend.id)).await;
         match reply.and_then(|reply| reply.moved()) {
-            // The pop may still have been on its way.
-            Ok(0) => {}
-            Ok(_) => return,
+            Ok(jobs) => Returned::Jobs(jobs),
             Err(error) => {
                 tracing::debug!("jobs that nobody received were not returned: {}", error.fault);
+                let may_pass = error.fault.retryable || error.fault.code == Code::Unavailable;
+                let goes_on = may_pass && !backend.node.stop.is_cancelled();
+                if goes_on { Returned::Unanswered } else { Returned::Refused }
             }
         }
-    }
+    };
+    abandoned::give_back(send, POP_IN_FLIGHT, ()).await;
 }

@@ -10,6 +10,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::task::spawn;
 
@@ -21,6 +22,9 @@ pub(super) trait Store: Clone + Send + Sync + 'static {
         queue: Name,
         command: Command,
     ) -> impl Future<Output = Result<Outcome, Fault>> + Send;
+
+    /// Executes a pop. After its deadline it takes no jobs, and says to ask again at once.
+    fn pop(&self, pop: Pop) -> impl Future<Output = Result<Outcome, Fault>> + Send;
 
     /// The error if it has not confirmed a command in time.
     fn late(&self) -> Fault;
@@ -45,6 +49,8 @@ pub(super) struct Pop {
     pub(super) queue: Name,
     pub(super) request: u128,
     pub(super) command: Command,
+    /// When its caller stops waiting.
+    pub(super) deadline: Instant,
 }
 
 impl Pops {
@@ -75,8 +81,9 @@ impl Pops {
 
     async fn run<S: Store>(&self, store: S, pop: Pop) {
         // If the store panics, waiting clients must not wait forever.
-        let asking = PopWaiters { pops: self, key: (pop.queue.clone(), pop.request) };
-        let given = match store.submit(pop.queue.clone(), pop.command).await {
+        let (queue, request) = (pop.queue.clone(), pop.request);
+        let asking = PopWaiters { pops: self, key: (queue.clone(), request) };
+        let given = match store.pop(pop).await {
             Ok(Outcome::Popped(popped)) => Ok(popped),
             Ok(other) => Err(super::not_done(other)),
             Err(fault) => Err(fault),
@@ -92,11 +99,12 @@ impl Pops {
             return;
         }
         tracing::debug!(
-            queue = %pop.queue,
+            %queue,
             "the consumer is gone: its jobs were returned to the queue"
         );
-        // If this fails, the lease ends.
-        drop(store.submit(pop.queue, Command::GiveBack { request: pop.request }).await);
+        // Only once: later, the caller may have got other jobs under this id at another node. Whoever made the id goes
+        // on if this fails.
+        drop(store.submit(queue, Command::GiveBack { request }).await);
     }
 }
 

@@ -61,23 +61,25 @@ impl<S: Store> QueueService<S> {
             };
         };
         let named = named(queue, command, request.map(|_| *pop));
-        let pop = Pop { queue: queue.clone(), request: *pop, command: named };
-        let mut popped = self.pop(&pop, (Instant::now() + wait).min(until), until).await?;
+        let pop = Pop { queue: queue.clone(), request: *pop, command: named, deadline: until };
+        let mut popped = self.pop(&pop, (Instant::now() + wait).min(until)).await?;
         popped.shorten_errors();
         let outcome = Outcome::Popped(popped);
         self.count_command(command, &outcome);
         Ok(outcome)
     }
 
-    async fn pop(&self, pop: &Pop, wait_until: Instant, until: Instant) -> Result<Popped, Fault> {
+    async fn pop(&self, pop: &Pop, wait_until: Instant) -> Result<Popped, Fault> {
+        // A step that the deadline cut off would turn an empty answer into an unknown outcome.
+        let last_step = wait_until + (pop.deadline - wait_until) / 2;
         // Join the waiting line before the first attempt, so that a job that arrives in between
         // wakes this pop.
         let turn = self.waiting.join(&pop.queue);
-        let mut popped = self.take(pop, until).await?;
+        let mut popped = self.take(pop).await?;
         loop {
-            if popped.jobs.is_empty() && popped.next_ms == Some(0) && Instant::now() < until {
+            if popped.jobs.is_empty() && popped.next_ms == Some(0) && Instant::now() < last_step {
                 // More was due than one step does: what is there comes with the next one.
-                popped = self.take(pop, until).await?;
+                popped = self.take(pop).await?;
                 continue;
             }
             if !popped.jobs.is_empty() || Instant::now() >= wait_until {
@@ -89,12 +91,13 @@ impl<S: Store> QueueService<S> {
             if tokio::time::timeout_at(wait_until, turn.woken()).await.is_err() {
                 return Ok(popped);
             }
-            popped = self.take(pop, until).await?;
+            popped = self.take(pop).await?;
         }
     }
 
-    async fn take(&self, pop: &Pop, until: Instant) -> Result<Popped, Fault> {
-        match tokio::time::timeout_at(until, self.pops.take(&self.store, pop.clone())).await {
+    async fn take(&self, pop: &Pop) -> Result<Popped, Fault> {
+        match tokio::time::timeout_at(pop.deadline, self.pops.take(&self.store, pop.clone())).await
+        {
             Ok(given) => given,
             Err(_) => Err(self.late()),
         }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use dsync_core::queue::{DEFAULT_LEASE_MS, LEASE_MIN_MS, PAYLOAD_MAX, Settings, Stats};
+use dsync_core::queue::{
+    DEFAULT_LEASE_MS, LEASE_MIN_MS, PAYLOAD_MAX, Settings, SettingsChange, Stats,
+};
 use serde_json::{Value, json};
 
 use super::error::{Error, Kind, Result};
@@ -43,17 +45,18 @@ pub(super) fn size_max(bytes: u32) -> usize {
     usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(PAYLOAD_MAX).min(PAYLOAD_MAX)
 }
 
-/// The settings with these attributes; the others stay as they are.
-pub(super) fn set(mut settings: Settings, attributes: &Attributes) -> Result<Settings> {
+/// The change that sets these attributes.
+pub(super) fn change(attributes: &Attributes) -> Result<SettingsChange> {
+    let mut change = SettingsChange::default();
     for (name, value) in attributes {
         let number = |range| number(name, value, range);
         match name.as_str() {
-            "VisibilityTimeout" => settings.lease_ms = Some(lease_ms(number(VISIBILITY)?)),
-            "DelaySeconds" => settings.sqs.delay_s = number(DELAY)?,
-            "ReceiveMessageWaitTimeSeconds" => settings.sqs.wait_s = number(WAIT)?,
-            "MessageRetentionPeriod" => settings.sqs.ttl_s = number(RETENTION)?,
-            "MaximumMessageSize" => settings.sqs.message_bytes = number(1_024..=1_048_576)?,
-            "RedrivePolicy" => settings.max_attempts = attempts(value)?,
+            "VisibilityTimeout" => change.lease_ms = Some(Some(lease_ms(number(VISIBILITY)?))),
+            "DelaySeconds" => change.sqs_delay_s = Some(number(DELAY)?),
+            "ReceiveMessageWaitTimeSeconds" => change.sqs_wait_s = Some(number(WAIT)?),
+            "MessageRetentionPeriod" => change.sqs_ttl_s = Some(number(RETENTION)?),
+            "MaximumMessageSize" => change.sqs_message_bytes = Some(number(1_024..=1_048_576)?),
+            "RedrivePolicy" => change.max_attempts = Some(attempts(value)?),
             name if !NEVER_SET.contains(&name) => return Err(unknown(name)),
             _ if value.is_empty() || value.eq_ignore_ascii_case("false") => {}
             "FifoQueue" | "ContentBasedDeduplication" => return Err(url::no_fifo()),
@@ -64,7 +67,7 @@ pub(super) fn set(mut settings: Settings, attributes: &Attributes) -> Result<Set
             }
         }
     }
-    Ok(settings)
+    Ok(change)
 }
 
 fn unknown(name: &str) -> Error {

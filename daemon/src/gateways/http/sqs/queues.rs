@@ -1,8 +1,8 @@
 //! The actions on queues as a whole.
 
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Query, QueryResult, Settings, Stats};
-use dsync_ops::queue::service::{details, execute, find, if_supported, query};
+use dsync_core::queue::{Command, Limits, Query, QueryResult, Settings, SettingsChange, Stats};
+use dsync_ops::queue::service::{adjust, details, execute, find, if_supported, query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -55,9 +55,14 @@ async fn settings_of(call: &Call<'_>, queue: &Name) -> Result<Option<Settings>> 
     Ok(found.and_then(|found| found.settings))
 }
 
-async fn configure(call: &Call<'_>, queue: &Name, settings: Settings) -> Result<()> {
+async fn configure(
+    call: &Call<'_>,
+    queue: &Name,
+    change: SettingsChange,
+    now: Option<Settings>,
+) -> Result<()> {
     call.forget_settings();
-    Ok(execute(&call.backend, queue, Command::Configure { settings }).await?.set()?)
+    Ok(adjust(&call.backend, queue, change, (&Limits::default(), now)).await?)
 }
 
 /// If the queue is there as it is asked for, nothing is written: so applications that always begin with this need no admin.
@@ -65,8 +70,8 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let ByName { queue_name, attributes } = call.parameters()?;
     let queue = url::name(&queue_name)?;
     let now = settings_of(call, &queue).await?;
-    let wanted = attributes::set(now.unwrap_or_default(), &attributes.unwrap_or_default())?;
-    if let Some(now) = now {
+    let change = attributes::change(&attributes.unwrap_or_default())?;
+    if let Some((now, wanted)) = now.zip(change.settings(now)) {
         let (has, wants) = (attributes::of_settings(&now), attributes::of_settings(&wanted));
         if let Some(name) = has.keys().chain(wants.keys()).find(|at| has.get(*at) != wants.get(*at))
         {
@@ -74,7 +79,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
             return Err(Kind::QueueExists.because(text));
         }
     } else {
-        configure(call, &queue, wanted).await?;
+        configure(call, &queue, SettingsChange { creates: true, ..change }, None).await?;
     }
     Ok(json!({ "QueueUrl": call.url(&queue) }))
 }
@@ -124,10 +129,10 @@ pub(super) async fn get_attributes(call: &Call<'_>) -> Result<Value> {
 
 pub(super) async fn set_attributes(call: &Call<'_>) -> Result<Value> {
     let (given, Stats { queue, .. }) = named(call).await?;
-    let now = settings_of(call, &queue).await?.unwrap_or_default();
-    let wanted = attributes::set(now, &given.attributes.unwrap_or_default())?;
-    if wanted != now {
-        configure(call, &queue, wanted).await?;
+    let now = settings_of(call, &queue).await?;
+    let change = attributes::change(&given.attributes.unwrap_or_default())?;
+    if change.settings(now) != now {
+        configure(call, &queue, change, now).await?;
     }
     Ok(json!({}))
 }

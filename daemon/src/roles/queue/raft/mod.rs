@@ -17,20 +17,21 @@ use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Audit, Command, Outcome, PARTITIONS, Query, QueryResult, Request, WITH_ONCE, partition_of,
+    Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, WITH_ONCE,
+    partition_of,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::state::QueueState;
-use super::pops::Store;
+use super::pops::{Pop, Store};
 use super::schedules::{self, ScheduleHost as _};
 use super::serve::QueueService;
 use super::time_of_day::TimeOfDay;
 use crate::raft::Engine;
 use crate::roles::leader::{LeaderCall, LeaderClient, fault_of, read_fault};
 pub use crate::roles::proposer::COMMAND_MAX;
-use crate::roles::proposer::Proposer;
+use crate::roles::proposer::{NotProposed, Proposer};
 use crate::task::spawn;
 use crate::telemetry::Metrics;
 
@@ -141,7 +142,10 @@ impl RaftQueues {
         if request.spec().since <= self.engine().format() {
             return Ok(None);
         }
-        request.for_earlier_version().map(Some).ok_or_else(|| super::needs_upgrade(request.spec()))
+        request
+            .for_format(self.engine().format())
+            .map(Some)
+            .ok_or_else(|| super::needs_upgrade(request.spec()))
     }
 
     /// Whether every node can read commands that are executed once.
@@ -250,6 +254,15 @@ impl LeaderCall for QueueCall<'_> {
 impl Store for Proposer<QueueState> {
     async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, Fault> {
         Ok(Self::submit(self, Request { queue, command }).await?)
+    }
+
+    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, Fault> {
+        match self.submit_by(Request { queue, command }, Some(deadline)).await {
+            Err(NotProposed::Late) => {
+                Ok(Outcome::Popped(Popped { next_ms: Some(0), ..Popped::default() }))
+            }
+            done => Ok(done?),
+        }
     }
 
     fn late(&self) -> Fault {

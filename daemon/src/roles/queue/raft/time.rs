@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use dsync_core::error::Fault;
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Query, QueryResult};
 use tokio::time::Instant;
@@ -78,6 +79,10 @@ impl ScheduleHost for RaftQueues {
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         let look = |state: &QueueState| state.machine.query(now, query);
         self.engine().read(within, look).await.map_err(read_fault)
+    }
+
+    fn format(&self) -> Format {
+        self.engine().format()
     }
 
     fn check_room(&self) -> Result<(), Fault> {

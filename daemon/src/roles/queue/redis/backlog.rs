@@ -10,6 +10,7 @@ use dsync_core::queue::redis::Kind;
 use dsync_core::queue::{BATCH_MAX, Command, Outcome};
 use futures::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::Instant;
 
 /// Maximum number of commands in one call. Larger batches are not faster, and delay other clients
 /// of that Redis.
@@ -27,6 +28,8 @@ pub(super) struct Job {
     pub(super) command: Command,
     pub(super) size: usize,
     pub(super) durability: Option<Durability>,
+    /// Of a pop.
+    pub(super) deadline: Option<Instant>,
     pub(super) reply: oneshot::Sender<CommandResult>,
 }
 

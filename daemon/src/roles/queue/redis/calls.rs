@@ -6,6 +6,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::redis::{Call, Calls, Reply, ScriptResult};
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::{Code, Effect};
+use tokio::time::Instant;
 
 use super::dispatch::Inner;
 use crate::store::redis::Written;
@@ -32,10 +33,11 @@ impl Confirmation {
 pub(super) async fn execute_command(
     inner: &Inner,
     queue: &Name,
-    commands: &[Command],
+    (commands, deadline): (&[Command], Option<Instant>),
     wanted: Option<Durability>,
 ) -> Result<(ScriptResult, Confirmation), Fault> {
-    let mut calls = Calls::new(inner.link.format(), queue, commands);
+    let mut calls = Calls::new(inner.link.format(), queue, commands)
+        .with_deadline(deadline.map(|deadline| inner.clocks.at(queue, deadline)));
     let mut confirmation = Confirmation::default();
     loop {
         let (reply, written) = match send(inner, &calls.call(None), wanted).await {
@@ -51,6 +53,7 @@ pub(super) async fn execute_command(
             confirmation.last = written;
         }
         let done = calls.read(reply).map_err(|why| nonsense(&why))?;
+        inner.clocks.hear(queue, done.now_ms);
         if !done.again {
             return Ok((done, confirmation));
         }

@@ -8,17 +8,21 @@ use dsync_core::queue::redis::SETTLED_TOGETHER;
 use dsync_core::queue::{Command, Outcome};
 
 use super::dispatch::Dispatch;
-use crate::roles::queue::pops::Store;
+use crate::roles::queue::pops::{Pop, Store};
 
 impl Store for Dispatch {
     async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, Fault> {
         if let Some(settled) = settle(self, &queue, &command).await? {
             return Ok(settled);
         }
-        if matches!(command, Command::GiveBack { .. }) {
+        if matches!(command, Command::GiveBack { .. } | Command::Abandon(_)) {
             return give_back(self, &queue, &command).await;
         }
         self.submit_durably(&queue, command, None).await.map(|(outcome, _)| outcome)
+    }
+
+    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, Fault> {
+        self.submit_by(&queue, command, (None, Some(deadline))).await.map(|(outcome, _)| outcome)
     }
 
     fn late(&self) -> Fault {

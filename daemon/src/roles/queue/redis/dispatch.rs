@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::alarms::Alarms;
 use super::backlog::{BACKLOG, Backlog, CommandResult, Job, Window, too_many};
 use super::calls::{Confirmation, average, execute_command, stores_large_replies};
+use super::clocks::Clocks;
 use crate::roles::queue::waiting::Waiting;
 use crate::store::redis::{RedisLink, Script};
 use crate::task::spawn;
@@ -59,6 +60,7 @@ pub(super) struct Inner {
     pub(super) metrics: Arc<Metrics>,
     waiting: Waiting,
     pub(super) script: Script,
+    pub(super) clocks: Clocks,
     queues: Mutex<HashMap<Name, mpsc::Sender<DispatchRequest>>>,
     alarms: Mutex<Alarms>,
     window: Window,
@@ -81,7 +83,17 @@ impl Dispatch {
         let script = Script::new(COMMANDS);
         let (queues, alarms) = (Mutex::default(), Mutex::default());
         let window = Window::new(link.is_cluster());
-        let inner = Inner { link, metrics, waiting, script, queues, alarms, window, shared };
+        let inner = Inner {
+            link,
+            metrics,
+            waiting,
+            script,
+            clocks: Clocks::new(),
+            queues,
+            alarms,
+            window,
+            shared,
+        };
         Self { inner: Arc::new(inner) }
     }
 
@@ -95,9 +107,19 @@ impl Dispatch {
         command: Command,
         durability: Option<Durability>,
     ) -> CommandResult {
+        self.submit_by(queue, command, (durability, None)).await
+    }
+
+    /// The same with the deadline of a pop.
+    pub(super) async fn submit_by(
+        &self,
+        queue: &Name,
+        command: Command,
+        (durability, deadline): (Option<Durability>, Option<Instant>),
+    ) -> CommandResult {
         let (reply, answer) = oneshot::channel();
         let size = command.size();
-        self.ask(queue, DispatchRequest::Do(Job { command, size, durability, reply }))?;
+        self.ask(queue, DispatchRequest::Do(Job { command, size, durability, deadline, reply }))?;
         answer.await.unwrap_or_else(|_| Err(Fault::unknown("the command was abandoned")))
     }
 
@@ -359,8 +381,10 @@ impl Task {
 /// Calls the script with these commands and answers each of them. Returns the result of the call.
 async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
     let looked = jobs.is_empty();
+    // The pops that have more time ask again.
+    let deadline = jobs.iter().filter_map(|job| job.deadline).min();
     let (commands, replies) = split(jobs);
-    match execute_command(&inner, &queue, &commands, None).await {
+    match execute_command(&inner, &queue, (&commands, deadline), None).await {
         Ok((mut done, _)) => {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
             let each = average(&outcomes);
@@ -400,7 +424,7 @@ async fn write(
 ) -> (CallResult, Option<Unconfirmed>) {
     let wanted = jobs.first().and_then(|job| job.durability);
     let (commands, replies) = split(jobs);
-    match execute_command(&inner, &queue, &commands, wanted).await {
+    match execute_command(&inner, &queue, (&commands, None), wanted).await {
         Ok((mut done, written)) => {
             let outcomes = std::mem::take(&mut done.outcomes);
             let outcomes = answers(&inner, &commands, outcomes, done.full);

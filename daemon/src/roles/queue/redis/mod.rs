@@ -4,6 +4,7 @@ mod alarms;
 mod backlog;
 mod calls;
 mod chunking;
+mod clocks;
 mod dispatch;
 mod members;
 mod time;
@@ -363,7 +364,7 @@ impl RedisQueues {
         let stays_new = || self.link.auto_upgrades() && self.started.elapsed() > FIRST_RAISE;
         match self.check_format(command.spec()) {
             Err(fault) if fault.code == Code::Incompatible || stays_new() => {
-                command.for_format(Format::FIRST).map(Some).ok_or(fault)
+                command.for_format(self.link.format()).map(Some).ok_or(fault)
             }
             checked => checked.map(|()| None),
         }

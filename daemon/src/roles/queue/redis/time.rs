@@ -6,6 +6,7 @@ use std::time::Duration;
 use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader};
 use dsync_core::Effect;
 use dsync_core::error::Fault;
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{Query, QueryResult, partition_of};
 use dsync_core::schedule::ScheduleRequest;
@@ -96,6 +97,10 @@ impl ScheduleHost for RedisQueues {
         let seen = timeout_at(until, Box::pin(self.read(query))).await;
         let late = || self.link.silent(Fault::unavailable, "did not answer in time");
         seen.unwrap_or_else(|_| Err(late()))
+    }
+
+    fn format(&self) -> Format {
+        self.link.format()
     }
 
     /// The script refuses jobs while Redis is full.
