@@ -34,8 +34,8 @@ const NAMED: usize = 3;
 /// Write a queue as JSON lines, without changing it
 ///
 /// It writes the jobs, limits, defaults and schedules, for `queue import`. Leased jobs are
-/// written as ready ones. Results and fences are left out. If the queue is in use, stop its
-/// producers and pause it first.
+/// written as ready ones. Results and fences are left out. It has every job that
+/// is in the queue from its start to its end; to move a queue, stop its producers and pause it first.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl queue export mails mails.jsonl")]
 #[group(skip)]
@@ -80,7 +80,7 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
         copied = Source::new(ctx, &args.queue, &mut sink).copy(args.dead) => copied,
         signal = signals.next_ending() => Err(interrupted(signal).on_stderr()),
     };
-    let Copied { counts, is_partial, cut, has_changed } = match copied {
+    let Copied { counts, is_partial, cut, has_changed, is_complete } = match copied {
         Ok(copied) => copied,
         Err(failure) => {
             sink.remove();
@@ -97,9 +97,13 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
         );
     }
     if has_changed {
+        let risk = if is_complete {
+            "jobs that came meanwhile may be missing, and some may be done by now"
+        } else {
+            "jobs may be missing or written twice"
+        };
         ctx.out.note(&format!(
-            "warning: {} has changed during the export, so jobs may be missing or written twice; \
-             stop its producers, pause it, and export it again",
+            "warning: {} has changed during the export, so {risk}; to move it, stop its producers, pause it, and export it again",
             args.queue
         ));
     }

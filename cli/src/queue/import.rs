@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Limits, PAYLOAD_MAX};
+use dsync_core::queue::{Command, Limits, PAYLOAD_MAX, SettingsChange};
 use dsync_core::schedule::ScheduleChange;
 use dsync_ops::queue::service::{details, execute_as, if_supported};
 use dsync_ops::queue::{JobFields, cron};
@@ -165,17 +165,22 @@ impl Rest<'_> {
 
     async fn set_limits(&mut self) -> Result<()> {
         if let Some(limits) = self.limits.clone() {
-            self.send(Command::Limit { limits }).await?;
+            // Only this one, for others may have been changed during the import.
+            let change =
+                SettingsChange { max_jobs: Some(limits.max_jobs), ..SettingsChange::default() };
+            if if_supported(self.send(Command::Adjust(Box::new(change))).await)?.is_none() {
+                self.send(Command::Limit { limits }).await?;
+            }
             self.limits = None;
         }
         Ok(())
     }
 
-    async fn send(&self, command: Command) -> Result<()> {
+    async fn send(&self, command: Command) -> dsync_ops::Result<()> {
         self.ctx.renew_time();
         // Under one id, the second `Limit` would be taken for a repetition of the first.
         let call = Call::with_id(random_id());
-        Ok(execute_as(self.ctx, self.queue, command, call, None).await?.set()?)
+        execute_as(self.ctx, self.queue, command, call, None).await?.set()
     }
 }
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 use dsync::api::Durability;
 use dsync_core::Effect;
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, Outcome, Pushed, Submission};
+use dsync_core::queue::{
+    BATCH_BYTES_MAX, BATCH_MAX, Command, Outcome, PushItem, Pushed, Submission,
+};
 use dsync_ops::Call;
 use dsync_ops::queue::service::execute_as;
 use dsync_ops::queue::{JobFields, SentJob, delay_until, durability_not_reached, read_job};
@@ -130,7 +132,7 @@ struct Stream<'a> {
     queue: &'a Name,
     durability: Option<Durability>,
     /// The jobs of the next batch, each with the number of its line.
-    batch: Vec<(u64, Submission)>,
+    batch: Vec<(u64, PushItem)>,
     /// Their size.
     bytes: usize,
     /// The notes that were printed; each is printed only for its first line.
@@ -193,11 +195,12 @@ impl Stream<'_> {
         self.ctx.request_id.wrapping_add(u128::from(number) << 64 | u128::from(hash))
     }
 
-    async fn add(&mut self, job: Submission, number: u64) -> Result<()> {
-        if self.batch.len() == BATCH_MAX || self.bytes + job.size() > BATCH_BYTES_MAX {
+    async fn add(&mut self, job: PushItem, number: u64) -> Result<()> {
+        let size = job.submission.size();
+        if self.batch.len() == BATCH_MAX || self.bytes + size > BATCH_BYTES_MAX {
             self.flush().await?;
         }
-        self.bytes += job.size();
+        self.bytes += size;
         self.batch.push((number, job));
         Ok(())
     }
@@ -208,18 +211,19 @@ impl Stream<'_> {
         let Some(first) = numbers.first() else { return Ok(()) };
         // With one reading of the clock, jobs for one instant keep their order on nodes that know only delays.
         let mut delays = BTreeMap::new();
-        for Submission { job, options } in &mut jobs {
+        for PushItem { submission: Submission { job, options }, .. } in &mut jobs {
             if let Some(at_ms) = options.at_ms {
                 job.delay_ms = *delays.entry(at_ms).or_insert_with(|| delay_until(at_ms));
             }
         }
-        let sent: Vec<_> = jobs.iter().map(SentJob::of).collect();
+        let sent: Vec<_> = jobs.iter().map(|item| SentJob::of(&item.submission)).collect();
         self.ctx.renew_time();
         self.under_way = true;
         // Equal batches are different requests: the ids in them may be free again.
         let call = Call::with_id(self.ctx.request_id.wrapping_add(u128::from(*first)).max(1));
         let pushed =
-            execute_as(self.ctx, self.queue, Command::push(jobs), call, self.durability).await;
+            execute_as(self.ctx, self.queue, Command::push_items(jobs), call, self.durability)
+                .await;
         self.under_way = false;
         let done = pushed.map_err(|mut error| {
             // The id of the whole run is the one to repeat it with.

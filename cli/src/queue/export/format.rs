@@ -4,8 +4,8 @@
 //! job has the fields that `queue push --jsonl` reads. Each other line is an object with one field.
 
 use dsync_core::queue::{
-    Backoff, GROUP_HEADER, History, IfExists, JobDetails, JobId, JobOptions, JobView, Limits,
-    NewJob, Overflow, Rate, Settings, SqsSettings, State, Submission, TIMEOUT_HEADER,
+    Backoff, GROUP_HEADER, IfExists, JobId, Limits, Overflow, PushItem, Rate, Settings,
+    SqsSettings, Standing, Submission, TIMEOUT_HEADER,
 };
 use dsync_core::schedule::{Missed, NewSchedule, Schedule, ScheduleView, Timing};
 use dsync_ops::documents::text_or_base64;
@@ -178,55 +178,27 @@ impl ScheduleLine {
         let missed = missed.ok_or("missed must be run-once, skip or all")?;
         let job = read_job(&Value::Object(self.job).to_string(), &blank(), 0)
             .map_err(|error| error.into_fault().message)?;
-        let schedule = Schedule { timing, missed, job };
+        let schedule = Schedule { timing, missed, job: job.submission };
         let Self { paused, next_ms, last_ms, .. } = self;
         Ok((name, NewSchedule { schedule, is_paused: Some(paused), next_ms, last_ms }))
     }
 }
 
-/// The push that brings a job back, as far as a peek shows it.
-pub(crate) fn of_view(view: JobView) -> Submission {
-    let JobView { id, payload, priority, max_attempts, headers, state, .. } = view;
-    // A running delivery has not failed, and its consumer cannot report to another queue.
-    let attempts = view.attempts.saturating_sub(u32::from(state == State::Leased));
-    let history =
-        History { consumer: view.consumer, attempts, errors: view.errors, cause: view.cause };
-    let history = (history != History::default()).then(|| Box::new(history));
-    let delay_ms = if state == State::Delayed { view.time_ms } else { 0 };
-    let blank = blank();
-    Submission {
-        job: NewJob { id, payload, priority, delay_ms, max_attempts, headers, ..blank.job },
-        options: JobOptions { default_attempts: false, history, ..blank.options },
-    }
-}
-
-/// The push that brings a job back.
-pub(crate) fn of_details(details: JobDetails) -> Submission {
-    let ttl_ms = match details.ttl_left_ms {
-        // A redrive begins it anew.
-        _ if details.view.state == State::Dead => details.ttl_ms,
-        // 0 would mean that it has none.
-        Some(left) => left.max(1),
-        None => 0,
-    };
-    let JobDetails { view, backoff, at_ms, group, timeout_ms, retention_ms, .. } = details;
-    let Submission { job, options } = of_view(view);
-    Submission {
-        job: NewJob { backoff, ttl_ms, ..job },
-        options: JobOptions {
-            default_backoff: false,
-            at_ms,
-            group,
-            timeout_ms,
-            retention_ms,
-            ..options
-        },
-    }
-}
-
 /// A job as a line.
-pub(crate) fn job_line(job: &Submission) -> String {
-    format!("{}\n", Value::Object(fields(job)))
+pub(crate) fn job_line(item: &PushItem) -> String {
+    let mut all = fields(&item.submission);
+    if item.redrive_ttl_ms > 0 {
+        all.insert("redrive_ttl_ms".to_owned(), item.redrive_ttl_ms.into());
+    }
+    if let Some(standing) = item.standing {
+        let word = match standing {
+            Standing::Outside => "outside",
+            Standing::Joined => "joined",
+            Standing::Begun => "begun",
+        };
+        all.insert("standing".to_owned(), word.into());
+    }
+    format!("{}\n", Value::Object(all))
 }
 
 fn fields(Submission { job, options }: &Submission) -> Map<String, Value> {

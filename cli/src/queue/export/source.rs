@@ -1,8 +1,10 @@
 //! Reads a queue page by page, and passes on its lines.
 
 use dsync_core::name::Name;
+use dsync_core::queue::export::{self, Census, FETCH_MAX, JobKey};
 use dsync_core::queue::{
-    IfExists, JobDetails, JobId, Limits, Query, QueryResult, State, Stats, Submission, Totals,
+    IfExists, JobDetails, JobId, Limits, PushItem, Query, QueryResult, State, Stats, Submission,
+    Totals,
 };
 use dsync_ops::queue::service::{details, get, if_supported, query};
 use dsync_ops::queue::{Peek, cron, is_truncated};
@@ -25,6 +27,8 @@ pub(super) struct Copied {
     /// The jobs that were left out, because a peek shows only the start of their payloads.
     pub(super) cut: Vec<JobId>,
     pub(super) has_changed: bool,
+    /// It has each job once that was there all the time, whatever has changed.
+    pub(super) is_complete: bool,
 }
 
 /// One export.
@@ -49,21 +53,24 @@ impl<'a> Source<'a> {
         let before = get(ctx, queue).await?.found;
         let details = if_supported(details(ctx, queue).await)?;
         self.copied.is_partial = details.is_none();
+        let settings = details.flatten().and_then(|details| details.settings);
         let head = Head {
             version: VERSION,
             queue: queue.to_string(),
             paused: before.paused.clone(),
             limits: (before.limits != Limits::default()).then(|| before.limits.clone().into()),
-            settings: details.flatten().and_then(|details| details.settings).map(Into::into),
+            settings: settings.map(Into::into),
         };
         self.sink.write(ctx, &Line::Export(head).text())?;
         if self.copied.is_partial {
             self.peek_at_all(with_dead).await?;
         } else {
-            // In this order, the jobs that have the places of their groups get them again.
-            let states = [State::Leased, State::Ready, State::Delayed];
-            for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
-                self.scan(state).await?;
+            if let Some(keys) = if_supported(self.census(with_dead).await)? {
+                self.copied.is_complete = true;
+                let is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
+                self.fetch(&keys, with_dead, is_limited).await?;
+            } else {
+                self.scan_all(with_dead).await?;
             }
             self.schedules().await?;
         }
@@ -71,6 +78,82 @@ impl<'a> Source<'a> {
         self.copied.has_changed = changes(&get(ctx, queue).await?.found) != changes(&before);
         self.sink.write(ctx, &Line::End(self.copied.counts).text())?;
         Ok(self.copied)
+    }
+
+    /// All jobs, in the order of the file.
+    async fn census(&self, with_dead: bool) -> dsync_ops::Result<Vec<JobKey>> {
+        let read = |result| if let QueryResult::Census(page) = result { Some(page) } else { None };
+        let mut census = Census::new(self.queue.clone(), with_dead);
+        while let Some(next) = census.query() {
+            self.ctx.renew_time();
+            census.read(query(self.ctx, next, read).await?.found)?;
+        }
+        Ok(census.keys())
+    }
+
+    /// Writes those of the jobs that are still there, as they are now.
+    async fn fetch(
+        &mut self,
+        mut keys: &[JobKey],
+        with_dead: bool,
+        is_limited: bool,
+    ) -> Result<()> {
+        let read = |result| {
+            let QueryResult::Fetched(page) = result else { return None };
+            (!page.jobs.is_empty()).then_some(page)
+        };
+        let (mut begun_ms, mut last) = (None, Vec::new());
+        while !keys.is_empty() {
+            self.ctx.renew_time();
+            let some = keys.iter().take(FETCH_MAX).cloned().collect();
+            let page =
+                query(self.ctx, Query::Fetch { queue: self.queue.clone(), keys: some }, read)
+                    .await?
+                    .found;
+            let elapsed_ms = page.now_ms.saturating_sub(*begun_ms.get_or_insert(page.now_ms));
+            for job in page.jobs {
+                if let Some(job) =
+                    job.filter(|job| with_dead || job.details.view.state != State::Dead)
+                {
+                    let next = self.successor(&job.details, job.is_leaving()).await?;
+                    if job.details.has_successor && next.is_none() {
+                        // That one has taken its place since, so the id is fetched again.
+                        break;
+                    }
+                    if job.is_leaving() {
+                        last.extend(next);
+                    } else {
+                        self.write(&job.into_item(elapsed_ms, is_limited))?;
+                        next.map_or(Ok(()), |next| self.write(&next))?;
+                    }
+                }
+                keys = keys.get(1..).unwrap_or_default();
+            }
+        }
+        last.iter().try_for_each(|item| self.write(item))
+    }
+
+    /// The job that follows another one, which is left out if it `is_leaving`.
+    async fn successor(&self, job: &JobDetails, is_leaving: bool) -> Result<Option<PushItem>> {
+        if !job.has_successor {
+            return Ok(None);
+        }
+        self.ctx.renew_time();
+        let read = |result| if let QueryResult::Successor(job) = result { Some(job) } else { None };
+        let successor = Query::Successor { queue: self.queue.clone(), id: job.view.id.clone() };
+        let Some(mut next) = query(self.ctx, successor, read).await?.found else { return Ok(None) };
+        next.options.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
+        Ok(Some((*next).into()))
+    }
+
+    /// For nodes before format 4.
+    async fn scan_all(&mut self, with_dead: bool) -> Result<()> {
+        // In this order, the jobs that have the places of their groups get them again.
+        let states = [State::Leased, State::Ready, State::Delayed];
+        for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
+            self.scan(state).await?;
+        }
+        Ok(())
     }
 
     async fn scan(&mut self, state: State) -> Result<()> {
@@ -83,28 +166,15 @@ impl<'a> Source<'a> {
             let scan = Query::Scan { queue: self.queue.clone(), state, cursor, whole: true };
             let (items, after) = query(self.ctx, scan, read).await?.found;
             for job in items {
-                self.job_and_successor(job).await?;
+                let next = self.successor(&job, job.is_cancelled).await?;
+                if !job.is_cancelled {
+                    self.job(export::of_details(job))?;
+                }
+                next.map_or(Ok(()), |next| self.write(&next))?;
             }
             next = after;
         }
         Ok(())
-    }
-
-    async fn job_and_successor(&mut self, job: JobDetails) -> Result<()> {
-        let (id, is_cancelled, has_successor) =
-            (job.view.id.clone(), job.is_cancelled, job.has_successor);
-        if !is_cancelled {
-            self.job(format::of_details(job))?;
-        }
-        if !has_successor {
-            return Ok(());
-        }
-        self.ctx.renew_time();
-        let read = |result| if let QueryResult::Successor(job) = result { Some(job) } else { None };
-        let successor = Query::Successor { queue: self.queue.clone(), id };
-        let Some(mut next) = query(self.ctx, successor, read).await?.found else { return Ok(()) };
-        next.options.if_exists = if is_cancelled { IfExists::Keep } else { IfExists::Again };
-        self.write(&next)
     }
 
     fn job(&mut self, mut job: Submission) -> Result<()> {
@@ -113,10 +183,10 @@ impl<'a> Source<'a> {
             self.delay_ms = self.delay_ms.max(job.job.delay_ms);
             job.job.delay_ms = self.delay_ms;
         }
-        self.write(&job)
+        self.write(&job.into())
     }
 
-    fn write(&mut self, job: &Submission) -> Result<()> {
+    fn write(&mut self, job: &PushItem) -> Result<()> {
         self.copied.counts.jobs += 1;
         self.sink.write(self.ctx, &format::job_line(job))
     }
@@ -145,7 +215,7 @@ impl<'a> Source<'a> {
                     if is_truncated(&job) {
                         self.copied.cut.push(job.id);
                     } else {
-                        self.job(format::of_view(job))?;
+                        self.job(export::of_view(job))?;
                     }
                 }
             }
