@@ -3,7 +3,7 @@
 # Before a release, every test has to pass at its first try.
 export NEXTEST_RETRIES=0
 
-parts=(api releases properties seldom mutants redis7 valkey redis8 doors contract doctor losses containers systemd kubernetes sim1 sim2 sim3 sim4 members soak)
+parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers systemd kubernetes sim1 sim2 sim3 sim4 members soak)
 
 with_server() {
   local folder
@@ -65,6 +65,7 @@ soak() {
 part() {
   case $1 in
     api) tests/api; tests/installed --whole ;;
+    promises) build_whole; DSYNC_QUEUE_SEEDS=1000 run_whole -E 'binary(=queue) & test(/^promises::/)' ;;
     seldom) build_whole; run_whole -E "$seldom" ;;
     mutants) tests/mutants/run ;;
     redis7 | valkey | redis8) with_server "$1" ;;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
-    Applied, Batch, Command, JobChange, JobDetails, JobId, JobLookup, Outcome, Popped, Query,
-    QueryResult, QueueMachine, Receipt, Request, ScheduleFilter, State,
+    Applied, Batch, Command, JobChange, JobDetails, JobId, JobLookup, Outcome, Popped, Postpone,
+    Query, QueryResult, QueueMachine, Receipt, Request, ScheduleFilter, State,
 };
 use dsync_core::raft::LogPosition;
 
@@ -54,6 +55,11 @@ impl<'a> Differential<'a> {
             tokens: BTreeMap::new(),
             last_of_redis: 0,
         }
+    }
+
+    /// The machine follows the rules of this format, as the scripts do once the keys are fenced for it.
+    pub fn set_format(&mut self, format: Format) {
+        self.machine.set_format(format);
     }
 
     /// Both carry the commands out as one step.
@@ -144,6 +150,7 @@ impl<'a> Differential<'a> {
         | Command::Nack { receipts, .. }
         | Command::Reject { receipts, .. }
         | Command::Release { receipts }
+        | Command::Postpone(Postpone { receipts, .. })
         | Command::Extend { receipts, .. } = &mut command
         {
             for receipt in receipts {
@@ -211,9 +218,11 @@ impl<'a> Differential<'a> {
     }
 
     /// All that is known under an id.
-    pub fn lookups(&self, id: JobId) -> [Query; 2] {
+    pub fn lookups(&self, id: JobId) -> [Query; 4] {
         let queue = || self.queue.clone();
         [
+            Query::awaited(queue(), id.clone(), 1),
+            Query::awaited(queue(), id.clone(), u64::MAX),
             Query::Lookup { queue: queue(), id: id.clone(), whole: false },
             Query::Successor { queue: queue(), id },
         ]

@@ -1,9 +1,10 @@
-//! Random commands of format 3: jobs with options, changes by id, settings and schedules.
+//! Random commands since format 3: jobs with options, changes by id, settings and schedules.
 
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Backoff, Command, Fence, History, IfExists, JobChange, JobId, JobOptions, JobResult, Rate,
-    ScheduleSwap, Settings, SqsSettings, StoredSchedule, Submission,
+    Backoff, Command, Fence, Fire, History, IfExists, JobChange, JobId, JobOptions, JobResult,
+    Overflow, PushItem, Rate, ScheduleSwap, Settings, SettingsChange, SqsSettings, Standing,
+    StoredSchedule, Submission,
 };
 
 use super::Random;
@@ -33,6 +34,66 @@ impl Random {
             }
         }
         commands
+    }
+
+    /// Commands of one call, also of format 4.
+    pub fn latest_commands(&mut self, now: u64) -> Vec<Command> {
+        let mut commands = self.commands_with_options(now);
+        for command in &mut commands {
+            if self.chance(50) {
+                *command = self.latest(command.clone());
+            }
+        }
+        commands
+    }
+
+    /// What format 4 has in place of a command.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others stay as they are")]
+    fn latest(&mut self, command: Command) -> Command {
+        match command {
+            Command::Submit { jobs } => {
+                let generation = if jobs.len() == 1 { self.one(&[1, u64::MAX]) } else { 0 };
+                let standings =
+                    [None, Some(Standing::Outside), Some(Standing::Joined), Some(Standing::Begun)];
+                let item = |submission| {
+                    let (redrive_ttl_ms, standing) = (self.one(&[0, 700]), self.one(&standings));
+                    PushItem { submission, generation, redrive_ttl_ms, standing }
+                };
+                Command::push_items(jobs.into_iter().map(item).collect())
+            }
+            Command::Pop { request, max, ack, consumer, .. } if self.chance(30) => {
+                Command::Pop { request, max, lease_ms: 150_000, ack, consumer }
+            }
+            Command::Release { receipts } => Command::release(receipts, 600),
+            Command::GiveBack { request } => Command::abandon(request),
+            Command::SwapSchedule(swap) => Command::Fire(Fire { swap, redrive_ttl_ms: 900 }),
+            Command::Limit { .. } | Command::Configure { .. } => {
+                Command::Adjust(Box::new(self.settings_change()))
+            }
+            other => other,
+        }
+    }
+
+    fn settings_change(&mut self) -> SettingsChange {
+        let all = self.settings();
+        SettingsChange {
+            creates: self.chance(20),
+            max_jobs: self.maybe(25, |me| me.one(&[0, 5])),
+            overflow: self.maybe(25, |me| me.one(&[Overflow::Reject, Overflow::DropOldest])),
+            max_in_flight: self.maybe(25, |me| me.one(&[0, 3])),
+            rate: self.maybe(25, |me| (me.one(&[0, 20, 50]), all.rate)),
+            burst: self.maybe(25, |me| me.one(&[0, 2, 3])),
+            dedup_ms: self.maybe(25, |me| me.one(&[500, 120_000])),
+            lease_ms: self.maybe(25, |_| all.lease_ms),
+            max_attempts: self.maybe(25, |_| all.max_attempts),
+            backoff: self.maybe(25, |_| all.backoff),
+            retention_ms: self.maybe(25, |_| all.retention_ms),
+            max_per_group: self.maybe(50, |_| all.max_per_group),
+            sqs_delay_s: self.maybe(25, |_| 5),
+            sqs_wait_s: self.maybe(25, |_| 6),
+            sqs_ttl_s: self.maybe(25, |_| 7),
+            sqs_message_bytes: self.maybe(25, |_| 8),
+        }
     }
 
     fn other(&mut self, now: u64) -> Command {

@@ -17,10 +17,10 @@ variants! {
         Delete Once,
         since_3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock;
         // Their format is still open.
-        never: Enqueue Finish
+        never: Enqueue Finish Adjust Postpone Abandon Fire
     }
     // `LimitReached` takes ten thousand queues.
-    Outcome { Pushed Popped Settled Set Moved Invalid, since_3: JobChanged Swapped; never: LimitReached }
+    Outcome { Pushed Popped Settled Set Moved Invalid, since_3: JobChanged Swapped; never: LimitReached Awaited }
     Pushed { Created Duplicate Refused, since_3: Replaced Follows StaleFence }
     State { Ready Delayed Leased Dead Done }
     Settled { Done Dead Stale }

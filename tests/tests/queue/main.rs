@@ -3,6 +3,7 @@
 mod backlog;
 mod expired;
 mod long_log;
+mod promises;
 mod raft;
 mod raft_state;
 mod redis;

@@ -1,0 +1,151 @@
+//! An export, page by page as `dsctl` makes it, and what must be in it.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use dsync_core::queue::export::{Census, JobKey, of_details};
+use dsync_core::queue::{
+    IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State, WITH_GENERATIONS,
+};
+
+use super::ledger::{Fate, Ledger, Serial, Stage, serial_of};
+use super::store::{Sight, Site};
+use super::{Promise, Verdict, keeps};
+
+#[derive(Debug)]
+enum Part {
+    Census(Census),
+    Fetch(VecDeque<JobKey>),
+    /// Before format 4: the states that are left, and the cursor in the first one.
+    Scan(VecDeque<State>, Vec<u8>),
+    Over,
+}
+
+#[derive(Debug)]
+pub(super) struct Export {
+    part: Part,
+    pub(super) items: Vec<PushItem>,
+    /// Those that follow jobs which are left out.
+    last: Vec<PushItem>,
+    /// The pushes that have been in the queue all the time.
+    steady: BTreeSet<Serial>,
+}
+
+impl Export {
+    pub(super) fn new(site: &Site<'_>, ledger: &Ledger) -> Self {
+        let part = if site.format() >= WITH_GENERATIONS {
+            Part::Census(Census::new(site.queue.clone(), true))
+        } else {
+            Part::Scan(
+                [State::Leased, State::Ready, State::Delayed, State::Dead].into(),
+                Vec::new(),
+            )
+        };
+        Self {
+            part,
+            items: Vec::new(),
+            last: Vec::new(),
+            steady: ledger.pushes.keys().copied().collect(),
+        }
+    }
+
+    /// Reads one page. False: it is over, and has been judged.
+    pub(super) fn step(&mut self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
+        let stays = |serial: &Serial| {
+            ledger.pushes.get(serial).is_some_and(|entry| {
+                let is_followed = ledger.last.get(&entry.sent.job.id) != Some(serial);
+                let is_leaving =
+                    entry.fate >= Fate::Leaving || is_followed && entry.expires <= ledger.now;
+                entry.stage != Stage::Gone && !is_leaving
+            })
+        };
+        self.steady.retain(stays);
+        self.part = match std::mem::replace(&mut self.part, Part::Over) {
+            Part::Census(mut census) => match census.query().map(|query| site.ask(query)) {
+                Some(QueryResult::Census(page)) => {
+                    // It may fail instead of missing a job.
+                    if census.read(page).is_err() {
+                        return Ok(false);
+                    }
+                    Part::Census(census)
+                }
+                Some(other) => panic!("{other:?} is no page"),
+                None => Part::Fetch(census.keys().into()),
+            },
+            Part::Fetch(keys) => self.fetch(site, keys, ledger.settings.max_per_group > 0),
+            Part::Scan(states, cursor) => self.scan(site, states, cursor),
+            Part::Over => return self.judge().map(|()| false),
+        };
+        Ok(true)
+    }
+
+    fn fetch(&mut self, site: &mut Site<'_>, mut keys: VecDeque<JobKey>, is_limited: bool) -> Part {
+        let some = keys.iter().take(2).cloned().collect();
+        let query = Query::Fetch { queue: site.queue.clone(), keys: some };
+        let QueryResult::Fetched(page) = site.ask(query) else { panic!("no jobs") };
+        keys.drain(..page.jobs.len());
+        for job in page.jobs.into_iter().flatten() {
+            let next = follower(site, &job.details, job.is_leaving());
+            if job.is_leaving() {
+                self.last.extend(next);
+            } else {
+                self.items.extend([job.into_item(0, is_limited)].into_iter().chain(next));
+            }
+        }
+        if !keys.is_empty() {
+            return Part::Fetch(keys);
+        }
+        self.items.append(&mut self.last);
+        Part::Over
+    }
+
+    fn scan(&mut self, site: &mut Site<'_>, mut states: VecDeque<State>, cursor: Vec<u8>) -> Part {
+        let Some(state) = states.front().copied() else { return Part::Over };
+        let query = Query::Scan { queue: site.queue.clone(), state, cursor, whole: true };
+        let QueryResult::Scan { items, next } = site.ask(query) else { panic!("no jobs") };
+        for job in items {
+            let next = follower(site, &job, job.is_cancelled);
+            self.items.extend((!job.is_cancelled).then(|| of_details(job).into()));
+            self.items.extend(next);
+        }
+        states.drain(..usize::from(next.is_none()));
+        Part::Scan(states, next.unwrap_or_default())
+    }
+
+    fn judge(&self) -> Verdict {
+        let written: Vec<_> =
+            self.items.iter().map(|item| serial_of(&item.submission.job.payload)).collect();
+        let once = |serial: &Serial| written.iter().filter(|one| *one == serial).count() == 1;
+        let is_whole = self.steady.iter().chain(&written).all(once);
+        keeps(Promise::WholeExport, is_whole, || format!("{written:?} of {:?}", self.steady))
+    }
+}
+
+fn follower(site: &mut Site<'_>, job: &JobDetails, is_leaving: bool) -> Option<PushItem> {
+    let query = Query::Successor { queue: site.queue.clone(), id: job.view.id.clone() };
+    let QueryResult::Successor(Some(mut next)) = site.ask(query) else { return None };
+    next.options.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
+    Some((*next).into())
+}
+
+/// Compares a queue with the one that it was exported from. The rest of the history shows what a peek does not.
+pub(super) fn same_queue(old: &Sight, new: &Sight) -> Verdict {
+    let back = |job: &JobView| new.jobs.iter().find(|again| again.payload == job.payload);
+    for (job, again) in old.jobs.iter().filter_map(|job| Some((job, back(job)?))) {
+        let delay = |job: &JobView| if job.state == State::Delayed { job.time_ms } else { 0 };
+        let kept = |job: &JobView| {
+            let past = (job.consumer.clone(), job.errors.clone());
+            (job.priority, job.max_attempts, job.headers.clone(), past, delay(job))
+        };
+        // A lease may have outlasted the time to live.
+        let has_its_cause = job.cause == again.cause || job.state == State::Leased;
+        keeps(Promise::SameQueue, kept(job) == kept(again) && has_its_cause, || {
+            format!("{job:?} became {again:?}")
+        })?;
+    }
+    // Those of a group may come back in the order of their pushes instead.
+    let is_plain = |job: &&JobView| job.headers.is_empty() && job.state != State::Leased;
+    let before: Vec<_> = old.jobs.iter().filter(is_plain).map(|job| &job.payload).collect();
+    let after: Vec<_> =
+        new.jobs.iter().map(|job| &job.payload).filter(|one| before.contains(one)).collect();
+    keeps(Promise::SameQueue, before == after, || format!("the order {before:?} became {after:?}"))
+}

@@ -1,0 +1,217 @@
+//! Holds deliveries, and all that is to be seen, against the ledger.
+
+use std::collections::BTreeSet;
+
+use dsync_core::queue::{Command, Delivery, JobId, JobView, Overflow, Popped, State};
+
+use super::ledger::{Entry, Fate, Lease, Ledger, Serial, Stage, serial_of};
+use super::store::Sight;
+use super::{Promise, Verdict, keeps};
+
+fn was_pushed_before(one: &Entry, other: &Entry) -> bool {
+    one.order.zip(other.order).is_some_and(|(one, other)| one < other)
+}
+
+impl Ledger {
+    pub(super) fn popped(&mut self, pop: &Command, popped: &Popped) -> Verdict {
+        let Command::Pop { request, lease_ms, ack, .. } = *pop else { panic!("{pop:?} is no pop") };
+        for job in &popped.jobs {
+            // The pop was repeated.
+            if self.receipts.contains(&job.receipt) {
+                continue;
+            }
+            let serial = self.delivered(job)?;
+            if ack {
+                self.done(serial, None);
+            } else {
+                let (group, until) =
+                    (self.entry(serial).sent.options.group.clone(), self.now + lease_ms);
+                self.leases.insert(
+                    job.receipt.clone(),
+                    Lease { serial: Some(serial), group, until, request },
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The leases of a job's group, and the others of it that are in line without one.
+    fn group_of(&self, serial: Serial, entry: &Entry) -> (usize, Vec<&Entry>) {
+        let group = &entry.sent.options.group;
+        let mates = self.pushes.iter().filter(|(other, mate)| {
+            mate.stage == Stage::InLine
+                && mate.fate != Fate::Ended
+                && mate.sent.options.group == *group
+                && **other != serial
+                && !self.is_leased(**other)
+        });
+        let leases = self.leases.values().filter(|lease| lease.group == *group).count();
+        (leases, mates.map(|(_, mate)| mate).collect())
+    }
+
+    fn limit_for(&self, entry: &Entry) -> Option<usize> {
+        entry.sent.options.group.as_ref()?;
+        usize::try_from(self.settings.max_per_group).ok().filter(|limit| *limit > 0)
+    }
+
+    fn delivered(&mut self, job: &Delivery) -> Verdict<Serial> {
+        let (serial, now) = (serial_of(&job.payload), self.now);
+        let entry = self.entry(serial).clone();
+        let which = || format!("push {serial} is delivered: {entry:?}");
+        keeps(Promise::Replaced, entry.fate == Fate::Open, which)?;
+        keeps(Promise::InTime, (entry.not_before..entry.expires).contains(&now), which)?;
+        let is_held = self
+            .leases
+            .iter()
+            .any(|(other, lease)| other.id == job.receipt.id && lease.serial.is_some());
+        keeps(Promise::OneLease, !is_held, which)?;
+        let limit = self.limit_for(&entry);
+        if let Some(limit) = limit {
+            let (leases, mates) = self.group_of(serial, &entry);
+            let retries = mates.iter().filter(|mate| mate.holds_place && !entry.holds_place);
+            keeps(Promise::GroupLimit, leases + retries.count() < limit, which)?;
+            let overtakes = |mate: &&Entry| {
+                was_pushed_before(mate, &entry) && mate.holds_place >= entry.holds_place
+            };
+            keeps(Promise::GroupOrder, limit > 1 || !mates.iter().any(overtakes), which)?;
+        }
+        self.entry(serial).holds_place = limit.is_some();
+        self.receipts.push(job.receipt.clone());
+        self.deliveries += 1;
+        Ok(serial)
+    }
+
+    /// A new pop has got nothing: every job that is due must have a reason to wait.
+    pub(super) fn found_none(&self) -> Verdict {
+        let in_flight = self.leases.values().filter(|lease| lease.serial.is_some()).count();
+        let most = usize::try_from(self.limits.max_in_flight).unwrap_or(0);
+        if self.is_paused || (1..=in_flight).contains(&most) {
+            return Ok(());
+        }
+        for (serial, entry) in &self.pushes {
+            if entry.stage != Stage::InLine
+                || entry.not_before > self.now
+                || self.is_leased(*serial)
+            {
+                continue;
+            }
+            let is_held_up = self.limit_for(entry).is_some_and(|limit| {
+                let (leases, mates) = self.group_of(*serial, entry);
+                let rank = |one: &Entry| {
+                    (one.holds_place, if limit > 1 { one.sent.job.priority } else { 0 })
+                };
+                let may_come_first = |mate: &&&Entry| {
+                    rank(mate) > rank(entry)
+                        || rank(mate) == rank(entry) && !was_pushed_before(entry, mate)
+                };
+                leases + mates.iter().filter(may_come_first).count() >= limit
+            });
+            keeps(Promise::NotStuck, is_held_up, || format!("push {serial} is due: {entry:?}"))?;
+        }
+        Ok(())
+    }
+
+    /// The ids under which a job may follow another.
+    pub(super) fn followed(&self) -> impl Iterator<Item = JobId> + use<> {
+        let followers = self.pushes.values().filter(|entry| entry.stage == Stage::Following);
+        followers.map(|entry| entry.sent.job.id.clone()).collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// Compares what is to be seen after a step. `pushed`: the number of jobs that the step has tried to push.
+    pub(super) fn see(&mut self, sight: Sight, pushed: usize) -> Verdict {
+        let is_set = (&sight.limits, sight.settings) == (&self.limits, self.settings);
+        keeps(Promise::SettingStays, is_set, || {
+            format!("{:?}, {:?}", sight.limits, sight.settings)
+        })?;
+        self.steps += 1;
+        let may_drop =
+            pushed > 0 && self.limits.max_jobs > 0 && self.limits.overflow == Overflow::DropOldest;
+        for job in &sight.jobs {
+            self.see_job(job, may_drop)?;
+            if may_drop && pushed == 1 {
+                self.check_victim(job, &sight)?;
+            }
+        }
+        let there = sight.jobs.iter().map(|job| &job.payload).chain(&sight.followers);
+        let there: BTreeSet<_> = there.map(|payload| serial_of(payload)).collect();
+        let missing = self
+            .pushes
+            .iter()
+            .filter(|(serial, entry)| entry.stage != Stage::Gone && !there.contains(serial));
+        for serial in missing.map(|(serial, _)| *serial).collect::<Vec<_>>() {
+            let (entry, is_leased) = (self.entry(serial).clone(), self.is_leased(serial));
+            // A job that follows takes the place of a dead letter.
+            let is_followed = self.last.get(&entry.sent.job.id) != Some(&serial);
+            let may_go =
+                entry.fate >= Fate::Leaving || is_followed && (may_drop || self.has_cause(&entry));
+            keeps(Promise::NeverLost, may_go && !is_leased, || {
+                format!("push {serial} is gone: {entry:?}")
+            })?;
+            self.entry(serial).stage = Stage::Gone;
+        }
+        self.sight = sight;
+        Ok(())
+    }
+
+    fn has_cause(&self, entry: &Entry) -> bool {
+        entry.fate == Fate::Rejected
+            || entry.expires <= self.now
+            || (1..=entry.failures).contains(&entry.sent.job.max_attempts)
+    }
+
+    fn see_job(&mut self, job: &JobView, may_drop: bool) -> Verdict {
+        let (serial, now, steps) = (serial_of(&job.payload), self.now, self.steps);
+        let (mut entry, is_leased) = (self.entry(serial).clone(), self.is_leased(serial));
+        if entry.stage == Stage::Following && entry.fate == Fate::Open {
+            // A push may have dropped the job that it followed, before or after it added its own.
+            entry.order = entry.order.map(|_| steps).filter(|_| !may_drop);
+            entry.begin_life(now, entry.sent.job.delay_ms);
+        }
+        let which = || format!("{job:?} is {entry:?}");
+        keeps(Promise::NeverLost, entry.stage != Stage::Gone && entry.fate != Fate::Ended, which)?;
+        keeps(Promise::OneLease, (job.state == State::Leased) == is_leased, which)?;
+        keeps(Promise::Replaced, entry.fate != Fate::Leaving || is_leased, which)?;
+        keeps(Promise::Attempts, job.attempts == entry.failures + u32::from(is_leased), which)?;
+        if job.state == State::Dead {
+            let has_cause = entry.stage == Stage::Dead || may_drop || self.has_cause(&entry);
+            keeps(Promise::DiesForACause, has_cause, which)?;
+            entry.stage = Stage::Dead;
+        } else {
+            keeps(Promise::NeverLost, entry.stage != Stage::Dead, which)?;
+            if entry.not_before <= now {
+                entry.stage = Stage::InLine;
+            }
+        }
+        self.pushes.insert(serial, entry);
+        Ok(())
+    }
+
+    /// If a push has dropped this job: no older one has waited for its group, unless that has a higher priority.
+    fn check_victim(&self, job: &JobView, sight: &Sight) -> Verdict {
+        let was_alive = self
+            .sight
+            .jobs
+            .iter()
+            .any(|old| old.payload == job.payload && old.state != State::Dead);
+        if job.state != State::Dead || !was_alive {
+            return Ok(());
+        }
+        let entry =
+            |job: &JobView| self.pushes.get(&serial_of(&job.payload)).expect("it was pushed");
+        let waits = |job: &&JobView| job.state == State::Delayed && job.time_ms == 0;
+        let mut spared = sight.jobs.iter().filter(waits).filter(|other| {
+            self.sight.jobs.iter().filter(waits).any(|old| old.payload == other.payload)
+        });
+        // The ages of jobs are not exported.
+        let has_age = entry(job).order.is_some_and(|order| order > self.imported);
+        let older = spared.find(|other| {
+            other.priority < job.priority
+                || other.priority == job.priority
+                    && has_age
+                    && was_pushed_before(entry(other), entry(job))
+        });
+        keeps(Promise::DropsOldest, older.is_none(), || {
+            format!("{job:?} is dropped, and not {older:?}")
+        })
+    }
+}

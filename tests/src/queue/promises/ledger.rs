@@ -1,0 +1,315 @@
+//! What callers were told, and so may rely on.
+
+use std::collections::BTreeMap;
+
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Command, IfExists, JobChange, JobId, Limits, Outcome, Overflow, Postpone, Pushed, Receipt,
+    Settings, Settled, State, Submission,
+};
+
+use super::store::Sight;
+use super::{Promise, Verdict, keeps};
+
+/// The number of a push, which is its payload.
+pub(super) type Serial = u64;
+
+pub(super) fn serial_of(payload: &[u8]) -> Serial {
+    String::from_utf8_lossy(payload).parse().expect("a payload is the number of its push")
+}
+
+/// Where a push is, as far as callers have seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It follows another job.
+    Following,
+    /// It has not been due since it was pushed or rescheduled.
+    Ahead,
+    /// It has been due, and has not ended.
+    InLine,
+    Dead,
+    Gone,
+}
+
+/// What a command has said of a push, each more than the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fate {
+    Open,
+    Rejected,
+    /// It is replaced or cancelled: it ends with its lease.
+    Leaving,
+    /// It must be gone.
+    Ended,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) sent: Submission,
+    /// The first of the pushes that have replaced or followed each other.
+    pub(super) lineage: Serial,
+    /// When it came into the queue, in steps; `None`: nobody can tell.
+    pub(super) order: Option<u64>,
+    pub(super) stage: Stage,
+    pub(super) fate: Fate,
+    pub(super) not_before: u64,
+    pub(super) expires: u64,
+    pub(super) failures: u32,
+    /// It was delivered under a limit, so it holds its place until it ends.
+    pub(super) holds_place: bool,
+}
+
+impl Entry {
+    pub(super) fn begin_life(&mut self, now: u64, delay_ms: u64) {
+        let ttl_ms = self.sent.job.ttl_ms;
+        self.expires = if ttl_ms == 0 { u64::MAX } else { now + ttl_ms };
+        (self.stage, self.not_before, self.failures) = (Stage::Ahead, now + delay_ms, 0);
+        (self.fate, self.holds_place) = (Fate::Open, false);
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Lease {
+    /// `None`: its job was purged.
+    pub(super) serial: Option<Serial>,
+    pub(super) group: Option<Name>,
+    pub(super) until: u64,
+    pub(super) request: u128,
+}
+
+/// How the last push of a lineage has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct End {
+    pub(super) is_cancelled: bool,
+    pub(super) result: Option<Vec<u8>>,
+    pub(super) at: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    pub(super) now: u64,
+    pub(super) steps: u64,
+    /// The step of the last import.
+    pub(super) imported: u64,
+    pub(super) pushes: BTreeMap<Serial, Entry>,
+    /// The last push that each id has taken.
+    pub(super) last: BTreeMap<JobId, Serial>,
+    pub(super) leases: BTreeMap<Receipt, Lease>,
+    /// All that were ever given, in their order.
+    pub(super) receipts: Vec<Receipt>,
+    pub(super) ends: BTreeMap<Serial, End>,
+    pub(super) limits: Limits,
+    pub(super) settings: Settings,
+    pub(super) is_paused: bool,
+    pub(super) sight: Sight,
+    pub(super) deliveries: u64,
+}
+
+impl Ledger {
+    pub(super) fn entry(&mut self, serial: Serial) -> &mut Entry {
+        self.pushes.get_mut(&serial).expect("only what was pushed is in a queue")
+    }
+
+    pub(super) fn is_leased(&self, serial: Serial) -> bool {
+        self.leases.values().any(|lease| lease.serial == Some(serial))
+    }
+
+    /// Moves the clock, by which leases end.
+    pub(super) fn pass_time(&mut self, now: u64) {
+        self.now = now;
+        let over = self.leases.iter().filter(|(_, lease)| lease.until <= now);
+        for receipt in over.map(|(receipt, _)| receipt.clone()).collect::<Vec<_>>() {
+            self.end_lease(&receipt, 1, 0);
+        }
+    }
+
+    fn end_lease(&mut self, receipt: &Receipt, failures: u32, delay_ms: u64) -> Option<Serial> {
+        let (serial, now) = (self.leases.remove(receipt)?.serial?, self.now);
+        let entry = self.entry(serial);
+        (entry.failures, entry.not_before) = (entry.failures + failures, now + delay_ms);
+        Some(serial)
+    }
+
+    /// Ends these leases as if they had never been given.
+    pub(super) fn release(&mut self, which: impl Fn(&Receipt, &Lease) -> bool) -> usize {
+        let some = self.leases.iter().filter(|(receipt, lease)| which(receipt, lease));
+        let receipts: Vec<_> = some.map(|(receipt, _)| receipt.clone()).collect();
+        receipts.iter().filter_map(|receipt| self.end_lease(receipt, 0, 0)).count()
+    }
+
+    /// Takes note of the first answer to a command.
+    pub(super) fn note(&mut self, command: &Command, outcome: &Outcome) -> Verdict {
+        match (command, outcome.clone().with_generation().0) {
+            (Command::Enqueue(push), Outcome::Pushed(all)) => {
+                return push
+                    .submissions()
+                    .zip(&all)
+                    .try_for_each(|(one, how)| self.pushed(one, how, all.len()));
+            }
+            (Command::Pop { .. }, Outcome::Popped(popped)) => return self.popped(command, &popped),
+            (_, Outcome::Settled(all)) => return self.settled(command, &all),
+            (Command::ChangeJob { id, change }, Outcome::JobChanged { is_changed: true, .. }) => {
+                self.changed(id, change);
+            }
+            (Command::Abandon(pop), Outcome::Moved(count)) => {
+                let held =
+                    self.release(|_, lease| lease.request == pop.request && lease.serial.is_some());
+                let is_all = usize::try_from(count) == Ok(held);
+                return keeps(Promise::GivenBack, is_all, || format!("{count} of {held}"));
+            }
+            (Command::Purge, _) => self.purge(|entry| entry.stage != Stage::Dead),
+            (Command::PurgeDead { ids, .. }, _) => {
+                self.end_all(|entry| {
+                    entry.stage == Stage::Dead && ids.contains(&entry.sent.job.id)
+                });
+            }
+            (Command::Redrive { ids, .. }, _) => {
+                let (now, dead) = (self.now, self.pushes.values_mut());
+                dead.filter(|entry| entry.stage == Stage::Dead && ids.contains(&entry.sent.job.id))
+                    .for_each(|entry| entry.begin_life(now, 0));
+            }
+            (Command::Delete, _) => {
+                self.purge(|_| true);
+                (self.leases, self.ends, self.limits, self.settings, self.is_paused) =
+                    Default::default();
+            }
+            (Command::Pause { .. }, _) => self.is_paused = true,
+            (Command::Resume, _) => self.is_paused = false,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// `batch`: the number of jobs in its push.
+    fn pushed(&mut self, sent: &Submission, how: &Pushed, batch: usize) -> Verdict {
+        if let Pushed::Refused(_) = how {
+            let has_victim = self.sight.jobs.iter().any(|job| {
+                job.state == State::Ready || job.state == State::Delayed && job.time_ms == 0
+            });
+            let could_drop =
+                self.limits.overflow == Overflow::DropOldest && has_victim && batch == 1;
+            return keeps(Promise::DropsOldest, !could_drop, || "the push is refused".to_owned());
+        }
+        if !how.is_accepted() {
+            return Ok(());
+        }
+        let (id, serial) = (&sent.job.id, serial_of(&sent.job.payload));
+        let before = self.last.insert(id.clone(), serial).filter(|_| *how != Pushed::Created);
+        let lineage = before.map_or(serial, |before| self.entry(before).lineage);
+        self.ends.remove(&lineage);
+        let is_following = *how == Pushed::Follows;
+        for other in self.pushes.values_mut().filter(|other| other.sent.job.id == *id) {
+            if *how == Pushed::Replaced || is_following && other.stage == Stage::Following {
+                other.fate = Fate::Ended;
+            } else if is_following && sent.options.if_exists == IfExists::Replace {
+                other.fate = other.fate.max(Fate::Leaving);
+            }
+        }
+        self.steps += 1;
+        let mut entry = Entry {
+            sent: sent.clone(),
+            lineage,
+            order: Some(self.steps),
+            stage: Stage::Following,
+            fate: Fate::Open,
+            not_before: 0,
+            expires: u64::MAX,
+            failures: 0,
+            holds_place: false,
+        };
+        if !is_following {
+            entry.begin_life(self.now, sent.job.delay_ms);
+        }
+        self.pushes.insert(serial, entry);
+        Ok(())
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only these take receipts")]
+    fn settled(&mut self, command: &Command, all: &[Settled]) -> Verdict {
+        let (receipts, failures, delay_ms) = match command {
+            Command::Finish(ack) => (&ack.receipts, 0, 0),
+            Command::Nack { receipts, delay_ms, .. } => (receipts, 1, delay_ms.unwrap_or(0)),
+            Command::Reject { receipts, .. } => (receipts, 1, 0),
+            Command::Postpone(Postpone { receipts, delay_ms }) => (receipts, 0, *delay_ms),
+            Command::Release { receipts } | Command::Extend { receipts, .. } => (receipts, 0, 0),
+            other => panic!("{other:?} settles nothing"),
+        };
+        for (receipt, answer) in receipts.iter().zip(all) {
+            let (serial, is_stale) = (
+                self.leases.get(receipt).and_then(|lease| lease.serial),
+                *answer == Settled::Stale,
+            );
+            if let Command::Extend { lease_ms, .. } = command {
+                keeps(Promise::OneLease, is_stale || serial.is_some(), || {
+                    format!("{receipt} is extended")
+                })?;
+                if let Some(lease) = self.leases.get_mut(receipt).filter(|_| !is_stale) {
+                    lease.until = self.now + lease_ms;
+                }
+                continue;
+            }
+            keeps(Promise::OneLease, !is_stale || serial.is_none(), || {
+                format!("{receipt} is stale")
+            })?;
+            match (self.end_lease(receipt, failures, delay_ms), command) {
+                (Some(serial), Command::Finish(ack)) => {
+                    self.done(serial, ack.result.clone().map(|it| it.0));
+                }
+                (Some(serial), Command::Reject { .. }) => {
+                    self.entry(serial).fate = self.entry(serial).fate.max(Fate::Rejected);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn done(&mut self, serial: Serial, result: Option<Vec<u8>>) {
+        let entry = self.entry(serial);
+        entry.fate = Fate::Ended;
+        let (id, lineage) = (entry.sent.job.id.clone(), entry.lineage);
+        if self.last.get(&id) == Some(&serial) {
+            self.ends.insert(lineage, End { is_cancelled: false, result, at: self.now });
+        }
+    }
+
+    fn changed(&mut self, id: &JobId, change: &JobChange) {
+        let now = self.now;
+        if let JobChange::ForceRelease { .. } = change {
+            self.release(|receipt, lease| receipt.id == *id && lease.serial.is_some());
+            return;
+        }
+        let named = |entry: &&mut Entry| entry.sent.job.id == *id && entry.stage != Stage::Gone;
+        for entry in self.pushes.values_mut().filter(named) {
+            match change {
+                JobChange::Reschedule { delay_ms, .. } if entry.stage != Stage::Following => {
+                    entry.not_before = now + delay_ms;
+                    if *delay_ms > 0 {
+                        (entry.stage, entry.holds_place) = (Stage::Ahead, false);
+                    }
+                }
+                JobChange::Cancel => {
+                    entry.fate = Fate::Leaving;
+                    self.ends
+                        .insert(entry.lineage, End { is_cancelled: true, result: None, at: now });
+                }
+                JobChange::Reschedule { .. } | JobChange::ForceRelease { .. } => {}
+            }
+        }
+    }
+
+    fn end_all(&mut self, which: impl Fn(&Entry) -> bool) {
+        for entry in
+            self.pushes.values_mut().filter(|entry| entry.stage != Stage::Gone && which(entry))
+        {
+            entry.fate = Fate::Ended;
+            self.ends.remove(&entry.lineage);
+        }
+    }
+
+    /// Under a limit, the consumers of purged jobs count as at work until they say otherwise.
+    fn purge(&mut self, which: impl Fn(&Entry) -> bool) {
+        self.end_all(which);
+        let is_limited = self.settings.max_per_group > 0;
+        self.leases.retain(|_, lease| lease.serial.take().is_none() || is_limited);
+    }
+}

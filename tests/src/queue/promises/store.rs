@@ -1,0 +1,188 @@
+//! The stores under test, with their clocks in the hand of the test.
+
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::queue::redis::{COMMANDS, READS};
+use dsync_core::queue::{
+    Batch, Command, JobId, JobView, Limits, Outcome, Query, QueryResult, QueueMachine, Request,
+    Settings, State,
+};
+use dsync_core::raft::LogPosition;
+
+use crate::process::Redis;
+use crate::queue::Scripts;
+use crate::queue::scripts::fence_all;
+
+/// What a node needs of a store.
+pub trait Store {
+    /// The active format.
+    fn format(&self) -> Format;
+
+    /// Carries out a command, or only what is due. Also says whether more is due.
+    fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool);
+
+    /// Answers queries.
+    fn ask(&mut self, queries: &[Query], now: u64) -> Vec<QueryResult>;
+}
+
+/// The state machine, which goes through a snapshot now and then.
+#[derive(Debug)]
+pub struct InMachine(QueueMachine);
+
+impl InMachine {
+    /// One without queues.
+    pub fn new(format: Format) -> Self {
+        let mut machine = QueueMachine::new();
+        machine.set_format(format);
+        Self(machine)
+    }
+}
+
+impl Store for InMachine {
+    fn format(&self) -> Format {
+        self.0.format()
+    }
+
+    fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool) {
+        let at = LogPosition { index: self.0.index() + 1, term: 1, t_ms: now };
+        if at.index.is_multiple_of(40) {
+            let bytes = postcard::to_stdvec(&self.0.frozen()).expect("a snapshot");
+            let mut restored =
+                QueueMachine::restore(postcard::from_bytes(&bytes).expect("its bytes"))
+                    .expect("its version");
+            restored.set_format(self.0.format());
+            assert_eq!(restored, self.0, "a snapshot has all of the state");
+            self.0 = restored;
+        }
+        let requests = command.map(|command| Request { queue: queue.clone(), command });
+        let outcome =
+            self.0.apply(at, &Batch { requests: requests.into_iter().collect() }).outcomes.pop();
+        (outcome, self.0.next_deadline().is_some_and(|at| at <= now))
+    }
+
+    fn ask(&mut self, queries: &[Query], now: u64) -> Vec<QueryResult> {
+        queries.iter().map(|query| self.0.query(now, query)).collect()
+    }
+}
+
+/// The scripts in a real Redis, with pages so small that an export takes several.
+#[derive(Debug)]
+pub struct InRedis(Scripts, Format);
+
+impl InRedis {
+    /// Loads them into an empty Redis.
+    pub fn new(server: &Redis, format: Format) -> Self {
+        let reads = [
+            ("SCAN_PAGE = 250\n", "SCAN_PAGE = 2\n"),
+            ("CENSUS_PAGE = 1000\n", "CENSUS_PAGE = 2\n"),
+        ]
+        .iter()
+        .fold(READS.to_owned(), |reads, (usual, small)| reads.replace(usual, small));
+        let mut scripts = Scripts::load_these(server, COMMANDS, &reads);
+        // Redis hands over a small hash in one piece.
+        let mut tables = redis::cmd("CONFIG");
+        tables
+            .arg(&["SET", "hash-max-ziplist-entries", "0"])
+            .exec(scripts.connection())
+            .expect("a setting");
+        fence_all(scripts.connection(), format);
+        Self(scripts, format)
+    }
+}
+
+impl Store for InRedis {
+    fn format(&self) -> Format {
+        self.1
+    }
+
+    fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool) {
+        let mut done = self.0.run(queue, command.as_slice(), Some(now)).expect("the script runs");
+        (done.outcomes.pop(), done.next_due_ms == Some(0))
+    }
+
+    fn ask(&mut self, queries: &[Query], now: u64) -> Vec<QueryResult> {
+        self.0.ask(queries, Some(now)).expect("the script runs")
+    }
+}
+
+/// One queue at one time, as a node offers it.
+pub(super) struct Site<'a> {
+    store: &'a mut dyn Store,
+    pub(super) queue: Name,
+    pub(super) now: u64,
+    /// What was sent and answered.
+    pub(super) told: Vec<String>,
+}
+
+/// All that callers can see.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Sight {
+    /// Those of each state in their order.
+    pub(super) jobs: Vec<JobView>,
+    /// The payloads of the jobs that follow others.
+    pub(super) followers: Vec<Vec<u8>>,
+    pub(super) limits: Limits,
+    pub(super) settings: Settings,
+}
+
+impl<'a> Site<'a> {
+    pub(super) fn new(store: &'a mut dyn Store, queue: Name) -> Self {
+        Self { store, queue, now: 1_700_000_000_000, told: Vec::new() }
+    }
+
+    pub(super) fn format(&self) -> Format {
+        self.store.format()
+    }
+
+    /// Lets all happen that is due.
+    pub(super) fn catch_up(&mut self) {
+        while self.store.run(&self.queue, None, self.now).1 {}
+    }
+
+    /// Sends a command under a request id, in the form that the format has.
+    pub(super) fn send(&mut self, command: &Command, request: u128) -> Outcome {
+        let command = command.for_format(self.format()).unwrap_or_else(|| command.clone());
+        loop {
+            let named = command.clone().once(&self.queue, request);
+            let outcome = self.store.run(&self.queue, Some(named), self.now).0.expect("an outcome");
+            if !matches!(&outcome, Outcome::Popped(popped) if popped.next_ms == Some(0)) {
+                self.told.push(format!("{} {request}: {command:?}\n    => {outcome:?}", self.now));
+                self.catch_up();
+                return outcome;
+            }
+        }
+    }
+
+    pub(super) fn ask(&mut self, query: Query) -> QueryResult {
+        self.store.ask(&[query], self.now).pop().expect("a result")
+    }
+
+    /// `followed`: the ids under which a job may follow another.
+    pub(super) fn look(&mut self, followed: impl Iterator<Item = JobId>) -> Sight {
+        let queue = || self.queue.clone();
+        let peeks = [State::Leased, State::Ready, State::Delayed, State::Dead]
+            .map(|state| Query::Peek { queue: queue(), state, skip: 0, limit: 100 });
+        let others = [
+            Query::Stats { queue: queue() },
+            Query::Details { queue: queue() },
+            Query::Audit { queue: queue() },
+        ];
+        let followers = followed.map(|id| Query::Successor { queue: queue(), id });
+        let queries: Vec<_> = peeks.into_iter().chain(others).chain(followers).collect();
+        let mut sight = Sight::default();
+        for result in self.store.ask(&queries, self.now) {
+            if let QueryResult::Jobs { items, .. } = result {
+                sight.jobs.extend(items);
+            } else if let QueryResult::Successor(Some(next)) = result {
+                sight.followers.push(next.job.payload);
+            } else if let QueryResult::Stats(Some(stats)) = result {
+                sight.limits = stats.limits;
+            } else if let QueryResult::Details(Some(details)) = result {
+                sight.settings = details.settings.unwrap_or_default();
+            } else if let QueryResult::Audit(found) = result {
+                assert!(found.is_empty(), "{found:?} after\n{}", self.told.join("\n"));
+            }
+        }
+        sight
+    }
+}

@@ -1,0 +1,63 @@
+//! Callers that wait for the end of a job.
+
+use dsync_core::queue::{DEFAULT_RETENTION_MS, JobId, JobLookup, Query, QueryResult, State};
+
+use super::ledger::{Ledger, Serial, Stage, serial_of};
+use super::store::Site;
+use super::{Promise, Verdict, keeps};
+
+#[derive(Debug)]
+pub(super) struct Waiter {
+    pub(super) id: JobId,
+    /// What the answer to its push has told; 0: nothing.
+    pub(super) generation: u64,
+    /// That of its own push; `None`: it waits for whichever job has the id.
+    pub(super) lineage: Option<Serial>,
+}
+
+impl Ledger {
+    /// The lineage of the last push of an id.
+    pub(super) fn lineage_of(&self, id: &JobId) -> Option<Serial> {
+        Some(self.pushes.get(self.last.get(id)?)?.lineage)
+    }
+}
+
+impl Waiter {
+    /// Looks once. True: it goes on waiting.
+    pub(super) fn look(&self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
+        let query = Query::awaited(site.queue.clone(), self.id.clone(), self.generation);
+        let QueryResult::Lookup(found) = site.ask(query) else { panic!("no lookup") };
+        let lineage = self.lineage.or_else(|| ledger.lineage_of(&self.id));
+        let own = || ledger.pushes.iter().filter(|(_, entry)| Some(entry.lineage) == lineage);
+        let is_there = own().any(|(_, entry)| entry.stage != Stage::Gone);
+        let end = lineage.and_then(|lineage| ledger.ends.get(&lineage)).filter(|_| !is_there);
+        let how = || format!("{self:?} finds {found:?}; its end is {end:?}");
+        match &found {
+            JobLookup::Present(job) => {
+                let is_own = own().any(|(serial, _)| *serial == serial_of(&job.view.payload));
+                keeps(Promise::OwnEnd, is_own, how)?;
+                return Ok(job.view.state != State::Dead);
+            }
+            JobLookup::Ended(told) => {
+                let result = told.result.as_ref().map(|result| &result.0);
+                let is_lost = result.is_none()
+                    && !told.is_cancelled
+                    && end.is_some_and(|end| end.result.is_some());
+                keeps(Promise::ResultOrError, !is_lost, how)?;
+                let is_same = |end: &super::ledger::End| {
+                    (end.is_cancelled, end.result.as_ref()) == (told.is_cancelled, result)
+                };
+                keeps(Promise::OwnEnd, end.is_some_and(is_same), how)?;
+            }
+            JobLookup::Unknown => {
+                let kept = own().map(|(_, entry)| {
+                    entry.sent.options.retention_ms.unwrap_or(DEFAULT_RETENTION_MS)
+                });
+                let is_kept =
+                    end.zip(kept.min()).is_some_and(|(end, kept)| ledger.now < end.at + kept);
+                keeps(Promise::OwnEnd, !(is_there || is_kept && self.lineage.is_some()), how)?;
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,66 @@
+//! Random histories on each store, judged by what the manual promises.
+
+use std::collections::BTreeMap;
+
+use dsync_core::format::Format;
+use dsync_core::tunable_limit::draw;
+use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::promises::{Broken, InMachine, InRedis, Promise, history};
+
+/// `DSYNC_QUEUE_SEEDS` asks for another number.
+fn seeds(usual: u64) -> std::ops::Range<u64> {
+    0..std::env::var("DSYNC_QUEUE_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual)
+}
+
+fn in_machine(seed: u64, format: Format) -> Result<u64, Broken> {
+    let _small_pages = draw(seed);
+    history(seed, &mut InMachine::new(format))
+}
+
+fn all_are_kept(verdicts: impl Iterator<Item = Result<u64, Broken>>) {
+    let (kept, broken): (Vec<_>, Vec<_>) = verdicts.partition(Result::is_ok);
+    let texts: Vec<_> = broken.into_iter().filter_map(|one| Some(one.err()?.text)).collect();
+    let last_lines: Vec<_> = texts.iter().filter_map(|text| text.lines().last()).collect();
+    let shortest = texts.iter().min_by_key(|text| text.len()).map_or("", String::as_str);
+    assert!(texts.is_empty(), "{}\n\nThe shortest history:\n{shortest}", last_lines.join("\n"));
+    let (histories, deliveries) =
+        (u64::try_from(kept.len()).unwrap_or(0), kept.into_iter().flatten().sum::<u64>());
+    assert!(deliveries > histories * 20, "{deliveries} deliveries in {histories} histories");
+}
+
+#[test]
+fn the_machine_keeps_them() {
+    all_are_kept(seeds(200).map(|seed| in_machine(seed, Format::LATEST)));
+}
+
+#[tokio::test]
+async fn redis_keeps_them() {
+    let server = Redis::start(RedisPlan::default()).await;
+    let mut store = InRedis::new(&server, Format::LATEST);
+    all_are_kept(seeds(40).map(|seed| history(seed, &mut store)));
+}
+
+/// Format 3 has the rules of 0.1.1, and its callers do what those of that version did.
+#[test]
+fn the_judge_finds_the_faults_of_the_last_release() {
+    let mut found = BTreeMap::<Promise, u32>::new();
+    for broken in (0..1_000).filter_map(|seed| in_machine(seed, Format(3)).err()) {
+        *found.entry(broken.promise).or_default() += 1;
+    }
+    println!("{found:#?}");
+    for promise in [
+        Promise::SettingStays,
+        Promise::OwnEnd,
+        Promise::ResultOrError,
+        Promise::GivenBack,
+        Promise::Replaced,
+        Promise::GroupOrder,
+        Promise::GroupLimit,
+        Promise::NotStuck,
+        Promise::DropsOldest,
+        Promise::DiesForACause,
+        Promise::WholeExport,
+    ] {
+        assert!(found.contains_key(&promise), "{promise:?} is not in {found:#?}");
+    }
+}
