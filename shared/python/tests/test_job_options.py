@@ -117,6 +117,18 @@ class Results(ById):
         self.queue.work(lambda job: job.ack({"sum": 3}), drain=True)
         self.assertEqual([called.result(LONG), self.queue.result("a", wait=0)], [b'{"sum":3}'] * 2)
 
+    def test_a_call_gets_its_own_result_although_another_job_has_taken_the_id(self) -> None:
+        called = aside(lambda: self.queue.call(NewJob("first", id="a")))
+        self.queue.pop(wait=LONG)[0].ack("own")
+        self.queue.push("second", id="a", if_exists="again")
+        self.queue.pop()[0].ack("other")
+        self.assertEqual(called.result(LONG), b"own")
+
+    def test_a_job_is_given_back_for_later(self) -> None:
+        self.queue.push("x", id="a", max_attempts=1)
+        self.queue.pop()[0].release(delay=3600)
+        self.assertEqual((self.status().state, self.status().attempts), ("delayed", 0))
+
     def test_an_end_without_a_result(self) -> None:
         self.queue.limit(dedup=0)
         with self.assertRaises(dsync.StillPending) as pending:

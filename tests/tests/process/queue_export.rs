@@ -1,11 +1,16 @@
 //! `dsctl queue export` and `import`, on both stores and between them.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use std::cell::Cell;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use dsync_core::node::Role;
+use dsync_core::queue;
+use dsync_tests::jobs::QueueTestClient;
+use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, Run, binaries, dsctl};
 use dsync_tests::released::data::Opened;
 use dsync_tests::released::releases;
@@ -119,6 +124,7 @@ fn has_all(lines: &[Value]) {
         ("dead", json!({"errors": ["broken"], "ttl_ms": "9h", "cause": "rejected"})),
         ("bytes", json!({"payload_base64": "AP8=", "priority": 9, "headers": {"k": "v"}})),
         ("own", json!({"max_attempts": 0, "backoff_ms": 7_200_000, "ttl_ms": "3h"})),
+        ("own", json!({"redrive_ttl_ms": 10_800_000})),
         ("instant", json!({"at_ms": 1_988_150_400_000_u64})),
         ("large", json!({"payload": "ü".repeat(256 * 1024)})),
     ];
@@ -128,7 +134,8 @@ fn has_all(lines: &[Value]) {
             assert!(line[name] == *value, "{name} of {id} is {:.80}", line[name].to_string());
         }
     }
-    assert_eq!((&lines[2]["if_exists"], &lines[2]["payload"]), (&json!("again"), &json!("next")));
+    let next = &lines[lines.iter().position(|line| line["id"] == "running").unwrap() + 1];
+    assert_eq!((&next["if_exists"], &next["payload"]), (&json!("again"), &json!("next")));
     let head = &lines[0]["export"];
     assert_eq!((&head["paused"], &head["limits"]["max_jobs"]), (&json!("moving"), &json!(3)));
     assert_eq!(head["settings"]["rate_per_ms"], 10_000);
@@ -230,6 +237,47 @@ async fn a_change_during_an_export_is_told() {
     let ended = export.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success() && said.contains("has changed during the export"), "{said}");
+}
+
+#[tokio::test]
+async fn an_export_has_all_jobs_that_stay_while_others_are_popped() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    for cluster in [on_raft().await, on_redis(&redis).await] {
+        let user = QueueTestClient::new(cluster.client("user"), "q");
+        for thousand in 0..10 {
+            user.create((0..1_000).map(|at| job(&(thousand * 1_000 + at).to_string(), ""))).await;
+        }
+        let (path, is_over) = (file(&cluster, "all"), Cell::new(false));
+        let export = async {
+            queue(&cluster, &format!("export q {path}")).await.ok();
+            is_over.set(true);
+        };
+        // The jobs change their states and places, and all of them stay.
+        let work = async {
+            while !is_over.get() {
+                let receipts =
+                    receipts(&user.pop(100, Duration::from_secs(600), Duration::ZERO).await);
+                user.settle(queue::Command::release(receipts, 1)).await;
+            }
+        };
+        tokio::join!(export, work);
+        let lines = lines_in(&fs::read_to_string(path).unwrap());
+        let mut ids: Vec<u32> =
+            lines.iter().filter_map(|line| line["id"].as_str()?.parse().ok()).collect();
+        ids.sort_unstable();
+        assert!(ids.iter().copied().eq(0..10_000), "{} jobs", ids.len());
+    }
+}
+
+#[tokio::test]
+async fn a_redrive_after_an_import_gives_a_job_its_whole_time_to_live() {
+    let cluster = on_raft().await;
+    let line = [json!({"id": "a", "payload": "", "ttl_ms": 1, "redrive_ttl_ms": 3_600_000})];
+    queue(&cluster, &format!("import q {}", written(&cluster, "job", &line))).await.ok();
+    let is_dead = async || (queue(&cluster, "show q").await.ok()["dead"] == 1).then_some(());
+    cluster.wait_until("its death", is_dead).await;
+    queue(&cluster, "dlq redrive q a").await.ok();
+    pop(&cluster, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

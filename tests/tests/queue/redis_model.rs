@@ -31,14 +31,20 @@ struct Setup {
     smallest: bool,
     /// With the commands of format 3.
     options: bool,
+    /// Whose rules hold. The scripts have those of format 3 until the keys are fenced for a later one.
+    format: Format,
 }
 
 fn usual(seed: u64) -> Setup {
-    Setup { seed, smallest: false, options: false }
+    Setup { seed, smallest: false, options: false, format: Format(3) }
 }
 
-fn with_options(seed: u64) -> Setup {
-    Setup { options: true, ..usual(seed) }
+/// The first third of the seeds has the keys and rules of format 3, the others those of the latest.
+fn in_its_format(setup: Setup, of: u64, scripts: &mut Scripts) -> Setup {
+    if setup.seed == of / 3 {
+        fence_all(scripts.connection(), Format::LATEST);
+    }
+    Setup { format: if setup.seed < of / 3 { Format(3) } else { Format::LATEST }, ..setup }
 }
 
 /// Runs the history of a seed; what the two do not agree on, with the last commands before it.
@@ -46,11 +52,13 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Res
     let Setup { seed, .. } = setup;
     let mut random = Random::new(seed);
     let mut both = Differential::new(&format!("queue-{seed}"), BEGIN_MS + seed, scripts);
+    both.set_format(setup.format);
     let mut told: Vec<String> = Vec::new();
     for call in 0..CALLS {
         both.now += random.pause();
         let mut commands = match (random.chance(5), setup.options) {
             (true, _) => Vec::new(),
+            (false, true) if setup.format > Format(3) => random.latest_commands(both.now),
             (false, true) => random.commands_with_options(both.now),
             (false, false) => random.commands(),
         };
@@ -148,6 +156,7 @@ fn note(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
         Outcome::Popped(popped) => vec!["job".to_owned(); popped.jobs.len()],
         Outcome::Moved(0) => vec!["none".to_owned()],
         Outcome::Moved(_) => vec!["some".to_owned()],
+        Outcome::Awaited { pushed, .. } => vec![format!("awaited {}", pushed.is_accepted())],
         Outcome::Set => vec!["set".to_owned()],
         Outcome::JobChanged { before, is_changed } => vec![format!("{before:?} {is_changed}")],
         Outcome::Swapped(is_swapped) => vec![is_swapped.to_string()],
@@ -210,11 +219,8 @@ async fn random_commands_are_answered_alike() {
     let mut scripts = Scripts::load(&server);
     let mut seen = OutcomeCounts::new();
     for seed in 0..seeds() {
-        // The keys of the earlier formats, then those of the latest.
-        if seed == seeds() / 2 {
-            fence_all(scripts.connection(), Format::LATEST);
-        }
-        if let Err(why) = history(usual(seed), &mut scripts, &mut seen) {
+        let setup = in_its_format(usual(seed), seeds(), &mut scripts);
+        if let Err(why) = history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
     }
@@ -225,8 +231,14 @@ async fn random_commands_are_answered_alike() {
     }
 }
 
-/// The same for the commands of format 3.
-const KINDS_WITH_OPTIONS: [&str; 22] = [
+/// The same for the later commands.
+const KINDS_WITH_OPTIONS: [&str; 28] = [
+    "Enqueue awaited true",
+    "once Enqueue awaited true",
+    "Adjust set",
+    "Postpone done",
+    "Abandon some",
+    "Fire true",
     "Submit created",
     "Submit replaced",
     "Submit follows",
@@ -255,10 +267,11 @@ const KINDS_WITH_OPTIONS: [&str; 22] = [
 async fn random_commands_with_options_are_answered_alike() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    fence_all(scripts.connection(), Format::LATEST);
+    fence_all(scripts.connection(), Format(3));
     let mut seen = OutcomeCounts::new();
     for seed in 0..seeds() {
-        if let Err(why) = history(with_options(seed), &mut scripts, &mut seen) {
+        let setup = in_its_format(Setup { options: true, ..usual(seed) }, seeds(), &mut scripts);
+        if let Err(why) = history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
     }
@@ -276,6 +289,9 @@ fn smallest(mut command: Command) -> Command {
         // A push that would drop a job may be refused instead.
         limits.overflow = Overflow::Reject;
     }
+    if let Command::Adjust(change) = &mut command {
+        change.overflow = None;
+    }
     command
 }
 
@@ -290,7 +306,8 @@ async fn however_few_entries_a_call_looks_at_the_answers_are_the_same() {
     let mut seen = OutcomeCounts::new();
     // The commands are those of the test above: only the steps differ.
     for seed in 0..seeds().div_ceil(4) {
-        let setup = Setup { seed, smallest: true, options: seed % 2 == 1 };
+        let setup = Setup { smallest: true, options: seed % 2 == 1, ..usual(seed) };
+        let setup = in_its_format(setup, seeds().div_ceil(4), &mut scripts);
         if let Err(why) = history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
@@ -326,7 +343,7 @@ const FAULTS: [(&str, &str, &str); 14] = [
         "local done = #slices > 0 and need('window').done_of(ids) or {}",
         "local done = {}",
     ),
-    ("a pop's repetition is not known", "if before and unpackb('>I8', before) > now", "if false"),
+    ("a pop's repetition is not known", "if before and (unpackb", "if false and (unpackb"),
     (
         "an entry without a job counts",
         "if s.stale == 0 or #ids == 0 then return ids end",

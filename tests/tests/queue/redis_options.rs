@@ -3,10 +3,12 @@
 
 use dsync_core::format::Format;
 use dsync_core::name::Name;
+use dsync_core::queue::export::{Census, FETCH_MAX};
 use dsync_core::queue::redis::{COMMANDS, PARTITION_QUEUES_MAX, READS};
 use dsync_core::queue::{
-    Backoff, Command, Delivery, FENCES_MAX, Fence, IfExists, JobId, JobOptions, NewJob, Outcome,
-    Pushed, Query, QueryResult, Settings, State, Submission, partition_of,
+    Backoff, Command, Delivery, ENDS_MAX, FENCES_MAX, Fence, IfExists, JobId, JobLookup,
+    JobOptions, JobResult, NewJob, Outcome, Pushed, Query, QueryResult, Settings, State,
+    Submission, partition_of,
 };
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
@@ -44,7 +46,9 @@ struct Bench {
 impl Bench {
     async fn new() -> Self {
         let server = Redis::start(RedisPlan::default()).await;
-        let mut scripts = Scripts::load_these(&server, COMMANDS, READS);
+        // A hundred ends in place of a hundred thousand.
+        let commands = COMMANDS.replace(&format!("ENDS_MAX = {ENDS_MAX}\n"), "ENDS_MAX = 100\n");
+        let mut scripts = Scripts::load_these(&server, &commands, READS);
         fence_all(scripts.connection(), Format::LATEST);
         Self { _server: server, scripts, queue: name("q"), now: BEGIN_MS, pops: 0 }
     }
@@ -96,11 +100,31 @@ impl Bench {
         });
     }
 
+    fn ask(&mut self, query: Query) -> QueryResult {
+        self.scripts.ask(&[query], Some(self.now)).unwrap().remove(0)
+    }
+
+    fn export(&mut self) -> Vec<String> {
+        let (mut census, mut ids) = (Census::new(self.queue.clone(), false), Vec::new());
+        while let Some(query) = census.query() {
+            let QueryResult::Census(page) = self.ask(query) else { panic!("no census") };
+            census.read(page).unwrap();
+        }
+        let keys = census.keys();
+        while ids.len() < keys.len() {
+            let keys = keys.iter().skip(ids.len()).take(FETCH_MAX).cloned().collect();
+            let page = self.ask(Query::Fetch { queue: self.queue.clone(), keys });
+            let QueryResult::Fetched(page) = page else { panic!("{page:?}") };
+            ids.extend(page.jobs.into_iter().map(|job| job.unwrap().details.view.id.to_string()));
+        }
+        ids
+    }
+
     fn scan(&mut self, state: State) -> Vec<String> {
         let (mut ids, mut cursor) = (Vec::new(), Some(Vec::new()));
         while let Some(from) = cursor {
             let query = Query::Scan { queue: self.queue.clone(), state, cursor: from, whole: true };
-            let page = self.scripts.ask(&[query], Some(self.now)).unwrap().remove(0);
+            let page = self.ask(query);
             let QueryResult::Scan { items, next } = page else { panic!("{page:?}") };
             ids.extend(items.iter().map(|job| job.view.id.to_string()));
             cursor = next;
@@ -124,6 +148,7 @@ async fn a_limit_that_comes_after_the_backlog_keeps_its_order_and_one_that_goes_
     bench.limit_groups(1);
     let first = bench.pop(1_000);
     assert_eq!(first.iter().map(|job| job.receipt.id.as_str()).collect::<Vec<_>>(), ["0"]);
+    assert_eq!(bench.pop(1_000), [], "it sets the others aside");
     assert_eq!(bench.scan(State::Delayed), ids[1..]);
     bench.limit_groups(0);
     let (rest, most) = bench.drain();
@@ -150,6 +175,43 @@ async fn a_scan_has_each_job_once_and_in_its_place_behind_those_it_has_replaced(
     let order = [&ids[..1], &ids[2_500..], &ids[1..2_500]].concat();
     assert_eq!(bench.scan(State::Ready), order);
     assert_eq!(bench.drain().0, order);
+}
+
+#[tokio::test]
+async fn an_export_has_each_job_once_however_many_were_replaced() {
+    let (mut bench, ids) = (Bench::new().await, numbered(9_001));
+    bench.push(&ids, &JobOptions::default());
+    bench.push(
+        &ids[1..9_000],
+        &JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() },
+    );
+    assert_eq!(bench.export(), [&ids[..1], &ids[9_000..], &ids[1..9_000]].concat());
+}
+
+#[tokio::test]
+async fn a_new_result_is_kept_although_all_other_ends_would_last_longer() {
+    let mut bench = Bench::new().await;
+    bench.push(
+        &numbered(100),
+        &JobOptions { retention_ms: Some(86_400_000), ..JobOptions::default() },
+    );
+    bench.drain();
+    bench.push(&["new".to_owned()], &JobOptions::default());
+    let (receipt, result) = (bench.pop(1).remove(0).receipt, JobResult(b"5".to_vec()));
+    let query = Query::awaited(bench.queue.clone(), receipt.id.clone(), 0);
+    bench.run(Command::ack_with_result(receipt, result.clone()));
+    let QueryResult::Lookup(JobLookup::Ended(end)) = bench.ask(query) else { panic!("it is gone") };
+    assert_eq!(end.result, Some(result));
+}
+
+#[tokio::test]
+async fn a_new_limit_holds_up_no_job_that_has_a_place() {
+    let mut bench = Bench::new().await;
+    bench.push(&numbered(5_000), &in_group());
+    bench.limit_groups(1);
+    let calls = bench.scripts.calls;
+    assert_eq!(bench.pop(1).len(), 1);
+    assert_eq!(bench.scripts.calls, calls + 1);
 }
 
 #[tokio::test]

@@ -280,6 +280,29 @@ on_both! {
     an_instant_passes_while_all_nodes_are_down
 }
 
+#[tokio::test]
+async fn a_thousand_schedules_catch_up_with_a_day_without_an_election() {
+    let mut nodes = Nodes::start(false).await;
+    let names: Vec<_> = (0..100).map(|n| format!("s{n}")).collect();
+    let all = |nodes: &Nodes| {
+        let queue = |n| Schedules::new(nodes.user.client(), &format!("q{n}")).unwrap();
+        (0..10).map(queue).collect::<Vec<_>>()
+    };
+    for queue in all(&nodes) {
+        let minutely = || Recurring::cron("* * * * *", "Europe/Berlin", Job::new("p"));
+        let added = names.iter().map(|name| queue.add(name, minutely()));
+        futures::future::try_join_all(added).await.unwrap();
+    }
+    nodes.cluster.kill_all();
+    (0..3).for_each(|at| nodes.shift(at, 86_400));
+    nodes.cluster.spawn_all().await;
+    let term = nodes.cluster.wait_for_leader().await.term;
+    let has_caught_up = async || (nodes.counted("missed").await >= 1_000 * 999).then_some(());
+    nodes.cluster.wait_until("all schedules to catch up", has_caught_up).await;
+    // A loaded machine may cause one. Schedules that keep the leader from its heartbeats cause one after the other.
+    assert!(nodes.cluster.wait_for_leader().await.term <= term + 1);
+}
+
 /// Such a store stays at the first format, so the node sends it the earlier form of each command.
 #[tokio::test]
 async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {

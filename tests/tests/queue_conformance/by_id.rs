@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use dsync::queue::{Delivered, Failure, Finished, JobLookup, QueueError, State, StopReason};
+use dsync::queue::{
+    Delivered, Failure, Finished, IfExists, JobLookup, QueueError, State, StopReason,
+};
 use dsync_core::queue::RESULT_MAX;
 use tokio::sync::mpsc;
 
@@ -106,4 +108,70 @@ pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Dep
     assert_eq!(it.queue.wait("endless", NONE).await, Ok(Some(Finished::Cancelled)));
     assert_eq!(it.details("slow").await.view.errors, ["the time limit of 300 ms was exceeded"; 2]);
     assert_eq!(place.at(0).stats().await.totals.expired, 0, "the worker has settled both");
+}
+
+pub(crate) async fn a_wait_ends_with_its_own_push(place: &Deployment) {
+    let it = Library::of(place);
+    it.push(job("x", "old")).await;
+    let old = it.take("x").await;
+    let push = ["queue", "push", place.queue, "new", "--id", "x", "--if-exists", "replace"];
+    let push = [&push[..], &["--wait", "60s"]].concat();
+    let cancel = async {
+        let follows = async || it.details("x").await.has_successor.then_some(());
+        place.cluster.wait_until("the push", follows).await;
+        it.queue.cancel("x").await.unwrap();
+        old.set_result("of the old payload").unwrap();
+        old.ack().await.unwrap();
+    };
+    let (waiter, ()) = tokio::join!(place.cluster.dsctl(&push), cancel);
+    assert_eq!((waiter.code, waiter.stdout.as_str()), (83, ""));
+
+    // Another job takes the id before the waiter has looked.
+    let first = job("y", "first");
+    let work = async {
+        let running = it.take("y").await;
+        running.set_result("own").unwrap();
+        running.ack().await.unwrap();
+        it.push(job("y", "second").if_exists(IfExists::Again)).await;
+    };
+    let (end, ()) = tokio::join!(it.producer.push_and_wait(&first, SOON), work);
+    assert_eq!(end, Ok(Some(Finished::Done(Some(b"own".to_vec())))));
+}
+
+pub(crate) async fn a_result_that_is_gone_is_no_success(place: &Deployment) {
+    let it = Library::of(place);
+    it.producer.push_many(&[job("with", "").retention(NONE), job("without", "")]).await.unwrap();
+    let with = it.take("with").await;
+    with.set_result("5").unwrap();
+    with.ack().await.unwrap();
+    it.take("without").await.ack().await.unwrap();
+    for (id, code) in [("with", 66), ("without", 0)] {
+        place.cluster.dsctl(&["queue", "job", "wait", place.queue, id]).await.expect(code);
+    }
+}
+
+pub(crate) async fn a_replacement_takes_over_after_a_failure(place: &Deployment) {
+    let it = Library::of(place);
+    for (mode, next) in [(IfExists::Replace, "good"), (IfExists::Again, "bad")] {
+        it.push(job("x", "bad").if_exists(IfExists::Replace)).await;
+        let bad = it.take("x").await;
+        it.push(job("x", "good").if_exists(mode)).await;
+        bad.nack(None, "no").await.unwrap();
+        let again = it.take("x").await;
+        assert_eq!(again.payload(), next.as_bytes());
+        again.ack().await.unwrap();
+    }
+}
+
+pub(crate) async fn a_job_is_given_back_for_later(place: &Deployment) {
+    let it = Library::of(place);
+    it.push(job("x", "").max_attempts(1)).await;
+    it.take("x").await.release_after(LONG).await.unwrap();
+    assert!(it.has_none_ready().await);
+    it.queue.run_now("x").await.unwrap();
+    let receipt = place.at(0).take(LONG, SOON).await.receipt.to_string();
+    let release = ["queue", "release", place.queue, &receipt, "--delay", "1h"];
+    place.cluster.dsctl(&release).await.expect(0);
+    let view = it.details("x").await.view;
+    assert_eq!((view.state, view.attempts), (State::Delayed, 0));
 }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use dsync::queue::{Queue, Settings};
 use dsync_core::queue::{Command, JobId, Limits, Pushed, Receipt, Settled, State};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
+use dsync_tests::process::web::{ask, ask_with};
 use futures::future::join_all;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
@@ -125,4 +128,32 @@ pub(crate) async fn limits_are_kept(place: &Deployment) {
     assert!(fault.message.contains("1000001"), "{fault:?}");
     assert_eq!(one.stats().await.limits, limits);
     assert!(JobId::parse("").is_err());
+}
+
+pub(crate) async fn settings_at_the_same_time_all_stay(place: &Deployment) {
+    let sqs = [("X-Amz-Target", "AmazonSQS.CreateQueue")];
+    for round in 0..8 {
+        let (name, node) = (format!("q{round}"), |at: usize| &place.cluster.nodes[at].listen);
+        let queue = Queue::new(place.at(0).client(), &name).unwrap();
+        let attributes =
+            json!({"QueueName": name, "Attributes": {"DelaySeconds": "7"}}).to_string();
+        let http = format!("POST /v1/queue/limit/{name}?max_in_flight=9");
+        let limit = ["queue", "limit", &name, "--max-per-group", "1", "--max-jobs", "50"];
+        let create = ["queue", "create", &name, "--lease", "5m"];
+        let (limited, created, by_library, by_http, by_sqs) = tokio::join!(
+            place.cluster.dsctl(&limit),
+            place.cluster.dsctl(&create),
+            queue.update(|settings| settings.max_attempts = Some(3)),
+            ask(node(1), &http, b""),
+            ask_with(node(2), "POST /", &sqs, attributes.as_bytes()),
+        );
+        assert_eq!((limited.code, created.code, by_library, by_http.status), (0, 0, Ok(()), 200));
+        let Settings { max_per_group, lease_ms, max_attempts, sqs, .. } =
+            queue.settings().await.unwrap();
+        assert_eq!((max_per_group, lease_ms, max_attempts), (1, Some(300_000), Some(3)));
+        // SQS refuses to create a queue that exists with other attributes.
+        assert_eq!(sqs.delay_s, if by_sqs.status == 200 { 7 } else { 0 });
+        let limits = place.at(0).at(&name).stats().await.limits;
+        assert_eq!((limits.max_jobs, limits.max_in_flight), (50, 9));
+    }
 }

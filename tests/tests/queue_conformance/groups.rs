@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::queue::{ConsumerOptions, Delivered, Job, Settings, StopReason};
+use dsync::queue::{ConsumerOptions, Delivered, Job, JobGuard, Settings, StopReason};
+use dsync_core::queue::{Command, Limits, Overflow, State};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::sync::Barrier;
@@ -94,4 +95,50 @@ pub(crate) async fn a_large_group_does_not_hold_up_a_small_one(place: &Deploymen
     let taken = it.consumer.next_batch(10, NONE).await.unwrap();
     let ids: Vec<_> = taken.iter().map(|job| job.id().as_str()).collect();
     assert_eq!(ids, ["0", "small", "none"]);
+}
+
+pub(crate) async fn who_holds_a_place(place: &Deployment) {
+    // A limit comes when all have failed once, and the last one waits for its retry.
+    let it = limited(place, 0).await;
+    let ids = ["1", "2", "3", "4", "5"];
+    it.producer.push_many(&ids.map(|id| of("g", id))).await.unwrap();
+    for job in it.consumer.next_batch(5, NONE).await.unwrap().into_iter().rev() {
+        let delay = if job.id().as_str() == "5" { LONG } else { NONE };
+        job.nack(Some(delay), "no").await.unwrap();
+    }
+    it.queue.update(|settings| settings.max_per_group = 1).await.unwrap();
+    it.take("1").await.ack().await.unwrap();
+
+    it.queue.reschedule("2", LONG).await.unwrap();
+    let running = it.take("3").await;
+    for (id, why) in [("2", "time"), ("4", "group")] {
+        let show = ["queue", "job", "show", place.queue, id, "-o", "json"];
+        let shown = place.cluster.dsctl(&show).await.ok();
+        assert_eq!([&shown["state"], &shown["waits_for"]], ["delayed", why]);
+    }
+    a_purged_lease_keeps_it(place, &it, running).await;
+}
+
+async fn a_purged_lease_keeps_it(place: &Deployment, it: &Library, running: JobGuard) {
+    place.at(0).moved(Command::Purge).await;
+    it.push(of("g", "after")).await;
+    assert!(it.has_none_ready().await, "the consumer of the purged job is still at work");
+    running.ack().await.unwrap_err();
+    it.take("after").await.ack().await.unwrap();
+}
+
+pub(crate) async fn a_full_queue_drops_from_the_group_that_has_waited_longest(place: &Deployment) {
+    let it = limited(place, 1).await;
+    place
+        .at(0)
+        .limit(Limits { max_jobs: 10, overflow: Overflow::DropOldest, ..Limits::default() })
+        .await;
+    let big: Vec<_> = (0..9).map(|n| of("big", &n.to_string())).collect();
+    it.producer.push_many(&big).await.unwrap();
+    let _running = it.take("0").await;
+    for (group, id) in [("small", "s"), ("big", "9"), ("small", "t")] {
+        it.push(of(group, id)).await;
+    }
+    assert_eq!(place.at(0).ids(State::Dead).await, ["1", "2"]);
+    it.take("s").await.ack().await.unwrap();
 }

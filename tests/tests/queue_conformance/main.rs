@@ -57,7 +57,8 @@ suite! {
         acknowledged_as_it_is_taken;
     failures: nacked_with_a_pause deaths_are_counted dead_after_the_last_attempt dead_after_the_last_lease rejected
         expired_in_its_time dead_letters_are_moved dead_letters_are_purged;
-    control: paused_and_resumed purged deleted a_node_less limits_are_kept;
+    control: paused_and_resumed purged deleted a_node_less limits_are_kept
+        settings_at_the_same_time_all_stay;
     limits: a_full_queue_refuses a_full_queue_drops_the_oldest rate_and_jobs_in_flight a_rate_and_many_who_wait;
     waiting: a_push_at_another_node_wakes first_come_first_served
         who_goes_away_takes_nothing_along;
@@ -67,9 +68,12 @@ suite! {
         a_year_ahead_and_an_instant defaults_fill_what_is_left_out a_stale_fence_adds_nothing
         a_rate_below_one_a_second an_ack_is_repeated_without_a_dedup_window;
     by_id: waiting_jobs_are_cancelled_and_moved a_job_is_taken_from_its_consumer
-        progress_and_results_reach_the_producer a_cancellation_and_a_time_limit_stop_the_handler;
+        progress_and_results_reach_the_producer a_cancellation_and_a_time_limit_stop_the_handler
+        a_wait_ends_with_its_own_push a_result_that_is_gone_is_no_success
+        a_replacement_takes_over_after_a_failure a_job_is_given_back_for_later;
     groups: one_of_a_group_at_a_time_in_order three_of_a_group_among_many_consumers
-        a_large_group_does_not_hold_up_a_small_one;
+        a_large_group_does_not_hold_up_a_small_one who_holds_a_place
+        a_full_queue_drops_from_the_group_that_has_waited_longest;
     weights: queues_are_served_by_their_weights an_idle_consumer_leases_only_what_it_gets;
     workers: pushes_of_many_tasks_keep_their_own_answers acks_of_many_tasks_keep_their_own_answers
         each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone

@@ -50,6 +50,10 @@ fn limits() -> Limits {
 }
 
 pub(super) fn commands_all() -> Vec<Command> {
+    [released_commands(), queue_samples::latest_commands()].concat()
+}
+
+fn released_commands() -> Vec<Command> {
     let (max, lease_ms, error) = (7, 30_000, "e".to_owned());
     let released = vec![
         Command::Push { jobs: vec![job()] },
@@ -76,12 +80,12 @@ pub(super) fn commands_all() -> Vec<Command> {
 fn commands() {
     let record =
         |command: Command| Some(command.clone().into_current()).filter(|new| *new != command);
-    let mut records: Vec<_> = commands_all().into_iter().filter_map(record).collect();
+    let mut records: Vec<_> = released_commands().into_iter().filter_map(record).collect();
     records.sort_by_key(|command| matches!(command, Command::Finish(_)));
     insta::assert_snapshot!(golden(
-        &[commands_all(), records].concat(),
+        &[released_commands(), records, queue_samples::latest_commands()].concat(),
         variants!(Command: Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack Delete Once
-            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish)
+            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish Adjust Postpone Abandon Fire)
     ));
 }
 
@@ -118,7 +122,7 @@ fn outcomes() {
     ];
     insta::assert_snapshot!(golden(
         &[&samples[..], &queue_samples::outcomes()].concat(),
-        variants!(Outcome: Pushed Popped Settled Set Moved Invalid LimitReached JobChanged Swapped)
+        variants!(Outcome: Pushed Popped Settled Set Moved Invalid LimitReached JobChanged Swapped Awaited)
     ));
 }
 
@@ -133,8 +137,8 @@ fn queries() {
         Query::Audit { queue },
     ];
     insta::assert_snapshot!(golden(
-        &[samples, queue_samples::queries()].concat(),
-        variants!(Query: Queues Stats Peek Job Audit Lookup Scan Successor Details Schedules)
+        &[&samples[..], &queue_samples::queries()].concat(),
+        variants!(Query: Queues Stats Peek Job Audit Lookup Scan Successor Details Schedules Awaited Census Fetch)
     ));
 }
 
@@ -192,8 +196,8 @@ fn answers_to_queries() {
         QueryResult::Audit(vec!["a".into()]),
     ];
     insta::assert_snapshot!(golden(
-        &[samples, queue_samples::results()].concat(),
-        variants!(QueryResult: Queues Stats Jobs Job Audit Lookup Scan Successor Details Schedules)
+        &[&samples[..], &queue_samples::results()].concat(),
+        variants!(QueryResult: Queues Stats Jobs Job Audit Lookup Scan Successor Details Schedules Census Fetched)
     ));
 }
 

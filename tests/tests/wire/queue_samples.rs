@@ -1,5 +1,6 @@
-//! Samples of the messages of the queue service that came with format 3.
+//! Samples of the messages of the queue service that came after format 2.
 
+use dsync_core::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use dsync_core::queue::*;
 
 use super::golden_queue::{id, job, name, view};
@@ -62,21 +63,52 @@ pub(super) fn commands() -> Vec<Command> {
     ]
 }
 
-pub(super) fn outcomes() -> [Outcome; 2] {
-    [Outcome::JobChanged { before: Some(State::Leased), is_changed: true }, Outcome::Swapped(true)]
+pub(super) fn latest_commands() -> Vec<Command> {
+    let change = SettingsChange {
+        max_jobs: Some(1),
+        lease_ms: Some(None),
+        max_per_group: Some(2),
+        ..SettingsChange::default()
+    };
+    let swap =
+        ScheduleSwap { name: id(), expected: None, new: Some(schedule()), job: Some(submission()) };
+    let item = PushItem {
+        submission: submission(),
+        generation: 1,
+        redrive_ttl_ms: 2,
+        standing: Some(Standing::Begun),
+    };
+    vec![
+        Command::push_items(vec![item]),
+        Command::Adjust(Box::new(change)),
+        Command::release(vec![Receipt { id: id(), token: 300 }], 1),
+        Command::abandon(1),
+        Command::Fire(Fire { swap: Box::new(swap), redrive_ttl_ms: 1 }),
+    ]
 }
 
-pub(super) fn queries() -> [Query; 5] {
+pub(super) fn outcomes() -> [Outcome; 3] {
+    [
+        Outcome::JobChanged { before: Some(State::Leased), is_changed: true },
+        Outcome::Swapped(true),
+        Outcome::Awaited { pushed: Pushed::Follows, generation: 300 },
+    ]
+}
+
+pub(super) fn queries() -> [Query; 8] {
     [
         Query::Lookup { queue: name("q"), id: id(), whole: true },
         Query::Scan { queue: name("q"), state: State::Dead, cursor: vec![1], whole: false },
         Query::Successor { queue: name("q"), id: id() },
         Query::Details { queue: name("q") },
         Query::Schedules { queue: name("q"), filter: ScheduleFilter::DueBy(1) },
+        Query::awaited(name("q"), id(), 300),
+        Query::Census { queue: name("q"), cursor: vec![1], with_dead: true },
+        Query::Fetch { queue: name("q"), keys: vec![JobKey(vec![1])] },
     ]
 }
 
-pub(super) fn results() -> [QueryResult; 5] {
+pub(super) fn results() -> [QueryResult; 7] {
     let result = Some(JobResult(vec![1]));
     let end = JobEnd { is_cancelled: false, result, ago_ms: Some(2), kept_ms: Some(3) };
     let job = JobDetails {
@@ -98,11 +130,23 @@ pub(super) fn results() -> [QueryResult; 5] {
     let settings = Some(settings());
     let queue =
         QueueDetails { settings, waiting_for_group: 1, schedules: 2, fences: vec![fence()] };
+    let (key, group) = (JobKey(vec![1]), Some(name("g")));
+    let counted =
+        Counted { key: key.clone(), number: 2, state: State::Dead, priority: 3, time_ms: 4, group };
+    let exported =
+        Exported { details: job.clone(), standing: Standing::Joined, is_superseded: true };
     [
         QueryResult::Lookup(JobLookup::Ended(end)),
         QueryResult::Scan { items: vec![job], next: Some(vec![1]) },
         QueryResult::Successor(Some(Box::new(submission()))),
         QueryResult::Details(Some(queue)),
         QueryResult::Schedules { items: vec![(id(), schedule())], more: true },
+        QueryResult::Census(CensusPage {
+            jobs: vec![counted],
+            ready: vec![(5, key)],
+            redriven: 6,
+            next: Some(vec![7]),
+        }),
+        QueryResult::Fetched(Fetched { now_ms: 1, jobs: vec![None, Some(exported)] }),
     ]
 }

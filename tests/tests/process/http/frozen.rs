@@ -1,14 +1,18 @@
-//! A node that is frozen for a while.
+//! A node or a store that is frozen for a while.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 
 use dsync_core::node::Role;
 use dsync_tests::process::local::wait_until;
-use dsync_tests::process::web::{Web, ask};
+use dsync_tests::process::node::send;
+use dsync_tests::process::web::{Web, ask, ask_with};
 use dsync_tests::process::{Cluster, Plan};
 use dsync_tests::source::root;
 use rustix::process::Signal;
+use serde_json::json;
+
+use super::stores::{Nodes, Store};
 
 fn is_stopped(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
@@ -42,6 +46,56 @@ async fn changes_that_were_abandoned_meanwhile_are_not_executed() {
     ask(&node.listen, push, b"last").await.expect(201);
     let stats = ask(&node.listen, "GET /v1/queue/stats/q", b"").await.expect(200);
     assert_eq!(stats.get("ready"), Some(&2.into()));
+}
+
+async fn an_empty_poll_during_an_outage_has_taken_nothing(store: Store) {
+    let nodes = Nodes::start(Role::Queue, store, 3).await;
+    let at = if store == Store::Raft { nodes.cluster.wait_for_leader().await.at } else { 0 };
+    let listen = nodes.addresses().remove(at);
+    let sqs = async |action: &str, body: serde_json::Value| {
+        let target = [("X-Amz-Target", &*format!("AmazonSQS.{action}"))];
+        ask_with(&listen, "POST /", &target, body.to_string().as_bytes()).await
+    };
+    for _ in 0..10 {
+        sqs("SendMessage", json!({"QueueUrl": "q", "MessageBody": "x"})).await.expect(200);
+    }
+    let signal = |signal| match &nodes.redis {
+        Some(redis) => send(redis.pid().unwrap(), signal),
+        None => nodes
+            .cluster
+            .nodes
+            .iter()
+            .filter(|node| node.listen != listen)
+            .for_each(|node| node.signal(signal)),
+    };
+    signal(Signal::STOP);
+    let poll = json!({"QueueUrl": "q", "MaxNumberOfMessages": 10, "VisibilityTimeout": 1_800});
+    let answer = sqs("ReceiveMessage", poll).await;
+    assert!(!answer.text().contains("ReceiptHandle"), "{}", answer.text());
+    // Longer than any one attempt to give them back.
+    tokio::time::sleep(std::time::Duration::from_secs(15)).await;
+    signal(Signal::CONT);
+    // The pop, wherever it has waited, comes before this one.
+    let push = async || {
+        (ask(&listen, "POST /v1/queue/push/q?id=last", b"").await.status < 300).then_some(())
+    };
+    wait_until("the store", push).await;
+    let all_ready = async || {
+        let peek = ask(&listen, "GET /v1/queue/peek/q?max=20", b"").await.json();
+        peek.get("items")?.as_array().filter(|jobs| jobs.len() == 11).cloned()
+    };
+    let jobs = wait_until("the jobs to be ready", all_ready).await;
+    assert!(jobs.iter().all(|job| job.get("attempts") == Some(&json!(0))), "{jobs:?}");
+}
+
+#[tokio::test]
+async fn an_empty_poll_during_an_outage_has_taken_nothing_on_raft() {
+    an_empty_poll_during_an_outage_has_taken_nothing(Store::Raft).await;
+}
+
+#[tokio::test]
+async fn an_empty_poll_during_an_outage_has_taken_nothing_on_redis() {
+    an_empty_poll_during_an_outage_has_taken_nothing(Store::Redis).await;
 }
 
 /// The command freezes the node, and ends as soon as a renewal is on its way.
