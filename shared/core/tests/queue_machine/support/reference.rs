@@ -43,6 +43,7 @@ impl Reference {
     pub(crate) fn run(&mut self, now: u64, command: Option<&Command>) -> Option<Outcome> {
         self.now = now;
         self.pass_time();
+        self.forget_pops();
         Some(match command? {
             Command::Push { jobs } => {
                 Outcome::Pushed(jobs.iter().map(|job| self.push(job)).collect())
@@ -108,6 +109,15 @@ impl Reference {
         }
         self.move_to_head(at);
         Settled::Done
+    }
+
+    /// A pop is known for its lease, and as long as one of its jobs is leased.
+    fn forget_pops(&mut self) {
+        let mut pops = std::mem::take(&mut self.pops);
+        pops.retain(|(_, until, receipts, _)| {
+            *until > self.now || receipts.iter().any(|receipt| self.leased(receipt).is_some())
+        });
+        self.pops = pops;
     }
 
     fn give_back(&mut self, request: u128) -> u64 {
@@ -178,7 +188,6 @@ impl Reference {
         self.in_order(head);
         self.done.retain(|(_, _, until)| *until > now);
         self.acked.retain(|(_, until)| *until > now);
-        self.pops.retain(|(_, until, ..)| *until > now);
     }
 
     /// What came to the head since it was there stands as it came.
