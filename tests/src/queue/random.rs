@@ -35,7 +35,8 @@ impl Random {
         self.rng.random_range(0..end)
     }
 
-    pub(super) fn one<T: Copy>(&mut self, of: &[T]) -> T {
+    /// One of these.
+    pub fn one<T: Copy>(&mut self, of: &[T]) -> T {
         let at = self.rng.random_range(0..of.len());
         *of.get(at).expect("below the length")
     }

@@ -23,3 +23,4 @@ mod redis_store;
 mod redis_topologies;
 mod redis_work;
 mod schedules;
+mod upgraded_groups;

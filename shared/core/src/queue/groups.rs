@@ -302,9 +302,8 @@ impl Queue {
             return false;
         }
         self.set_aside(ticket);
-        if step.format < WITH_GENERATIONS {
-            self.admit(step, &group);
-        }
+        // An earlier format may have left a job waiting that has a place by this rule.
+        self.admit(step, &group);
         true
     }
 

@@ -18,6 +18,9 @@ pub trait Store {
     /// The active format.
     fn format(&self) -> Format;
 
+    /// Finishes an upgrade.
+    fn raise(&mut self);
+
     /// Carries out a command, or only what is due. Also says whether more is due.
     fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool);
 
@@ -41,6 +44,10 @@ impl InMachine {
 impl Store for InMachine {
     fn format(&self) -> Format {
         self.0.format()
+    }
+
+    fn raise(&mut self) {
+        self.0.set_format(Format::LATEST);
     }
 
     fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool) {
@@ -93,6 +100,11 @@ impl InRedis {
 impl Store for InRedis {
     fn format(&self) -> Format {
         self.1
+    }
+
+    fn raise(&mut self) {
+        self.1 = Format::LATEST;
+        fence_all(self.0.connection(), self.1);
     }
 
     fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool) {

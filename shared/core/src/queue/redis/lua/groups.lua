@@ -143,11 +143,11 @@ parts.groups = is_rare and function()
     return true
   end
 
-  -- Makes the waiting jobs of a group ready that have a place.
+  -- Makes the waiting jobs of a group ready that have a place. True: there were some.
   local function admit(group)
-    for _ = 1, ADMITTED_MAX do
+    for count = 1, ADMITTED_MAX do
       local ticket = next_with_place(group)
-      if not ticket then return end
+      if not ticket then return count > 1 end
       local member = sub(ticket, -23)
       local id, extra_of = id_of(member), need('extra')
       local extra = extra_of.get(id)
@@ -158,8 +158,9 @@ parts.groups = is_rare and function()
       enqueue('tail', priority_of(member), id)
       woken, work = true, work + MOVED
       -- More have a place only after the limit was raised: each of those that are admitted admits others.
-      if work >= WORK_MAX * 2 then return end
+      if work >= WORK_MAX * 2 then break end
     end
+    return true
   end
 
   -- Goes on to admit the jobs to which a new limit gives a place, from there or from where the last call has stopped.
@@ -202,15 +203,14 @@ parts.groups = is_rare and function()
   -- Before a job is delivered. False: it has no place, and was set aside instead. `extra` is stored if it has changed.
   local function deliver(id, member, extra, was_delivered, refused)
     -- Then it was counted before all others, so its place may be free now.
-    local was_ahead = not extra.ticket
+    local was_ahead, known = not extra.ticket, refused[extra.group]
     if limits.group > 0 and not may_run(member, extra, was_delivered, refused) then
       leave(extra)
       set_aside(member, extra)
       need('extra').put(id, extra)
-      if was_ahead then
-        refused[extra.group] = nil
-        admit(extra.group)
-      end
+      -- An earlier format may have left a job waiting that has a place by this rule.
+      local has_admitted = (was_ahead or refused[extra.group] ~= known) and admit(extra.group)
+      if was_ahead or has_admitted then refused[extra.group] = nil end
       work = work + MOVED
       return false
     end
@@ -219,9 +219,11 @@ parts.groups = is_rare and function()
     return true
   end
 
-  -- The oldest waiting job of the lowest priority.
+  -- The oldest waiting job of the lowest priority. Of those from before format 4, only the oldest one is looked at.
   local function first_droppable()
-    return call('ZRANGE', DROPPABLE, 0, 0)[1]
+    local first = call('ZRANGE', DROPPABLE, 0, 0)[1]
+    local oldest = call('ZRANGE', Z, integer(NEVER), '+inf', 'BYSCORE', 'LIMIT', 0, 1)[1]
+    return first and priority_of(first) < priority_of(oldest) and first or oldest
   end
 
   -- Removes the groups with the jobs. Under a limit, leases keep their places: their consumers may still be at work.

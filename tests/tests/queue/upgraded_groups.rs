@@ -1,0 +1,119 @@
+//! Groups that were filled by the rules of format 3, and are worked off by those of format 4.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Command, JobOptions, Limits, NewJob, Outcome, Overflow, Query, QueryResult, Receipt, Settings,
+    State, Submission,
+};
+use dsync_tests::jobs::test_client::job;
+use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::Random;
+use dsync_tests::queue::promises::{InMachine, InRedis, Store};
+
+fn name(text: &str) -> Name {
+    Name::parse("name", text).unwrap()
+}
+
+/// A queue in a store, and its time.
+struct Hand<'a>(&'a mut dyn Store, Name, u64);
+
+impl Hand<'_> {
+    fn run(&mut self, command: Command) -> Outcome {
+        self.2 += 1;
+        self.0.run(&self.1, Some(command), self.2).0.unwrap()
+    }
+
+    fn limit(&mut self, max_per_group: u32) {
+        self.run(Command::Configure {
+            settings: Settings { max_per_group, ..Settings::default() },
+        });
+    }
+
+    fn push(&mut self, job: NewJob, group: &str) {
+        let options = JobOptions { group: Some(name(group)), ..JobOptions::default() };
+        self.run(Command::push(vec![Submission { job, options }]));
+    }
+
+    fn pop(&mut self) -> Vec<Receipt> {
+        loop {
+            let (request, consumer) = (self.2.into(), name("w"));
+            let pop = Command::Pop { request, max: 2, lease_ms: 500, ack: false, consumer };
+            let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
+            if popped.next_ms != Some(0) {
+                return popped.jobs.into_iter().map(|job| job.receipt).collect();
+            }
+        }
+    }
+
+    fn ids(&mut self, state: State) -> Vec<String> {
+        let peek = Query::Peek { queue: self.1.clone(), state, skip: 0, limit: 100 };
+        let QueryResult::Jobs { items, .. } = self.0.ask(&[peek], self.2).remove(0) else {
+            panic!("no jobs")
+        };
+        items.iter().map(|job| job.id.to_string()).collect()
+    }
+
+    fn fill(&mut self, random: &mut Random) {
+        for step in 0..30 {
+            match random.below(8) {
+                0 => self.limit(random.one(&[1, 1, 2, 3])),
+                1 => {
+                    let (receipts, delay_ms) = (self.pop(), Some(random.one(&[0, 300])));
+                    self.run(Command::Nack { receipts, delay_ms, error: String::new() });
+                }
+                _ => {
+                    let (priority, delay_ms) = (random.one(&[0, 5]), random.one(&[0, 0, 3]));
+                    self.push(NewJob { priority, delay_ms, ..job(&step.to_string(), "") }, "g");
+                }
+            }
+        }
+    }
+
+    fn drain(&mut self) {
+        self.2 += 1_000;
+        while self.0.run(&self.1, None, self.2).1 {}
+        while let receipts @ [_, ..] = self.pop().as_slice() {
+            self.run(Command::ack(receipts.to_vec()));
+        }
+        assert_eq!(self.ids(State::Delayed), [""; 0], "{} stands still", self.1);
+    }
+}
+
+fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
+    let (begin, queues) =
+        (1_700_000_000_000, (0..40).map(|seed| (seed, name(&format!("q{seed}")))));
+    for (seed, queue) in queues.clone() {
+        Hand(store, queue, begin).fill(&mut Random::new(seed));
+    }
+    for (queue, jobs) in [("long", 400), ("full", 5)] {
+        let mut hand = Hand(store, name(queue), begin);
+        hand.limit(1);
+        (0..jobs).for_each(|at| hand.push(job(&at.to_string(), ""), "g"));
+    }
+    Hand(store, name("long"), begin + 500).limit(2);
+    store.raise();
+    for queue in queues.map(|(_, queue)| queue).chain([name("long")]) {
+        Hand(store, queue, begin + 1_000).drain();
+    }
+    let mut full = Hand(store, name("full"), begin + 100);
+    full.pop();
+    let limits = Limits { max_jobs: 6, overflow: Overflow::DropOldest, ..Limits::default() };
+    full.run(Command::Limit { limits });
+    for id in ["a", "b"] {
+        full.push(job(id, ""), "small");
+    }
+    assert_eq!(full.ids(State::Dead), ["1"]);
+}
+
+#[test]
+fn in_the_machine() {
+    all_jobs_run_and_the_oldest_are_dropped(&mut InMachine::new(Format(3)));
+}
+
+#[tokio::test]
+async fn in_redis() {
+    let server = Redis::start(RedisPlan::default()).await;
+    all_jobs_run_and_the_oldest_are_dropped(&mut InRedis::new(&server, Format(3)));
+}
