@@ -205,6 +205,20 @@ async fn a_new_result_is_kept_although_all_other_ends_would_last_longer() {
 }
 
 #[tokio::test]
+async fn a_request_id_that_is_used_again_finds_no_earlier_result() {
+    let mut bench = Bench::new().await;
+    let again = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
+    let push = Command::awaited_push(job("x", again).into(), 77);
+    let (_, generation) = bench.run(push.clone()).with_generation();
+    let receipt = bench.pop(1).remove(0).receipt;
+    let query = Query::awaited(bench.queue.clone(), receipt.id.clone(), generation);
+    bench.run(Command::ack_with_result(receipt, JobResult(b"first".to_vec())));
+    bench.run(push);
+    bench.run(Command::Purge);
+    assert_eq!(bench.ask(query), QueryResult::Lookup(JobLookup::Unknown));
+}
+
+#[tokio::test]
 async fn a_new_limit_holds_up_no_job_that_has_a_place() {
     let mut bench = Bench::new().await;
     bench.push(&numbered(5_000), &in_group());

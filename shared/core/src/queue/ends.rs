@@ -80,21 +80,45 @@ impl Queue {
         {
             done.token |= HAD_END;
         }
-        let unasked = if has_end || generation > 0 { DEFAULT_RETENTION_MS } else { 0 };
+        let end = (is_cancelled, result, generation);
+        self.store_end(step, job.id.bits(), retention_ms, end);
+    }
+
+    /// Keeps an end for the retention of its job.
+    fn store_end(
+        &mut self,
+        step: &Step<'_>,
+        key: u128,
+        retention_ms: Option<u64>,
+        (is_cancelled, result, generation): (bool, Option<&JobResult>, u64),
+    ) {
+        let is_of_interest = is_cancelled || result.is_some() || generation > 0;
+        let unasked = if is_of_interest { DEFAULT_RETENTION_MS } else { 0 };
         let of_queue = self.extra.settings.and_then(|settings| settings.retention_ms);
         let kept_ms = retention_ms.or(of_queue).unwrap_or(unasked);
         if kept_ms > 0 {
             let (at_ms, result) = (step.now_ms, result.cloned().map(Arc::new));
             let until_ms = at_ms.saturating_add(kept_ms);
-            self.forget_end(job.id.bits());
+            self.forget_end(key);
             // So the new one is never the first to go.
             if step.format >= WITH_GENERATIONS {
                 self.limit_ends(ENDS_MAX - 1);
             }
-            let end = StoredEnd { is_cancelled, result, at_ms, until_ms, generation };
-            self.keep_end(job.id.bits(), end);
+            self.keep_end(key, StoredEnd { is_cancelled, result, at_ms, until_ms, generation });
             self.limit_ends(ENDS_MAX);
         }
+    }
+
+    /// Those who have waited for a cancelled job do not wait for the one that follows it.
+    pub(super) fn end_generation(&mut self, step: &Step<'_>, no: JobNo) {
+        let Some(job) = self.jobs.get(no).filter(|job| job.generation() > 0) else { return };
+        let (generation, mut retention_ms) = (job.generation(), None);
+        let key = former_key(job.id.bits(), generation);
+        self.change(no, |job| {
+            let extra = job.extra_mut();
+            (retention_ms, extra.generation) = (extra.retention_ms, 0);
+        });
+        self.store_end(step, key, retention_ms, (true, None, generation));
     }
 
     /// A job has become a dead letter. Two jobs cannot have one id, so a successor takes its place.
@@ -121,6 +145,8 @@ impl Queue {
         };
         let generation = self.jobs.get(no).map(Job::generation).filter(|own| *own > 0);
         generation.unwrap_or_else(|| {
+            // Its request id may have been used before.
+            self.forget_end(former_key(id.bits(), wanted));
             self.change(no, |job| job.extra_mut().generation = wanted);
             wanted
         })

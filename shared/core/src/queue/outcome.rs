@@ -39,6 +39,7 @@ pub enum Outcome {
     Awaited {
         pushed: Pushed,
         /// What to wait for; 0: the queue has no such job, and keeps no such end.
+        #[doc(hidden)]
         generation: u64,
     },
 }

@@ -124,6 +124,10 @@ impl Queue {
             ..options.clone()
         };
         if let Some(no) = self.order.find(&job.id) {
+            let extra = self.jobs.get(no).and_then(|job| job.extra.as_ref());
+            if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
+                self.end_generation(step, no);
+            }
             let next = Arc::new(Submission { job, options });
             self.change(no, |job| {
                 let extra = job.extra_mut();

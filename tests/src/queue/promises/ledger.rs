@@ -194,7 +194,15 @@ impl Ledger {
         }
         let (id, serial) = (&sent.job.id, serial_of(&sent.job.payload));
         let before = self.last.insert(id.clone(), serial).filter(|_| *how != Pushed::Created);
-        let lineage = before.map_or(serial, |before| self.entry(before).lineage);
+        let mut lineage = before.map_or(serial, |before| self.entry(before).lineage);
+        // A cancellation has ended the waits for the earlier pushes, though one of those may still be leased.
+        if self.ends.get(&lineage).is_some_and(|end| end.is_cancelled) {
+            self.pushes
+                .values_mut()
+                .filter(|other| other.lineage == lineage)
+                .for_each(|other| other.lineage = serial);
+            lineage = serial;
+        }
         self.ends.remove(&lineage);
         let is_following = *how == Pushed::Follows;
         for other in self.pushes.values_mut().filter(|other| other.sent.job.id == *id) {

@@ -164,8 +164,8 @@ impl Command {
     }
 
     /// One step back. Format 3 does without what a push gained since, and before it queues have no defaults.
-    #[doc(hidden)]
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no earlier form")]
+    #[doc(hidden)]
     pub fn earlier(&self) -> Option<Self> {
         match self.current().into_owned() {
             Self::Enqueue(push) if push.since() > Format::FIRST => {

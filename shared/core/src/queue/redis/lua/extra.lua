@@ -85,6 +85,8 @@ parts.extra = is_rare and function()
     end
     local extra = get(id, key)
     if not extra.generation then
+      -- Its request id may have been used before.
+      forget_ends({ id .. wanted })
       extra.generation = wanted
       put(id, extra, key)
     end
@@ -110,6 +112,12 @@ parts.extra = is_rare and function()
     call('HSET', J, one.id, pack('>I6I6', now, now + kept) .. rest)
     call('ZADD', I, integer(now + kept), one.id)
     if not latest then limit_ends(ENDS_MAX) end
+  end
+
+  -- Those who have waited for a cancelled job do not wait for the one that follows it. The caller stores `extra`.
+  local function end_generation(id, extra)
+    if extra.generation then keep_end({ id = id .. extra.generation, how = 'cancelled' }, extra) end
+    extra.generation = nil
   end
 
   -- A dead letter is removed.
@@ -194,6 +202,6 @@ parts.extra = is_rare and function()
   return {
     get = get, put = put, join = join, leave = leave, deliver = deliver, exceeded_limit = exceeded_limit,
     is_renewable = is_renewable, forget_ends = forget_ends, discard_letter = discard_letter, flush = flush_ends,
-    revive = revive, await = await, take_out = take_out, discard = discard
+    revive = revive, await = await, end_generation = end_generation, take_out = take_out, discard = discard
   }
 end

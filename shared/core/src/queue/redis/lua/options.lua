@@ -118,6 +118,7 @@ parts.options = is_rare and function()
       return state
     elseif state == 'l' or (is_pending and options.exists == AGAIN) then
       local extra = extra_of.get(id)
+      if is_after_cancel then extra_of.end_generation(id, extra) end
       extra.successor = true
       if latest and options.exists == REPLACE and not is_after_cancel then extra.superseded = true end
       extra_of.put(id, extra)
