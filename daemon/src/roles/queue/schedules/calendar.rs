@@ -84,26 +84,39 @@ pub(super) fn check_new(timing: &Timing, format: Format) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The fields of an expression, and what each may have.
-const FIELDS: [(&str, &str); 5] = [
-    ("minute", "0 to 59"),
-    ("hour", "0 to 23"),
-    ("day of the month", "1 to 31"),
-    ("month", "1 to 12, or jan to dec"),
-    ("day of the week", "0 to 7, or sun to sat"),
+/// The fields of an expression, what each may have, and its last value. Sunday is the first day, as in Kubernetes.
+const FIELDS: [(&str, &str, &str); 5] = [
+    ("minute", "0 to 59", "59"),
+    ("hour", "0 to 23", "23"),
+    ("day of the month", "1 to 31", "31"),
+    ("month", "1 to 12, or jan to dec", "12"),
+    ("day of the week", "0 to 7, or sun to sat", "6"),
 ];
 
-/// Names the first field that cannot be read by itself, and says what it may be.
-fn wrong_field(parser: CronParser, fields: &[&str]) -> Option<(String, String)> {
-    fields.iter().zip(FIELDS).enumerate().find_map(|(at, (field, (name, values)))| {
-        let alone: Vec<_> =
-            (0..FIELDS.len()).map(|one| if one == at { *field } else { "*" }).collect();
-        parser.parse(&alone.join(" ")).err()?;
-        let hint = format!(
-            "use {values}; a range goes upward, so write one that wraps as two, as in 22-23,0-6"
-        );
-        Some((format!("its {name} cannot be {field:?}"), hint))
-    })
+/// A field with `N-last/step` for each `N/step`.
+fn with_ranges(field: &str, last: &str) -> String {
+    let is_value =
+        |text: &str| !text.is_empty() && text.chars().all(|one| one.is_ascii_alphanumeric());
+    let parts = field.split(',').map(|part| match part.split_once('/') {
+        Some((first, step)) if is_value(first) => format!("{first}-{last}/{step}"),
+        Some(_) | None => part.to_owned(),
+    });
+    parts.collect::<Vec<_>>().join(",")
+}
+
+/// Names the first field that cannot be read by itself, as it is in `read`, and says what it may be.
+fn wrong_field(parser: CronParser, fields: &[&str], read: &[String]) -> Option<(String, String)> {
+    fields.iter().zip(read).zip(FIELDS).enumerate().find_map(
+        |(at, ((field, read), (name, values, _)))| {
+            let alone: Vec<_> =
+                (0..FIELDS.len()).map(|one| if one == at { read } else { "*" }).collect();
+            parser.parse(&alone.join(" ")).err()?;
+            let hint = format!(
+                "use {values}; a range goes upward, so write one that wraps as two, as in 22-23,0-6"
+            );
+            Some((format!("its {name} cannot be {field:?}"), hint))
+        },
+    )
 }
 
 /// `open_steps`: `N/step` is taken as a range from N to the end of its field.
@@ -142,13 +155,13 @@ fn parse(expression: &str, open_steps: bool) -> Result<Cron, Fault> {
     // Cron looks only at the first character of a field: for daylight saving, and for whether either
     // of the two days is enough.
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
-    let parser = CronParser::builder()
-        .fixed_time_rule(rule)
-        .dom_and_dow(wild_day)
-        .sloppy_ranges(open_steps)
-        .build();
-    parser.parse(expression).map_err(|error| {
-        let field = wrong_field(parser, &fields).filter(|_| fields.len() == FIELDS.len());
+    let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
+    let closed = |(field, (.., last)): (&&str, (_, _, &str))| {
+        if open_steps { with_ranges(field, last) } else { (*field).to_owned() }
+    };
+    let closed: Vec<String> = fields.iter().zip(FIELDS).map(closed).collect();
+    parser.parse(&closed.join(" ")).map_err(|error| {
+        let field = wrong_field(parser, &fields, &closed).filter(|_| fields.len() == FIELDS.len());
         field.map_or_else(|| invalid(error.to_string()), |(why, hint)| refused(&why, &hint))
     })
 }
@@ -236,6 +249,11 @@ mod tests {
     #[test]
     fn a_step_may_begin_at_a_number_once_all_nodes_can_read_that() {
         assert_eq!(next("50/5 * * * *", "01-01T00:00"), "01-01T00:50 01-01T00:55 01-01T01:50");
+        for (open, days) in [("1/2", "1,3,5"), ("mon/2", "1,3,5"), ("sun/3", "0,3,6")] {
+            let times = |days| next(&format!("0 0 * * {days}"), "01-01T00:00");
+            assert_eq!(times(open), times(days));
+        }
+        times("/5 * * * *", "UTC").unwrap_err();
         let check = |expression: &str, zone: &str, format| {
             let timing = Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() };
             check_new(&timing, Format(format)).err().map(|fault| fault.code)
