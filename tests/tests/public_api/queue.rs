@@ -54,6 +54,7 @@ async fn consume(client: &Client) -> Result<(), QueueError> {
             0 => job.ack().await?,
             1 => job.reject("no such address").await?,
             2 => job.release().await?,
+            3 => job.release_after(Duration::from_secs(60)).await?,
             _ => drop::<bool>(job.nack(None, "the server is busy").await?),
         }
     }
@@ -101,6 +102,7 @@ async fn manage(client: &Client) -> Result<(), QueueError> {
     queue.create().await?;
     let settings: Settings = queue.settings().await?;
     queue.configure(settings).await?;
+    queue.update(|settings| settings.max_per_group = 1).await?;
     let _: bool = queue.clear_fence(Some("mailer")).await?;
     drop::<JobLookup>(queue.lookup("welcome-17").await?);
     drop::<Option<Finished>>(queue.wait("welcome-17", Duration::ZERO).await?);

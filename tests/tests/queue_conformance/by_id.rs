@@ -79,7 +79,8 @@ pub(crate) async fn progress_and_results_reach_the_producer(place: &Deployment) 
     brief.set_result("42").unwrap();
     brief.ack().await.unwrap();
     let forgotten = async || {
-        (it.queue.wait("brief", NONE).await == Ok(Some(Finished::Done(None)))).then_some(())
+        matches!(it.queue.wait("brief", NONE).await, Err(QueueError::NoSuchJob { .. }))
+            .then_some(())
     };
     place.cluster.wait_until("the result to be forgotten", forgotten).await;
 }

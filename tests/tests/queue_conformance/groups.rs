@@ -111,6 +111,7 @@ pub(crate) async fn who_holds_a_place(place: &Deployment) {
 
     it.queue.reschedule("2", LONG).await.unwrap();
     let running = it.take("3").await;
+    assert!(it.has_none_ready().await);
     for (id, why) in [("2", "time"), ("4", "group")] {
         let show = ["queue", "job", "show", place.queue, id, "-o", "json"];
         let shown = place.cluster.dsctl(&show).await.ok();

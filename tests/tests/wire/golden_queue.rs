@@ -53,7 +53,7 @@ pub(super) fn commands_all() -> Vec<Command> {
     [released_commands(), queue_samples::latest_commands()].concat()
 }
 
-fn released_commands() -> Vec<Command> {
+pub(super) fn released_commands() -> Vec<Command> {
     let (max, lease_ms, error) = (7, 30_000, "e".to_owned());
     let released = vec![
         Command::Push { jobs: vec![job()] },

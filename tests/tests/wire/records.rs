@@ -53,7 +53,7 @@ fn a_queue_command_is_translated_back_to_itself() {
 /// A retry may reach a node of another version, which must give it the same key.
 #[test]
 fn a_push_has_the_key_that_released_nodes_give_it() {
-    let pushes = golden_queue::commands_all().into_iter().map(queue::Command::into_current);
+    let pushes = golden_queue::released_commands().into_iter().map(queue::Command::into_current);
     let pushes = pushes.filter(|command| matches!(command, queue::Command::Enqueue(_)));
     let key = |push: queue::Command| {
         let queue::Command::Once { key, .. } = push.once(&name("q"), 1) else { panic!() };
@@ -107,7 +107,7 @@ fn a_take_that_opens_its_session_has_a_note_and_a_longest_hold_from_format_4() {
 #[test]
 fn what_no_earlier_queue_command_could_say_is_refused() {
     let (mut pushes, mut acks) = (0, 0);
-    for command in golden_queue::commands_all().into_iter().map(queue::Command::into_current) {
+    for command in golden_queue::released_commands().into_iter().map(queue::Command::into_current) {
         if let queue::Command::Enqueue(push) = &command
             && !push.is_basic
         {
