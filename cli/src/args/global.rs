@@ -51,7 +51,7 @@ pub(crate) struct Global {
     #[arg(short, long, global = true, hide_short_help = true)]
     pub(crate) verbose: bool,
     /// Id of a lock, queue or cache request, UUID or up to 32 hex digits: a request repeated under
-    /// its id takes effect once, while its answer is kept: 10m for locks, 2m for a push, up to 1m
+    /// its id takes effect once, while its answer is kept: 10m for locks, 2m for a push, its lease
     /// for a pop, 8s for `push --if-exists`, `pop --ack` and for what manages a queue or a job, 30s
     /// for `cache invalidate`, and for a change of a key until the next one [env: DSCTL_REQUEST_ID]
     #[arg(long, global = true, value_name = "ID", value_parser = parse::request_id, hide_short_help = true)]
