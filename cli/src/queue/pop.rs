@@ -147,6 +147,7 @@ fn empty(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Fai
             .hint("`dsctl queue resume QUEUE` resumes it");
     }
     let when = match popped.next_ms {
+        Some(0) => "; it is still looking through its backlog".to_owned(),
         Some(ms) => format!("; the next one may be available in {}", human::ms(ms)),
         None => String::new(),
     };
