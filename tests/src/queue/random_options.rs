@@ -64,7 +64,11 @@ impl Random {
             Command::Pop { request, max, ack, consumer, .. } if self.chance(30) => {
                 Command::Pop { request, max, lease_ms: 150_000, ack, consumer }
             }
-            Command::Release { receipts } => Command::release(receipts, 600),
+            Command::Release { receipts } => match receipts.first().map(|one| one.token % 3) {
+                Some(0) => Command::release_because(receipts, 0, "not here"),
+                Some(1) => Command::release_because(receipts, 600, "not yet"),
+                _ => Command::release(receipts, 600),
+            },
             Command::GiveBack { request } => Command::abandon(request),
             Command::SwapSchedule(swap) => Command::Fire(Fire { swap, redrive_ttl_ms: 900 }),
             Command::Limit { .. } | Command::Configure { .. } => {

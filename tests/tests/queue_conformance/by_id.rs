@@ -6,6 +6,8 @@ use dsync::queue::{
     Delivered, Failure, Finished, IfExists, JobLookup, QueueError, State, StopReason,
 };
 use dsync_core::queue::RESULT_MAX;
+use dsync_tests::process::web::ask;
+use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cluster::{Deployment, LONG, NONE, SOON};
@@ -175,4 +177,40 @@ pub(crate) async fn a_job_is_given_back_for_later(place: &Deployment) {
     place.cluster.dsctl(&release).await.expect(0);
     let view = it.details("x").await.view;
     assert_eq!((view.state, view.attempts), (State::Delayed, 0));
+}
+
+pub(crate) async fn a_release_tells_the_next_consumer_why(place: &Deployment) {
+    let it = Library::of(place);
+    it.push(job("x", "").max_attempts(1)).await;
+    let receipt = place.at(0).take(LONG, SOON).await.receipt;
+    let release = format!("POST /v1/queue/release/{}?receipt={receipt}&reason=busy", place.queue);
+    // A repetition is answered as the first, and adds nothing.
+    for node in &place.cluster.nodes {
+        ask(&node.listen, &release, b"").await.expect(200);
+    }
+    let again = place.at(1).take(LONG, SOON).await;
+    assert_eq!((again.attempt, again.last_error.as_deref()), (1, Some("released: busy")));
+    assert_eq!(it.details("x").await.view.errors.len(), 1);
+}
+
+pub(crate) async fn a_result_travels_with_the_next_pop(place: &Deployment) {
+    let it = Library::of(place);
+    let mut receipts = Vec::new();
+    for id in ["plain", "with"] {
+        it.push(job(id, "")).await;
+        receipts.push(place.at(0).take(LONG, SOON).await.receipt.to_string());
+    }
+    it.push(job("next", "")).await;
+    let (node, pop) =
+        (&place.cluster.nodes[1].listen, format!("POST /v1/queue/pop/{}", place.queue));
+    let result = |receipt: &str| json!({"receipt": receipt, "result_base64": "NDI="});
+    let too_many = json!({"results": vec![result(&receipts[1]); 17]});
+    ask(node, &pop, too_many.to_string().as_bytes()).await.expect(400);
+    let body = json!({"done": [receipts[0]], "results": [result(&receipts[1]), result("gone:1")]});
+    let popped = ask(node, &pop, body.to_string().as_bytes()).await.expect(200);
+    let done: Vec<_> =
+        popped["done"].as_array().unwrap().iter().map(|one| &one["result"]).collect();
+    assert_eq!(json!([done, popped["items"][0]["id"]]), json!([["done", "done", "stale"], "next"]));
+    let show = format!("GET /v1/queue/job-show/{}?id=with", place.queue);
+    assert_eq!(ask(node, &show, b"").await.expect(200)["result"], "42");
 }

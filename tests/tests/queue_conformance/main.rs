@@ -70,7 +70,8 @@ suite! {
     by_id: waiting_jobs_are_cancelled_and_moved a_job_is_taken_from_its_consumer
         progress_and_results_reach_the_producer a_cancellation_and_a_time_limit_stop_the_handler
         a_wait_ends_with_its_own_push a_result_that_is_gone_is_no_success
-        a_replacement_takes_over_after_a_failure a_job_is_given_back_for_later;
+        a_replacement_takes_over_after_a_failure a_job_is_given_back_for_later
+        a_release_tells_the_next_consumer_why a_result_travels_with_the_next_pop;
     groups: one_of_a_group_at_a_time_in_order three_of_a_group_among_many_consumers
         a_large_group_does_not_hold_up_a_small_one who_holds_a_place
         a_full_queue_drops_from_the_group_that_has_waited_longest;

@@ -74,8 +74,9 @@ pub fn check(command: &Command) -> Result<(), Fault> {
             check_limits(&change.limits(&Limits::default()))?;
             change.settings(None).as_ref().map_or(Ok(()), check_settings)
         }
-        Command::Postpone(Postpone { receipts, delay_ms }) => {
-            check_count("receipts:", receipts.len()).and(check_delay("the delay", *delay_ms))
+        Command::Postpone(Postpone { receipts, delay_ms, note }) => {
+            check_count("receipts:", receipts.len())?;
+            check_delay("the delay", *delay_ms).and(check_text("the reason", note))
         }
         Command::Once { command, .. } if matches!(**command, Command::Once { .. }) => {
             Err(invalid("a Once command contains another one", "use only one"))

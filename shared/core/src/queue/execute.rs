@@ -59,10 +59,12 @@ impl Queue {
                 self.settle(step, receipts, |queue, step, r| queue.reject(step, r, error))
             }
             Command::Release { receipts } => {
-                self.settle(step, receipts, |queue, step, r| queue.release(step, r, 0))
+                self.settle(step, receipts, |queue, step, r| queue.release(step, r, 0, ""))
             }
-            Command::Postpone(Postpone { receipts, delay_ms }) => {
-                self.settle(step, receipts, |queue, step, r| queue.release(step, r, *delay_ms))
+            Command::Postpone(Postpone { receipts, delay_ms, note }) => {
+                self.settle(step, receipts, |queue, step, r| {
+                    queue.release(step, r, *delay_ms, note)
+                })
             }
             Command::Extend { receipts, lease_ms } => {
                 self.settle(step, receipts, |queue, step, r| queue.extend(step, r, *lease_ms))

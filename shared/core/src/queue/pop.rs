@@ -144,7 +144,7 @@ impl Queue {
             let Some(id) = held.map(|job| job.id.clone()) else {
                 continue;
             };
-            self.release(step, &Receipt { id, token }, 0);
+            self.release(step, &Receipt { id, token }, 0, "");
             count += 1;
         }
         count

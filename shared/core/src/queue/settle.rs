@@ -134,11 +134,15 @@ impl Queue {
         step: &mut Step<'_>,
         receipt: &Receipt,
         pause: u64,
+        note: &str,
     ) -> Settled {
         let Some(no) = self.leased(receipt) else {
             return self.not_leased(step, receipt, SettleKind::Released);
         };
         self.ended(no, receipt.token, SettleKind::Released);
+        if !note.is_empty() {
+            self.change(no, |job| job.note(note));
+        }
         self.give_up_lease(step, no, pause)
     }
 

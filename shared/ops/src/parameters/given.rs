@@ -107,11 +107,11 @@ impl Given {
         self.name.as_str().unwrap_or_default()
     }
 
-    /// Feeds what the request asks for to a hasher. Left out is what a repetition may change: how long it waits, and
-    /// for what.
+    /// Feeds what the request asks for to a hasher. Left out is what a repetition may change: how long it waits, for
+    /// what, and the acknowledgements that travel with a pop.
     pub fn hash_request(&self, hasher: &mut impl Hasher) {
-        let asked =
-            self.values.iter().filter(|(name, _)| ![FIELD, "wait", "durability"].contains(name));
+        let may_change = [FIELD, "wait", "durability", "done", "results"];
+        let asked = self.values.iter().filter(|(name, _)| !may_change.contains(name));
         asked.for_each(|parameter| parameter.hash(hasher));
         self.body.hash(hasher);
     }

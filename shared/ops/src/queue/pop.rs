@@ -14,9 +14,13 @@ use serde_json::{Map, Value};
 use super::job::{Payload, headers};
 use super::repetition;
 use super::service::execute_as;
-use super::settle::{QueueReceipt, acknowledge};
+use super::settle::{JobWithResult, QueueReceipt, acknowledge};
+use crate::parameters::Object;
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Call, Error, Operation, Parameters, Result, Route, human, parse};
+
+/// Each is a command of its own, so one request cannot bring many.
+const RESULTS_MAX: usize = 16;
 
 /// Pop jobs on a lease
 ///
@@ -50,6 +54,9 @@ pub struct Pop {
     /// Receipts of jobs that are done, at most 1000: they are acknowledged on the way, also if the pop fails
     #[arg(skip)]
     pub done: Vec<Receipt>,
+    /// The same for jobs that leave a result, at most 16
+    #[arg(skip)]
+    pub results: Vec<Object<JobWithResult>>,
 }
 
 impl Operation for Pop {
@@ -73,7 +80,10 @@ impl Operation for Pop {
         if self.done.len() > BATCH_MAX {
             return Err(Error::usage(format!("done has more than {BATCH_MAX} receipts")));
         }
-        let acks = acknowledge(backend, &self.queue, self.done);
+        if self.results.len() > RESULTS_MAX {
+            return Err(Error::usage(format!("results has more than {RESULTS_MAX} jobs")));
+        }
+        let acks = acknowledge(backend, &self.queue, self.done, self.results);
         let (done, reply) = join(acks, execute_as(backend, &self.queue, command, call, None)).await;
         let reply = reply?;
         let Outcome::Popped(popped) = &reply.outcome else { return Err(reply.unexpected()) };
@@ -92,7 +102,7 @@ pub struct QueueJobList {
     pub next_ms: Option<u64>,
     /// If the queue is paused: the reason.
     pub paused: Option<String>,
-    /// The result for each receipt of `done`; missing if they are not confirmed, and should be acknowledged again.
+    /// The result for each receipt of `done` and `results`; missing if they are not confirmed, and should be acknowledged again.
     #[serde(skip_serializing_if = "Option::is_none")]
     done: Option<Vec<QueueReceipt>>,
     /// The receipts of the jobs.

@@ -7,11 +7,12 @@ use dsync_core::Code;
 use dsync_core::name::Name;
 use dsync_core::queue::{BATCH_MAX, Command, ERROR_MAX, JobResult, Outcome, Receipt, Settled};
 use dsync_core::text::abridged;
+use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::execute;
-use crate::parameters::Base64;
+use crate::parameters::{Base64, Object};
 use crate::view::{Cell, Severity, Table, View};
 use crate::{
     Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, Verdict, batch, human,
@@ -146,6 +147,9 @@ pub struct Release {
     /// Delay before the next delivery, at most 30d [default: none]
     #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
     delay: Option<Duration>,
+    /// Why; kept among the errors of the job, so that its next consumer has it as `last_error`
+    #[arg(skip)]
+    reason: Option<String>,
 }
 
 impl Operation for Release {
@@ -153,7 +157,11 @@ impl Operation for Release {
     type Answer = QueueReceiptList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
-        let command = |receipts| Command::release(receipts, self.delay.map_or(0, human::millis));
+        let delay_ms = self.delay.map_or(0, human::millis);
+        let command = |receipts| match &self.reason {
+            Some(reason) => Command::release_because(receipts, delay_ms, reason),
+            None => Command::release(receipts, delay_ms),
+        };
         self.of.settle(backend, "release", &command).await
     }
 }
@@ -218,17 +226,34 @@ impl Receipts {
     }
 }
 
-/// Acknowledges jobs beside another command; `None`: there are none, or nothing is confirmed.
+/// A job that is done, and its result
+#[derive(Debug, Clone, Parameters)]
+pub struct JobWithResult {
+    /// Receipt of the job
+    receipt: Receipt,
+    /// The result, at most 64 KiB, in base64
+    result_base64: Base64,
+}
+
+/// Acknowledges jobs beside another command; `None`: there are none, or not all are confirmed.
 pub(super) async fn acknowledge(
     backend: &dyn Backend,
     queue: &Name,
     receipts: Vec<Receipt>,
+    results: Vec<Object<JobWithResult>>,
 ) -> Option<Vec<QueueReceipt>> {
-    if receipts.is_empty() {
-        return None;
+    let ack = |receipts, result_base64| {
+        let of = Receipts { queue: queue.clone(), receipts };
+        Ack { of, result: None, result_base64 }.run(backend)
+    };
+    let plain = (!receipts.is_empty()).then(|| ack(receipts, None));
+    let others =
+        results.into_iter().map(|Object(one)| ack(vec![one.receipt], Some(one.result_base64)));
+    let mut items = Vec::new();
+    for answer in join_all(plain.into_iter().chain(others)).await {
+        items.extend(answer.ok()?.items);
     }
-    let all = Receipts { queue: queue.clone(), receipts };
-    Some(all.settle(backend, "ack", &Command::ack).await.ok()?.items)
+    (!items.is_empty()).then_some(items)
 }
 
 /// The result for each receipt, in their order.

@@ -237,7 +237,7 @@ impl Ledger {
             Command::Finish(ack) => (&ack.receipts, 0, 0),
             Command::Nack { receipts, delay_ms, .. } => (receipts, 1, delay_ms.unwrap_or(0)),
             Command::Reject { receipts, .. } => (receipts, 1, 0),
-            Command::Postpone(Postpone { receipts, delay_ms }) => (receipts, 0, *delay_ms),
+            Command::Postpone(Postpone { receipts, delay_ms, .. }) => (receipts, 0, *delay_ms),
             Command::Release { receipts } | Command::Extend { receipts, .. } => (receipts, 0, 0),
             other => panic!("{other:?} settles nothing"),
         };

@@ -70,6 +70,9 @@ pub struct Postpone {
     pub receipts: Vec<Receipt>,
     /// The delay before the next one.
     pub delay_ms: u64,
+    /// Kept among the errors of each job, unless it is empty.
+    #[record(tag = 1, since = 4)]
+    pub note: String,
 }
 
 /// Returns the jobs of a pop that nobody has received. Only whoever has made its request id can know that.
@@ -183,8 +186,15 @@ impl Command {
         if delay_ms == 0 {
             Self::Release { receipts }
         } else {
-            Self::Postpone(Postpone { receipts, delay_ms })
+            Self::Postpone(Postpone { receipts, delay_ms, note: String::new() })
         }
+    }
+
+    /// The same, and tells the next consumer why.
+    #[doc(hidden)]
+    pub fn release_because(receipts: Vec<Receipt>, delay_ms: u64, reason: &str) -> Self {
+        let note = crate::text::abridged(&format!("released: {reason}"), crate::queue::ERROR_MAX);
+        Self::Postpone(Postpone { receipts, delay_ms, note })
     }
 
     /// Returns the jobs of a pop whose caller has given up.

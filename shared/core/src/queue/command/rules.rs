@@ -205,12 +205,12 @@ impl Command {
             Self::Ack { receipts } | Self::Extend { receipts, .. } => {
                 (Items::Receipts(receipts.as_slice()), "")
             }
-            Self::Nack { receipts, error, .. } | Self::Reject { receipts, error } => {
+            Self::Nack { receipts, error, .. }
+            | Self::Reject { receipts, error }
+            | Self::Postpone(Postpone { receipts, note: error, .. }) => {
                 (Items::Returned(receipts.as_slice()), error.as_str())
             }
-            Self::Release { receipts } | Self::Postpone(Postpone { receipts, .. }) => {
-                (Items::Returned(receipts.as_slice()), "")
-            }
+            Self::Release { receipts } => (Items::Returned(receipts.as_slice()), ""),
             Self::Redrive { ids, max } | Self::PurgeDead { ids, max } => {
                 (Items::UpTo(*max, ids.as_slice()), "")
             }

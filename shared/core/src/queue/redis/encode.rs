@@ -213,8 +213,8 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         }
         Command::Reject { receipts, error } => encode_settle(args, "j", None, error, receipts),
         Command::Release { receipts } => encode_settle(args, "r", None, "", receipts),
-        Command::Postpone(Postpone { receipts, delay_ms }) => {
-            encode_settle(args, "r", Some(*delay_ms), "", receipts);
+        Command::Postpone(Postpone { receipts, delay_ms, note }) => {
+            encode_settle(args, "r", Some(*delay_ms), note, receipts);
         }
         Command::Extend { receipts, lease_ms } => {
             encode_settle(args, "e", Some(*lease_ms), "", receipts);
@@ -367,9 +367,11 @@ impl Command {
                 Self::Reject { receipts: left(receipts)?, error: error.clone() }
             }
             Self::Release { receipts } => Self::Release { receipts: left(receipts)? },
-            Self::Postpone(Postpone { receipts, delay_ms }) => {
-                Self::Postpone(Postpone { receipts: left(receipts)?, delay_ms: *delay_ms })
-            }
+            Self::Postpone(Postpone { receipts, delay_ms, note }) => Self::Postpone(Postpone {
+                receipts: left(receipts)?,
+                delay_ms: *delay_ms,
+                note: note.clone(),
+            }),
             Self::Extend { receipts, lease_ms } => {
                 Self::Extend { receipts: left(receipts)?, lease_ms: *lease_ms }
             }

@@ -178,11 +178,12 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
 
   -- Not counted, and at the head again after the pause, unless its life is over. `text`: why it is taken from its
   -- consumer. Gives the answer and the marks.
-  local function release(id, held, marks, text, pause)
+  local function release(id, held, marks, text, pause, is_forced)
     if ends_cancelled(id, held) then return 'd', false end
     local _, _, ends, _, size, headers = unpackb(HEAD, held, 9)
     local attempts, how, token8, errors = read_marks(marks)
-    if text then errors = note(errors, text) else how, token8 = RELEASED, sub(held, 1, 8) end
+    if text ~= '' then errors = note(errors, text) end
+    if not is_forced then how, token8 = RELEASED, sub(held, 1, 8) end
     marks = write_marks(attempts, how, token8, sub(held, 50), errors)
     woken = woken or limits.in_flight > 0
     if ends > 0 and ends <= now then
@@ -198,7 +199,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     if wanted ~= '' and wanted ~= sub(held, 1, 8) then return false end
     add('unlease', sub(held, 1, 8) .. id)
     add('unhold', id)
-    release(id, held, call('HGET', M, id), text)
+    release(id, held, call('HGET', M, id), text, 0, true)
     count_work(1)
     flush()
     return true
@@ -262,7 +263,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
           add('unlease', receipt)
           add('unhold', id)
           if kind == 'r' then
-            answer, marks[id] = release(id, value, marks[id], nil, ms)
+            answer, marks[id] = release(id, value, marks[id], text, ms)
           else
             answer, marks[id] = fail(id, value, marks[id], text, kind == 'n' and ms or nil, HOW[kind])
           end
@@ -403,7 +404,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
       if held[n] and sub(held[n], 1, 8) == sub(receipts[n], 1, 8) then
         add('unlease', receipts[n])
         add('unhold', id)
-        release(id, held[n], marks[n])
+        release(id, held[n], marks[n], '')
         count = count + 1
       end
     end
