@@ -15,8 +15,9 @@ import unittest
 from proxy import Fault, always, once
 from support import LEASE, LONG, NODES, AsyncCase, awaited, eventually
 
-from dsync_client import Cache, Client, Deadlock, Job, Lock, LockLost, NotAcquired, Queue, Schedules, Unavailable, aio
-from dsync_client.aio import AsyncClient, _http
+from dsync_client import Cache, Client, Deadlock, Job, Lock, LockLost, NotAcquired, Queue, Schedules, Unavailable, _http, aio
+from dsync_client._settings import Address
+from dsync_client.aio import AsyncClient
 
 
 class Names(unittest.TestCase):
@@ -236,6 +237,15 @@ class Answers(unittest.TestCase):
         self.assertEqual(self.read(b"HTTP/1.0 503 Away\r\n\r\nno server"), (503, b"no server", False))
         self.assertEqual(self.read(b"HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 304\r\nContent-Length: 9\r\n\r\n"), (304, b"", True))
         self.assertEqual(self.read(b"HTTP/1.1 200 OK\nConnection: close\nContent-Length: 1\n\nx"), (200, b"x", False))
+
+    def test_no_part_of_a_request_can_begin_another_line(self) -> None:
+        node = Address(False, "::1", 8001, "")
+        sent = _http.request(node, "POST", "/a", "é".encode(), {"X": "y"})
+        head = b"POST /a HTTP/1.1\r\nHost: [::1]:8001\r\nAccept-Encoding: identity\r\nContent-Length: 2\r\nX: y\r\n\r\n"
+        self.assertEqual(sent, head + "é".encode())
+        wrong = [("G T", "/", {}), ("GET", "/\n", {}), ("GET", "/", {"X": "y\rZ: z"}), ("GET", "/", {"X:": ""})]
+        for method, target, headers in wrong:
+            self.assertRaises(ValueError, _http.request, node, method, target, None, headers)
 
     def test_what_is_cut_short_or_not_http_is_no_answer(self) -> None:
         head = b"HTTP/1.1 200 OK\r\n"
