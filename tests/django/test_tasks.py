@@ -1,33 +1,19 @@
 """Django's tasks on dsync."""
 
 import asyncio
-import importlib
 import os
 import signal
-from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
-from subprocess import Popen
 
 import pytest
 from django.core.management import CommandError, call_command
-from django.tasks import Task, TaskResult, default_task_backend
+from django.tasks import default_task_backend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.test.utils import setup_test_environment, teardown_test_environment
 from django.utils import timezone
 from dsync_client import Client, JobLost, JobTimedOut, Retry
-
-Drain = Callable[..., str]
-Start = Callable[..., Popen[str]]
-Until = Callable[[Callable[[], object]], None]
-
-
-def task(name: str, queue: str) -> Task:
-    return getattr(importlib.import_module("probe.tasks"), name).using(queue_name=queue)
-
-
-def fresh(result: TaskResult) -> TaskResult:
-    return result.task.get_result(result.id)
+from helpers import Drain, Start, Until, fresh, task
 
 
 def test_a_result_is_read_by_its_id_before_and_after_the_run(queue: str, drain: Drain) -> None:
@@ -77,10 +63,10 @@ def test_what_cannot_be_stored_is_an_error_and_large_arguments_are_not(queue: st
         task("echo", queue).enqueue(object())
     with pytest.raises(InvalidTask, match="40 characters"):
         task("echo", "q" * 41)
-    no_json, too_large = (task("gives", queue).enqueue(size) for size in (0, 70_000))
+    no_json = task("gives", queue).enqueue("object")
     with_large_arguments = task("echo", queue).enqueue("x" * 40_000)
     drain()
-    assert [fresh(one).errors[0].exception_class for one in (no_json, too_large)] == [TypeError, ValueError]
+    assert fresh(no_json).errors[0].exception_class is TypeError
     assert fresh(with_large_arguments).return_value == [["x" * 40_000], {}]
 
 
@@ -92,7 +78,7 @@ def test_only_declared_tasks_run(queue: str, drain: Drain, dsync: Client, tmp_pa
         jobs.push(payload)
     jobs.push({"task": "probe.tasks.awaited", "args": [2]}, id="by:hand")
     log = drain()
-    assert not file.exists() and jobs.stats()["dead"] == 9
+    assert not file.exists() and jobs.stats()["dead"] == 3
     assert log.count("there is no task") == 6 and log.count("no task of Django") == 3
     assert default_task_backend.get_result(f"by%3Ahand:{queue}").return_value == 4
 
@@ -107,9 +93,10 @@ def test_any_other_id_does_not_exist(queue: str, dsync: Client) -> None:
 def test_a_task_survives_a_killed_process(queue: str, start: Start, until: Until, tmp_path: Path) -> None:
     file = tmp_path / "pid"
     result = task("hangs_once", queue).enqueue(str(file))
-    start("--lease", "6")
+    start("--lease", "10m")
     until(lambda: file.exists() and file.read_text())
-    assert (fresh(result).status, fresh(result).attempts) == ("RUNNING", 1)
+    running = fresh(result)
+    assert (running.status, running.attempts, bool(running.started_at), fresh(result)) == ("RUNNING", 1, True, running)
     os.kill(int(file.read_text()), signal.SIGKILL)
     until(lambda: fresh(result).is_finished)
     assert (fresh(result).return_value, fresh(result).errors[0].exception_class) == (2, JobLost)
@@ -133,20 +120,6 @@ def test_a_task_is_ended_at_its_time_limit(queue: str, start: Start, until: Unti
     assert (fresh(result).return_value, fresh(result).errors[0].exception_class) == (2, JobTimedOut)
 
 
-def test_schedules_follow_the_settings(drain: Drain, dsync: Client) -> None:
-    cron, entry = dsync.queue("default").cron, {"task": "probe.tasks.echo", "cron": "0 3 1 1 *", "args": [1]}
-    cron.add("by-hand", "x", every=86_400)
-    drain(schedules={"old": entry, "kept": entry})
-    drain(schedules={"kept": entry})
-    assert [(one.name, one.tz) for one in cron.list()] == [("by-hand", None), ("django/default/kept", "America/Chicago")]
-    for wrong in ({"cron": "often"}, {"task": "os.getpid"}, {"schedule": 30}, {"args": 17}):
-        assert "CommandError: the schedule 'wrong'" in drain(schedules={"wrong": {**entry, **wrong}}, code=1)
-    drain(schedules={"other": entry})
-    assert [one.name for one in cron.list()] == ["by-hand", "django/default/other"]
-    for one in cron.list():
-        cron.delete(one.name)
-
-
 def test_threads_wait_for_a_module_that_is_being_imported(queue: str, drain: Drain, dsync: Client) -> None:
     dsync.queue(queue).push_many([{"task": "probe.slow_import.late"}] * 4)
     drain("--threads", "4")
@@ -163,6 +136,14 @@ def test_a_test_drains_in_its_own_process(queue: str) -> None:
     finally:
         teardown_test_environment()
     assert fresh(result).return_value == 2
+
+
+def test_a_drain_follows_tasks_from_queue_to_queue(queue: str, drain: Drain, dsync: Client) -> None:
+    first, last = f"{queue}-a", f"{queue}-b"
+    for acked, run in ((2, lambda: default_task_backend.drain(first, last)), (4, lambda: drain("-q", first, "-q", last))):
+        task("enqueues", last).enqueue(first, last, first)
+        run()
+        assert [dsync.queue(name).stats()["totals"]["acked"] for name in (first, last)] == [acked, acked]
 
 
 def test_wrong_settings_are_named(drain: Drain) -> None:

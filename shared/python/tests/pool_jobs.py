@@ -15,7 +15,11 @@ from dsync_client import Client, Job, Reject, Retry
 # As applications do it. It must not end running jobs.
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
 
+if os.path.exists(os.environ.get("BROKEN_IF", "")):
+    raise ImportError("half of a release")
+
 RESULTS = {"text": "é", "bytes": b"\xff", "json": {"a": (1,)}, "zero": 0, "none": None, "odd": object(), "large": "x" * 70_000}
+_kept: list[bytes] = []
 
 
 def handle(job: Job) -> object:
@@ -27,6 +31,15 @@ def handle(job: Job) -> object:
         raise Reject("never")
     if job.text == "exit":
         os._exit(0)
+    if job.text == "interrupt":
+        raise KeyboardInterrupt
+    if job.text == "grow":
+        _kept.append(b"x" * (200 << 20))
+    if job.text.startswith("push:"):
+        _, queue, text = job.text.split(":", 2)
+        # Until the threads of the other queue have found it empty.
+        time.sleep(0.3)
+        Client.from_env().queue(queue).push(text)
     if job.text == "sleep":
         time.sleep(600)
     if job.text == "program":
@@ -40,6 +53,10 @@ def handle(job: Job) -> object:
         re.match(r"(a+)+$", "a" * 64 + "b")
     while job.text.startswith("/") and not os.path.exists(job.text):
         time.sleep(0.05)
+    if "then" in job.headers:
+        # As the kernel does when memory runs out: to one process, or to all of a container.
+        for pid in (os.getppid(), os.getpid())[job.headers["then"] != "kill all" :]:
+            os.kill(pid, signal.SIGKILL)
     return RESULTS.get(job.text)
 
 

@@ -7,6 +7,7 @@ import json
 import signal
 import threading
 from typing import Optional
+from unittest import mock
 
 from proxy import Fault, Seen
 from support import LEASE, LONG, Case, aside
@@ -62,6 +63,37 @@ class Workers(Case):
         proxy = self.proxy()
         Client(proxy.address).queue(self.name).work(lambda job: None, drain=True)
         self.assertEqual((proxy.count("/pop/"), proxy.count("/ack/"), self.counts()), (4, 0, {"acked": 3}))
+
+    def test_so_does_a_result_and_it_comes_alone_if_that_pop_fails(self) -> None:
+        for fault, acks in ((None, 0), (Fault.REFUSE, 2)):
+            ids = self.queue.push_many(["a", "b"])
+            proxy = self.proxy(lambda seen, fault=fault: fault if b'"results"' in seen.body else None)  # type: ignore[misc]
+            Client(proxy.address, timeout=1).queue(self.name).work(lambda job: job.text * 2, drain=True, results=True)
+            self.assertEqual(([self.queue.result(id, wait=0) for id in ids], proxy.count("/ack/")), ([b"aa", b"bb"], acks))
+
+    def test_many_large_results_of_jobs_that_were_fetched_ahead_are_kept(self) -> None:
+        ids = self.queue.push_many([f"{at:04}" for at in range(120)])
+        self.queue.work(lambda job: job.text * 16_384, drain=True, results=True, prefetch=99)
+        self.assertEqual([self.queue.result(id, wait=0) for id in ids], [b"%04d" % at * 16_384 for at in range(120)])
+
+    def test_a_worker_starts_no_thread_for_a_job(self) -> None:
+        self.queue.push_many(["a"] * 3)
+        started, start = [], threading.Thread.start
+
+        def note(thread: threading.Thread) -> None:
+            started.append((threading.current_thread().name, thread.name))
+            start(thread)
+
+        with mock.patch.object(threading.Thread, "start", note):
+            self.queue.work(lambda job: None, drain=True, lease=LEASE)
+        self.assertNotIn((threading.current_thread().name, "dsync renewal"), started)
+
+    def test_a_pop_is_repeated_without_its_acks(self) -> None:
+        self.queue.push_many(["a", "b"])
+        route, key = f"/v1/queue/pop/{self.name}", {"Idempotency-Key": self.name}
+        first = self.client.ask("POST", route, {"done": self.queue.pop()[0].receipt}, headers=key).document
+        again = self.client.ask("POST", route, headers=key).document
+        self.assertEqual(again["items"][0]["receipt"], first["items"][0]["receipt"])
 
     def test_a_job_is_acknowledged_although_the_next_pop_fails_and_a_drain_goes_on(self) -> None:
         self.queue.push_many(["a", "b"])

@@ -3,39 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
 
-from support import LEASE, LONG, NODES, Case, aside
+from pool_case import PoolCase
 
-
-class PoolCase(Case):
-    def start(self, *flags: str, function: str = "pool_jobs:handle") -> None:
-        command = [sys.executable, "-B", "-m", "dsync_client", "work", function, "-q", self.name, "-e", NODES[0]]
-        pipe = subprocess.PIPE
-        self.pool = subprocess.Popen([*command, "--lease", str(LEASE), *flags], stdout=pipe, stderr=pipe, start_new_session=True)
-        self.addCleanup(_end, self.pool)
-
-    def begun(self) -> tuple[str, int]:
-        """The payload of the next job that begins, and its process."""
-        assert self.pool.stdout
-        text, pid = aside(self.pool.stdout.readline).result(LONG).decode().split()
-        return text, int(pid)
-
-    def ended(self, code: int = 0) -> str:
-        """Waits for all its processes, and gives their log."""
-        log = self.pool.communicate(timeout=LONG)[1].decode()
-        self.assertEqual(self.pool.returncode, code, log)
-        return log
-
-
-def _end(pool: subprocess.Popen[bytes]) -> None:
-    with pool:
-        for number in (signal.SIGINT, signal.SIGTERM):
-            pool.send_signal(number)
+from dsync_client import NewJob
 
 
 class Outcomes(PoolCase):
@@ -58,6 +31,18 @@ class Outcomes(PoolCase):
         assert again and never and again.due_in
         self.assertEqual((again.errors, again.due_in > 3000, never.state, never.errors), (("later",), True, "dead", ("never",)))
 
+    def test_each_end_has_a_line_and_no_exception_of_a_job_stops_the_worker(self) -> None:
+        self.queue.push_many([NewJob("interrupt", id="a", max_attempts=1), NewJob("text", id="b")])
+        self.start("--drain")
+        self.assertEqual(re.findall(r"job (\w) of \w+ is ([\w ]+) after", self.ended()), [("a", "a dead letter"), ("b", "done")])
+
+    def test_a_drain_follows_jobs_from_queue_to_queue(self) -> None:
+        other = self.name + "-other"
+        self.queue.push(f"push:{other}:push:{self.name}:push:{other}:text")
+        self.start("--drain", "-q", other, "--threads", "2", "--processes", "2")
+        self.ended()
+        self.assertEqual((self.counts(), self.client.queue(other).stats()["totals"]["acked"]), ({"acked": 2}, 2))
+
     def test_mistakes_end_it_with_their_cause(self) -> None:
         self.queue.push("a")
         for function, code, cause in [
@@ -74,11 +59,11 @@ class Outcomes(PoolCase):
 
 class Replacements(PoolCase):
     def test_a_process_that_ends_is_replaced(self) -> None:
-        self.queue.push_many(["exit", "a", "b"])
+        self.queue.push_many([NewJob("exit", max_attempts=1), "a", "b"])
         self.start("--drain")
         pids = [self.begun()[1] for _ in range(3)]
         self.assertEqual([pids.index(pid) for pid in pids], [0, 1, 1])
-        self.assertIn(f"process {pids[0]} has ended with code 0", self.ended())
+        self.assertIn(f"process {pids[0]} has ended with code 0", self.ended(3))
 
     def test_at_a_time_limit_the_process_ends_and_its_other_jobs_lose_no_attempt(self) -> None:
         self.queue.push("sleep", id="other", priority=9)
@@ -95,10 +80,10 @@ class Replacements(PoolCase):
 
 class Hanging(PoolCase):
     def test_a_process_that_cannot_end_by_itself_is_killed(self) -> None:
-        self.queue.push_many(["spin", "next"])
+        self.queue.push_many([NewJob("spin", max_attempts=1), "next"])
         self.start("--time-limit", "500ms", "--drain")
-        self.assertIn("is killed", self.ended())
-        self.assertEqual(self.counts(), {"leased": 1, "acked": 1})
+        self.assertIn("is a dead letter: the time limit was exceeded", self.ended(3))
+        self.assertEqual(self.counts(), {"dead": 1, "failed": 1, "acked": 1})
 
 
 class Stops(PoolCase):
@@ -120,17 +105,18 @@ class Stops(PoolCase):
         self.assertEqual(self.counts(), {"ready": 1})
 
     def test_one_signal_to_all_processes_lets_jobs_finish(self) -> None:
-        folder = tempfile.TemporaryDirectory()
-        self.addCleanup(folder.cleanup)
-        self.queue.push_many([f"{folder.name}/go", "left"])
-        self.start()
-        os.kill(self.begun()[1], signal.SIGTERM)
-        self.pool.terminate()
-        assert self.pool.stderr
-        self.until(lambda: self.pool.stderr and b"stopping" in self.pool.stderr.readline())
-        Path(folder.name, "go").touch()
-        self.ended()
-        self.assertEqual(self.counts(), {"acked": 1, "ready": 1})
+        self.queue.push("left")
+        for acked, number in enumerate((signal.SIGTERM, signal.SIGHUP), 1):
+            go = self.folder / number.name
+            self.queue.push(str(go), priority=9)
+            self.start()
+            os.kill(self.begun()[1], number)
+            self.pool.send_signal(number)
+            self.logs("stopping")
+            self.pool.send_signal(signal.SIGHUP)
+            go.touch()
+            self.ended()
+            self.assertEqual(self.counts(), {"acked": acked, "ready": 1})
 
     def test_jobs_go_back_after_the_timeout_at_a_second_signal_and_without_a_supervisor(self) -> None:
         self.queue.push("sleep")

@@ -1,10 +1,15 @@
 import asyncio
+import json
 import os
+import signal
+import sys
 import time
 from pathlib import Path
 from typing import Any
 
-from django.tasks import TaskContext, task
+from django.dispatch import receiver
+from django.tasks import TaskContext, TaskResult, task
+from django.tasks.signals import task_finished
 from dsync_client import Retry
 
 
@@ -25,14 +30,61 @@ def fails(text: str) -> None:
 
 
 @task
-def gives(size: int) -> object:
-    return "x" * size or object()
+def gives(what: str) -> object:
+    return {"nan": float("nan"), "inf": [float("inf")], "name": os.fsdecode(b"\xff"), "large": "x" * 70_000}.get(what, object())
+
+
+@task
+def raises(name: str) -> None:
+    raise {"exit": SystemExit, "interrupt": KeyboardInterrupt}[name]("at once")
+
+
+@task
+def sleeps(seconds: float) -> str:
+    time.sleep(seconds)
+    return "rested"
+
+
+@task
+async def awaits_for_ever(file: str) -> None:
+    try:
+        await asyncio.sleep(600)
+    finally:
+        Path(file).write_text(str(os.getpid()))
+
+
+@task
+def enqueues(*queues: str) -> None:
+    if queues:
+        enqueues.using(queue_name=queues[0]).enqueue(*queues[1:])
+
+
+@task
+def meets(folder: str, number: int, count: int) -> None:
+    """It waits until so many have begun. Number 0 then kills its process, and the others wait for the next."""
+    Path(folder, f"{number}-{os.getpid()}").touch()
+    while len(os.listdir(folder)) < count + bool(number):
+        time.sleep(0.05)
+    if not number:
+        os.kill(os.getpid(), signal.SIGKILL)
 
 
 @task(takes_context=True)
-def succeeds_at(context: TaskContext, attempt: int) -> str:
+def notes_its_id(context: TaskContext) -> None:
+    print(context.task_result.id, file=sys.stderr)
+
+
+if os.environ.get("RELEASE") == "2":
+
+    @task
+    def added() -> str:
+        return "new"
+
+
+@task(takes_context=True)
+def succeeds_at(context: TaskContext, attempt: int, delay: int = 0) -> str:
     if context.attempt < attempt:
-        raise Retry("not yet", delay=0)
+        raise Retry("not yet", delay=delay)
     return str(context.task_result.id)
 
 
@@ -46,3 +98,15 @@ def hangs_once(context: TaskContext, file: str) -> int:
 
 def undeclared(file: str) -> None:
     Path(file).touch()
+
+
+@receiver(task_finished)
+def note(task_result: TaskResult, **_: object) -> None:
+    """What the signal says, and whether a reader finds the same at this moment."""
+    if "SIGNALS" in os.environ:
+        stored = task_result.task.get_result(task_result.id)
+        names = ("status", "_return_value", "started_at", "last_attempted_at", "finished_at", "attempts")
+        differences = [name for name in names if getattr(stored, name) != getattr(task_result, name)]
+        differences += ["errors"] * (stored.errors[-1:] != task_result.errors[-1:])
+        with open(os.environ["SIGNALS"], "a") as file:
+            print(json.dumps({"id": task_result.id, "status": task_result.status, "differences": differences}), file=file)
