@@ -1,8 +1,10 @@
-"""Fills a queue with empty tasks, and measures how fast two worker processes empty it. No result is kept.
+"""Fills a queue with empty tasks, and measures how fast two worker processes empty it. Only those of Django and of
+`celery-results` keep a result.
 
 Usage: python_workers.py KIND ADDRESS TASKS, in this folder. Prints a line with the rate, as the other generators do.
 """
 
+import logging
 import os
 import signal
 import subprocess
@@ -11,12 +13,9 @@ import tempfile
 import time
 from typing import Any
 
-from celery import Celery
-
 BODY = "x" * 100
-app = Celery("bench", broker=os.environ.get("BENCH_BROKER"))
-# As the others do it: a task is acknowledged after it has run.
-app.conf.update(task_acks_late=True, task_ignore_result=True)
+# As for the others: no line for each task.
+logging.getLogger("dsync_client").addHandler(logging.StreamHandler())
 
 
 def work(_: Any) -> None:
@@ -24,16 +23,16 @@ def work(_: Any) -> None:
         count.write(b".")
 
 
-celery_work = app.task(name="work")(work)
-
-
 def fill(kind: str, address: str, tasks: int) -> list[str]:
     """Gives the arguments of `python -m` that start the workers."""
-    if kind == "celery":
-        app.conf.broker_url = os.environ["BENCH_BROKER"] = f"redis://{address}"
+    if kind.startswith("celery"):
+        os.environ["BENCH_RESULTS"] = "1" if kind.endswith("results") else ""
+        os.environ["BENCH_BROKER"] = f"redis://{address}"
+        from celery_app import celery_work
+
         for _ in range(tasks):
             celery_work.delay(BODY)
-        return ["celery", "-A", "python_workers", "worker", "-c", "2", "--without-mingle", "--without-gossip", "-l", "warning"]
+        return ["celery", "-A", "celery_app", "worker", "-c", "2", "--without-mingle", "--without-gossip", "-l", "warning"]
     if kind.startswith("rq"):
         import redis
         import rq
@@ -42,9 +41,19 @@ def fill(kind: str, address: str, tasks: int) -> list[str]:
         queue.enqueue_many([queue.prepare_data("python_workers.work", (BODY,), result_ttl=0) for _ in range(tasks)])
         # Its default worker forks for each task, and is far slower than this one.
         return ["rq.cli", "worker-pool", "-n", "2", "-u", f"redis://{address}", "-w", "rq.worker.SimpleWorker", "--quiet"]
+    name = f"python-{os.getpid()}"
+    if kind.endswith("django"):
+        os.environ.update(DJANGO_SETTINGS_MODULE="django_app.settings", BENCH_NODES=address)
+        import django
+
+        django.setup()
+        from django_app.tasks import django_work
+
+        for _ in range(tasks):
+            django_work.using(queue_name=name).enqueue(BODY)
+        return ["django", "dsync_worker", "-q", name, "--processes", "2"]
     from dsync_client import Client
 
-    name = f"python-{os.getpid()}"
     Client(address).queue(name).push_many([BODY] * tasks)
     # Celery's default is to take four tasks ahead for each process.
     prefetch = "4" if kind.endswith("prefetch") else "0"

@@ -171,16 +171,20 @@ section_python() {
   rm -f "$work"/queue-*
   measure_python() { (cd tests/bench.d && PYTHONPATH=$PWD:$PWD/../../shared/python/src "$python" -B python_workers.py "$1" "$2" "$tasks"); }
   for round in $(seq "$rounds"); do
-    for kind in celery rq; do
+    for kind in celery celery-results rq; do
       redis-cli -p "$queue_peer" flushall >/dev/null
       keep "$kind" "$(measure_python "$kind" "127.0.0.1:$queue_peer")"
     done
     for store in redis raft; do
-      for kind in "$store" "$store-prefetch"; do keep "$kind" "$(measure_python "$kind" "${queue_nodes[$store]}")"; done
+      for kind in "$store"{,-prefetch,-django}; do keep "$kind" "$(measure_python "$kind" "${queue_nodes[$store]}")"; done
     done
   done
   for kind in {redis,raft}{,-prefetch}; do
     awk -v kind="$kind" -v o="$(kept "$kind" 1)" -v c="$(kept celery 1)" -v r="$(kept rq 1)" \
       'BEGIN { printf "ratio    %s %.0f tasks/s: %.2fx Celery (%.0f), %.2fx RQ (%.0f)\n", kind, o, o / c, c, o / r, r }'
+  done
+  for kind in {redis,raft}-django; do
+    awk -v kind="$kind" -v o="$(kept "$kind" 1)" -v c="$(kept celery-results 1)" \
+      'BEGIN { printf "ratio    %s %.0f tasks/s: %.2fx Celery with results (%.0f)\n", kind, o, o / c, c }'
   done
 }

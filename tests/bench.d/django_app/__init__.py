@@ -1,0 +1,1 @@
+"""The task of python_workers.py, for Django."""
