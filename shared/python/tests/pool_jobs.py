@@ -8,6 +8,7 @@ import re
 import signal
 import subprocess
 import sys
+import threading
 import time
 
 from dsync_client import Client, Job, Reject, Retry
@@ -40,6 +41,13 @@ def handle(job: Job) -> object:
         # Until the threads of the other queue have found it empty.
         time.sleep(0.3)
         Client.from_env().queue(queue).push(text)
+    if job.text.startswith("call:"):
+        return Client.from_env().queue(job.text[5:]).result("child")
+    if job.text == "term":
+        os.kill(os.getpid(), signal.SIGTERM)
+        time.sleep(1)
+    if job.text == "abort":
+        threading.Timer(0.3, os._exit, [1]).start()
     if job.text == "sleep":
         time.sleep(600)
     if job.text == "program":

@@ -112,11 +112,18 @@ class Stops(PoolCase):
             self.start()
             os.kill(self.begun()[1], number)
             self.pool.send_signal(number)
+            self.pool.send_signal(signal.SIGHUP)
             self.logs("stopping")
             self.pool.send_signal(signal.SIGHUP)
             go.touch()
             self.ended()
             self.assertEqual(self.counts(), {"acked": acked, "ready": 1})
+
+    def test_a_signal_that_a_job_causes_does_not_cut_it_short(self) -> None:
+        self.queue.push("term")
+        self.start("--stop-timeout", "0", "--drain")
+        self.ended()
+        self.assertEqual(self.counts(), {"acked": 1})
 
     def test_jobs_go_back_after_the_timeout_at_a_second_signal_and_without_a_supervisor(self) -> None:
         self.queue.push("sleep")

@@ -7,8 +7,9 @@ import signal
 
 from pool_case import PoolCase
 from proxy import Fault, always, once
+from support import LEASE, LONG
 
-from dsync_client import NewJob
+from dsync_client import Job, NewJob
 
 
 class CrashCase(PoolCase):
@@ -36,25 +37,43 @@ class Guilt(CrashCase):
         died = "its process ended with signal 9"
         self.assertEqual(errors, [f"released: {died} while 8 jobs were running", died])
 
-    def test_a_suspect_waits_until_the_jobs_of_its_process_have_ended(self) -> None:
-        for acked, limit in enumerate((None, 600), 1):
-            go = self.folder / str(acked)
-            self.queue.push(str(go))
-            self.queue.push("kill", id=f"bad{acked}", headers={"then": "kill"}, max_attempts=1, time_limit=limit, priority=9)
-            [bad] = self.queue.pop()
-            self.start("--threads", "2", "--drain")
-            self.begun()
-            reason = {"receipt": bad.receipt, "reason": "its process ended with signal 9"}
-            self.client.ask("POST", f"/v1/queue/release/{self.name}", reason)
-            self.until(lambda: self.jobs("leased" if limit is None else "ready")[-1:] and self.is_with(bad.id))  # noqa: B023
-            go.touch()
-            self.assertNotIn("is to run alone", self.ended(3))
-            self.assertEqual(self.counts(), {"acked": acked, "dead": acked, "failed": acked})
 
-    def is_with(self, id: str) -> bool:
-        """Whether the worker has seen the job."""
-        job = self.queue.job(id)
-        return job is not None and job.consumer != self.client.owner
+class Trials(PoolCase):
+    def accuse(self, job: Job) -> None:
+        reason = {"receipt": job.receipt, "reason": "its process ended with signal 9"}
+        self.client.ask("POST", f"/v1/queue/release/{job._queue.name}", reason)
+
+    def meet(self, time_limit: float) -> None:
+        """A job that runs until the file `go` exists, and then a suspect that is guilty."""
+        self.queue.push("kill", id="bad", headers={"then": "kill"}, max_attempts=1, time_limit=time_limit)
+        [bad] = self.queue.pop(lease=LEASE)
+        self.queue.push(str(self.folder / "go"), max_attempts=1)
+        self.start("--threads", "2", "--drain")
+        self.begun()
+        self.accuse(bad)
+
+    def test_a_suspect_lets_the_other_jobs_of_its_process_end(self) -> None:
+        self.meet(LEASE)
+        self.until(lambda: self.counts() == {"leased": 2})
+        (self.folder / "go").touch()
+        self.assertNotIn("is to run alone", self.ended(3))
+        self.assertEqual(self.counts(), {"acked": 1, "dead": 1, "failed": 1})
+
+    def test_if_they_take_long_it_runs_beside_them_and_a_crash_is_its_own(self) -> None:
+        self.meet(20)
+        self.logs("is a dead letter")
+        (self.folder / "go").touch()
+        self.ended(3)
+        self.assertEqual(self.counts(), {"acked": 1, "dead": 1, "failed": 1})
+
+    def test_a_suspect_that_waits_for_another_job_does_not_keep_that_out_for_ever(self) -> None:
+        other = self.client.queue(self.name + "-other")
+        self.queue.push(f"call:{other.name}", id="parent")
+        self.accuse(self.queue.pop()[0])
+        self.start("-q", other.name)
+        self.begun()
+        other.push("text", id="child")
+        self.assertEqual(self.queue.result("parent", wait=LONG), "é".encode())
 
 
 class Supervisors(CrashCase):

@@ -7,6 +7,7 @@ import signal
 import time
 
 from pool_case import PoolCase
+from support import LONG
 
 
 class Retirements(PoolCase):
@@ -17,9 +18,15 @@ class Retirements(PoolCase):
 
     def test_a_process_is_replaced_after_so_many_jobs(self) -> None:
         self.queue.push_many(["none"] * 7)
-        self.start("--max-jobs-per-process", "3", "--threads", "2", "--drain")
+        self.start("--max-jobs-per-process", "3", "--drain")
         self.assertEqual(self.generations(7), [0, 0, 0, 3, 3, 3, 6])
         self.assertEqual((self.ended().count("it has taken 3 jobs"), self.counts()), (2, {"acked": 7}))
+
+    def test_no_job_is_taken_in_vain_for_that(self) -> None:
+        self.queue.limit(rate="1/1h", burst=8)
+        self.queue.push_many(["none"] * 8)
+        self.start("--max-jobs-per-process", "1", "--threads", "4")
+        self.until(lambda: self.counts() == {"acked": 8})
 
     def test_and_at_a_size_of_memory(self) -> None:
         self.queue.push_many(["none", "grow", "none", "none"])
@@ -57,6 +64,17 @@ class Liveness(PoolCase):
         self.ended()
         self.assertFalse(file.exists())
 
+    def test_it_goes_on_while_the_last_job_of_a_stop_ends(self) -> None:
+        file = self.folder / "beat"
+        self.queue.push("sleep")
+        self.start("--heartbeat-file", str(file), "--processes", "2")
+        self.begun()
+        self.until(file.exists)
+        self.pool.terminate()
+        # The idle process ends with its pop.
+        later = time.time() + 5
+        self.until(lambda: file.stat().st_mtime > later)
+
 
 class Deployments(PoolCase):
     def break_code(self) -> None:
@@ -76,3 +94,13 @@ class Deployments(PoolCase):
         (self.folder / "broken").unlink()
         self.queue.push("text")
         self.assertEqual(self.begun()[0], "text")
+
+
+class Aborts(PoolCase):
+    def test_a_process_that_has_done_a_job_has_started(self) -> None:
+        self.start()
+        for _ in range(7):
+            self.queue.push("abort")
+            self.logs("has ended with code 1")
+        self.queue.push("text", id="last")
+        self.assertEqual(self.queue.result("last", wait=LONG), "é".encode())

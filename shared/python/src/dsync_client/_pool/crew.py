@@ -23,12 +23,21 @@ from .options import Options
 #: From this attempt on, a lease that has run out makes a job a suspect: it may take its supervisor with it, as in a
 #: container that runs out of memory. The first time, an outage or a lost machine is likelier.
 DOUBTED_FROM = 3
+#: Seconds for which a suspect waits for the other jobs of its process at most, and which each trial has beside its length.
+WAIT_MAX, MARGIN = 30.0, 5.0
+#: The longest trial of a job of which nobody knows how long it had run.
+BLIND_MAX = 3600.0
 
 
-def is_suspect(job: Job) -> bool:
-    """Whether it may have ended the process that ran it last."""
+def trial_of(job: Job) -> Optional[float]:
+    """For how long it is to run alone, if it may have ended the process that ran it last. That is not for ever, because it
+    may wait for another job. If it outlasts its trial and then ends its process, the next is more than twice as long."""
     error = job.last_error or ""
-    return _notes.is_crash(error) or (is_lease_over(error) and job.attempt >= min(DOUBTED_FROM, job.max_attempts or math.inf))
+    is_doubted = is_lease_over(error) and job.attempt >= min(DOUBTED_FROM, job.max_attempts or math.inf)
+    if not is_doubted and not _notes.is_crash(error):
+        return None
+    ran = _notes.run_in(error)
+    return MARGIN + (2 * max(0.0, ran[1] - ran[0].begun) if ran else min(job.age, BLIND_MAX))
 
 
 class Crew:
@@ -36,8 +45,12 @@ class Crew:
         self.options, self.board, self.stop, self.pid = options, board, stop, os.getpid()
         self.guard = threading.Lock()
         self.running = self.admitted = 0
-        #: The only thread that may take jobs, because it has met a suspect.
-        self.alone: Optional[Seat] = None
+        #: The threads that hold a job, in any stage, or are asking for one.
+        self.busy: set[Seat] = set()
+        #: It takes no more jobs.
+        self.is_retired = False
+        #: The only thread that may take jobs, because it has met a suspect, and until when.
+        self.trial: tuple[Optional[Seat], float] = None, 0.0
         #: Counts the moments at which code of the application has begun or ended, which may have pushed a job.
         self.events = 0
         #: The threads that have found their queue empty, each with the events before it looked.
@@ -50,14 +63,19 @@ class Crew:
             return _Seat(self, queue * self.options.threads + self._seats[queue] - 1)
 
     @property
+    def alone(self) -> Optional[Seat]:
+        seat, until = self.trial
+        return seat if seat and now() < until else None
+
+    @property
     def is_drained(self) -> bool:
         is_all = len(self.idle) == self.options.threads * len(self.options.queues)
         return is_all and all(seen == self.events for seen in self.idle.values())
 
     def retire(self, why: str) -> None:
-        """The running jobs go on to their end."""
-        if not self.stop.is_set():
-            self.stop.set()
+        """The jobs that run, or are being popped, go on to their end."""
+        if not self.is_retired:
+            self.is_retired = True
             log.info("process %s is replaced: %s", self.pid, why)
 
 
@@ -70,27 +88,36 @@ class _Seat(Seat):
         self._job: Optional[Job] = None
         self._begun = now()
 
+    @property
+    def is_over(self) -> bool:
+        return self._crew.is_retired
+
     def turn(self) -> Optional[float]:
         crew = self._crew
         alone, self._seen = crew.alone, crew.events
         # Suspects lie at the head of their queue, so that thread looks for the next before the others go on.
-        return math.inf if alone is None else 0.0 if alone is self and not crew.running else None
+        return math.inf if alone is None else 0.0 if alone is self else None
 
     def popping(self, key: str, most: int) -> None:
         if key != self._key:
+            self._crew.busy.add(self)
             self._pops, self._key = self._pops + 1, key
             self._board.set_pop(self._number, self._pops, key, most)
 
-    def found_none(self) -> None:
-        if self._crew.alone is self:
-            self._crew.alone = None
+    def holds_nothing(self) -> None:
+        self._key = ""
+        self._board.clear_pops(self._number)
+        self._crew.busy.discard(self)
+        with self._crew.guard:
+            if self._crew.alone is self:
+                self._crew.trial = None, 0.0
 
     def is_drained(self) -> bool:
         """A job of any queue may push to this one, so all threads end together."""
         crew, until = self._crew, now() + LIMITED
         with crew.guard:
             crew.idle[self] = self._seen
-        while not crew.stop.is_set():
+        while not crew.stop.is_set() and not crew.is_retired:
             with crew.guard:
                 if crew.is_drained:
                     break
@@ -102,32 +129,32 @@ class _Seat(Seat):
 
     def admit(self, job: Job) -> bool:
         crew, most = self._crew, self._options.max_jobs_per_process
-        while not (is_admitted := self._try_to_admit(job)):
-            # A time limit of its own would run while it waits: it goes back, and is taken again when the others have ended.
-            if crew.alone is not self or crew.stop.is_set() or job._has_own_limit:
-                break
-            time.sleep(GLANCE)
-        if not is_admitted:
+        trial = trial_of(job) if job.last_error else None
+        with crew.guard:
+            if crew.alone not in (None, self):
+                return False
+            crew.trial = (None, 0.0) if trial is None else (self, math.inf)
+            crew.running, crew.admitted, crew.events = crew.running + 1, crew.admitted + 1, crew.events + 1
+        if trial is not None and not self._begin_trial(job, trial):
+            self.leave()
             return False
         if most and crew.admitted >= most:
             crew.retire(f"it has taken {most} jobs")
         if self._options.time_limit:
             job._limit_to(self._options.time_limit)
         self._job, self._begun = job, now()
-        self._board.set_job(self._number, job.receipt, _notes.Run.after(job.last_error, time.time()))
+        run = _notes.Run.after(job.last_error, time.time())
+        self._board.set_job(self._number, job.receipt, run, 0.0 if trial is None else now() + trial)
         self._board.set_deadline(self._number, job._lost.deadline)
         return True
 
-    def _try_to_admit(self, job: Job) -> bool:
-        crew, most = self._crew, self._options.max_jobs_per_process
-        with crew.guard:
-            if crew.alone not in (None, self) or crew.admitted == most:
-                return False
-            crew.alone = self if job.last_error and is_suspect(job) else None
-            if crew.alone and crew.running:
-                return False
-            crew.running, crew.admitted, crew.events = crew.running + 1, crew.admitted + 1, crew.events + 1
-            return True
+    def _begin_trial(self, job: Job, length: float) -> bool:
+        """The others may take hours, or wait for this job. And a time limit of its own runs already."""
+        crew, until = self._crew, now() + min(WAIT_MAX, (job.time_limit or math.inf) / 10)
+        while len(crew.busy) > 1 and now() < until and not crew.stop.is_set():
+            time.sleep(GLANCE)
+        crew.trial = self, now() + length
+        return not crew.stop.is_set()
 
     def returned(self) -> None:
         # A process that a job has forked shares the board.
@@ -158,9 +185,6 @@ class _Seat(Seat):
             self._board.set_deadline(self._number, math.inf)
             with self._crew.guard:
                 self._crew.events += 1
-
-    def close(self) -> None:
-        self._board.clear_pops(self._number)
 
 
 def _resident() -> int:

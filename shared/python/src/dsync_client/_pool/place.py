@@ -44,8 +44,9 @@ class Place:
 
     @property
     def beat(self) -> float:
-        """As that of the board. Waiting for the cluster is a sign of life."""
-        self._beat = time.time() if self.is_settling or self.starts_at == math.inf else self.board.beat or self._beat
+        """As that of the board. A place that waits for the cluster, or is to stay empty, counts as alive."""
+        is_over = not self.process and (self.starts_at == math.inf or self.board.order is not Order.WORK)
+        self._beat = time.time() if self.is_settling or is_over else self.board.beat or self._beat
         return self._beat
 
     def start(self) -> None:
@@ -84,7 +85,7 @@ class Place:
             self.has_crashed = True
         elif self._estate:
             log.warning("process %s has ended while jobs were running", pid)
-        is_young = now() < self._working_since + PAUSE_MAX and not any(self.board.running()) and not self._is_killed
+        is_young = now() < self._working_since + PAUSE_MAX and not self.board.has_had_job and not self._is_killed
         is_false_start = state is State.STARTING or (state is State.WORKING and is_young)
         self.false_starts = self.false_starts + 1 if is_false_start else 0
         pause = min(PAUSE_MIN * 2**self.false_starts, PAUSE_MAX) if is_false_start else 0
