@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from django.tasks import default_task_backend
 from dsync_client import Client, JobTimedOut
-from helpers import Drain, Signals, fresh, task
+from helpers import Drain, Signals, Start, Until, fresh, task
 
 
 def test_a_receiver_finds_the_result_that_the_signal_has(queue: str, drain: Drain, signals: Signals) -> None:
@@ -68,3 +68,17 @@ def test_an_exit_is_a_failure_and_ctrl_c_ends_only_a_test(queue: str, drain: Dra
     drain()
     assert [fresh(one).errors[0].exception_class for one in results] == [SystemExit, KeyboardInterrupt]
     assert fresh(results[0]).errors[0].traceback.endswith("SystemExit: at once\n")
+
+
+def test_a_task_may_change_its_arguments(queue: str, drain: Drain) -> None:
+    result = task("changes", queue).enqueue({}, ids=[7])
+    drain()
+    assert (fresh(result).return_value, fresh(result).args, fresh(result).kwargs) == (7, [{}], {"ids": [7]})
+
+
+def test_no_signal_waits_for_a_later_task(queue: str, start: Start, until: Until, signals: Signals) -> None:
+    for _ in range(9):
+        task("echo", queue).enqueue()
+    task("sleeps", queue).enqueue(600)
+    start("--prefetch", "8", "--stop-timeout", "0")
+    until(lambda: len(signals()) == 9)

@@ -1,12 +1,13 @@
 """Releases that come at different times, crashes, and projects with a `manage.py` of their own."""
 
 import os
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 from dsync_client import Client, JobLost
-from helpers import LONG, Drain, Until, fresh, task
+from helpers import LONG, Drain, Start, Until, fresh, task
 
 
 def test_a_new_task_waits_for_a_new_worker(queue: str, drain: Drain, until: Until, dsync: Client) -> None:
@@ -57,3 +58,22 @@ def test_a_program_that_calls_the_command_is_not_run_again(queue: str, tmp_path:
     variables = {**os.environ, "PYTHONPATH": f"{Path(__file__).parent}{os.pathsep}{os.environ['PYTHONPATH']}"}
     ended = subprocess.run([sys.executable, program], env=variables, capture_output=True, text=True, timeout=LONG)
     assert (ended.stdout, fresh(result).status) == ("once\n", "SUCCESSFUL"), ended.stderr
+
+
+def test_a_crash_in_a_receiver_costs_no_task_an_attempt(queue: str, start: Start, until: Until, tmp_path: Path) -> None:
+    other = task("hangs_once", queue).enqueue(str(tmp_path / "pid"))
+    start("--threads", "2", "--lease", "10m")
+    until((tmp_path / "pid").exists)
+    task("echo", queue).enqueue("kill the receiver")
+    until(lambda: fresh(other).is_finished)
+    assert fresh(other).return_value == 1
+
+
+def test_a_worker_that_starts_in_an_outage_is_alive_and_stops(start: Start, until: Until, tmp_path: Path) -> None:
+    with socket.socket() as nowhere:
+        nowhere.bind(("127.0.0.1", 0))
+        nodes, schedules = [f"127.0.0.1:{nowhere.getsockname()[1]}"], {"often": {"task": "probe.tasks.echo", "every": 60}}
+        worker = start("--heartbeat-file", str(tmp_path / "beat"), nodes=nodes, schedules=schedules)
+        until((tmp_path / "beat").exists)
+        worker.terminate()
+        assert worker.wait(LONG) == 0

@@ -40,6 +40,12 @@ def raises(name: str) -> None:
 
 
 @task
+def changes(context: dict[str, object], ids: list[int]) -> int:
+    context["row"] = object()
+    return ids.pop()
+
+
+@task
 def sleeps(seconds: float) -> str:
     time.sleep(seconds)
     return "rested"
@@ -103,6 +109,8 @@ def undeclared(file: str) -> None:
 @receiver(task_finished)
 def note(task_result: TaskResult, **_: object) -> None:
     """What the signal says, and whether a reader finds the same at this moment."""
+    if task_result.args[:1] == ["kill the receiver"]:
+        os.kill(os.getpid(), signal.SIGKILL)
     if "SIGNALS" in os.environ:
         stored = task_result.task.get_result(task_result.id)
         names = ("status", "_return_value", "started_at", "last_attempted_at", "finished_at", "attempts")

@@ -178,11 +178,14 @@ class _Seat(Seat):
             log.info("job %s of %s%s is %s after %.3f s", job.id, job._queue.name, task, end, job._took)
         if not job._afterwards:
             return
+        # It is code of the job still: if it ends the process, the one other job that runs has not failed.
+        self._board.set_job(self._number, job.receipt, _notes.Run.after(None, time.time()), 0.0)
         self._board.set_deadline(self._number, now() + (self._options.time_limit or math.inf))
         try:
             super().report(job)
         finally:
             self._board.set_deadline(self._number, math.inf)
+            self._board.clear_job(self._number)
             with self._crew.guard:
                 self._crew.events += 1
 
