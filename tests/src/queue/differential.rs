@@ -6,8 +6,8 @@ use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
-    Applied, Batch, Command, JobChange, JobDetails, JobId, JobLookup, Outcome, Popped, Postpone,
-    Query, QueryResult, QueueMachine, Receipt, Request, ScheduleFilter, State,
+    Ack, Applied, Batch, Command, JobChange, JobDetails, JobId, JobLookup, Outcome, Popped,
+    Postpone, Query, QueryResult, QueueMachine, Receipt, Request, ScheduleFilter, State,
 };
 use dsync_core::raft::LogPosition;
 
@@ -147,6 +147,7 @@ impl<'a> Differential<'a> {
         let of_redis = |token: &mut u64| *token = self.tokens.get(token).copied().unwrap_or(*token);
         let mut command = command.clone();
         if let Command::Ack { receipts }
+        | Command::Finish(Ack { receipts, .. })
         | Command::Nack { receipts, .. }
         | Command::Reject { receipts, .. }
         | Command::Release { receipts }

@@ -69,6 +69,9 @@ impl Random {
                 Some(1) => Command::release_because(receipts, 600, "not yet"),
                 _ => Command::release(receipts, 600),
             },
+            Command::Complete { receipt, .. } | Command::Progress { receipt, .. } => {
+                Command::late_ack(receipt)
+            }
             Command::GiveBack { request } => Command::abandon(request),
             Command::SwapSchedule(swap) => Command::Fire(Fire { swap, redrive_ttl_ms: 900 }),
             Command::Limit { .. } | Command::Configure { .. } => {
@@ -97,6 +100,7 @@ impl Random {
             sqs_wait_s: self.maybe(25, |_| 6),
             sqs_ttl_s: self.maybe(25, |_| 7),
             sqs_message_bytes: self.maybe(25, |_| 8),
+            only_if_new: self.chance(20),
         }
     }
 

@@ -232,10 +232,12 @@ async fn random_commands_are_answered_alike() {
 }
 
 /// The same for the later commands.
-const KINDS_WITH_OPTIONS: [&str; 28] = [
+const KINDS_WITH_OPTIONS: [&str; 30] = [
     "Enqueue awaited true",
     "once Enqueue awaited true",
     "Adjust set",
+    "Finish done",
+    "Finish stale",
     "Postpone done",
     "Abandon some",
     "Fire true",

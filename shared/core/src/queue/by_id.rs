@@ -3,7 +3,7 @@
 use super::ends::Exit;
 use super::machine::Step;
 use super::state::{JobNo, JobState, Queue};
-use super::{JobChange, JobId, Outcome, State, WITH_GENERATIONS};
+use super::{JobChange, JobId, Outcome, Receipt, Settled, State, WITH_GENERATIONS};
 
 impl Queue {
     pub(super) fn change_job(
@@ -34,6 +34,20 @@ impl Queue {
             _ => false,
         };
         Outcome::JobChanged { before: Some(before), is_changed }
+    }
+
+    /// Tokens only grow: so if a lease of this job with the same token or a smaller one has ended, the receipt is not
+    /// that of an earlier job with the id. A cancel would also remove a successor, which nobody has received.
+    pub(super) fn cancel_delivered(&mut self, step: &mut Step<'_>, receipt: &Receipt) -> Settled {
+        let found = self.order.find(&receipt.id).and_then(|no| Some((no, self.jobs.get(no)?)));
+        let Some((no, job)) = found else { return Settled::Stale };
+        let is_same = job.ended.is_some_and(|(token, _)| token <= receipt.token);
+        let has_successor = job.extra.as_ref().is_some_and(|extra| extra.successor.is_some());
+        if !is_same || has_successor || job.is_dead() {
+            return Settled::Stale;
+        }
+        self.cancel(step, no, job.state.state());
+        Settled::Done
     }
 
     /// A leased job keeps its lease, and its place in its group: its consumer may still be at work.

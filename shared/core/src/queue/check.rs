@@ -237,7 +237,10 @@ fn check_push(push: &Push) -> Result<(), Fault> {
     check_jobs(push.submissions().map(|one| &one.job), check_short_times)
 }
 
-fn check_ack(Ack { receipts, result, .. }: &Ack) -> Result<(), Fault> {
+fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
+    if *is_late && (receipts.len() != 1 || result.is_some()) {
+        return Err(invalid("a late ack has one receipt and no result", "send one for each job"));
+    }
     let Some(result) = result else { return check_count("receipts:", receipts.len()) };
     if receipts.len() != 1 {
         return Err(invalid(format!("a result has {} receipts", receipts.len()), "give it one"));

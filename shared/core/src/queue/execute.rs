@@ -49,6 +49,9 @@ impl Queue {
                     PopOptions { request: *request, max: *max, lease_ms, ack: *ack, consumer };
                 Outcome::Popped(self.pop(step, &options))
             }
+            Command::Finish(Ack { receipts, is_late: true, .. }) => {
+                self.settle(step, receipts, Self::cancel_delivered)
+            }
             Command::Finish(Ack { receipts, result, .. }) => {
                 self.settle(step, receipts, |queue, step, r| queue.ack(step, r, result.as_ref()))
             }
@@ -110,6 +113,9 @@ impl Queue {
     }
 
     fn adjust(&mut self, step: &mut Step<'_>, change: &SettingsChange) -> Outcome {
+        if change.only_if_new && self.extra.settings.is_some() {
+            return Outcome::Set;
+        }
         let settings = change.settings(self.extra.settings);
         self.limit(step, &change.limits(&self.limits));
         settings.map_or(Outcome::Set, |settings| self.configure(step, &settings))

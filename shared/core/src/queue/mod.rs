@@ -76,6 +76,8 @@
 //! - A leased job that was **replaced** is not delivered again.
 //! - An acknowledged job whose **result is gone** is unknown to a lookup, though its id is remembered.
 //! - The answer of a **pop** stays as long as one of its jobs is leased, to be repeated or given back.
+//! - A **late ack** cancels the job that its stale receipt was given for. It does nothing to a later job with that id, to a
+//!   dead letter or to a job with a successor, nor once a later delivery was nacked or released.
 //! - `DropOldest` also drops jobs that wait for their group, and a lease keeps its place there after a purge.
 //!
 //! # Invariants

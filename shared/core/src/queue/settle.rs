@@ -3,7 +3,9 @@
 use super::ends::Exit;
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
-use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
+use super::{
+    ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, WITH_GENERATIONS, backoff_ms,
+};
 
 /// The cause of a dead letter whose time to live was over.
 pub(crate) const EXPIRED: &str = "expired: its time to live was over";
@@ -285,7 +287,7 @@ impl Queue {
     }
 
     fn end_lease(&mut self, step: &mut Step<'_>) -> bool {
-        let Some((&(until, _, no), ())) = self.order.leases.first() else {
+        let Some((&(until, token, no), ())) = self.order.leases.first() else {
             return false;
         };
         if until > step.now_ms {
@@ -301,6 +303,9 @@ impl Queue {
             Some(limit) => crate::released_texts::time_limit_exceeded(limit),
             None => format!("the lease{who} ran out"),
         };
+        if job.ended.is_none() && step.format >= WITH_GENERATIONS {
+            self.ended(no, token, SettleKind::Expired);
+        }
         self.failed(step, no, &error, 0);
         true
     }

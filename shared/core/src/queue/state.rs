@@ -44,7 +44,8 @@ pub(super) struct Job {
     pub(super) errors: Vec<String>,
     /// The current or last consumer.
     pub(super) consumer: Option<Name>,
-    /// The token of its last lease, and the command that ended it, to recognise a repetition.
+    /// The token of its last lease, and the command that ended it, to recognise a repetition. Until a command has ended
+    /// one, since format 4, that of the first lease that ran out.
     pub(super) ended: Option<(u64, SettleKind)>,
     pub(super) state: JobState,
     /// When its last lease began.
@@ -56,13 +57,14 @@ pub(super) struct Job {
     pub(super) extra: Option<Box<Extra>>,
 }
 
-/// The commands that end a lease.
+/// The ways in which a lease ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum SettleKind {
     Acked,
     Nacked,
     Rejected,
     Released,
+    Expired,
 }
 
 /// The remembered id of an acknowledged job.

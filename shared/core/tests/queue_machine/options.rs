@@ -60,6 +60,25 @@ fn a_cancelled_job_keeps_its_lease_and_is_not_tried_again() {
 }
 
 #[test]
+fn a_late_ack_cancels_its_job_and_no_later_one_with_that_id() {
+    let mut bench = Bench::default();
+    let expired_receipt = |bench: &mut Bench| {
+        let receipt = bench.pop(1).remove(0).receipt;
+        bench.now += 10_000;
+        receipt
+    };
+    bench.push_all(&["a"]);
+    let earlier = expired_receipt(&mut bench);
+    assert_eq!(bench.submit(job("a"), if_exists(IfExists::Replace)), Pushed::Replaced);
+    assert_eq!(bench.settle(Command::late_ack(earlier.clone())), Settled::Stale);
+    let first = expired_receipt(&mut bench);
+    expired_receipt(&mut bench);
+    assert_eq!(bench.settle(Command::late_ack(earlier)), Settled::Stale);
+    assert_eq!(bench.counts(), [1, 0, 0, 0]);
+    assert_eq!((bench.settle(Command::late_ack(first)), bench.counts()), (Settled::Done, [0; 4]));
+}
+
+#[test]
 fn a_job_that_is_being_cancelled_makes_no_duplicate_of_the_next_one() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);

@@ -109,6 +109,9 @@ pub struct Ack {
     /// The result to keep, if there is exactly one receipt.
     #[record(tag = 1, since = 3)]
     pub result: Option<JobResult>,
+    /// The lease of the only receipt is over: its job is cancelled instead, but no later job with that id.
+    #[record(tag = 2, since = 4)]
+    pub is_late: bool,
 }
 
 impl From<Submission> for PushItem {
@@ -219,6 +222,12 @@ impl Command {
     /// Acknowledges a job, and keeps its result.
     #[doc(hidden)]
     pub fn ack_with_result(receipt: Receipt, result: JobResult) -> Self {
-        Self::Finish(Ack { receipts: vec![receipt], result: Some(result) })
+        Self::Finish(Ack { receipts: vec![receipt], result: Some(result), ..Ack::default() })
+    }
+
+    /// Cancels the job that was delivered with a receipt that is stale by now.
+    #[doc(hidden)]
+    pub fn late_ack(receipt: Receipt) -> Self {
+        Self::Finish(Ack { receipts: vec![receipt], is_late: true, ..Ack::default() })
     }
 }

@@ -28,6 +28,9 @@ pub struct SettingsChange {
     pub sqs_wait_s: Option<u32>,
     pub sqs_ttl_s: Option<u32>,
     pub sqs_message_bytes: Option<u32>,
+    /// Nothing changes if the queue has settings: of two who create it at the same time, the first one counts.
+    #[record(tag = 1, since = 4)]
+    pub only_if_new: bool,
 }
 
 impl SettingsChange {

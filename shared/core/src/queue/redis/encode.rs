@@ -38,6 +38,7 @@ pub(super) fn operation(command: &Command) -> Operation {
     match command {
         Command::Enqueue(_) => batched("P", Kind::Push),
         Command::Pop { .. } => batched("T", Kind::Pop),
+        Command::Finish(Ack { is_late: true, .. }) => single("B"),
         Command::Finish(Ack { result: None, .. }) => batched("A", Kind::Ack),
         Command::Nack { .. }
         | Command::Reject { .. }

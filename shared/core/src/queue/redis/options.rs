@@ -143,8 +143,9 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
     bytes
 }
 
-/// The limits and their mask, the settings and their mask, and whether the queue must have settings. A mask has a letter
-/// for each byte: `y` if the change sets it, `n` if not, and `?` for a burst that follows the rate.
+/// The limits and their mask, the settings and their mask, and whether the queue must have settings, followed by `!`
+/// if it must not have had any. A mask has a letter for each byte: `y` if the change sets it, `n` if not, and `?` for a
+/// burst that follows the rate.
 pub(super) fn change_bytes(change: &SettingsChange) -> [Vec<u8>; 5] {
     let part = |width, is_given| vec![if is_given { b'y' } else { b'n' }; width];
     let follows = change.burst.is_none() && change.rate.is_some();
@@ -174,7 +175,7 @@ pub(super) fn change_bytes(change: &SettingsChange) -> [Vec<u8>; 5] {
         of_limits.concat(),
         settings_bytes(&settings.unwrap_or_default()),
         of_settings.concat(),
-        part(1, settings.is_some()),
+        [part(1, settings.is_some()), vec![b'!'; change.only_if_new.into()]].concat(),
     ]
 }
 

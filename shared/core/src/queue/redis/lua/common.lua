@@ -52,7 +52,7 @@
 --
 -- RECORD: HEAD, id (1+, empty if it is the hexadecimal digits), headers (2+), payload.
 -- MARKS:  attempts4, how1 and token8 of what ended the last lease, consumer (1+), number of errors1,
---         errors (2+ each), oldest first.
+--         errors (2+ each), oldest first. While how1 is 0, since format 4, token8 is of the first lease that ran out.
 -- MEMBER: no6 id priority1, so that equal times keep the order of pushes.
 -- TICKET: group (1+), rank1, MEMBER.
 -- JOB:    as it is pushed: id, delay4, HEAD from the priority on. Since format 3 then defaults1 (1: the attempts are

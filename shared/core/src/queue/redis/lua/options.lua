@@ -192,6 +192,17 @@ parts.options = is_rare and function()
     return STATES[state] * 2 + (is_changed and 1 or 0), at + 4
   end
 
+  -- `receipt` of a late ack: see `cancel_delivered` in `by_id.rs`. Gives 1 for done, 0 for stale.
+  local function cancel_delivered(at)
+    local id = sub(ARGV[at], 9)
+    local marks = call('HGET', M, id)
+    if not marks or sub(marks, 6, 13) == NO_TOKEN then return 0, at + 1 end
+    if unpackb('>I8', marks, 6) > unpackb('>I8', ARGV[at]) or extra_of.get(id).successor then return 0, at + 1 end
+    extras = true
+    cancel(id, need('push').state_of(id))
+    return 1, at + 1
+  end
+
   -- `result`, and an ack of one receipt. Gives 1 for done, 0 for stale.
   local function complete(at)
     extras = true
@@ -212,6 +223,6 @@ parts.options = is_rare and function()
 
   return {
     read = read, place = place, submit = submit, is_leaving = is_leaving, with_options = with_options, J = change,
-    C = complete, O = progress
+    B = cancel_delivered, C = complete, O = progress
   }
 end

@@ -169,10 +169,11 @@ parts.set = is_rare and function()
 
   -- `limits, mask, SETTINGS, mask`, and y if the queue must have settings: see `change_bytes` in `options.rs`.
   local function adjust(at)
+    if packed_settings and sub(ARGV[at + 4], 2) == '!' then return 1, at + 5 end
     local follows = limits.burst == 0 or limits.burst == floor(whole_rate(packed_limits) / 10)
     local own = packed_settings and merged(packed_settings, ARGV[at + 2], ARGV[at + 3], 'y')
     store_limits(merged(packed_limits or DEFAULT_LIMITS, ARGV[at], ARGV[at + 1], follows and 'y?' or 'y'))
-    if own or ARGV[at + 4] == 'y' then store_settings(own or ARGV[at + 2]) end
+    if own or sub(ARGV[at + 4], 1, 1) == 'y' then store_settings(own or ARGV[at + 2]) end
     return 1, at + 5
   end
 

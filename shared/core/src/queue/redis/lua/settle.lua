@@ -157,7 +157,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     local _, _, ends, _, size, headers, most, first, longest = unpackb(HEAD, held, 9)
     local attempts, before, token8, errors = read_marks(marks)
     attempts = attempts + 1
-    if how then before, token8 = how, sub(held, 1, 8) end
+    if how or (latest and token8 == NO_TOKEN) then before, token8 = how or 0, sub(held, 1, 8) end
     marks = write_marks(attempts, before, token8, sub(held, 50), note(errors, text))
     s.failed = s.failed + 1
     woken = woken or limits.in_flight > 0
