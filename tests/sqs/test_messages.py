@@ -5,30 +5,13 @@ import hashlib
 import json
 import threading
 import time
-import urllib.request
 import uuid
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
-
-Code = Callable[..., str]
-#: Longer than anything here takes.
-WAIT = 20
-
-
-def receive(sqs: Any, url: str, wait: int = WAIT, **more: object) -> list[Any]:
-    return list(sqs.receive_message(QueueUrl=url, WaitTimeSeconds=wait, **more).get("Messages", []))
-
-
-def left(sqs: Any, url: str) -> int:
-    found = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])["Attributes"]
-    return sum(int(count) for name, count in found.items() if name.startswith("Approximate"))
-
-
-def by_http(node: str, route: str, body: bytes = b"") -> Any:
-    with urllib.request.urlopen(f"{node}/v1/queue/{route}", body) as response:
-        return json.load(response)
+from actions import WAIT, Code, by_http, left, receive
 
 
 def test_a_message_comes_back_as_it_was_sent(connect: Callable[..., Any], sqs: Any, url: str) -> None:
@@ -72,7 +55,7 @@ def test_the_checksum_of_attributes_is_the_documented_one(sqs: Any, url: str) ->
 def test_messages_and_jobs_are_the_same(sqs: Any, url: str, name: str, nodes: list[str]) -> None:
     sqs.send_message(QueueUrl=url, MessageBody="hi", MessageAttributes={"who": {"DataType": "String", "StringValue": "ann"}})
     (job,) = by_http(nodes[0], f"pop/{name}")["items"]
-    assert (job["payload"], job["headers"]) == ("hi", {"who": "ann"})
+    assert (job["payload"], job["headers"]) == ("hi", {"who": "ann", "dsync-sqs-sent": ANY})
     by_http(nodes[0], f"push/{name}?id=a:1", b"\xff\0")
     (message,) = receive(sqs, url, MessageAttributeNames=[".*"])
     assert base64.b64decode(message["Body"]) == b"\xff\0"
@@ -91,16 +74,55 @@ def test_a_poll_waits_as_long_as_its_queue_says(connect: Callable[..., Any], sqs
     later.join()
 
 
-def test_a_late_delete_removes_its_message_and_no_other(sqs: Any, url: str, code: Code) -> None:
-    for chosen, wanted in (({}, 0), ({"MessageDeduplicationId": str(uuid.uuid4())}, 1)):
-        sqs.send_message(QueueUrl=url, MessageBody="slow", **chosen)
-        (first,) = receive(sqs, url, VisibilityTimeout=0)
-        (second,) = receive(sqs, url, VisibilityTimeout=600)
-        old = {"QueueUrl": url, "ReceiptHandle": first["ReceiptHandle"]}
-        assert code(sqs.change_message_visibility, **old, VisibilityTimeout=5) == "MessageNotInflight"
-        sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=second["ReceiptHandle"], VisibilityTimeout=0)
-        sqs.delete_message(**old)
-        assert left(sqs, url) == wanted
+def test_the_time_of_the_send_is_the_same_in_each_delivery(connect: Callable[..., Any], sqs: Any, url: str) -> None:
+    sqs.send_message(QueueUrl=url, MessageBody="x")
+    clients = [connect(node) for node in range(3)] * 10
+    looks = [receive(client, url, VisibilityTimeout=0, AttributeNames=["SentTimestamp"]) for client in clients]
+    assert len({message["Attributes"]["SentTimestamp"] for (message,) in looks}) == 1
+
+
+def test_the_trace_of_a_request_is_that_of_messages_without_one(sqs: Any, url: str) -> None:
+    sqs.meta.events.register("before-sign.sqs.*", lambda request, **_: request.headers.add_header("X-Amzn-Trace-Id", "Root=1"))
+    own = {"MessageSystemAttributes": {"AWSTraceHeader": {"DataType": "String", "StringValue": "Root=2"}}}
+    sqs.send_message_batch(QueueUrl=url, Entries=[{"Id": "a", "MessageBody": "x"}, {"Id": "b", "MessageBody": "x", **own}])
+    messages = receive(sqs, url, MaxNumberOfMessages=2, AttributeNames=["AWSTraceHeader"])
+    assert [message["Attributes"]["AWSTraceHeader"] for message in messages] == ["Root=1", "Root=2"]
+
+
+def test_a_message_at_every_limit_is_taken(sqs: Any, url: str) -> None:
+    own = {name: {"DataType": "Number", "StringValue": "-1.5e3"} for name in ["größe", "awsome.x", "ü" * 256, *"abcdefg"]}
+    body = "\t\n\r \x7f\ud7ff\ue000\ufffd\U00010000"
+    sqs.send_message(QueueUrl=url, MessageBody=body, MessageAttributes=own, MessageGroupId="!~" * 64)
+    (message,) = receive(sqs, url, MessageAttributeNames=["All"])
+    assert (message["Body"], message["MessageAttributes"]) == (body, own)
+
+
+def test_attributes_count_towards_the_size(sqs: Any, url: str, code: Code) -> None:
+    sqs.set_queue_attributes(QueueUrl=url, Attributes={"MaximumMessageSize": "1024"})
+    message = {"QueueUrl": url, "MessageAttributes": {"k": {"DataType": "Binary", "BinaryValue": b"123"}}}
+    sqs.send_message(**message, MessageBody="x" * 1014)
+    assert code(sqs.send_message, **message, MessageBody="x" * 1015) == "InvalidParameterValue"
+
+
+def test_a_stored_message_comes_out_though_a_send_would_refuse_it(sqs: Any, url: str, name: str, nodes: list[str]) -> None:
+    values = {key: "x" for key in ["aws.a", "b.", *"cdefghijk"]}
+    headers = {**values, "dsync-sqs-types": json.dumps(dict.fromkeys(values, "Number"))}
+    job = {"payload": "\0", "headers": headers, "group": "a b"}
+    by_http(nodes[0], f"push-batch/{name}", json.dumps({"jobs": [job]}).encode())
+    (message,) = receive(sqs, url, MessageAttributeNames=["All"], AttributeNames=["All"])
+    assert (message["Body"], message["Attributes"]["MessageGroupId"]) == ("\0", "a b")
+    assert message["MessageAttributes"] == dict.fromkeys(values, {"DataType": "Number", "StringValue": "x"})
+    assert int(message["Attributes"]["SentTimestamp"]) > 0
+
+
+def test_a_large_group_holds_up_others_unless_groups_are_limited(sqs: Any, url: str, name: str, nodes: list[str]) -> None:
+    for wanted in ("aaa", "aab"):
+        for group in "aaaab":
+            sqs.send_message(QueueUrl=url, MessageBody=group, MessageGroupId=group)
+        assert "".join(message["Body"] for message in receive(sqs, url, MaxNumberOfMessages=3)) == wanted
+        sqs.delete_queue(QueueUrl=url)
+        sqs.create_queue(QueueName=name)
+        by_http(nodes[0], f"limit/{name}?max_per_group=2")
 
 
 def test_the_spellings_of_celery_and_php(connect: Callable[..., Any], url: str) -> None:
@@ -173,10 +195,31 @@ def test_the_limits_of_a_queue_hold(sqs: Any, url: str, name: str, nodes: list[s
             for name, kind, value in (
                 ("a b", "String", "x"),
                 ("dsync-group", "String", "x"),
+                ("aWs.a", "String", "x"),
+                ("Amazon.a", "String", "x"),
+                (".a", "String", "x"),
+                ("a.", "String", "x"),
+                ("a§", "String", "x"),
                 ("a", "Text", "x"),
+                ("a", "String." + "x" * 250, "x"),
+                ("a", "Number", "x"),
+                ("a", "Number.float", "inf"),
+                ("a", "String", "\x08"),
                 ("a", "String", "x" * 9000),
             )
         ),
+        *(("send_message", {"MessageBody": f"a{one}"}, "InvalidMessageContents") for one in "\0\x1f\uffff"),
+        *(
+            ("send_message", {"MessageBody": "x", "MessageGroupId": group}, "InvalidParameterValue")
+            for group in ("", "a b", "ü", "a" * 129)
+        ),
+        (
+            "send_message",
+            {"MessageBody": "x", "MessageAttributes": dict.fromkeys("abcdefghijk", {"DataType": "String", "StringValue": "x"})},
+            "InvalidParameterValue",
+        ),
+        ("send_message_batch", {"Entries": [{"Id": "a" * 81, "MessageBody": "x"}]}, "InvalidBatchEntryId"),
+        ("delete_message_batch", {"Entries": [{"Id": "a:1", "ReceiptHandle": "b:1:1"}]}, "InvalidBatchEntryId"),
         ("send_message_batch", {"Entries": []}, "EmptyBatchRequest"),
         ("send_message_batch", {"Entries": [{"Id": "a", "MessageBody": "x"}] * 2}, "BatchEntryIdsNotDistinct"),
         (

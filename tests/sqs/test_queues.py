@@ -2,11 +2,11 @@
 
 import json
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-
-Code = Callable[..., str]
+from actions import Code
 
 
 def attributes(sqs: Any, url: str, *names: str) -> dict[str, str]:
@@ -59,6 +59,23 @@ def test_every_node_has_the_attributes(connect: Callable[..., Any], sqs: Any, na
     }
 
 
+def test_of_two_who_create_a_queue_differently_one_is_refused(connect: Callable[..., Any], name: str) -> None:
+    clients = [connect(node) for node in range(3)]
+
+    def create(queue: str, node: int) -> bool:
+        try:
+            clients[node].create_queue(QueueName=queue, Attributes={"DelaySeconds": str(node)})
+        except clients[node].exceptions.QueueNameExists:
+            return False
+        return True
+
+    with ThreadPoolExecutor(3) as threads:
+        for queue in (f"{name}-{n}" for n in range(20)):
+            created = list(threads.map(create, [queue] * 3, range(3)))
+            delay = int(attributes(clients[0], queue, "DelaySeconds")["DelaySeconds"])
+            assert created == [node == delay for node in range(3)]
+
+
 @pytest.mark.parametrize(("most", "deliveries"), [(None, 8), (2, 2), ("3", 3)])
 def test_only_a_redrive_policy_limits_deliveries(sqs: Any, url: str, most: object, deliveries: int) -> None:
     policy = json.dumps({"deadLetterTargetArn": "arn:aws:sqs:us-east-1:000000000000:dead", "maxReceiveCount": most})
@@ -82,7 +99,7 @@ def test_queues_are_listed_in_pages(sqs: Any, name: str) -> None:
 @pytest.mark.parametrize(
     ("given", "wanted"),
     [
-        ({"FifoQueue": "true"}, "UnsupportedOperation"),
+        ({"FifoQueue": "true"}, "InvalidAttributeName"),
         ({"KmsMasterKeyId": "key"}, "InvalidAttributeName"),
         ({"Policy": "{}"}, "InvalidAttributeName"),
         ({"Colour": "red"}, "InvalidAttributeName"),

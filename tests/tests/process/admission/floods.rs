@@ -123,16 +123,13 @@ async fn names_times_attributes_of_sqs() {
         ask_with(nodes.entry(), "POST /", &[("X-Amz-Target", &target)], body.to_string().as_bytes())
             .await
     };
-    let one = json!({"DataType": "String", "StringValue": "v"});
-    let attributes: serde_json::Value =
-        (0..1_800).map(|at| (format!("{at:x}"), one.clone())).collect();
+    // SQS clients can send only ten.
+    let headers: serde_json::Value = (0..1_800).map(|at| (format!("{at:x}"), "v")).collect();
+    let job = json!({"jobs": [{"payload": "x", "headers": headers}]}).to_string();
     for _ in 0..30 {
-        sqs(
-            "SendMessage",
-            json!({"QueueUrl": "q", "MessageBody": "x", "MessageAttributes": attributes}),
-        )
-        .await
-        .expect(200);
+        ask_with(nodes.entry(), "POST /v1/queue/push-batch/q", &[], job.as_bytes())
+            .await
+            .expect(200);
     }
     let poll = |names: usize| {
         let names: Vec<_> = (0..names).map(|at| format!("{at:x}*")).collect();

@@ -43,7 +43,8 @@ fn pytest(scheme: &str, cluster: &Cluster, files: &[&str]) -> Command {
 
 async fn boto3_has_every_action(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
-    passes(pytest("http", &nodes.cluster, &["test_queues.py", "test_messages.py"])).await;
+    let files = ["test_queues.py", "test_messages.py", "test_handles.py"];
+    passes(pytest("http", &nodes.cluster, &files)).await;
 }
 
 #[tokio::test]
@@ -115,11 +116,25 @@ async fn a_client_that_is_not_served_is_told_why() {
     let signed =
         [("Authorization", "AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/sqs/aws4_request")];
     let old = ask_with(address, "POST /", &signed, b"Action=ListQueues").await;
-    assert!(
-        old.status == 400 && old.text().contains("<Code>InvalidAction</Code>"),
-        "{}",
-        old.text()
-    );
+    assert_eq!(old.status, 400);
+    for part in ["<Code>InvalidAction</Code>", "kombu before 5.3.4"] {
+        assert!(old.text().contains(part), "{}", old.text());
+    }
+}
+
+async fn a_worker_of_celery_outlasts_each_difference(store: Store) {
+    let nodes = Nodes::start(Role::Queue, store, 3).await;
+    passes(pytest("http", &nodes.cluster, &["test_celery.py"])).await;
+}
+
+#[tokio::test]
+async fn a_worker_of_celery_outlasts_each_difference_on_raft() {
+    a_worker_of_celery_outlasts_each_difference(Store::Raft).await;
+}
+
+#[tokio::test]
+async fn a_worker_of_celery_outlasts_each_difference_on_redis() {
+    a_worker_of_celery_outlasts_each_difference(Store::Redis).await;
 }
 
 /// A worker of Celery. When it is dropped, it is killed with its children.

@@ -19,13 +19,12 @@ pub(super) const DELAY: RangeInclusive<u32> = 0..=900;
 pub(super) const WAIT: RangeInclusive<u32> = 0..=20;
 const RETENTION: RangeInclusive<u32> = 60..=1_209_600;
 
+/// Attributes that a standard queue can be asked for, but not be given.
+const OF_FIFO: [&str; 4] =
+    ["ContentBasedDeduplication", "DeduplicationScope", "FifoQueue", "FifoThroughputLimit"];
 /// Attributes that no queue of dsync has. Asking for them is no error.
-const NEVER_SET: [&str; 12] = [
-    "ContentBasedDeduplication",
+const NEVER_SET: [&str; 8] = [
     "CreatedTimestamp",
-    "DeduplicationScope",
-    "FifoQueue",
-    "FifoThroughputLimit",
     "KmsDataKeyReusePeriodSeconds",
     "KmsMasterKeyId",
     "LastModifiedTimestamp",
@@ -59,7 +58,6 @@ pub(super) fn change(attributes: &Attributes) -> Result<SettingsChange> {
             "RedrivePolicy" => change.max_attempts = Some(attempts(value)?),
             name if !NEVER_SET.contains(&name) => return Err(unknown(name)),
             _ if value.is_empty() || value.eq_ignore_ascii_case("false") => {}
-            "FifoQueue" | "ContentBasedDeduplication" => return Err(url::no_fifo()),
             // Whoever sets a policy or a key relies on it.
             name => {
                 let text = format!("dsync does not have the attribute {name}: see docs/sqs.md");
@@ -119,8 +117,12 @@ pub(super) fn get(stats: &Stats, settings: &Settings, wanted: &[String]) -> Resu
         all.insert(format!("ApproximateNumberOfMessages{ending}"), count.to_string());
     }
     all.insert("QueueArn".to_owned(), url::arn(&stats.queue));
-    let is_known =
-        |name: &str| name == "All" || all.contains_key(name) || NEVER_SET.contains(&name);
+    let is_known = |name: &str| {
+        name == "All"
+            || all.contains_key(name)
+            || NEVER_SET.contains(&name)
+            || OF_FIFO.contains(&name)
+    };
     if let Some(name) = wanted.iter().find(|name| !is_known(name)) {
         return Err(unknown(name));
     }

@@ -49,8 +49,12 @@ pub(super) fn only(mut results: Vec<Result<Value>>) -> Result<Value> {
     results.pop().unwrap_or_else(|| Err(Kind::Internal.because("the queue gave no result")))
 }
 
-/// The queue of a batch, the ids of its entries, and their parameters.
-pub(super) fn read<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, Vec<String>, Vec<T>)> {
+/// The queue of a batch, the ids of its entries, and their parameters. Consumers name an entry after its message, and the
+/// id of a job need not be one of SQS: so an id is also valid if `is_message_id` says so.
+pub(super) fn read<T: DeserializeOwned>(
+    call: &Call<'_>,
+    is_message_id: fn(&T, &str) -> bool,
+) -> Result<(Name, Vec<String>, Vec<T>)> {
     let Batch { queue_url, entries } = call.parameters()?;
     let (queue, entries) = (queue_url.queue()?, entries.unwrap_or_default());
     let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
@@ -65,12 +69,17 @@ pub(super) fn read<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, Vec<St
     if let Some(Entry { id, .. }) = entries.iter().find(|entry| !seen.insert(&entry.id)) {
         return Err(Kind::RepeatedEntryId.because(format!("Id {id} repeated.")));
     }
-    // Any other id will do: consumers use that of the message, and a job's id need not be one of SQS.
-    if seen.contains(&String::new()) {
-        return Err(Kind::InvalidEntryId.because("the Id of an entry is empty"));
+    if !entries.iter().all(|Entry { id, entry }| is_entry_id(id) || is_message_id(entry, id)) {
+        let text = "the Id of an entry must be 1 to 80 letters, digits, hyphens and underscores";
+        return Err(Kind::InvalidEntryId.because(text));
     }
     let (ids, entries) = entries.into_iter().map(|Entry { id, entry }| (id, entry)).unzip();
     Ok((queue, ids, entries))
+}
+
+fn is_entry_id(id: &str) -> bool {
+    (1..=80).contains(&id.len())
+        && id.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
 }
 
 /// The answer to a batch. Each result is an object.

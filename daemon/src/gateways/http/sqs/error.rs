@@ -26,12 +26,12 @@ pub(super) struct Error {
 pub(super) enum Kind {
     InvalidParameter,
     MissingParameter,
+    InvalidContents,
     InvalidAttributeName,
     InvalidAttributeValue,
     NoQueue,
     QueueExists,
     InvalidReceipt,
-    NotInFlight,
     EmptyBatch,
     TooManyEntries,
     RepeatedEntryId,
@@ -56,14 +56,18 @@ impl Kind {
         let same = |name: &'static str| (name, name.to_owned());
         let long = |name: &'static str| (name, format!("AWS.SimpleQueueService.{name}"));
         match self {
-            Self::InvalidParameter => same("InvalidParameterValue"),
-            Self::MissingParameter => same("MissingParameter"),
+            Self::InvalidParameter => {
+                ("InvalidParameterValueException", "InvalidParameterValue".to_owned())
+            }
+            Self::MissingParameter => {
+                ("MissingRequiredParameterException", "MissingParameter".to_owned())
+            }
+            Self::InvalidContents => same("InvalidMessageContents"),
             Self::InvalidAttributeName => same("InvalidAttributeName"),
             Self::InvalidAttributeValue => same("InvalidAttributeValue"),
             Self::NoQueue => ("QueueDoesNotExist", long("NonExistentQueue").1),
             Self::QueueExists => ("QueueNameExists", "QueueAlreadyExists".to_owned()),
             Self::InvalidReceipt => same("ReceiptHandleIsInvalid"),
-            Self::NotInFlight => long("MessageNotInflight"),
             Self::EmptyBatch => long("EmptyBatchRequest"),
             Self::TooManyEntries => long("TooManyEntriesInBatchRequest"),
             Self::RepeatedEntryId => long("BatchEntryIdsNotDistinct"),
@@ -168,10 +172,11 @@ pub(super) fn within(name: &str, value: i64, range: RangeInclusive<u32>) -> Resu
     })
 }
 
-/// The answer to an SDK that uses the query protocol, which reads only XML.
+/// The answer to a client that uses the query protocol, which reads only XML.
 pub(super) fn not_json() -> Reply {
     let body = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidAction</Code><Message>\
-                dsync answers only SQS, and only in its JSON protocol: use an SDK from 2024 or later\
+                this request is in the query protocol of AWS, and dsync answers only the JSON protocol of SQS. \
+                Update what has sent it: an SDK, or a library that makes its own requests, as kombu before 5.3.4 does for Celery\
                 </Message></Error></ErrorResponse>";
     Reply::bytes(HeaderValue::from_static("text/xml"), body).status(StatusCode::BAD_REQUEST)
 }

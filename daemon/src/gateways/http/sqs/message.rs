@@ -18,7 +18,13 @@ const RESERVED: &str = "dsync-";
 const TYPES_HEADER: &str = "dsync-sqs-types";
 /// The system attribute `AWSTraceHeader`.
 pub(super) const TRACE_HEADER: &str = "dsync-sqs-trace";
+/// The system attribute `SentTimestamp`. A queue knows only the age of a job, which gives another time at each delivery.
+pub(super) const SENT_HEADER: &str = "dsync-sqs-sent";
 const STRING: &str = "String";
+/// Maximum number of attributes that a message is sent with.
+const ATTRIBUTES_MAX: usize = 10;
+/// Maximum number of characters in the name of an attribute, and in its type.
+const NAME_MAX: usize = 256;
 
 pub(super) type MessageAttributes = BTreeMap<String, Attribute>;
 
@@ -62,17 +68,37 @@ impl Attribute {
         }
     }
 
+    fn base_type(&self) -> &str {
+        self.data_type.split('.').next().unwrap_or_default()
+    }
+
+    /// Whether an SDK can read it. That is all that is asked of a stored one.
+    fn is_readable(&self) -> bool {
+        [STRING, "Number", "Binary"].contains(&self.base_type())
+            && self.bytes().is_some_and(|bytes| !bytes.is_empty())
+    }
+
     fn check(&self, name: &str) -> Result<()> {
-        let base = self.data_type.split('.').next().unwrap_or_default();
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
-        let flaw = if name.is_empty() || name.len() > 256 || !name.chars().all(is_allowed) {
+        let is_allowed = |c: char| c.is_alphanumeric() || "_-.".contains(c);
+        let is_of_amazon = |(first, _): (&str, _)| {
+            ["aws", "amazon"].iter().any(|word| first.eq_ignore_ascii_case(word))
+        };
+        let flaw = if !(1..=NAME_MAX).contains(&name.chars().count())
+            || !name.chars().all(is_allowed)
+        {
             "its name must be 1 to 256 letters, digits, hyphens, underscores and dots"
-        } else if name.starts_with(RESERVED) {
-            "names that begin with dsync- are reserved"
-        } else if ![STRING, "Number", "Binary"].contains(&base) {
-            "its DataType must begin with String, Number or Binary"
-        } else if self.bytes().is_none_or(|bytes| bytes.is_empty()) {
-            "it needs a value of its type that is not empty"
+        } else if name.starts_with('.') || name.ends_with('.') {
+            "its name must not begin or end with a dot"
+        } else if name.starts_with(RESERVED) || name.split_once('.').is_some_and(is_of_amazon) {
+            "names that begin with AWS., Amazon. or dsync- are reserved"
+        } else if !self.is_readable() {
+            "its DataType must begin with String, Number or Binary, and it needs a value of that type that is not empty"
+        } else if self.data_type.chars().count() > NAME_MAX {
+            "its DataType has more than 256 characters"
+        } else if self.base_type() == "Number" && !self.text().parse().is_ok_and(f64::is_finite) {
+            "its value is not a number"
+        } else if forbidden_character(self.text()).is_some() {
+            "its value has a character that XML does not allow"
         } else {
             return Ok(());
         };
@@ -81,8 +107,27 @@ impl Attribute {
     }
 }
 
+/// The first character that SQS refuses in a message, as XML does.
+pub(super) fn forbidden_character(text: &str) -> Option<char> {
+    text.chars().find(|c| !matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..))
+}
+
+/// What these attributes add to the size of a message.
+pub(super) fn size(attributes: &MessageAttributes) -> usize {
+    let size = |(name, one): (&String, &Attribute)| {
+        name.len() + one.data_type.len() + one.bytes().map_or(0, |bytes| bytes.len())
+    };
+    attributes.iter().map(size).sum()
+}
+
 /// The headers of a job with these attributes.
 pub(super) fn headers(attributes: &MessageAttributes) -> Result<Vec<(String, String)>> {
+    if attributes.len() > ATTRIBUTES_MAX {
+        let count = attributes.len();
+        let text =
+            format!("the message has {count} attributes: at most {ATTRIBUTES_MAX} are possible");
+        return Err(Kind::InvalidParameter.because(text));
+    }
     let (mut headers, mut types) = (Vec::new(), serde_json::Map::new());
     for (name, attribute) in attributes {
         attribute.check(name)?;
@@ -109,7 +154,7 @@ pub(super) fn attributes(headers: &[(String, String)]) -> MessageAttributes {
     own.map(|(name, value)| {
         let typed = types.get(name).map(|data_type| Attribute::new(data_type, value));
         // Other producers can write any header.
-        let typed = typed.filter(|attribute| attribute.check(name).is_ok());
+        let typed = typed.filter(Attribute::is_readable);
         (name.clone(), typed.unwrap_or_else(|| Attribute::new(STRING, value)))
     })
     .collect()

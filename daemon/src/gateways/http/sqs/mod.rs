@@ -16,7 +16,7 @@ mod url;
 use std::time::Duration;
 
 use dsync_core::name::Name;
-use dsync_core::queue::{PAYLOAD_MAX, SqsSettings};
+use dsync_core::queue::{PAYLOAD_MAX, Settings};
 use dsync_ops::documents::ids::hex_id;
 use dsync_ops::parameters::{AtMost, has_more_values};
 use dsync_ops::queue::service::{details, if_supported};
@@ -42,7 +42,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0")
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// Maximum size of a request: SDKs escape all that is not ASCII, which makes a batch up to three times as long.
 const BODY_MAX: usize = 7 * PAYLOAD_MAX;
-/// Maximum number of values in a request: ten messages with a hundred attributes each have a third of that.
+/// Maximum number of values in a request; a valid one has far fewer.
 const VALUES_MAX: usize = 10_000;
 /// For this time a connection goes by the attributes that it has read.
 const ATTRIBUTES_KEPT: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ type Names = AtMost<String, 100>;
 
 /// The attributes that a connection has read last, so that a producer does not read them for each message.
 #[derive(Debug, Default)]
-pub(crate) struct LastAttributes(Mutex<Option<(Name, Instant, SqsSettings)>>);
+pub(crate) struct LastAttributes(Mutex<Option<(Name, Instant, Settings)>>);
 
 /// One request of a caller that was let in.
 struct Call<'a> {
@@ -88,8 +88,8 @@ impl Call<'_> {
         url::of(queue, is_secure, self.header("host").unwrap_or(&self.state.node.address))
     }
 
-    /// What the queue fills in for SQS clients.
-    async fn settings(&self, queue: &Name) -> dsync_ops::Result<SqsSettings> {
+    /// The settings of a queue, which may be a moment old.
+    async fn settings(&self, queue: &Name) -> dsync_ops::Result<Settings> {
         let last = self.state.sqs.0.lock().clone();
         if let Some((name, read, settings)) = last
             && name == *queue
@@ -99,7 +99,7 @@ impl Call<'_> {
         }
         let read = Instant::now();
         let found = if_supported(details(&self.backend, queue).await)?.flatten();
-        let settings = found.and_then(|found| found.settings).unwrap_or_default().sqs;
+        let settings = found.and_then(|found| found.settings).unwrap_or_default();
         *self.state.sqs.0.lock() = Some((queue.clone(), read, settings));
         Ok(settings)
     }

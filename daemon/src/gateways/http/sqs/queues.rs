@@ -37,7 +37,7 @@ struct List {
     max_results: Option<i64>,
 }
 
-async fn existing(call: &Call<'_>, queue: &Name) -> Result<Stats> {
+pub(super) async fn existing(call: &Call<'_>, queue: &Name) -> Result<Stats> {
     let found = find(&call.backend, queue).await?;
     let none = || Kind::NoQueue.because(format!("there is no queue {queue}"));
     found.map(|reply| reply.found).ok_or_else(none)
@@ -69,8 +69,14 @@ async fn configure(
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let ByName { queue_name, attributes } = call.parameters()?;
     let queue = url::name(&queue_name)?;
-    let now = settings_of(call, &queue).await?;
+    let mut now = settings_of(call, &queue).await?;
     let change = attributes::change(&attributes.unwrap_or_default())?;
+    if now.is_none() {
+        let creation = SettingsChange { creates: true, only_if_new: true, ..change.clone() };
+        configure(call, &queue, creation, None).await?;
+        // Another caller may have been first.
+        now = settings_of(call, &queue).await?;
+    }
     if let Some((now, wanted)) = now.zip(change.settings(now)) {
         let (has, wants) = (attributes::of_settings(&now), attributes::of_settings(&wanted));
         if let Some(name) = has.keys().chain(wants.keys()).find(|at| has.get(*at) != wants.get(*at))
@@ -78,8 +84,6 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
             let text = format!("the queue {queue} exists with another {name}");
             return Err(Kind::QueueExists.because(text));
         }
-    } else {
-        configure(call, &queue, SettingsChange { creates: true, ..change }, None).await?;
     }
     Ok(json!({ "QueueUrl": call.url(&queue) }))
 }

@@ -18,8 +18,7 @@ use tokio::time::Instant;
 use super::attributes::{VISIBILITY, WAIT, lease_ms};
 use super::batch::ENTRIES_MAX;
 use super::error::{Error, Kind, Result, within};
-use super::message::{self, MessageAttributes, TRACE_HEADER};
-use super::send::is_uuid;
+use super::message::{self, MessageAttributes, SENT_HEADER, TRACE_HEADER};
 use super::settle::visible_again;
 use super::url::{ACCOUNT, QueueUrl};
 use super::{Call, JSON, Names};
@@ -83,10 +82,11 @@ impl Poll {
     }
 
     fn system_attributes(&self, job: &Delivery, now_ms: u64) -> BTreeMap<&'static str, String> {
-        let sent = now_ms.saturating_sub(job.age_ms);
-        // A queue does not keep the time of the first delivery.
-        let first = if job.attempt == 1 { now_ms } else { sent };
         let header = |name| message::header(&job.headers, name).map(str::to_owned);
+        let sent = header(SENT_HEADER).and_then(|text| text.parse().ok());
+        let sent = sent.unwrap_or_else(|| now_ms.saturating_sub(job.age_ms));
+        // A queue does not keep the time of the first delivery.
+        let first = if job.attempt == 1 { now_ms.max(sent) } else { sent };
         let all = [
             ("ApproximateReceiveCount", Some(job.attempt.to_string())),
             ("SentTimestamp", Some(sent.to_string())),
@@ -120,7 +120,8 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
             (Vec::new(), None)
         }
     };
-    make_visible(call, &queue, &jobs).await;
+    // If this fails, the lease ends a moment later.
+    drop(make_visible(call, &queue, &jobs).await);
     let now_ms = human::millis(human::since_1970());
     let (mut body, is_empty) = (JsonBody::default(), jobs.is_empty());
     for (at, job) in jobs.into_iter().enumerate() {
@@ -131,14 +132,22 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     Ok(Reply::json(JSON, body).by(call.backend.served_by()).with_rollback(rollback))
 }
 
-/// Returns at once the jobs whose visibility timeout is 0. Those that a late delete would not remove keep their short lease.
-async fn make_visible(call: &Call<'_>, queue: &Name, jobs: &[Delivery]) {
-    let at_once = jobs.iter().filter(|job| job.lease_ms <= lease_ms(0) && is_uuid(&job.receipt.id));
-    let receipts: Vec<_> = at_once.map(|job| job.receipt.clone()).collect();
-    if !receipts.is_empty() {
-        // If this fails, the lease ends a moment later.
-        drop(execute(&call.backend, queue, visible_again(receipts)).await);
+/// Returns at once the jobs whose visibility timeout is 0. Such a look uses up attempts only in a queue that shows a redrive
+/// policy, not those that another producer has given its job.
+async fn make_visible(call: &Call<'_>, queue: &Name, jobs: &[Delivery]) -> Result<()> {
+    let (mut counted, mut uncounted) = (Vec::new(), Vec::new());
+    for job in jobs.iter().filter(|job| job.lease_ms <= lease_ms(0)) {
+        let counts = job.max_attempts == 0
+            || call.settings(queue).await?.max_attempts.is_some_and(|most| most > 0);
+        if counts { &mut counted } else { &mut uncounted }.push(job.receipt.clone());
     }
+    if !uncounted.is_empty() {
+        execute(&call.backend, queue, Command::release(uncounted, 0)).await?;
+    }
+    if !counted.is_empty() {
+        execute(&call.backend, queue, visible_again(counted)).await?;
+    }
+    Ok(())
 }
 
 /// The jobs, and what returns them if the caller does not get them.
@@ -157,7 +166,7 @@ async fn pop(
     let begun = Instant::now();
     let wait_s = match given("WaitTimeSeconds", poll.wait_time_seconds, WAIT)? {
         Some(seconds) => seconds,
-        None => call.settings(queue).await?.wait_s,
+        None => call.settings(queue).await?.sqs.wait_s,
     };
     let wanted = Duration::from_secs(wait_s.into());
     let permit = (wait_s > 0).then(|| Arc::clone(&call.state.waits).try_acquire_owned().ok());

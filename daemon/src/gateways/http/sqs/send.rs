@@ -4,6 +4,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{
     BATCH_BYTES_MAX, Command, JobId, Outcome, Pushed, SqsSettings, Submission, check,
 };
+use dsync_ops::human;
 use dsync_ops::queue::blank;
 use dsync_ops::queue::service::execute;
 use serde::Deserialize;
@@ -11,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::attributes::{DELAY, size_max};
 use super::error::{Kind, Result, within};
-use super::message::{self, MessageAttributes, TRACE_HEADER};
+use super::message::{self, Attribute, MessageAttributes, SENT_HEADER, TRACE_HEADER};
 use super::{Call, batch};
 use crate::gateways::http::request::id_from;
 
@@ -35,17 +36,49 @@ struct Message {
     group: Option<String>,
 }
 
+/// What the messages of a request have in common.
+struct Envelope<'a> {
+    settings: SqsSettings,
+    sent_ms: u64,
+    /// The `AWSTraceHeader` of those that have none.
+    trace: Option<&'a str>,
+}
+
 impl Message {
-    /// Its job, and the answer if the queue takes that. `bits` make its id if it has none.
-    fn into_job(self, settings: SqsSettings, bits: u128) -> Result<(Submission, Value)> {
+    fn size(&self) -> usize {
+        self.body.len() + self.attributes.as_ref().map_or(0, message::size)
+    }
+
+    fn check(&self, settings: SqsSettings) -> Result<()> {
         if self.body.is_empty() {
             return Err(Kind::MissingParameter.because("MessageBody must not be empty"));
         }
-        let (bytes, most) = (self.body.len(), size_max(settings.message_bytes));
+        let (bytes, most) = (self.size(), size_max(settings.message_bytes));
         if bytes > most {
             let text = format!("Message must be shorter than {most} bytes. It has {bytes}.");
             return Err(Kind::InvalidParameter.because(text));
         }
+        if let Some(character) = message::forbidden_character(&self.body) {
+            let text = format!(
+                "MessageBody has {character:?}, which XML does not allow: encode it, as by base64"
+            );
+            return Err(Kind::InvalidContents.because(text));
+        }
+        let is_valid = |group: &str| {
+            (1..=128).contains(&group.len()) && group.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        if !self.group.as_deref().is_none_or(is_valid) {
+            let text =
+                "MessageGroupId must be 1 to 128 letters, digits and punctuation marks of ASCII";
+            return Err(Kind::InvalidParameter.because(text));
+        }
+        Ok(())
+    }
+
+    /// Its job, and the answer if the queue takes that. `bits` make its id if it has none.
+    fn into_job(self, envelope: &Envelope<'_>, bits: u128) -> Result<(Submission, Value)> {
+        let Envelope { settings, sent_ms, mut trace } = *envelope;
+        self.check(settings)?;
         let id = JobId::parse(&self.id.unwrap_or_else(|| uuid(bits)))?;
         let mut answer = Map::new();
         let mut say = |name: &str, value: String| answer.insert(name.to_owned(), value.into());
@@ -57,11 +90,12 @@ impl Message {
             new.job.headers = message::headers(&attributes)?;
             say("MD5OfMessageAttributes", message::md5_of_attributes(&attributes));
         }
-        if let Some(system) = self.system_attributes.filter(|all| !all.is_empty()) {
-            let trace = system.get("AWSTraceHeader").map(|trace| trace.text().to_owned());
-            new.job.headers.extend(trace.map(|trace| (TRACE_HEADER.to_owned(), trace)));
-            say("MD5OfMessageSystemAttributes", message::md5_of_attributes(&system));
+        if let Some(system) = self.system_attributes.as_ref().filter(|all| !all.is_empty()) {
+            trace = system.get("AWSTraceHeader").map(Attribute::text).or(trace);
+            say("MD5OfMessageSystemAttributes", message::md5_of_attributes(system));
         }
+        new.job.headers.extend(trace.map(|trace| (TRACE_HEADER.to_owned(), trace.to_owned())));
+        new.job.headers.push((SENT_HEADER.to_owned(), sent_ms.to_string()));
         let delay = self.delay_seconds.map(|delay| within("DelaySeconds", delay, DELAY));
         new.job.delay_ms = u64::from(delay.transpose()?.unwrap_or(settings.delay_s)) * 1_000;
         new.job.ttl_ms = u64::from(settings.ttl_s) * 1_000;
@@ -99,8 +133,8 @@ pub(super) async fn one(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, messages) = batch::read::<Message>(call)?;
-    let bytes: usize = messages.iter().map(|message| message.body.len()).sum();
+    let (queue, ids, messages) = batch::read::<Message>(call, |_, _| false)?;
+    let bytes: usize = messages.iter().map(Message::size).sum();
     if bytes > BATCH_BYTES {
         let text = format!("the batch has {bytes} bytes: at most {BATCH_BYTES} are possible");
         return Err(Kind::BatchTooLong.because(text));
@@ -119,13 +153,20 @@ fn first_id(call: &Call<'_>) -> u128 {
 
 /// Pushes the valid messages, in order, and gives the result of each.
 async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<Vec<Result<Value>>> {
-    let (settings, first) = (call.settings(queue).await?, first_id(call));
+    let envelope = Envelope {
+        settings: call.settings(queue).await?.sqs,
+        sent_ms: human::millis(human::since_1970()),
+        trace: call.header("x-amzn-trace-id"),
+    };
+    let first = first_id(call);
     let (mut results, mut jobs) = (Vec::new(), Vec::new());
     for (message, place) in messages.into_iter().zip(0..) {
-        results.push(message.into_job(settings, first.wrapping_add(place)).map(|(job, answer)| {
-            jobs.push(job);
-            answer
-        }));
+        results.push(message.into_job(&envelope, first.wrapping_add(place)).map(
+            |(job, answer)| {
+                jobs.push(job);
+                answer
+            },
+        ));
     }
     let pushed = push(call, queue, jobs).await?;
     for (result, pushed) in results.iter_mut().filter(|result| result.is_ok()).zip(pushed) {

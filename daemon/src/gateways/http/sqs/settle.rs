@@ -1,14 +1,17 @@
 //! `DeleteMessage` and `ChangeMessageVisibility`, with their batches.
 
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, JobChange, Outcome, Receipt, Settled};
-use dsync_ops::queue::service::{execute, if_supported};
+use dsync_core::queue::{
+    Command, JobChange, JobLookup, Outcome, Query, QueryResult, Receipt, Settled, State,
+};
+use dsync_ops::queue::service::{execute, if_supported, query};
 use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::attributes::{VISIBILITY, lease_ms};
 use super::error::{Kind, Result, within};
+use super::queues::existing;
 use super::send::is_uuid;
 use super::{Call, batch};
 
@@ -24,6 +27,10 @@ impl Handle {
         Receipt::parse(&self.receipt_handle)
             .map_err(|fault| Kind::InvalidReceipt.because(fault.message))
     }
+
+    fn is_of_message(&self, id: &str) -> bool {
+        self.receipt().is_ok_and(|receipt| receipt.id.as_str() == id)
+    }
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
@@ -32,12 +39,12 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn delete_batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, handles) = batch::read(call)?;
+    let (queue, ids, handles) = batch::read(call, Handle::is_of_message)?;
     Ok(batch::answer(ids, acknowledge(call, &queue, &handles).await?))
 }
 
 /// As in SQS, a handle that is too old is no error, and still removes its message: else one that always takes longer
-/// than its visibility timeout would be delivered for ever. But an id that a producer chose may be another job's by now.
+/// than its visibility timeout would be delivered for ever.
 async fn acknowledge(
     call: &Call<'_>,
     queue: &Name,
@@ -47,11 +54,19 @@ async fn acknowledge(
     let receipts: Vec<_> = parsed.iter().flatten().cloned().collect();
     if !receipts.is_empty() {
         let settled = settle(call, queue, Command::ack(receipts.clone())).await?;
-        for (Receipt { id, .. }, settled) in receipts.into_iter().zip(settled) {
-            if settled == Settled::Stale && is_uuid(&id) {
-                let cancel = Command::ChangeJob { id, change: JobChange::Cancel };
-                if_supported(execute(&call.backend, queue, cancel).await)?;
-            }
+        if settled.contains(&Settled::Stale) {
+            existing(call, queue).await?;
+        }
+        for (receipt, _) in
+            receipts.into_iter().zip(settled).filter(|(_, how)| *how == Settled::Stale)
+        {
+            // An id that no other job can have needs no proof that it is the same job, and so no format 4.
+            let command = if is_uuid(&receipt.id) {
+                Command::ChangeJob { id: receipt.id, change: JobChange::Cancel }
+            } else {
+                Command::late_ack(receipt)
+            };
+            if_supported(execute(&call.backend, queue, command).await)?;
         }
     }
     Ok(parsed.into_iter().map(|receipt| receipt.map(|_| json!({}))).collect())
@@ -63,30 +78,71 @@ pub(super) async fn change(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn change_batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, handles) = batch::read(call)?;
+    let (queue, ids, handles) = batch::read(call, Handle::is_of_message)?;
     let results = join_all(handles.iter().map(|handle| set_visibility(call, &queue, handle))).await;
     // SDKs retry a request, but not an entry.
     let mut errors = results.iter().filter_map(|result| result.as_ref().err());
-    match errors.find(|error| matches!(error.kind, Kind::Unavailable | Kind::Denied)) {
+    match errors
+        .find(|error| matches!(error.kind, Kind::Unavailable | Kind::Denied | Kind::NoQueue))
+    {
         Some(error) => Err(error.clone()),
         None => Ok(batch::answer(ids, results)),
     }
 }
 
 async fn set_visibility(call: &Call<'_>, queue: &Name, handle: &Handle) -> Result<Value> {
-    let receipts = vec![handle.receipt()?];
+    let receipt = handle.receipt()?;
     let missing = || Kind::MissingParameter.because("VisibilityTimeout is missing");
     let seconds = handle.visibility_timeout.ok_or_else(missing)?;
-    let command = match within("VisibilityTimeout", seconds, VISIBILITY)? {
+    let (seconds, receipts) =
+        (within("VisibilityTimeout", seconds, VISIBILITY)?, vec![receipt.clone()]);
+    let command = match seconds {
         0 => visible_again(receipts),
         seconds => Command::Extend { receipts, lease_ms: lease_ms(seconds) },
     };
-    if settle(call, queue, command).await?.contains(&Settled::Stale) {
-        let text = "the message is not in flight with this receipt handle: it was deleted, or its \
-                    visibility timeout is over";
-        return Err(Kind::NotInFlight.because(text));
+    let is_stale = settle(call, queue, command).await?.contains(&Settled::Stale);
+    // A second nack is answered like the first, though the handle may have hidden its message in between.
+    if is_stale || seconds == 0 {
+        set_visibility_late(call, queue, receipt, u64::from(seconds) * 1_000).await?;
     }
     Ok(json!({}))
+}
+
+/// For a handle without a lease. As in SQS that is no error, for any error here ends a worker of Celery; unless this very
+/// handle has deleted the message. A message that waits for its next delivery is delayed; that of another consumer stays its own.
+async fn set_visibility_late(
+    call: &Call<'_>,
+    queue: &Name,
+    receipt: Receipt,
+    delay_ms: u64,
+) -> Result<()> {
+    let lookup = Query::Lookup { queue: queue.clone(), id: receipt.id.clone(), whole: false };
+    let read = |result| if let QueryResult::Lookup(found) = result { Some(found) } else { None };
+    let found = if_supported(query(&call.backend, lookup, read).await)?;
+    match found.map_or(JobLookup::Unknown, |reply| reply.found) {
+        JobLookup::Unknown => drop(existing(call, queue).await?),
+        JobLookup::Ended(_) => {
+            // The job is gone, so an ack only tells whether it is a repetition.
+            if settle(call, queue, Command::ack(vec![receipt])).await? == [Settled::Done] {
+                let text = "the message was deleted with this ReceiptHandle";
+                return Err(Kind::InvalidParameter.because(text));
+            }
+        }
+        JobLookup::Present(job) => {
+            let state = job.view.state;
+            let changes = state == State::Delayed || (state == State::Ready && delay_ms > 0);
+            // One that nobody has received is a later job with that id.
+            let was_delivered = job.view.consumer.is_some();
+            // A delay would let the next one of its group pass it.
+            let keeps_order = job.group.is_some() && call.settings(queue).await?.max_per_group > 0;
+            if changes && was_delivered && !keeps_order {
+                let change = JobChange::Reschedule { delay_ms, at_ms: None };
+                execute(&call.backend, queue, Command::ChangeJob { id: receipt.id, change })
+                    .await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The deliveries count as attempts, as in SQS.

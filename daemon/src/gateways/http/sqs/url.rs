@@ -31,16 +31,12 @@ impl QueueUrl {
 /// The queue with this name.
 pub(super) fn name(text: &str) -> Result<Name> {
     if text.rsplit_once('.').is_some_and(|(_, ending)| ending == "fifo") {
-        return Err(no_fifo());
+        return Err(Kind::Unsupported.because(
+            "dsync has no FIFO queues. For one message of a MessageGroupId at a time, in order, use a \
+             name without .fifo and `dsctl queue limit QUEUE --max-per-group 1`",
+        ));
     }
     Ok(Name::parse("queue", text)?)
-}
-
-pub(super) fn no_fifo() -> super::error::Error {
-    Kind::Unsupported.because(
-        "dsync has no FIFO queues. For one message of a MessageGroupId at a time, in order, use a \
-         name without .fifo and `dsctl queue limit QUEUE --max-per-group 1`",
-    )
 }
 
 pub(super) fn of(queue: &Name, is_secure: bool, host: &str) -> String {
