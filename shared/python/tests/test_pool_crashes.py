@@ -9,7 +9,7 @@ from pool_case import PoolCase
 from proxy import Fault, always, once
 from support import LEASE, LONG
 
-from dsync_client import Job, NewJob
+from dsync_client import Job, NewJob, _notes
 
 
 class CrashCase(PoolCase):
@@ -39,8 +39,8 @@ class Guilt(CrashCase):
 
 
 class Trials(PoolCase):
-    def accuse(self, job: Job) -> None:
-        reason = {"receipt": job.receipt, "reason": "its process ended with signal 9"}
+    def accuse(self, job: Job, more: str = "") -> None:
+        reason = {"receipt": job.receipt, "reason": f"its process ended with signal 9{more}"}
         self.client.ask("POST", f"/v1/queue/release/{job._queue.name}", reason)
 
     def meet(self, time_limit: float) -> None:
@@ -62,6 +62,20 @@ class Trials(PoolCase):
     def test_if_they_take_long_it_runs_beside_them_and_a_crash_is_its_own(self) -> None:
         self.meet(20)
         self.logs("is a dead letter")
+        (self.folder / "go").touch()
+        self.ended(3)
+        self.assertEqual(self.counts(), {"acked": 1, "dead": 1, "failed": 1})
+
+    def test_a_job_that_always_outlasts_its_trial_fails_at_its_fourth_crash(self) -> None:
+        self.queue.push(str(self.folder / "kill"), id="bad", headers={"then": "kill"}, max_attempts=1)
+        self.accuse(self.queue.pop()[0], _notes.Run(0, 0).line(0, crashes=3))
+        self.start("--threads", "2", "--drain")
+        self.begun()
+        self.queue.push(str(self.folder / "go"), max_attempts=1)
+        self.begun()
+        (self.folder / "kill").touch()
+        self.logs("job bad of")
+        self.assertEqual([job["id"] for job in self.jobs("dead")], ["bad"])
         (self.folder / "go").touch()
         self.ended(3)
         self.assertEqual(self.counts(), {"acked": 1, "dead": 1, "failed": 1})

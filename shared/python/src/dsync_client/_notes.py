@@ -14,7 +14,7 @@ KILLED_AT_LIMIT = "the time limit was exceeded, and its process was killed"
 
 _CRASH = "its process ended with "
 _TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z"
-_RAN = re.compile(rf"\nran from ({_TIME}) to ({_TIME})(?:, first at ({_TIME}))?")
+_RAN = re.compile(rf"\nran from ({_TIME}) to ({_TIME})(?:, first at ({_TIME}))?(?:, unexplained crashes: (\d{{1,9}}))?")
 _WAITS = re.compile(rf"{RELEASED}waits since ({_TIME}) ")
 
 
@@ -24,23 +24,26 @@ class Run(NamedTuple):
     #: The start of the first attempt that is known.
     first: float
     begun: float
+    #: The crashes in a row before it for which no job could be blamed.
+    crashes: int = 0
 
     @classmethod
     def after(cls, last_error: Optional[str], now: float) -> Run:
         """That of an attempt which begins now."""
         earlier = run_in(last_error) if last_error else None
-        return cls(earlier[0].first if earlier else now, now)
+        return earlier[0]._replace(begun=now) if earlier else cls(now, now)
 
-    def line(self, ended: float) -> str:
+    def line(self, ended: float, crashes: int = 0) -> str:
         """To follow the first line of an error."""
         first = "" if self.first == self.begun else f", first at {_text(self.first)}"
-        return f"\nran from {_text(self.begun)} to {_text(ended)}{first}"
+        count = f", unexplained crashes: {crashes}" if crashes else ""
+        return f"\nran from {_text(self.begun)} to {_text(ended)}{first}{count}"
 
 
 def run_in(error: str) -> Optional[tuple[Run, float]]:
     """The attempt that has ended with this error, and the time of its end."""
     found = _RAN.match(error, max(0, error.find("\n")))
-    return (Run(_seconds(found[3] or found[1]), _seconds(found[1])), _seconds(found[2])) if found else None
+    return (Run(_seconds(found[3] or found[1]), _seconds(found[1]), int(found[4] or 0)), _seconds(found[2])) if found else None
 
 
 def without_run(error: str) -> str:
