@@ -67,11 +67,14 @@ class Trials(PoolCase):
         self.assertEqual(self.counts(), {"acked": 1, "dead": 1, "failed": 1})
 
     def test_a_job_that_always_outlasts_its_trial_fails_at_its_fourth_crash(self) -> None:
+        self.queue.push(str(self.folder / "go"), max_attempts=1, time_limit=40)
+        [innocent] = self.queue.pop(lease=LEASE)
         self.queue.push(str(self.folder / "kill"), id="bad", headers={"then": "kill"}, max_attempts=1)
         self.accuse(self.queue.pop()[0], _notes.Run(0, 0).line(0, crashes=3))
         self.start("--threads", "2", "--drain")
         self.begun()
-        self.queue.push(str(self.folder / "go"), max_attempts=1)
+        # It is on trial itself then.
+        self.accuse(innocent, _notes.Run(0, 0).line(LEASE))
         self.begun()
         (self.folder / "kill").touch()
         self.logs("job bad of")
