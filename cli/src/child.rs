@@ -1,6 +1,7 @@
 //! The command that `lock run`, `queue work` and `cache get --or-load` start: it has its own process group, gets the
 //! terminal when it wants it, and is killed when dsctl dies.
 
+mod ending;
 mod orphans;
 mod process_tree;
 mod system;
@@ -63,6 +64,8 @@ pub(crate) struct Child {
     changes: Stream,
     /// The signal that stopped it.
     stopped: Option<Signal>,
+    /// The last signal that it was sent in order to end; TERM, if that was among them.
+    stop_signal: Option<Signal>,
     /// The terminal, while the command has it.
     terminal: Option<terminal::TerminalGuard>,
     /// What the user was already told.
@@ -155,6 +158,7 @@ fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>
         out: options.out.clone(),
         changes,
         stopped: None,
+        stop_signal: None,
         terminal: None,
         warned: Warned::default(),
     })
@@ -187,9 +191,13 @@ impl Child {
         };
         let ended =
             ended.map_err(|error| run_failed(format!("cannot wait for the command: {error}")))?;
-        if self.terminal.take().is_some() && ended.signal() == Some(Signal::INT.as_raw()) {
-            // Ctrl-C reached only the command, but it is meant for dsctl as well.
-            kill_process(getpid(), Signal::INT).unwrap_or_default();
+        if self.terminal.take().is_some() && ending::signal_of(ended) == Some(Signal::INT) {
+            // Ctrl-C reached only the group of the command.
+            self.stop_signal.get_or_insert(Signal::INT);
+            // Unless the command has handled it, it is meant for dsctl as well.
+            if ended.signal().is_some() {
+                kill_process(getpid(), Signal::INT).unwrap_or_default();
+            }
         }
         Ok(ended)
     }
@@ -255,14 +263,16 @@ impl Child {
     /// Sends a signal to the process group, or only to the command if it has no group of its own.
     /// It reaches a stopped command too.
     pub(crate) fn signal(&mut self, signal: Signal) {
-        if signal == Signal::TERM || signal == Signal::KILL {
+        let asks_to_end = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT].contains(&signal);
+        if asks_to_end || signal == Signal::KILL {
             self.note_family();
+            self.stop_signal = self.stop_signal.filter(|one| *one == Signal::TERM).or(Some(signal));
         }
         // Other errors mean that the command has just ended, which does not matter.
         if self.send(signal) == Err(Errno::PERM) {
             self.tell_out_of_reach();
         }
-        if [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT].contains(&signal) {
+        if asks_to_end {
             self.stopped = None;
             self.send(Signal::CONT).unwrap_or_default();
         }
@@ -289,17 +299,11 @@ impl Child {
 
     /// Kills all that the command has started, however deep: it may have ended before them. Without
     /// a group of its own nothing is killed, as `--foreground` promises.
-    pub(crate) fn kill_rest(&self) {
+    fn kill_rest(&self) {
         if self.group {
             self.kill_group();
             self.tree.borrow_mut().kill(self.pid, orphans::is_alone(self.pid));
         }
-    }
-
-    /// True if its process group has a process left.
-    pub(crate) fn has_group_left(&self) -> bool {
-        orphans::fetch();
-        self.group && self.test().is_ok()
     }
 
     /// Looks at the processes of the command while their parents still lead to them.

@@ -41,8 +41,19 @@ pub(crate) fn open(given: Option<&str>, what: &str) -> Result<Box<dyn Read + Sen
     Ok(match Source::of(given, what)? {
         Source::Text(text) => Box::new(io::Cursor::new(text)),
         Source::Stdin => Box::new(io::stdin()),
-        Source::File(file) => open_file(Path::new(&file))?,
+        Source::File(file) => open_named(&file)?,
     })
+}
+
+fn open_named(file: &str) -> Result<Box<dyn Read + Send>> {
+    let hint = "a value that begins with @ names a file; give such a text on stdin";
+    open_file(Path::new(file)).map_err(|failure| failure.hint(hint))
+}
+
+/// What is doubtful about bytes that were read from stdin only because no argument was given.
+pub(crate) fn doubt(given: Option<&str>, bytes: &[u8], what: &str) -> Option<String> {
+    (given.is_none() && bytes.is_empty())
+        .then(|| format!("the {what} is empty: there is no argument, and stdin has nothing"))
 }
 
 /// Opens a file for reading.
@@ -59,7 +70,7 @@ pub(crate) fn bytes(
     let bytes = match Source::of(given, what)? {
         Source::Text(text) => text.into_bytes(),
         Source::Stdin => read_some(io::stdin().lock(), "stdin")?,
-        Source::File(file) => read_some(open_file(Path::new(&file))?, &file)?,
+        Source::File(file) => read_some(open_named(&file)?, &file)?,
     };
     if bytes.len() > most {
         // Reading stopped at this size.

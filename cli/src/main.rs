@@ -23,11 +23,13 @@ mod context;
 mod ctx;
 mod debug;
 mod doctor;
+mod doubts;
 mod error;
 mod exit;
 mod input;
 mod lock;
 mod logs;
+mod near;
 mod node;
 mod output;
 #[cfg(test)]

@@ -5,31 +5,35 @@ use dsync_core::Code;
 use crate::about::{completion, help, man, version};
 use crate::access::{ca, init, token};
 use crate::args::Command;
+use crate::args::policy::Subject;
 use crate::ctx::Ctx;
+use crate::doubts::explained;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::{backup, bench, context, debug, doctor, logs, top};
 
 /// Runs a command.
-pub(crate) fn run(command: Command, ctx: &Ctx) -> Result<Exit> {
+pub(crate) fn run(command: Command, subject: &Subject, ctx: &Ctx) -> Result<Exit> {
     match command {
-        Command::Lock(verb) => block_on(verb.run(ctx)),
-        Command::Queue(verb) => block_on(verb.run(ctx)),
-        Command::Cache(verb) => block_on(verb.run(ctx)),
-        Command::Raft(verb) => block_on(verb.run(ctx)),
-        Command::Cluster(verb) => block_on(verb.run(ctx)),
-        Command::Top(args) => block_on(top::run(&args, ctx)),
-        Command::Node(verb) => block_on(verb.run(ctx)),
+        Command::Lock(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
+        Command::Queue(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
+        Command::Cache(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
+        Command::Raft(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
+        Command::Cluster(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
+        Command::Top(args) => block_on(explained(ctx, subject, top::run(&args, ctx))),
+        Command::Node(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
         Command::Doctor(verb) => block_on(doctor::run(verb, ctx)),
-        Command::Logs(args) => block_on(logs::lines(args, ctx)),
-        Command::Events(args) => block_on(logs::events(args, ctx)),
-        Command::Backup(args) => block_on(backup::save(&args.file, ctx)),
-        Command::Restore(args) => block_on(backup::restore(&args.file, ctx)),
-        Command::Debug(verb) => block_on(debug::run(verb, ctx)),
-        Command::Bench(verb) => block_on(bench::run(verb, ctx)),
+        Command::Logs(args) => block_on(explained(ctx, subject, logs::lines(args, ctx))),
+        Command::Events(args) => block_on(explained(ctx, subject, logs::events(args, ctx))),
+        Command::Backup(args) => block_on(explained(ctx, subject, backup::save(&args.file, ctx))),
+        Command::Restore(args) => {
+            block_on(explained(ctx, subject, backup::restore(&args.file, ctx)))
+        }
+        Command::Debug(verb) => block_on(explained(ctx, subject, debug::run(verb, ctx))),
+        Command::Bench(verb) => block_on(explained(ctx, subject, bench::run(verb, ctx))),
         Command::Init(args) => init::run(&args, ctx),
-        Command::Token(verb) => block_on(token::run(verb, ctx)),
-        Command::Ca => block_on(ca::run(ctx)),
+        Command::Token(verb) => block_on(explained(ctx, subject, token::run(verb, ctx))),
+        Command::Ca => block_on(explained(ctx, subject, ca::run(ctx))),
         Command::Context(verb) => context::run(verb, ctx),
         Command::Completion(args) => completion::run(&args, ctx),
         Command::Man(args) => man::run(&args, ctx),

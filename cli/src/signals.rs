@@ -58,12 +58,11 @@ impl Signals {
     /// Receives these signals, except those that the parent process ignores (nohup, background
     /// jobs).
     fn of(signals: &[Signal]) -> Result<Self> {
-        let ignored = ignored_mask(&fs::read_to_string("/proc/self/status").unwrap_or_default());
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mut streams = Vec::new();
         for one in signals {
             let number = one.as_raw();
-            let bit = u32::try_from(number - 1).ok().and_then(|shift| 1_u64.checked_shl(shift));
-            if bit.is_some_and(|bit| ignored & bit != 0) {
+            if is_ignored(&status, *one) {
                 continue;
             }
             let stream = signal(SignalKind::from_raw(number)).map_err(|error| {
@@ -114,7 +113,12 @@ pub(crate) fn exit_of(signal: Signal) -> Exit {
     Exit::Signal(u8::try_from(signal.as_raw()).unwrap_or(127))
 }
 
-/// Which signals are ignored, from the text of `/proc/self/status`.
+/// Whether the process with this `/proc/PID/status` ignores a signal.
+pub(crate) fn is_ignored(status: &str, signal: Signal) -> bool {
+    let bit = u32::try_from(signal.as_raw() - 1).ok().and_then(|shift| 1_u64.checked_shl(shift));
+    bit.is_some_and(|bit| ignored_mask(status) & bit != 0)
+}
+
 fn ignored_mask(status: &str) -> u64 {
     status
         .lines()

@@ -35,13 +35,13 @@ pub(crate) fn print(ctx: &Ctx, answer: &impl Answer) -> Result<Exit> {
 /// Declares `enum Verb` with the subcommands of a noun, from its table of verbs. For one that is `own`, a type
 /// with its name must be in scope, and implement clap's `Args` and [`Execute`].
 macro_rules! subcommands {
-    (@$noun:ident [$($done:tt)*] $verb:ident derived $http:ident; $($rest:tt)*) => {
+    (@$noun:ident [$($done:tt)*] $verb:ident derived $http:ident $e:ident $u:ident; $($rest:tt)*) => {
         subcommands!(@$noun [$($done)* $verb(dsync_ops::$noun::$verb)] $($rest)*);
     };
-    (@$noun:ident [$($done:tt)*] $verb:ident own $http:ident; $($rest:tt)*) => {
+    (@$noun:ident [$($done:tt)*] $verb:ident own $http:ident $e:ident $u:ident; $($rest:tt)*) => {
         subcommands!(@$noun [$($done)* $verb($verb)] $($rest)*);
     };
-    (@$noun:ident [$($done:tt)*] $verb:ident none $http:ident; $($rest:tt)*) => {
+    (@$noun:ident [$($done:tt)*] $verb:ident none $http:ident $e:ident $u:ident; $($rest:tt)*) => {
         subcommands!(@$noun [$($done)*] $($rest)*);
     };
     (@$noun:ident [$($verb:ident($args:ty))*]) => {

@@ -3,11 +3,15 @@
 use clap::{Command, CommandFactory};
 
 use crate::args::Cli;
+use crate::args::usage::with_short_help;
 use crate::error::{Failure, Result};
 
 /// The command that these words name, built, with its full name.
 pub(crate) fn resolve(words: &[String]) -> Result<Command> {
-    let mut root = Cli::command();
+    below(Cli::command(), words)
+}
+
+fn below(mut root: Command, words: &[String]) -> Result<Command> {
     root.build();
     let mut found = &mut root;
     for word in words {
@@ -22,5 +26,6 @@ pub(crate) fn resolve(words: &[String]) -> Result<Command> {
 
 /// The long help of the command that these words name.
 pub(crate) fn long_help(words: &[String]) -> Result<clap::builder::StyledStr> {
-    Ok(resolve(words)?.render_long_help())
+    let root = if words.is_empty() { Cli::command() } else { with_short_help() };
+    Ok(below(root, words)?.render_long_help())
 }

@@ -2,10 +2,11 @@
 
 use std::ffi::OsString;
 
-use clap::Parser as _;
 use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgMatches, CommandFactory as _};
 
 use super::Cli;
+use super::words::{Words, value_name};
 
 /// What is typed, and what is meant. They are in no help, which so has each command once.
 const HABITS: [(&str, &str); 18] = [
@@ -29,36 +30,127 @@ const HABITS: [(&str, &str); 18] = [
     ("context ls", "context list"),
 ];
 
-/// Parses a command line. Only a word that is no subcommand is looked up among the habits, so an argument
-/// is never taken for one.
-pub(crate) fn parse(raw: &[OsString]) -> Result<Cli, clap::Error> {
-    let error = match Cli::try_parse_from(raw) {
-        Err(error) if error.kind() == ErrorKind::InvalidSubcommand => error,
-        other => return other,
+/// Flags with one meaning. Each stands for the one of its group that a command has.
+const SYNONYMS: [&[&str]; 3] =
+    [&["--watch", "--follow"], &["--max", "--limit", "--count", "--lines"], &["--wait", "-w"]];
+/// The same for the commands of locks. The time to live of a job is not its lease.
+const OF_LOCKS: &[&str] = &["--ttl", "--lease"];
+
+/// Parses a command line, and gives it back with the names of the help. Habits are looked up only if it is refused
+/// as it is, so they change nothing that works without them.
+pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap::Error>) {
+    let parsed = |line: Vec<OsString>| {
+        let matches = Cli::command().try_get_matches_from(&line);
+        (line, matches)
     };
-    let unknown = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    let mut best = parsed(raw.to_vec());
+    for rewrite in [command_meant, flags_meant, with_values_apart] {
+        let (line, Err(error)) = &best else { break };
+        if error.use_stderr()
+            && let Some(other) = rewrite(line, error)
+        {
+            best = parsed(other);
+        }
+    }
+    best
+}
+
+/// Only a word that is no subcommand is looked up, so an argument is never taken for one.
+fn command_meant(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
+    let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
     // The longest first: `endpoint status` is not `status`.
     let mut habits = HABITS.map(|(typed, meant)| (typed.split(' ').collect::<Vec<_>>(), meant));
     habits.sort_by_key(|(typed, _)| std::cmp::Reverse(typed.len()));
-    let meant = habits.iter().find_map(|(typed, meant)| {
-        let at = raw.windows(typed.len()).position(|words| words == typed.as_slice())?;
-        let (before, after) = (raw.get(..at)?, raw.get(at + typed.len()..)?);
-        let line = before.iter().cloned().chain(meant.split(' ').map(OsString::from));
-        let parsed = Cli::try_parse_from(line.chain(after.iter().cloned()));
-        let is_command =
-            !parsed.as_ref().is_err_and(|it| it.kind() == ErrorKind::InvalidSubcommand);
-        (is_command && typed.contains(&unknown.as_deref()?)).then_some(parsed)
-    });
-    meant.unwrap_or(Err(error))
+    habits.iter().filter(|(typed, _)| typed.contains(&unknown.as_str())).find_map(
+        |(typed, meant)| {
+            let at = raw.windows(typed.len()).position(|words| words == typed.as_slice())?;
+            let (before, after) = (raw.get(..at)?, raw.get(at + typed.len()..)?);
+            let line = before.iter().cloned().chain(meant.split(' ').map(OsString::from));
+            let line: Vec<_> = line.chain(after.iter().cloned()).collect();
+            let parsed = Cli::command().try_get_matches_from(&line);
+            (!parsed.is_err_and(|it| it.kind() == ErrorKind::InvalidSubcommand)).then_some(line)
+        },
+    )
+}
+
+fn flags_meant(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {
+    let root = Cli::command();
+    let words = Words::of(&root, raw);
+    let groups =
+        || SYNONYMS.into_iter().chain((words.path.first() == Some(&"lock")).then_some(OF_LOCKS));
+    let meant = |word: &OsString| {
+        let typed = word
+            .to_str()
+            .filter(|_| words.others.iter().any(|other| std::ptr::eq(*other, word)))?;
+        let (flag, value) = typed.split_at(typed.find('=').unwrap_or(typed.len()));
+        let group = groups().find(|group| group.contains(&flag))?;
+        // `push --lines` is no number.
+        let own = words
+            .command
+            .get_arguments()
+            .filter(|arg| arg.get_long() != Some("lines") || arg.get_action().takes_values());
+        let own = own
+            .filter_map(Arg::get_long)
+            .map(|long| format!("--{long}"))
+            .find(|long| group.contains(&long.as_str()));
+        Some(OsString::from(own? + value))
+    };
+    let line: Vec<_> = raw.iter().map(|word| meant(word).unwrap_or_else(|| word.clone())).collect();
+    (line != raw).then_some(line)
+}
+
+/// What one command prints, the next one takes, also if it begins with a dash.
+fn with_values_apart(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {
+    let root = Cli::command();
+    let words = Words::of(&root, raw);
+    let positionals: Vec<_> = words.command.get_positionals().collect();
+    let of_place = |(at, word): (usize, &&OsString)| {
+        positionals.get(at).or(positionals.last()).is_some_and(|arg| is_value(arg, word))
+    };
+    if positionals.iter().any(|arg| arg.is_last_set())
+        || !words.others.iter().enumerate().all(of_place)
+    {
+        return None;
+    }
+    let mut line: Vec<OsString> =
+        std::iter::once("dsctl").chain(words.path.iter().copied()).map(Into::into).collect();
+    for (arg, flag, value) in &words.flags {
+        match value.filter(|value| is_dashed(value) && is_value(arg, value)) {
+            Some(value) => line.push([flag.as_os_str(), value.as_os_str()].join("=".as_ref())),
+            None => line.extend([Some(*flag), *value].into_iter().flatten().cloned()),
+        }
+    }
+    line.push("--".into());
+    line.extend(words.others.iter().copied().chain(words.rest.unwrap_or_default()).cloned());
+    Cli::command().try_get_matches_from(&line).is_ok().then_some(line)
+}
+
+fn is_dashed(word: &OsString) -> bool {
+    word.len() > 1 && word.as_encoded_bytes().starts_with(b"-")
+}
+
+/// Whether a word is a value of this argument, and no mistyped flag.
+fn is_value(arg: &Arg, word: &OsString) -> bool {
+    let text = word.to_string_lossy();
+    let after = text.strip_prefix('-').unwrap_or_default();
+    !is_dashed(word)
+        || match value_name(arg).as_str() {
+            "RECEIPT" => text.contains(':'),
+            "ID" if after.len() > 1 && !after.starts_with('-') => true,
+            _ => after.starts_with(|c: char| c.is_ascii_digit()),
+        }
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::FromArgMatches as _;
+
     use super::*;
 
     fn parsed(line: &str) -> String {
         let raw: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        parse(&raw).map_or_else(|error| error.to_string(), |cli| format!("{cli:?}"))
+        let cli = parse(&raw).1.and_then(|matches| Cli::from_arg_matches(&matches));
+        cli.map_or_else(|error| error.to_string(), |cli| format!("{cli:?}"))
     }
 
     #[test]
@@ -70,5 +162,52 @@ mod tests {
             assert!(!line(typed).contains("unrecognized"), "{meant}");
         }
         assert!(parsed("dsctl lock status").contains("unrecognized subcommand 'status'"));
+    }
+
+    #[test]
+    fn a_flag_of_another_command_is_the_one_of_this() {
+        for (typed, meant) in [
+            ("lock acquire a --lease 10s", "lock acquire a --ttl 10s"),
+            ("lock run a --lease=10s -- b --lease", "lock run a --ttl 10s -- b --lease"),
+            ("lock ls --follow", "lock list --watch"),
+            ("logs --watch --max 3", "logs --follow --lines 3"),
+            ("queue pop q -w 5 --limit 2", "queue pop q --wait 5 --max 2"),
+            (
+                "lock convert a --token 1 --to shared -w 5",
+                "lock convert a --token 1 --to shared --wait 5",
+            ),
+            ("lock acquire a --permits 3", "lock acquire a --permits 1/3"),
+        ] {
+            assert_eq!(parsed(&format!("dsctl {typed}")), parsed(&format!("dsctl {meant}")));
+            assert!(parsed(&format!("dsctl {typed}")).starts_with("Cli"), "{typed}");
+        }
+        assert!(parsed("dsctl queue push q x --lease 1m").contains("unexpected argument"));
+    }
+
+    #[test]
+    fn what_a_command_prints_is_taken_also_with_a_dash_and_a_mistyped_flag_is_not() {
+        for (typed, meant) in [
+            ("queue ack q -100123:7", "queue ack q -- -100123:7"),
+            (
+                "queue nack q a:1 -xY_z:7 --delay 1s -o json",
+                "queue nack --delay 1s -o json q -- a:1 -xY_z:7",
+            ),
+            ("queue ack q -vq:7 --ab:8", "queue ack q -- -vq:7 --ab:8"),
+            ("queue job show q -xY_z", "queue job show q -- -xY_z"),
+            ("queue push q x --id -100123", "queue push q x --id=-100123"),
+            ("cache del -100123/name", "cache del -- -100123/name"),
+            ("lock show -100123", "lock show -- -100123"),
+        ] {
+            assert_eq!(parsed(&format!("dsctl {typed}")), parsed(&format!("dsctl {meant}")));
+            assert!(parsed(&format!("dsctl {typed}")).starts_with("Cli"), "{typed}");
+        }
+        for typed in [
+            "queue dlq purge q --al",
+            "queue push q -jsonl",
+            "lock acquire -z",
+            "cache del k -force",
+        ] {
+            assert!(parsed(&format!("dsctl {typed}")).starts_with("error"), "{typed}");
+        }
     }
 }

@@ -3,9 +3,12 @@
 
 pub(crate) mod global;
 pub(crate) mod habits;
+pub(crate) mod policy;
 pub(crate) mod settings_scope;
 #[cfg(test)]
 mod tests;
+pub(crate) mod usage;
+mod words;
 
 use clap::{Parser, Subcommand};
 use dsync_ops::logs::{Events, Logs};

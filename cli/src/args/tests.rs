@@ -1,8 +1,8 @@
 use clap::{Arg, Command, CommandFactory as _, Parser as _};
 
-use crate::app::usage_failure;
+use dsync_ops::policy::Effect;
 
-use super::Cli;
+use super::{Cli, habits, policy, usage};
 
 /// Every command with its words, parents first.
 fn all(command: &Command, words: &str, found: &mut Vec<(String, Command)>) {
@@ -87,6 +87,58 @@ fn words_of(line: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
+fn a_verb_that_destroys_says_so_in_its_first_line() {
+    let mut destroying = 0;
+    for (words, command) in commands() {
+        let path: Vec<_> = words.split(' ').skip(1).collect();
+        let destroys = policy::of(&path).is_some_and(|row| row.effect == Effect::Destroys);
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        assert!(!destroys || about.contains("for good"), "{words}: {about}");
+        destroying += usize::from(destroys);
+    }
+    assert!(destroying >= 8, "only {destroying} were found");
+}
+
+/// Each word of each example in turn is empty, and begins with a dash.
+#[test]
+fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
+    let mut tried = 0;
+    for (words, command) in commands() {
+        let text = command.get_before_help().map(ToString::to_string).unwrap_or_default();
+        for line in text.lines().map(str::trim).filter(|line| line.starts_with(&words)) {
+            let own = line.split(['|', '>']).next().unwrap();
+            let example: Vec<_> = words_of(own).collect();
+            let values = example.iter().enumerate().take_while(|(_, word)| **word != "--");
+            for (at, _) in values.skip(1).filter(|(_, word)| !word.starts_with('-')) {
+                let with = |value: &str| {
+                    let mut line: Vec<_> = example.iter().map(Into::into).collect();
+                    line[at] = value.into();
+                    habits::parse(&line).1
+                };
+                assert!(
+                    with("").ok().is_none_or(|it| !policy::given(&it).1.is_empty()),
+                    "{own}: word {at}"
+                );
+                assert!(with("--froce").is_err(), "{own}: word {at}");
+                tried += 1;
+            }
+        }
+    }
+    assert!(tried > 300, "only {tried} words were tried");
+}
+
+#[test]
+fn only_the_help_of_the_program_has_the_global_options() {
+    let help = |line: &str| {
+        let (line, parsed) = habits::parse(&line.split(' ').map(Into::into).collect::<Vec<_>>());
+        usage::asked_for(&parsed.unwrap_err(), &line).to_string()
+    };
+    assert!(help("dsctl --help").contains("--request-id"));
+    let short = help("dsctl -o json version --help");
+    assert!(short.lines().count() < 15 && short.contains("`dsctl --help`"), "{short}");
+}
+
+#[test]
 fn global_flags_stand_before_or_after_the_command() {
     let before = Cli::try_parse_from(["dsctl", "-o", "json", "--timeout", "2s", "raft", "leader"]);
     let after = Cli::try_parse_from(["dsctl", "raft", "leader", "--timeout", "2s", "-ojson"]);
@@ -113,7 +165,14 @@ fn what_follows_the_dashes_belongs_to_the_command() {
 const BAD: &[&[&str]] = &[
     &[],
     &["lock"],
+    &["doctor", "cluster"],
+    &["-o", "plain", "queue", "dlq"],
     &["lok", "list"],
+    &["cache", "decr", "n"],
+    &["lock", "list", "--all"],
+    &["lock", "run", "a", "echo", "hi"],
+    &["lock", "run", "a", "ls", "-l"],
+    &["queue", "push", "q", "x", "--at", "20270101"],
     &["lock", "acquire"],
     &["lock", "acquire", ""],
     &["lock", "acquire", "a\nb"],
@@ -213,9 +272,10 @@ const BAD: &[&[&str]] = &[
 fn bad_arguments_end_with_64_and_say_what_is_good() {
     let mut texts = Vec::new();
     for bad in BAD {
-        let words = std::iter::once("dsctl").chain(bad.iter().copied());
-        let error = Cli::try_parse_from(words).unwrap_err();
-        let failure = usage_failure(&error);
+        let words: Vec<_> =
+            std::iter::once("dsctl").chain(bad.iter().copied()).map(Into::into).collect();
+        let (line, parsed) = habits::parse(&words);
+        let failure = usage::failure(&parsed.unwrap_err(), &line);
         assert_eq!(failure.exit.number(), 64, "{bad:?}");
         texts.push(format!(
             "$ dsctl {}\n{}",

@@ -36,6 +36,9 @@ pub(crate) struct Set {
 impl Execute for Set {
     async fn execute(mut self, ctx: &Ctx) -> Result<Exit> {
         self.verb.value = input::bytes(self.value.as_deref(), "value", (VALUE_MAX, ELSEWHERE))?;
+        if let Some(doubt) = input::doubt(self.value.as_deref(), &self.verb.value, "value") {
+            ctx.out.note(&doubt);
+        }
         // Typing the value may have taken the user some time.
         ctx.renew_time();
         self.verb.execute(ctx).await
@@ -73,9 +76,9 @@ impl Execute for Mset {
                 return Ok((key, value.into_bytes()));
             }
             let bytes = input::bytes(Some(&value), "value", (VALUE_MAX, ELSEWHERE));
-            bytes.map(|bytes| (key, bytes)).map_err(|failure| match failure.fault.hint {
-                Some(_) => failure,
-                None => failure.hint("--literal takes a value with @ as text; nothing was set"),
+            bytes.map(|bytes| (key, bytes)).map_err(|failure| match failure.fault.hint.as_deref() {
+                Some(ELSEWHERE) => failure,
+                _ => failure.hint("--literal takes a value with @ as text; nothing was set"),
             })
         };
         let pairs = self.pairs.into_iter().map(read).collect::<Result<_>>()?;

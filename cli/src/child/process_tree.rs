@@ -12,6 +12,7 @@ use std::fs;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
 use crate::settings::process_vars;
+use crate::signals::is_ignored;
 
 /// The marks of the commands around a process, separated by commas.
 pub(super) const MARKS: &str = "DSYNC_RUN_MARKS";
@@ -71,6 +72,16 @@ impl ProcessTree {
         found.iter().map(|one| one.id).collect()
     }
 
+    /// Those of them whose parents have ended, each with whether it is in the group of the command. `None`: no process is left.
+    pub(super) fn orphans(&mut self, group: Pid, is_alone: bool) -> Option<Vec<(Pid, bool)>> {
+        let (found, me) = (self.find(group, is_alone), getpid().as_raw_pid());
+        let orphans =
+            processes().into_iter().filter(|one| one.parent == me && found.contains(&one.id));
+        let orphans = orphans
+            .filter_map(|one| Some((Pid::from_raw(one.id)?, one.group == group.as_raw_pid())));
+        (!found.is_empty()).then(|| orphans.collect())
+    }
+
     /// Kills them. A killed process starts no more, so this is done when a search finds no new one.
     pub(super) fn kill(&mut self, group: Pid, is_alone: bool) {
         let mut killed = BTreeSet::new();
@@ -106,6 +117,12 @@ fn processes() -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let stats = entries.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
     stats.filter_map(|stat| read(&String::from_utf8_lossy(&stat))).collect()
+}
+
+/// Whether a process ignores a signal, as those in the background of a script do INT.
+pub(super) fn ignores(process: Pid, signal: Signal) -> bool {
+    let status = fs::read(format!("/proc/{}/status", process.as_raw_pid())).unwrap_or_default();
+    is_ignored(&String::from_utf8_lossy(&status), signal)
 }
 
 /// Reads `/proc/PID/stat`. The name of the program is in brackets, and may contain anything.

@@ -41,7 +41,7 @@ impl Execute for Add {
     }
 }
 
-/// Remove members from a Raft group, and wait until they no longer vote
+/// Remove members from a Raft group for good: one comes back only with an empty DATA_DIR
 ///
 /// A leader hands over its lead first. Removed nodes stop, and their data can never be a member
 /// again. Exit code 73 if a majority of the remaining voters has not caught up. The change goes

@@ -43,7 +43,7 @@ pub(crate) enum Context {
         before_help = "Example:\n  dsctl context import @context.json --endpoints 10.0.0.1:8001,10.0.0.2:8001"
     )]
     Import {
-        /// @FILE, or - for stdin
+        /// A file, or - for stdin
         from: Option<String>,
         /// Store it under another name
         #[arg(long)]

@@ -111,7 +111,10 @@ const EXPORTED_MAX: usize = 64 * 1024;
 
 fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> Result<()> {
     let limit = (EXPORTED_MAX, "import what `dsctl context export` printed");
-    let bytes = super::input::bytes(from.or(Some("-")), "context", limit)?;
+    // As for `queue import`, a file needs no @.
+    let is_file = |text: &&str| *text != "-" && !text.trim_start().starts_with(['@', '{']);
+    let named = from.filter(is_file).map(|file| format!("@{file}"));
+    let bytes = super::input::bytes(named.as_deref().or(from).or(Some("-")), "context", limit)?;
     let imported: Exported = serde_json::from_slice(&utf8(&bytes)).map_err(|error| {
         super::input::bad_data(format!("that is not an exported context: {error}"))
             .hint("import what `dsctl context export` printed")

@@ -15,7 +15,7 @@ use crate::verbs::Execute;
 use super::args::Acquire;
 use super::lease::renewer::{LeaseRenewer, MAX_HOLD_IS_OVER};
 use super::lease::take::{AcquireOptions, Acquired, give_back, take};
-use super::{BY_KEEPALIVE, Ctx, owner};
+use super::{BY_KEEPALIVE, Ctx, caller, owner};
 
 /// Maximum time for the release at the end.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +28,11 @@ impl Execute for Acquire {
 
 /// Acquires a lock and prints the grant; with --keepalive holds it until interrupted.
 async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
-    let meta = if args.keepalive { BY_KEEPALIVE } else { "dsctl" }.to_owned();
+    let meta = if args.keepalive {
+        BY_KEEPALIVE.to_owned()
+    } else {
+        caller::description(args.common.id.is_some())
+    };
     let mut ask = args.verb.options.request(ctx, vec![args.verb.name], meta)?;
     ctx.extend(ask.wait);
     let (around, id) = (&ctx.settings.lock_ids, args.common.id.as_ref());
@@ -36,7 +40,12 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
         ask.line = owner::line(around, id, ctx.request_id);
     }
     ask.self_renewing = args.keepalive;
-    let options = AcquireOptions { ask, id: ctx.request_id, once: false };
+    let options = AcquireOptions {
+        ask,
+        id: ctx.request_id,
+        once: false,
+        skips: args.common.skip_exit_code.is_some(),
+    };
     let mut signals = Signals::ending()?;
     let held = match (take(ctx, &options, &mut signals).await, args.common.skip_exit_code) {
         (Err(failure), Some(code)) if failure.busy => {

@@ -46,8 +46,8 @@ pub(crate) struct Acquire {
 /// Waits until all locks are free (--wait and --no-wait limit that), renews them while the
 /// command runs, and releases them when it ends. The command runs without a shell in its own
 /// process group, and gets the signals that dsctl gets, and the terminal when it reads from it.
-/// If the lease cannot be renewed, the command gets TERM, and its process group is killed before
-/// anyone else can get the locks. If dsctl itself is killed, the command is killed too, but not
+/// If the lease cannot be renewed, the command gets TERM, and all that it has started is killed before
+/// anyone else can get the locks; also if a signal ends it. If dsctl itself is killed, the command is killed too, but not
 /// the processes that it has started. The command's environment has DSYNC_LOCK_NAME, _TOKEN,
 /// _MODE, _SESSION, _OWNER and _TTL_MS; with several locks, NAME, TOKEN and MODE have one line
 /// per lock. DSYNC_LOCK_IDS makes the `dsctl` commands that it starts a part of the same owner.

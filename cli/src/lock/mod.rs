@@ -2,6 +2,7 @@
 
 mod acquire;
 mod args;
+mod caller;
 mod convert;
 mod hold;
 pub(crate) mod lease;

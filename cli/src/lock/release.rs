@@ -4,11 +4,12 @@ use clap::Args;
 use dsync_core::Code;
 use dsync_core::lock::{Holder, RequestKey, Token};
 use dsync_core::name::Name;
-use dsync_ops::lock::service::{decided, find};
+use dsync_ops::lock::service::{decided, find, session};
 use dsync_ops::lock::{self, refusal};
 use dsync_ops::parse;
 
 use super::BY_HOLD;
+use super::caller::{self, Other};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -18,7 +19,8 @@ use crate::verbs::{Execute, print};
 /// Release a lock
 ///
 /// Without --token, releases what this owner holds; if that is more than one grant, lists their
-/// tokens. What a `dsctl` process holds, such as `lock run`, needs --token.
+/// tokens. What a `dsctl` process holds, such as `lock run`, needs --token. What another script
+/// that still runs on this machine has acquired, or another program, needs --token or --owner.
 ///
 /// Commands with one --id, or inside `lock run`, share a token, and each has a level of the lock.
 /// --session names one; otherwise the level that ends first is released. If its lease has ended,
@@ -66,6 +68,13 @@ impl Release {
         if !entered && let Some(command) = lock::Release::dsctl_command(ctx, grant.session).await? {
             return Err(kept(name, grant, command));
         }
+        if !entered
+            && self.owner.is_none()
+            && let Some(other) =
+                session(ctx, grant.session).await?.and_then(|it| caller::other(&it.meta))
+        {
+            return Err(of_another(name, grant, other));
+        }
         Ok(grant.token)
     }
 }
@@ -81,6 +90,16 @@ fn kept(name: &Name, grant: &Holder, by: &str) -> Failure {
     };
     Failure::new(Code::NotOwner, format!("{name} is held by `{by}` (token {token})"))
         .hint(format!("{other_way}, or release its grant with --token {token}"))
+}
+
+fn of_another(name: &Name, grant: &Holder, other: Other) -> Failure {
+    let token = grant.token.0;
+    let who = match other {
+        Other::Script(process) => format!("another script, which still runs as process {process}"),
+        Other::Program => "a program other than dsctl".to_owned(),
+    };
+    Failure::new(Code::NotOwner, format!("{name} is held by {who} (token {token})"))
+        .hint(format!("if you mean that grant, release it with --token {token}"))
 }
 
 /// This owner's grant, if it has exactly one.

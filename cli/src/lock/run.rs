@@ -29,8 +29,6 @@ const SHORT_GRACE: Duration = Duration::from_millis(500);
 const REVOKED_MARGIN: Duration = Duration::from_millis(300);
 /// Time between two checks of the clock, which continues while the machine is suspended.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time between two looks at processes that are about to end.
-const SOON: Duration = Duration::from_millis(20);
 /// Minimum time for the release at the end.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the locks are requested again after a loss.
@@ -57,7 +55,8 @@ async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
         }
         // HUP asks many programs to read their settings again; one that it ends is over anyway.
         let is_told_to_end = signals.ended_by().is_some_and(|signal| signal != Signal::HUP);
-        if !args.again || !passes(failure) || is_told_to_end {
+        let has_waited_enough = failure.busy && args.wait.is_some();
+        if !args.again || !passes(failure) || is_told_to_end || has_waited_enough {
             return ended;
         }
         ctx.out.note_aside(format!("{}; waiting for the lock again", failure.fault.message));
@@ -152,7 +151,12 @@ fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
         max_hold,
     };
     // Never the id from --request-id, because two commands must not share a grant.
-    Ok(AcquireOptions { ask, id: random_id(), once: true })
+    Ok(AcquireOptions {
+        ask,
+        id: random_id(),
+        once: true,
+        skips: args.common.skip_exit_code.is_some(),
+    })
 }
 
 /// The environment variables of the command. With several locks they have one line for each.
@@ -206,13 +210,13 @@ async fn supervise(
             status = child.wait() => {
                 let status = status?;
                 if ending == ChildEnd::No {
-                    if signals.ended_by() == Some(Signal::TERM) {
-                        outlast_group(ctx, &child, &renewer, grace).await;
+                    if child.was_stopped(status) {
+                        outlast(ctx, &child, held, &renewer, grace).await;
                     }
                     return Ok(child::exit_of(status));
                 }
                 // Processes that the command started may have ignored TERM, or not received it.
-                child.kill_rest();
+                child.end_rest(Duration::ZERO, || true).await;
                 // Stdout belongs to the command.
                 let lost = lost(&lease_state).on_stderr();
                 return Err(if child.is_out_of_reach() {
@@ -233,18 +237,20 @@ async fn supervise(
     }
 }
 
-/// Keeps the locks until all that got the TERM have ended, and kills them if that takes too long. A script
-/// ends at once, while its workers may need time; the TERM may come from a `lock run` around this one.
-async fn outlast_group(ctx: &Ctx, child: &Child, renewer: &LeaseRenewer, grace: Option<Duration>) {
-    let until = ctx.net().boot_time() + deadline::grace(renewer.now().lease, grace);
-    while child.has_group_left() {
-        let lease_state = renewer.now();
-        let is_lost = lease_state.lost.is_some() || lease_state.revoked.is_some();
-        if is_lost || ctx.net().boot_time() >= until.min(lease_state.lease.deadline()) {
-            return child.kill_rest();
-        }
-        tokio::time::sleep(SOON).await;
-    }
+/// Keeps the locks until all that the command has started has ended: a script ends at once, while its workers may need time.
+async fn outlast(
+    ctx: &Ctx,
+    child: &Child,
+    held: &Acquired,
+    renewer: &LeaseRenewer,
+    grace: Option<Duration>,
+) {
+    let is_lost = || {
+        let now = ctx.net().boot_time();
+        let state = renewer.now().until(held, grace, now);
+        state.lost.is_some() || state.revoked.is_some() || now >= state.lease.deadline()
+    };
+    child.end_rest(deadline::grace(renewer.now().lease, grace), is_lost).await;
 }
 
 /// The next step at `now`, and when to check again. Pure.

@@ -1,5 +1,6 @@
 //! The only module that prints. Data goes to stdout, everything else to stderr.
 
+mod fit;
 pub(crate) mod progress;
 pub(crate) mod render;
 pub(crate) mod style;
@@ -27,8 +28,12 @@ pub(crate) use dsync_ops::view::{self, Cell, Table, View};
 /// Columns for running text: those of the terminal, within what reads well. Without one, lines are not
 /// broken, so that programs find them whole.
 pub(crate) fn width() -> usize {
-    let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
-    size.map_or(usize::MAX, |size| usize::from(size.ws_col).clamp(40, 120))
+    terminal_width().map_or(usize::MAX, |columns| columns.clamp(40, 120))
+}
+
+fn terminal_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0)?;
+    Some(size.ws_col.into())
 }
 
 /// Where results are printed, and in which style.
@@ -102,15 +107,24 @@ impl Output {
         self.progress
     }
 
+    fn text(&self, view: &View, format: Format) -> String {
+        text_of(view, format, self.color_out, terminal_width().unwrap_or(usize::MAX))
+    }
+
+    /// Whether --quiet was given.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.verbosity == Verbosity::Quiet
+    }
+
     /// Prints a result.
     pub(crate) fn show(&self, view: &View) -> Result<()> {
-        self.answer(&text_of(view, self.format, self.color_out))
+        self.answer(&self.text(view, self.format))
     }
 
     /// Prints a result that somebody must get. Without a reader of stdout, this fails too, and prints it to
     /// stderr.
     pub(crate) fn deliver(&self, view: &View) -> Result<()> {
-        let text = text_of(view, self.format, self.color_out);
+        let text = self.text(view, self.format);
         self.answer(&text)?;
         self.delivered().inspect_err(|_| print_unwritten(&text))
     }
@@ -136,7 +150,7 @@ impl Output {
         let json = self.format == Format::Json;
         let format = if json { Format::Jsonl } else { self.format };
         let separator = if format == Format::Yaml { "---\n" } else { "" };
-        self.answer(&format!("{separator}{}", text_of(view, format, self.color_out)))
+        self.answer(&format!("{separator}{}", self.text(view, format)))
     }
 
     /// Prints a text unchanged: help, a completion script, a manual page.
@@ -333,11 +347,11 @@ fn line_to_stderr(line: &str) {
 }
 
 /// A view as text in a format.
-fn text_of(view: &View, format: Format, color: bool) -> String {
+fn text_of(view: &View, format: Format, color: bool, width: usize) -> String {
     match format {
         // The doctor creates the formats for monitoring itself.
         Format::Table | Format::Junit | Format::Nagios | Format::Prometheus => {
-            render::table(view, color)
+            render::table(view, color, width)
         }
         Format::Plain => render::plain(view),
         Format::Name => lines(view.names.iter().cloned()),
@@ -368,5 +382,5 @@ fn lines(texts: impl IntoIterator<Item = String>) -> String {
 
 #[cfg(test)]
 pub(crate) fn text_for_test(view: &View, format: Format) -> String {
-    text_of(view, format, false)
+    text_of(view, format, false, usize::MAX)
 }

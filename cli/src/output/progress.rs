@@ -19,6 +19,28 @@ pub(crate) fn spinner(out: &Output, text: String) -> ProgressBar {
     bar
 }
 
+/// Shows what is waited for: in a spinner, or else in one line if that takes a while and is not to be silent.
+pub(crate) async fn waiting<T>(
+    out: &Output,
+    text: String,
+    is_silent: bool,
+    wait: impl Future<Output = T>,
+) -> T {
+    const A_WHILE: Duration = Duration::from_secs(1);
+    out.detail(&text);
+    let (bar, mut wait) = (spinner(out, text.clone()), std::pin::pin!(wait));
+    let end = tokio::time::timeout(A_WHILE, &mut wait).await.ok();
+    if end.is_none() && !(is_silent || out.progress() || out.is_verbose()) {
+        out.note_aside(text);
+    }
+    let end = match end {
+        Some(end) => end,
+        None => wait.await,
+    };
+    bar.finish_and_clear();
+    end
+}
+
 /// A progress bar for this many bytes.
 pub(crate) fn bytes(out: &Output, total: u64, text: String) -> ProgressBar {
     styled(out, total, "{msg} [{bar:30}] {bytes}/{total_bytes} {binary_bytes_per_sec}", text)

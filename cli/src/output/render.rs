@@ -4,15 +4,15 @@ use comfy_table::{
     Cell as Drawn, CellAlignment, Color, ContentArrangement, Table as Drawing, presets,
 };
 
-use super::human;
 use super::view::{Cell, Section, Severity, Table, View};
+use super::{fit, human};
 
-/// Columns with headings, without borders, and not cut to the width of the terminal.
-pub(crate) fn table(view: &View, color: bool) -> String {
+/// Columns with headings and without borders, for a terminal of this width.
+pub(crate) fn table(view: &View, color: bool, width: usize) -> String {
     let mut text = String::new();
     for section in &view.sections {
         match section {
-            Section::Table(table) => push_lines(&mut text, &draw(table, color)),
+            Section::Table(table) => push_lines(&mut text, &fitted(table, color, width)),
             Section::Fields(fields) => push_lines(&mut text, &draw_fields(fields, color)),
             Section::Line(cells) => {
                 let cells: Vec<_> = cells.iter().map(human_cell).collect();
@@ -59,6 +59,27 @@ fn push_lines(text: &mut String, lines: &str) {
         text.push_str(line.trim_end());
         text.push('\n');
     }
+}
+
+/// No cell is cut, for any may have to be copied: what does not fit side by side is printed as a block for each row.
+fn fitted(table: &Table, color: bool, width: usize) -> String {
+    let (narrow, left_out) = fit::for_people(table, width, human_cell);
+    if narrow.rows.is_empty() || fit::width_of(&narrow, human_cell) <= width {
+        let note = format!("\n(too wide: {}; `| cat` shows all)", left_out.join(", "));
+        return draw(&narrow, color) + if left_out.is_empty() { "" } else { &note };
+    }
+    let (whole, _) = fit::for_people(table, usize::MAX, human_cell);
+    let block = |row: Vec<Cell>| {
+        let fields: Vec<_> = whole
+            .columns
+            .iter()
+            .copied()
+            .zip(row)
+            .filter(|(_, cell)| *cell != Cell::None)
+            .collect();
+        draw_fields(&fields, color)
+    };
+    whole.rows.iter().cloned().map(block).collect::<Vec<_>>().join("\n\n")
 }
 
 fn draw(table: &Table, color: bool) -> String {

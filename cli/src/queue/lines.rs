@@ -56,6 +56,7 @@ pub(super) async fn push_lines(
         durability: fields.durability.map(Into::into),
         batch: Vec::new(),
         bytes: 0,
+        is_empty: true,
         noted: Vec::new(),
         under_way: false,
         count: Count::default(),
@@ -73,6 +74,9 @@ pub(super) async fn push_lines(
             failure = stream.interrupted(failure);
         }
         return Err(failure.after_pushing(count.all(), ctx.request_id));
+    }
+    if stream.is_empty {
+        ctx.out.note("warning: the input is empty, so nothing was pushed: has the command that wrote it failed?");
     }
     ctx.out.show(&pushed_many(queue, &count))?;
     let shortfall = |reached| {
@@ -135,6 +139,8 @@ struct Stream<'a> {
     batch: Vec<(u64, PushItem)>,
     /// Their size.
     bytes: usize,
+    /// No line has had anything.
+    is_empty: bool,
     /// The notes that were printed; each is printed only for its first line.
     noted: Vec<&'static str>,
     /// A batch was sent and is not answered yet.
@@ -161,6 +167,8 @@ impl Stream<'_> {
                 continue;
             };
             number += 1;
+            self.is_empty &=
+                line.as_ref().is_none_or(|line| line.as_ref().is_ok_and(String::is_empty));
             let failure = match line {
                 None => return self.flush().await,
                 Some(Ok(line)) if line.is_empty() => continue,

@@ -7,6 +7,7 @@ mod import;
 mod job;
 mod line_reader;
 mod lines;
+mod plain_lines;
 mod pop;
 mod push;
 pub(super) mod stats;

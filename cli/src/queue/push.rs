@@ -4,20 +4,23 @@ use std::path::Path;
 
 use clap::Args;
 use dsync_core::queue::PAYLOAD_MAX;
-use dsync_ops::Operation as _;
+use dsync_ops::queue::delay_until;
+use dsync_ops::{Operation as _, human};
 
 use super::job::print_result;
 use super::lines::push_lines;
+use super::plain_lines::PlainLines;
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::input::{bytes, open, open_file};
+use crate::input::{bytes, doubt, open, open_file};
+use crate::output::style::Format;
 use crate::verbs::{Execute, print};
 
 /// Hint for a payload that is too large.
 const ELSEWHERE: &str = "store it elsewhere, and push a reference to it";
 
-/// Push a job, or one per line of stdin
+/// Push a job; with --lines or --jsonl, one for each line
 ///
 /// A queue is created by its first job. The payload is the argument, stdin (-) or a file
 /// (@FILE). Text from others belongs on stdin: as an argument that begins with @, it would name a
@@ -41,6 +44,9 @@ pub(crate) struct Push {
     /// Read one job in JSON from each line; PAYLOAD may be the name of a file
     #[arg(long, conflicts_with_all = ["id", "wait"])]
     jsonl: bool,
+    /// Push each line of stdin or of a file as a job, without its line end; skip empty ones
+    #[arg(long, conflicts_with_all = ["id", "wait", "jsonl"])]
+    lines: bool,
 }
 
 impl Execute for Push {
@@ -48,22 +54,53 @@ impl Execute for Push {
         let (mut verb, given) = (self.verb, self.payload.as_deref());
         // Wrong flags are refused before the user types the payload.
         verb.fields.template(ctx)?;
-        if self.jsonl {
-            let lines = match given.filter(|text| names_a_file(text)) {
+        if self.jsonl || self.lines {
+            let is_file = |text: &&str| {
+                if self.lines { *text != "-" && !text.starts_with('@') } else { names_a_file(text) }
+            };
+            let lines = match given.filter(is_file) {
                 Some(file) => open_file(Path::new(file))?,
                 None => open(given, "payload")?,
             };
+            let lines = if self.lines { Box::new(PlainLines::new(lines)) } else { lines };
             return push_lines(ctx, &verb.queue, &verb.fields, lines, &mut super::import::OnlyJobs)
                 .await;
         }
         verb.payload = bytes(given, "payload", (PAYLOAD_MAX, ELSEWHERE))?;
+        if let Some(doubt) =
+            doubt(given, &verb.payload, "payload").or_else(|| several(given, &verb.payload))
+        {
+            ctx.out.note(&doubt);
+        }
+        let at_ms = verb.fields.template(ctx)?.options.at_ms;
         // Typing the payload may have taken the user some time.
         ctx.renew_time();
         let answer = verb.run(ctx).await?;
-        match &answer.job {
-            Some(job) => print_result(ctx, &answer, job),
-            None => print(ctx, &answer),
+        if let Some(job) = &answer.job {
+            return print_result(ctx, &answer, job);
         }
+        let exit = print(ctx, &answer)?;
+        if let Some(at_ms) =
+            at_ms.filter(|_| answer.status != "duplicate" && ctx.out.format() == Format::Table)
+        {
+            ctx.out.raw(&format!("{}\n", due(at_ms)))?;
+        }
+        Ok(exit)
+    }
+}
+
+fn several(given: Option<&str>, payload: &[u8]) -> Option<String> {
+    let lines = std::str::from_utf8(payload).ok().filter(|_| given.is_none())?.lines().count();
+    let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok();
+    (lines > 1 && !is_json()).then(|| {
+        format!("the {lines} lines of stdin are one job: say so with -, or push each with --lines")
+    })
+}
+
+fn due(at_ms: u64) -> String {
+    match delay_until(at_ms) {
+        0 => format!("due at {}, which has passed", human::utc(at_ms)),
+        ms => format!("due at {}, in {}", human::utc(at_ms), human::ms(ms)),
     }
 }
 

@@ -226,6 +226,10 @@ impl ClusterAddresses {
             (true, Some(text)) if !by_flag => split_paths(&text),
             (true, _) => Vec::new(),
         };
+        if files.is_empty() && !global.env_file.is_empty() {
+            // It would mean another cluster.
+            return Err(Failure::usage("--env-file names no file").hint("is a variable not set?"));
+        }
         let expected = env_file::read_all(&files)?;
         let from_flag_file = !global.env_file.is_empty();
         let only_variable = global.endpoints.is_empty();

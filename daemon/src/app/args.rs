@@ -66,6 +66,8 @@ pub struct NodeArgs {
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     /// Run a whole cluster in one process, on the local ports
+    ///
+    /// It logs only warnings and errors, unless the variable `LOG_LEVEL` is set. `dsctl logs` has the rest.
     #[command(before_help = "Example:\n  dsd dev")]
     Dev(DevArgs),
     /// Run a guided tour of locks, job queues and the cache on a temporary cluster

@@ -188,6 +188,11 @@ fn mode_of_file(resolved: &Resolved, key: Key) -> Option<Setting> {
     Some(Setting { key: format!("{key} mode"), value: format!("{mode:o}"), source })
 }
 
+/// The `LOG_LEVEL` of the environment, for a cluster in one process, which takes no other key from there.
+pub(super) fn log_level() -> Option<String> {
+    std::env::var(Key::LogLevel.name()).ok().filter(|level| !level.trim().is_empty())
+}
+
 fn gather(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
     let mut inputs = Inputs { flags, host_name: host_name(), ..Inputs::default() };
     for key in Key::ALL {

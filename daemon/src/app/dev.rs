@@ -108,7 +108,8 @@ pub fn load(role: Role, number: usize, ports: &Ports, dir: &Path) -> Result<Load
 /// See [`RunningNode::start`].
 pub async fn start_node(loaded: Loaded, recent: &Recent) -> Result<RunningNode, CannotStart> {
     let nodes = loaded.config.peers.len() + loaded.config.cluster.len() + 1;
-    Ok(run::start(loaded, recent, nodes).await?.0)
+    let recent = recent.of_node(loaded.config.node_id.as_str());
+    Ok(run::start(loaded, &recent, nodes).await?.0)
 }
 
 /// A folder that is removed at the end, unless the user chose it.
@@ -161,12 +162,13 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
             return exit::INTERNAL.into();
         }
     };
-    let (ports, data, nodes) = match start(args, ports, &recent).await {
+    let (ports, data, mut nodes) = match start(args, ports, &recent).await {
         Ok(started) => started,
         Err(exit) => return exit,
     };
+    let settling = settled(&nodes);
     let greeting = async {
-        settled(&nodes).await;
+        settling.await;
         if args.json {
             print_addresses(&ports);
         } else {
@@ -177,17 +179,14 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         }
         std::future::pending::<()>().await;
     };
-    let failed = futures::future::select_all(nodes.iter().map(|node| Box::pin(node.failed())));
     tokio::select! {
         signal = signals.next() => tracing::info!(
             event = %NodeEvent::NodeStopping,
             signal,
             "stopping; signal again to stop immediately"
         ),
-        (why, number, _) = failed => {
-            let name = nodes.get(number).map(|node| node.service().parts().me.name.to_string());
-            let name = name.unwrap_or_default();
-            report::failure(format_args!("{name} has failed: {why}"));
+        why = until_one_fails(&mut nodes) => {
+            report::failure(why);
             return exit::INTERNAL.into();
         }
         () = greeting => {}
@@ -198,6 +197,31 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         _ = stopping => ExitCode::SUCCESS,
         _ = signals.next() => ExitCode::from(130),
     }
+}
+
+/// Stops the nodes that are removed from their groups, as a process of their own would.
+async fn until_one_fails(nodes: &mut Vec<RunningNode>) -> String {
+    let end = async |node: &RunningNode| {
+        tokio::select! {
+            why = node.failed() => Some(format!("{} has failed: {why}", node.config().node_id)),
+            () = node.removed() => None,
+        }
+    };
+    while !nodes.is_empty() {
+        let (failure, at, others) =
+            futures::future::select_all(nodes.iter().map(|node| Box::pin(end(node)))).await;
+        drop(others);
+        if let Some(why) = failure {
+            return why;
+        }
+        let node = nodes.remove(at);
+        report::failure(format_args!(
+            "{} was removed from its group, and stops",
+            node.config().node_id
+        ));
+        node.stop().await;
+    }
+    "all nodes were removed".to_owned()
 }
 
 /// Starts the nodes on these ports, or on free ones.
@@ -255,13 +279,13 @@ async fn end_of_input() {
 }
 
 /// Waits until all nodes serve: what they log until then would bury the start message.
-async fn settled(nodes: &[RunningNode]) {
+fn settled(nodes: &[RunningNode]) -> impl Future<Output = ()> + use<> {
     let serves = |node: &RunningNode| {
         let mut reason = node.service().parts().telemetry.readiness.subscribe();
         async move { drop(reason.wait_for(Option::is_none).await) }
     };
-    let all = join_few(nodes.iter().map(serves));
-    drop(tokio::time::timeout(SETTLING, all).await);
+    let all: Vec<_> = nodes.iter().map(serves).collect();
+    async { drop(tokio::time::timeout(SETTLING, join_few(all)).await) }
 }
 
 /// The first duplicate port.

@@ -29,10 +29,10 @@ use crate::telemetry::{self, Metrics};
 pub fn start(args: Args) -> ExitCode {
     match args.command {
         None => node(&args.node),
-        Some(Command::Dev(dev)) => {
-            cluster("info", async |recent| Box::pin(dev::run(&dev, recent)).await)
-        }
-        Some(Command::Demo) => cluster("error", demo::run),
+        Some(Command::Dev(dev)) => cluster("info", config::log_level(), async |recent| {
+            Box::pin(dev::run(&dev, recent)).await
+        }),
+        Some(Command::Demo) => cluster("error", None, demo::run),
         Some(Command::Backup(args)) => backup(&args),
         Some(Command::Healthcheck(check)) => crate::app::healthcheck::run(&check),
     }
@@ -138,11 +138,17 @@ fn in_short(config: &NodeConfig) -> String {
     format!("valid: {role} node {node_id} at {advertise}, {others}")
 }
 
-/// Runs something that needs a whole cluster in this process, with this log level.
-fn cluster(level: &str, work: impl AsyncFnOnce(Recent) -> ExitCode) -> ExitCode {
+/// Runs something that needs a whole cluster in this process, with this log level. Unless another is `asked` for,
+/// only warnings and errors are written.
+fn cluster(
+    level: &str,
+    asked: Option<String>,
+    work: impl AsyncFnOnce(Recent) -> ExitCode,
+) -> ExitCode {
     let mut config = dev::lock_node(0, &[], Path::new(""));
-    level.clone_into(&mut config.log_level);
-    match telemetry::init(&config) {
+    let init = if asked.is_some() { telemetry::init } else { telemetry::init_quiet };
+    config.log_level = asked.unwrap_or_else(|| level.to_owned());
+    match init(&config) {
         Ok(recent) => in_runtime(work(recent)),
         Err(error) => fail(exit::INTERNAL, error),
     }

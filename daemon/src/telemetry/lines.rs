@@ -188,6 +188,14 @@ fn size(line: &LogLine) -> usize {
 #[derive(Clone)]
 struct NodeOf(String, Option<String>);
 
+/// The node in whose span an event was logged.
+pub(super) fn node_of<S>(event: &Event<'_>, context: &Context<'_, S>) -> Option<String>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+{
+    context.event_scope(event)?.find_map(|span| Some(span.extensions().get::<NodeOf>()?.0.clone()))
+}
+
 impl<S> Layer<S> for Lines
 where
     S: Subscriber + for<'a> LookupSpan<'a>,

@@ -40,8 +40,22 @@ pub enum CannotLog {
 /// # Errors
 /// The level is not valid, or logging was already started.
 pub fn init(config: &NodeConfig) -> Result<Recent, CannotLog> {
+    init_writing(config, LevelFilter::TRACE)
+}
+
+/// The same, but only warnings and errors are written. Clients can ask for the other lines.
+///
+/// # Errors
+/// Those of [`init`].
+pub fn init_quiet(config: &NodeConfig) -> Result<Recent, CannotLog> {
+    init_writing(config, LevelFilter::WARN)
+}
+
+fn init_writing(config: &NodeConfig, written: LevelFilter) -> Result<Recent, CannotLog> {
     let recent = Recent::default();
-    subscriber(config, recent.clone(), io::stderr)?.try_init().map_err(|_| CannotLog::Twice)?;
+    subscriber(config, recent.clone(), (io::stderr, written))?
+        .try_init()
+        .map_err(|_| CannotLog::Twice)?;
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let words = panic_words(panic.payload());
@@ -71,7 +85,7 @@ fn quiet_libraries(level: &str) -> String {
 fn subscriber<W, M>(
     config: &NodeConfig,
     recent: Recent,
-    writer: M,
+    (writer, written): (M, LevelFilter),
 ) -> Result<impl tracing::Subscriber + Send + Sync + use<W, M>, CannotLog>
 where
     W: io::Write,
@@ -96,8 +110,8 @@ where
             .with_writer(writer)
             .boxed(),
     };
-    // Only written lines are kept.
-    let lines = lines.and_then(recent.lines().clone());
+    // Only lines of `LOG_LEVEL` are kept.
+    let lines = lines.with_filter(written).and_then(recent.lines().clone());
     Ok(tracing_subscriber::registry()
         .with(recent.with_filter(kept))
         .with(lines.with_filter(filter)))
@@ -131,7 +145,7 @@ mod tests {
             let out = Arc::clone(&out);
             move || Sink(Arc::clone(&out))
         };
-        let subscriber = subscriber(&config, recent.clone(), writer).unwrap();
+        let subscriber = subscriber(&config, recent.clone(), (writer, LevelFilter::TRACE)).unwrap();
         tracing::subscriber::with_default(subscriber, events);
         let text = String::from_utf8(out.lock().clone()).unwrap();
         (text, recent)
@@ -223,6 +237,21 @@ mod tests {
         assert_eq!(recent.list().len(), 1, "a burst drives out no warning of ours");
         let (text, _) = logged(&[("LOG_LEVEL", "info,openraft=error")], burst);
         assert_eq!(text.lines().count(), 61, "{text}");
+    }
+
+    #[test]
+    fn each_node_of_a_process_has_its_own_warnings() {
+        let recent = Recent::default();
+        let [a, b] = ["a", "b"].map(|node| recent.of_node(node));
+        let config = crate::app::dev::lock_node(0, &[], std::path::Path::new(""));
+        let subscriber = subscriber(&config, recent, (io::sink, LevelFilter::WARN)).unwrap();
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::error_span!("node", id = %"a").in_scope(|| tracing::warn!("slow disk"));
+            tracing::warn!(node = "a", "slow engine");
+            tracing::warn!("few files");
+        });
+        assert_eq!((a.list().len(), b.list().len()), (3, 1));
+        assert!(b.list()[0].ends_with("few files"));
     }
 
     #[tokio::test]

@@ -26,7 +26,7 @@ pub use labels::{
     TurnedAway,
 };
 pub use lines::{Lines, LogFilter};
-pub use logging::{ADMIN, CannotLog, init};
+pub use logging::{ADMIN, CannotLog, init, init_quiet};
 pub use metrics::Metrics;
 pub use readiness::Readiness;
 pub use recent::Recent;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dsync_core::config::LogFormat;
 use dsync_core::doctor::Explanation;
+use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{Event, Level, Subscriber};
@@ -14,10 +15,11 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::Context;
+use tracing_subscriber::registry::LookupSpan;
 
 use super::escape::escape;
 use super::event_text::{EventText, shortened};
-use super::lines::Lines;
+use super::lines::{Lines, node_of};
 
 /// Maximum number of warnings.
 const KEPT: usize = 50;
@@ -47,9 +49,19 @@ pub struct Recent {
     series: Arc<Mutex<Vec<Series>>>,
     mistakes: Arc<Mutex<Vec<Explanation>>>,
     lines: Lines,
+    /// Those of each node, if the process has several.
+    nodes: Arc<Mutex<VecMap<String, Self>>>,
 }
 
 impl Recent {
+    /// Those of one of several nodes in this process, from now on. It also gets the warnings that belong to no node.
+    #[must_use]
+    pub fn of_node(&self, node: &str) -> Self {
+        let own = Self { lines: self.lines.clone(), ..Self::default() };
+        self.nodes.lock().insert(node.to_owned(), own.clone());
+        own
+    }
+
     /// The warnings, oldest first, one line each.
     pub fn list(&self) -> Vec<String> {
         self.warnings.lock().iter().cloned().collect()
@@ -101,8 +113,8 @@ impl Recent {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Recent {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recent {
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         if *event.metadata().level() > Level::WARN {
             return;
         }
@@ -121,8 +133,17 @@ impl<S: Subscriber> Layer<S> for Recent {
             write!(line, " {name}={value}").unwrap_or_default();
         }
         let safe = |text: &str| shortened(escape(text, LogFormat::Text), LONGEST);
-        self.count(&words.message, safe(line.get(head..).unwrap_or_default()));
-        self.push(safe(&line));
+        // The code that watches the engine has no span, but adds its node as a field.
+        let named =
+            words.fields.iter().find(|(name, _)| *name == "node").map(|(_, node)| node.clone());
+        let nodes = self.nodes.lock();
+        let node = node_of(event, &context).or(named).filter(|node| nodes.contains_key(node));
+        let concerned =
+            nodes.iter().filter(|(name, _)| node.as_ref().is_none_or(|node| node == *name));
+        for one in concerned.map(|(_, one)| one).chain([self]) {
+            one.count(&words.message, safe(line.get(head..).unwrap_or_default()));
+            one.push(safe(&line));
+        }
     }
 }
 

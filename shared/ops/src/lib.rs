@@ -12,6 +12,8 @@
 //!   the program does not compile;
 //! - `none`: it does not exist there.
 //!
+//! The table also has the [`policy`] of each verb.
+//!
 //! `CONTRIBUTING.md` walks through a new verb.
 
 #![expect(clippy::missing_errors_doc, reason = "an `Error` carries its own message and hint")]
@@ -34,6 +36,7 @@ pub mod node;
 mod operation;
 pub mod parameters;
 pub mod parse;
+pub mod policy;
 pub mod queue;
 pub mod raft;
 pub mod view;

@@ -50,6 +50,21 @@ pub struct Table {
     pub columns: Vec<&'static str>,
     /// One row per record.
     pub rows: Vec<Vec<Cell>>,
+    /// What differs for people; `-o plain` has every column and word.
+    pub for_people: Vec<(&'static str, Look)>,
+}
+
+/// How a column is shown to people.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Look {
+    /// It is left out if the terminal is too narrow, in the order in which they were named.
+    Spare,
+    /// It is left out if it has only dashes or zeros.
+    IfAny,
+    /// It has another heading.
+    Headed(&'static str),
+    /// The first word of each pair is shown as the second.
+    Worded(&'static [(&'static str, &'static str)]),
 }
 
 /// A value in a table.
@@ -148,7 +163,7 @@ pub fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
 impl Table {
     /// A table without rows yet.
     pub fn new(columns: &[&'static str]) -> Self {
-        Self { columns: columns.to_vec(), rows: Vec::new() }
+        Self { columns: columns.to_vec(), ..Self::default() }
     }
 
     /// A row for each document. Columns are written as `kubectl -o custom-columns` has them, a heading and the
@@ -163,7 +178,15 @@ impl Table {
         Self {
             rows: documents.into_iter().map(row).collect(),
             columns: columns.clone().map(|(heading, _)| heading).collect(),
+            for_people: Vec::new(),
         }
+    }
+
+    /// Gives a look to columns, whose headings are separated by commas.
+    #[must_use]
+    pub fn look(mut self, headings: &'static str, look: Look) -> Self {
+        self.for_people.extend(headings.split(',').map(|heading| (heading, look)));
+        self
     }
 
     /// Puts these cells under a heading, from the first row on.
@@ -224,6 +247,17 @@ impl View {
     pub fn columns(self, columns: &'static str) -> Self {
         let table = Table::of(self.document.records(), columns);
         self.table(table)
+    }
+
+    /// Gives a look to columns of its tables: see [`Table::look`].
+    #[must_use]
+    pub fn look(mut self, headings: &'static str, look: Look) -> Self {
+        for section in &mut self.sections {
+            if let Section::Table(table) = section {
+                *table = std::mem::take(table).look(headings, look);
+            }
+        }
+        self
     }
 
     /// Adds the first row of a table as a line per column.

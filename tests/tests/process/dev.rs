@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
+use dsync_tests::process::local::wait_until;
 use dsync_tests::process::ports::Ports;
 use dsync_tests::process::{binaries, dsctl, web};
 use rustix::process::{Pid, Signal, kill_process};
@@ -158,4 +159,25 @@ fn a_port_in_use_is_named_with_the_way_out() {
     let log = fs::read_to_string(temporary.path().join("log")).unwrap();
     assert!(log.contains(&first) && log.contains("dsd dev --ports"), "{log}");
     assert_eq!(left(temporary.path()), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn it_is_quiet_has_each_node_once_and_stops_one_that_is_removed() {
+    let temporary = TempDir::new().unwrap();
+    let (_claimed, ports, first) = ports();
+    let (_running, _) = start(&ports, temporary.path(), &[]);
+    let log = || fs::read_to_string(temporary.path().join("log")).unwrap();
+    let ask = async |line: &str| {
+        let words: Vec<_> = line.split(' ').chain(["--timeout", "60s"]).collect();
+        dsctl::run(&first, &words).await.expect(0).stdout.clone()
+    };
+    assert!(!log().contains(" INFO "), "{}", log());
+    assert!(ask("events").await.contains("node-started"));
+    assert_eq!(ask("cluster topology -o name").await.lines().count(), 9);
+    ask("cluster remove node-lock-3").await;
+    let third = format!("127.0.0.1:{}", ports.split([' ', ',']).nth(2).unwrap());
+    let is_gone = async || std::net::TcpStream::connect(&third).is_err().then_some(());
+    wait_until("the node to stop", is_gone).await;
+    assert!(log().contains("node-lock-3 was removed"), "{}", log());
+    ask("lock acquire a").await;
 }

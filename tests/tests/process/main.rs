@@ -61,6 +61,8 @@ mod restart;
 mod restore;
 mod run;
 mod secrets;
+mod shell_doubts;
+mod shell_ends;
 mod shell_inner;
 mod shell_matrix;
 mod shell_owners;

@@ -11,7 +11,6 @@ const READERS: [&str; 2] = ["shared/core/src/released_texts", "shared/core/src/r
 /// The exceptions: the number of such lines, and what they read.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("cli/src/access/ca.rs", 2, "the head of an HTTP response"),
-    ("cli/src/app.rs", 1, "errors of clap"),
     ("cli/src/doctor/docker.rs", 2, "the output of docker"),
     ("cli/src/doctor/host.rs", 1, "a file in /proc"),
     ("cli/src/output_snapshots.rs", 1, "it is a test"),

@@ -158,7 +158,13 @@ fn remember(args: &Init, access: Option<Access>, ctx: &Ctx) -> Result<String> {
             context.locks = None;
         }
         context.access = access;
-        contexts.current = Some(name.clone());
+        if let Some(before) =
+            contexts.current.replace(name.clone()).filter(|before| *before != name)
+        {
+            ctx.out.note(&format!(
+                "context {name} is in use from now on; `dsctl context use {before}` goes back"
+            ));
+        }
         Ok(())
     })?;
     Ok(name)

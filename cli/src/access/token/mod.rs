@@ -47,6 +47,9 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             ctx.out.note(&note);
         }
         Verb::List { file } => {
+            if let Some(file) = file.as_ref().filter(|file| !file.exists()) {
+                ctx.out.note(&format!("there is no file {}", file.display()));
+            }
             let list = match file {
                 Some(file) => listed(&file)?,
                 None => cluster::list(ctx).await?,

@@ -1,6 +1,7 @@
 //! Acquires locks: sends the request, waits for the decision, and withdraws what is not wanted any
 //! more.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting};
@@ -14,8 +15,9 @@ use dsync_ops::Reason;
 use dsync_ops::lock::Holders;
 use dsync_ops::lock::refusal::id_reused;
 use dsync_ops::lock::repetition;
+use dsync_ops::lock::service::find;
 
-use crate::ctx::Ctx;
+use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
 use crate::output::progress;
@@ -28,6 +30,9 @@ pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum time for a release after a signal.
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The clock of the cluster may be a little behind.
+const AFTER_PAUSE: Duration = Duration::from_millis(100);
+
 /// What a command wants.
 #[derive(Debug, Clone)]
 pub(crate) struct AcquireOptions {
@@ -36,6 +41,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) id: u128,
     /// Nobody can repeat the request, so nothing may remain of it after a failure.
     pub(crate) once: bool,
+    /// If others hold the lock, the command is skipped without a word.
+    pub(crate) skips: bool,
 }
 
 /// The grants.
@@ -55,11 +62,46 @@ pub(crate) async fn take(
     options: &AcquireOptions,
     signals: &mut Signals,
 ) -> Result<Acquired> {
+    let first = attempt(ctx, options, signals).await;
+    // A chosen id would get the same answer again.
+    let is_skipped = first.as_ref().is_err_and(|failure| failure.busy)
+        && options.skips
+        && ctx.settings.request_id != Some(options.id);
+    if is_skipped && let Some(pause) = pause_of(ctx, &options.ask).await {
+        tokio::select! {
+            signal = signals.next_ending() => return Err(interrupted(signal)),
+            () = tokio::time::sleep(pause + AFTER_PAUSE) => ctx.renew_time(),
+        }
+        ctx.extend(options.ask.wait);
+        return attempt(ctx, &AcquireOptions { id: random_id(), ..options.clone() }, signals).await;
+    }
+    first
+}
+
+/// How long the locks are not granted after a loss, if nobody holds them. Without a second try, all would skip their turn.
+async fn pause_of(ctx: &Ctx, ask: &AcquireRequest) -> Option<Duration> {
+    let mut longest = None;
+    for want in &ask.wants {
+        let Some(lock) = find(ctx, &want.lock).await.ok()? else { continue };
+        if !lock.holders.is_empty() {
+            return None;
+        }
+        longest = longest.max(lock.delay.map(|delay| delay.remaining_ms));
+    }
+    longest.map(Duration::from_millis)
+}
+
+async fn attempt(ctx: &Ctx, options: &AcquireOptions, signals: &mut Signals) -> Result<Acquired> {
+    let waiting = RefCell::new(None);
     let waiter = CommandWaiter::new(ctx);
     let mut wait = Wait::new(RequestKey::Detached(options.id), waiter.limits(options.ask.waiting));
     let result = tokio::select! {
-        held = acquire(ctx, options, &waiter, &mut wait) => held,
-        signal = signals.next_ending() => Err(interrupted(signal)),
+        held = acquire(ctx, options, &waiter, &mut wait, &waiting) => held,
+        signal = signals.next_ending() => {
+            let mut failure = interrupted(signal);
+            failure.fault.message.extend(waiting.take().map(|text| format!(" while {text}")));
+            Err(failure)
+        }
     };
     // One that came at the same time as the grant.
     let result = match (result, signals.next_ending().now_or_never()) {
@@ -122,6 +164,7 @@ async fn acquire(
     options: &AcquireOptions,
     waiter: &CommandWaiter<'_>,
     wait: &mut Wait,
+    waiting: &RefCell<Option<String>>,
 ) -> Result<Acquired> {
     let (ask, what) = (&options.ask, options.ask.what());
     let repeated = ctx.settings.request_id == Some(options.id);
@@ -131,15 +174,12 @@ async fn acquire(
     if let (true, Ok(grants)) = (repeated, &pending.grants) {
         repetition::check(ctx, ask, grants).await?;
     }
-    let spinner = pending.grants.err().map(|waiting| {
-        let text = waiting_text(&what, &waiting);
-        ctx.out.detail(&text);
-        progress::spinner(&ctx.out, text)
-    });
-    let end = drive(waiter, wait).await;
-    if let Some(spinner) = spinner {
-        spinner.finish_and_clear();
-    }
+    let text = pending.grants.err().map(|waiting| waiting_text(&what, &waiting));
+    waiting.replace(text.clone());
+    let end = match text {
+        Some(text) => progress::waiting(&ctx.out, text, options.skips, drive(waiter, wait)).await,
+        None => drive(waiter, wait).await,
+    };
     let end = end.map_err(|mut failure| {
         if wait.is_confirming() {
             // An earlier run may depend on the grant, so it is not released.

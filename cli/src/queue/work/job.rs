@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dsync::queue::intake::Place;
 use dsync::queue::{Delivered, JobGuard, QueueError, StopReason};
+use dsync_core::Code;
 use dsync_core::queue::RESULT_MAX;
 use dsync_core::schedule::{SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
 use rustix::process::Signal;
@@ -58,8 +59,8 @@ pub(super) enum Ended {
     GivenBack,
     /// No node confirmed that the job is settled.
     Unsettled,
-    /// The command could not be started, and the job was returned to the queue.
-    CannotStart(Failure),
+    /// The worker can do no job, and has returned this one to the queue.
+    Unfit(Failure),
 }
 
 /// How a command ended.
@@ -101,10 +102,7 @@ pub(super) async fn work_on(
         Err(_) if ctx.net().boot_time() >= job.deadline() => {
             return tell(ctx, &job.delivered(), Ok(Ended::Lost));
         }
-        Err(failure) => {
-            give_back(ctx, job).await;
-            return Ended::CannotStart(failure);
-        }
+        Err(failure) => return unfit(ctx, job, failure).await,
     };
     let (tail, printed) = (RefCell::new(Tail::default()), RefCell::new(Vec::new()));
     let mut hurried = stage.clone();
@@ -125,6 +123,11 @@ pub(super) async fn work_on(
     };
     let verdict = match end {
         Ok(End::Itself(status)) if status.success() => Verdict::Done,
+        // The command shares that pipe, and every other would fail in the same way.
+        Ok(End::Itself(_)) if !args.result && ctx.out.reader_gone() => {
+            let failure = Failure::new(Code::Internal, "nobody reads stdout any more");
+            return unfit(ctx, job, failure).await;
+        }
         Ok(End::Itself(status)) => Verdict::Failed(failed(in_words(status))),
         Ok(End::Stopped(StopReason::LeaseLost)) => return tell(ctx, &delivered, Ok(Ended::Lost)),
         Ok(End::Stopped(StopReason::Cancelled)) => Verdict::Cancelled,
@@ -132,7 +135,7 @@ pub(super) async fn work_on(
             Verdict::TooSlow(failed(limit.to_string()))
         }
         Ok(End::GivenBack) => return give_back(ctx, job).await,
-        Err(failure) => Verdict::Failed(failure.fault.message),
+        Err(failure) => return unfit(ctx, job, failure).await,
     };
     if matches!(verdict, Verdict::Done) {
         place.done();
@@ -160,6 +163,12 @@ async fn beside<T>(watching: impl Future<Output = T>, talking: impl Future) -> T
         }
         futures::future::Either::Right((_, watching)) => watching.await,
     }
+}
+
+/// A fault of the worker is not charged to the job.
+async fn unfit(ctx: &Ctx, job: JobGuard, failure: Failure) -> Ended {
+    give_back(ctx, job).await;
+    Ended::Unfit(failure)
 }
 
 /// Returns a job to the queue. The worker is about to end, and does not wait for the whole lease.
@@ -269,25 +278,35 @@ async fn watch_over(
 ) -> Result<End> {
     let give_back = stage.wait_for(|stage| *stage == Stage::GiveBack);
     let ended = tokio::select! {
-        status = child.wait() => return status.map(End::Itself),
+        status = child.wait() => End::Itself(status?),
         () = job.lost() => End::Stopped(job.stop_reason().unwrap_or(StopReason::LeaseLost)),
         _ = give_back => End::GivenBack,
     };
+    let is_lost = || {
+        ctx.net().boot_time() >= job.deadline() || job.stop_reason() == Some(StopReason::LeaseLost)
+    };
     let grace = match ended {
+        End::Itself(status) => {
+            if child.was_stopped(status) {
+                child.end_rest(args.grace, is_lost).await;
+            }
+            return Ok(ended);
+        }
         // The lease is not renewed any more: the command must be gone, and the job settled, before
         // it ends.
         End::Stopped(_) => {
             let left = job.deadline().saturating_sub(ctx.net().boot_time());
             args.grace.min(left.saturating_sub(SHORT_GRACE).max(SHORT_GRACE))
         }
-        End::GivenBack | End::Itself(_) => args.grace,
+        End::GivenBack => args.grace,
     };
+    let asked = tokio::time::Instant::now();
     child.signal(Signal::TERM);
     if tokio::time::timeout(grace, child.wait()).await.is_err() {
         child.kill();
         child.wait().await?;
     }
-    child.kill_rest();
+    child.end_rest(grace.saturating_sub(asked.elapsed()), is_lost).await;
     Ok(ended)
 }
 

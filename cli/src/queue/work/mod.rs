@@ -19,14 +19,15 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::connect;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::signals::{Signals, exit_of};
+use crate::{connect, doubts};
 
 use self::args::Work;
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
+use dsync_ops::policy::Unknown;
 use dsync_ops::queue::service::{details, find, if_supported};
 use job::{Ended, work_on};
 
@@ -113,6 +114,9 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         // What the commands print would be neither kept nor shown.
         let why = "--result needs the latest format: finish the upgrade of the queue nodes first";
         return Err(Failure::new(Code::Incompatible, why).hint("see `dsctl cluster upgrade`"));
+    }
+    for queue in &args.queues {
+        doubts::remark(ctx, queue, Unknown::Remark).await;
     }
     let mut worker = Worker {
         args: &args,
@@ -313,7 +317,7 @@ impl Worker<'_> {
             Ended::Lost => tally.lost += 1,
             Ended::GivenBack => tally.given_back += 1,
             Ended::Unsettled => tally.unsettled += 1,
-            Ended::CannotStart(failure) => {
+            Ended::Unfit(failure) => {
                 tally.given_back += 1;
                 self.stop(failure);
             }

@@ -123,7 +123,7 @@ macro_rules! endpoints {
     (@derived $verb:ty) => { Some(Endpoint::derived::<$verb>()) };
     (@own $verb:ty) => { Some(<$verb as OwnEndpoint>::endpoint()) };
     (@none $verb:ty) => { None };
-    ($noun:ident: $($verb:ident $cli:ident $http:ident;)*) => {
+    ($noun:ident: $($verb:ident $cli:ident $http:ident $effect:ident $unknown:ident;)*) => {
         vec![$(endpoints!(@$http dsync_ops::$noun::$verb)),*]
     };
 }

@@ -60,7 +60,14 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
         return (lines, vec![problem]);
     }
     let bytes = utf8(bytes);
-    for (index, raw) in bytes.split(|b| *b == b'\n').enumerate() {
+    // Old editors of the Mac end lines with CR alone.
+    let end = if bytes.trim_ascii_end().contains(&b'\n') || !bytes.trim_ascii_end().contains(&b'\r')
+    {
+        b'\n'
+    } else {
+        b'\r'
+    };
+    for (index, raw) in bytes.trim_ascii_end().split(|b| *b == end).enumerate() {
         let number = index + 1;
         let here = place(name, number);
         match prepare_line(raw) {

@@ -173,7 +173,8 @@ impl Admission<'_> {
         let (count, mut advice) = (voters.len(), Vec::new());
         if count.is_multiple_of(2) {
             advice.push(format!(
-                "{count} voters tolerate no more failures than {}: add or remove one",
+                "with {count} voters, {} can fail, just as with {}: add or remove one",
+                (count / 2).saturating_sub(1),
                 count - 1
             ));
         }

@@ -14,7 +14,7 @@ use crate::parse::Version;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Method, Operation, Parameters, Result, Route, Verdict, parse};
 
-/// Delete keys, one by one
+/// Delete keys for good, one by one
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cache del user/17 user/18")]
 pub struct Del {

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::{found, request};
-use crate::view::View;
+use crate::view::{Look, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
 
 /// Make a key forget the fencing tokens that it has seen
@@ -44,6 +44,9 @@ impl Answer for CacheFence {
     const KIND: &'static str = "CacheFence";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("KEY:key,RESULT:result").named("key")
+        View::from(self.document())
+            .columns("KEY:key,RESULT:result")
+            .look("RESULT", Look::Worded(&[("none", "there was no fence")]))
+            .named("key")
     }
 }

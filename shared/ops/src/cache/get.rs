@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::service::{check_count, request};
 use crate::documents::text_or_base64;
-use crate::view::{Cell, Severity, Table, View};
+use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{
     Answer, Backend, Error, Long, Operation, Parameters, Reason, Result, Route, Served, human,
     parse,
@@ -20,7 +20,7 @@ use crate::{
 /// Maximum size of the values in one answer of a node: as JSON, some bytes become six.
 const TOGETHER_MAX: usize = 8 << 20;
 
-/// Read a key
+/// Read a key; with -o plain, print only its value
 ///
 /// The value is current, whichever node is asked. With -o plain it is printed byte for byte; in
 /// JSON it is `value`, or `value_base64` if it is not UTF-8. `state` tells where the node got
@@ -180,6 +180,14 @@ impl CacheValue {
     }
 }
 
+const SOURCES: &[(&str, &str)] = &[
+    ("shared", "own copy"),
+    ("exclusive", "own copy"),
+    ("modified", "own copy"),
+    ("fetched", "home node"),
+    ("memory", "store"),
+];
+
 impl Answer for CacheValue {
     const KIND: &'static str = "CacheValue";
 
@@ -188,7 +196,10 @@ impl Answer for CacheValue {
         let columns = "KEY:key,VALUE,VERSION:version,STATE,TTL:ttl_ms,SERVED BY:served_by";
         let table = Table::of(document.records(), columns)
             .fill("VALUE", [Cell::text_or_base64(self.text(), self.value_base64.as_deref())])
-            .fill("STATE", [self.state_cell()]);
+            .fill("STATE", [self.state_cell()])
+            .look("STATE", Look::Headed("READ FROM"))
+            .look("STATE", Look::Worded(SOURCES))
+            .look("SERVED BY,STATE", Look::Spare);
         View::from(document).table(table).named("key")
     }
 }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::request;
-use crate::view::{Cell, Severity, Table, View, listed};
+use crate::view::{Cell, Look, Severity, Table, View, listed};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Show where a key is: its home node, the directory entry there, and the copy at every node
@@ -147,6 +147,16 @@ impl CacheInspection {
     }
 }
 
+const STATES: &[(&str, &str)] = &[
+    ("S", "shared"),
+    ("E", "exclusive"),
+    ("M", "modified"),
+    ("I", "none"),
+    ("S, expired", "shared, expired"),
+    ("E, expired", "exclusive, expired"),
+    ("M, expired", "modified, expired"),
+];
+
 impl Answer for CacheInspection {
     const KIND: &'static str = "CacheInspection";
 
@@ -158,7 +168,11 @@ impl Answer for CacheInspection {
         let columns = "NODE:node,PART,STATE,VERSION:version,LEASE:lease_ms";
         let table = Table::of(document.each("lines"), columns)
             .fill("PART", self.lines.iter().map(part))
-            .fill("STATE", self.lines.iter().map(CacheLine::state_cell));
+            .fill("STATE", self.lines.iter().map(CacheLine::state_cell))
+            .look("PART", Look::Headed("HOME"))
+            .look("PART", Look::Worded(&[("home", "yes")]))
+            .look("STATE", Look::Headed("COPY"))
+            .look("STATE", Look::Worded(STATES));
         let view = View::from(document).note(self.in_store()).note(self.at_home());
         view.table(table).names(self.home.clone())
     }

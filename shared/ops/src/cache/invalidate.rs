@@ -11,7 +11,7 @@ use super::service::request;
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, parse};
 
-/// Delete all keys with a prefix or a tag
+/// Delete keys for good: all with a prefix or a tag, or the whole cache
 ///
 /// A key that is created meanwhile may remain. Keys are deleted one by one; the command goes
 /// on as long as some are deleted within --timeout.

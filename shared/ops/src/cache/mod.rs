@@ -38,28 +38,28 @@ pub use view::{CacheView, View};
 macro_rules! cache_verbs {
     ($then:ident) => {
         $then! { cache:
-            // verb    dsctl    HTTP
-            Get        own      derived;
-            Set        own      own;
-            Del        derived  derived;
-            DeleteKey  none     own;
-            Incr       derived  derived;
-            Expire     derived  derived;
-            Persist    derived  derived;
-            Touch      derived  derived;
-            Load       none     own;
-            RenewLoad  none     derived;
-            Mget       own      derived;
-            Mset       own      derived;
-            Invalidate own      derived;
-            Inspect    derived  derived;
-            Stats      own      derived;
-            Policy     derived  derived;
-            SetPolicy  derived  derived;
-            ClearFence derived  derived;
-            Keys       own      derived;
-            Lost       derived  derived;
-            View       derived  derived;
+            // verb    dsctl    HTTP     effect    unknown name
+            Get        own      derived  Reads     Fails;
+            Set        own      own      Creates   Free;
+            Del        derived  derived  Destroys  Free;
+            DeleteKey  none     own      Destroys  Free;
+            Incr       derived  derived  Creates   Free;
+            Expire     derived  derived  Changes   Fails;
+            Persist    derived  derived  Changes   Fails;
+            Touch      derived  derived  Changes   Fails;
+            Load       none     own      Creates   Free;
+            RenewLoad  none     derived  Changes   Fails;
+            Mget       own      derived  Reads     Free;
+            Mset       own      derived  Creates   Free;
+            Invalidate own      derived  Destroys  Unnamed;
+            Inspect    derived  derived  Reads     Free;
+            Stats      own      derived  Reads     Unnamed;
+            Policy     derived  derived  Reads     Unnamed;
+            SetPolicy  derived  derived  Changes   Unnamed;
+            ClearFence derived  derived  Changes   Free;
+            Keys       own      derived  Reads     Unnamed;
+            Lost       derived  derived  Reads     Unnamed;
+            View       derived  derived  Reads     Unnamed;
         }
     };
 }

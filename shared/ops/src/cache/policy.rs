@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::service::request;
 use crate::parameters::word_parameters;
 use crate::view::View;
-use crate::{Answer, Backend, Operation, Parameters, Result, Route};
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route};
 
 /// Show how full the cache is, and what it does when it is full
 #[derive(Debug, Args, Parameters)]
@@ -45,7 +45,7 @@ enum Choice {
     Evict,
     /// Refuse writes
     Refuse,
-    /// Refuse writes, and count memory as before format 3
+    /// What an upgraded cache has at first; it cannot be set again
     Legacy,
 }
 
@@ -71,7 +71,16 @@ impl Operation for SetPolicy {
         let policy = match self.policy {
             Choice::Evict => eviction::Policy::Evict,
             Choice::Refuse => eviction::Policy::Refuse,
-            Choice::Legacy => eviction::Policy::Legacy,
+            Choice::Legacy => {
+                let usage = Policy::fetch(backend).await?;
+                if usage.policy == eviction::Policy::Legacy {
+                    return Ok(CacheUsage::of(&usage));
+                }
+                let error = Error::usage(
+                    "legacy is only what an upgraded cache has until it is given a policy",
+                );
+                return Err(error.hint("to keep all keys, choose refuse"));
+            }
         };
         Ok(CacheUsage::of(&request(backend, CacheRequest::SetPolicy(policy), usage).await?.reply))
     }

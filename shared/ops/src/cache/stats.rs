@@ -13,7 +13,7 @@ use super::policy::{CacheUsage, usage};
 use super::service::{no_cache_node, request_at, survey, unreachable};
 use crate::documents::tenths;
 use crate::node::NodeReply;
-use crate::view::{Cell, Severity, Table, View};
+use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
 
 /// Show the statistics of every cache node
@@ -229,7 +229,7 @@ impl Answer for CacheStatsList {
         let document = self.document();
         let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HITS:hits,MISSES:misses,\
                        HIT %:hit_percent,WRITES:writes,EVICTED:evictions,REJECTED:rejections,\
-                       REVOKED:revoked,HOME OF:partitions,DIRTY:dirty,LOST:lost,STORE:store";
+                       REVOKED:revoked,HOME OF:partitions,UNSAVED:dirty,LOST:lost,STORE:store";
         let mut table = Table::of(document.records(), columns)
             .fill("NODE", self.items.iter().map(|one| Cell::text(one.label())))
             .fill("STATE", self.items.iter().map(|one| up_cell(one.reachable)));
@@ -237,6 +237,7 @@ impl Answer for CacheStatsList {
             let columns = "READS/S:reads_per_s,WRITES/S:writes_per_s";
             table = table.beside(Table::of(document.records(), columns));
         }
+        let table = table.look("STORE,HOME OF,REVOKED,REJECTED,MISSES,UNSAVED,WRITES", Look::Spare);
         let view = self.notes.iter().fold(View::from(document).table(table), View::note);
         view.names(self.items.iter().map(NodeStats::label))
     }

@@ -25,17 +25,17 @@ pub use upgrade_progress::ClusterUpgrade;
 macro_rules! cluster_verbs {
     ($then:ident) => {
         $then! { cluster:
-            // verb       dsctl    HTTP
-            Status        derived  derived;
-            Topology      derived  derived;
-            Members       derived  derived;
-            Init          own      derived;
-            Add           own      derived;
-            Remove        own      derived;
-            Accept        derived  derived;
-            Wait          own      none;
-            Upgrade       own      derived;
-            FinishUpgrade none     derived;
+            // verb       dsctl    HTTP     effect    unknown name
+            Status        derived  derived  Reads     Unnamed;
+            Topology      derived  derived  Reads     Unnamed;
+            Members       derived  derived  Reads     Unnamed;
+            Init          own      derived  Creates   Unnamed;
+            Add           own      derived  Changes   Fails;
+            Remove        own      derived  Destroys  Fails;
+            Accept        derived  derived  Changes   Unnamed;
+            Wait          own      none     Reads     Unnamed;
+            Upgrade       own      derived  Changes   Unnamed;
+            FinishUpgrade none     derived  Changes   Unnamed;
         }
     };
 }

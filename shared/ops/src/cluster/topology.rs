@@ -176,7 +176,7 @@ impl Answer for ClusterTopology {
 
     fn view(&self) -> View {
         let document = self.document();
-        let columns = "NODE:node,ROLE:role,ADDRESS:address,PART:part,EXPECTED:expected";
+        let columns = "NODE:node,ROLE:role,ADDRESS:address,IN GROUP:part,EXPECTED:expected";
         let table = Table::of(document.each("nodes"), columns);
         let view = View::from(document).table(table).names(self.labels.clone());
         self.notes.iter().fold(view, View::note)

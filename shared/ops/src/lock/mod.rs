@@ -41,22 +41,22 @@ pub use validate::{LockValidation, Validate};
 macro_rules! lock_verbs {
     ($then:ident) => {
         $then! { lock:
-            // verb      dsctl    HTTP
-            Acquire      own      own;
-            AcquireAll   none     own;
-            Ticket       none     own;
-            Cancel       none     own;
-            Release      own      derived;
-            Renew        derived  derived;
-            Run          own      none;
-            Convert      own      own;
-            List         own      derived;
-            Show         own      derived;
-            Events       none     own;
-            Validate     derived  derived;
-            ForceRelease derived  derived;
-            Deadlocks    derived  derived;
-            RaiseToken   derived  derived;
+            // verb      dsctl    HTTP     effect    unknown name
+            Acquire      own      own      Changes   Free;
+            AcquireAll   none     own      Changes   Free;
+            Ticket       none     own      Reads     Fails;
+            Cancel       none     own      Changes   Fails;
+            Release      own      derived  Changes   Fails;
+            Renew        derived  derived  Changes   Fails;
+            Run          own      none     Changes   Free;
+            Convert      own      own      Changes   Fails;
+            List         own      derived  Reads     Unnamed;
+            Show         own      derived  Reads     Fails;
+            Events       none     own      Reads     Unnamed;
+            Validate     derived  derived  Reads     Fails;
+            ForceRelease derived  derived  Changes   Fails;
+            Deadlocks    derived  derived  Reads     Unnamed;
+            RaiseToken   derived  derived  Changes   Unnamed;
         }
     };
 }

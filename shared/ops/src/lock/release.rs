@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::refusal;
 use super::service::{execute, session};
-use crate::view::View;
+use crate::view::{Look, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, parse};
 
 /// Release a lock
@@ -110,7 +110,8 @@ impl Answer for LockRelease {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("NAME:name,RELEASED:released,TOKEN:token,STILL HELD:remaining")
+            .columns("NAME:name,RELEASED:released,TOKEN:token,LEVELS LEFT:remaining")
+            .look("LEVELS LEFT", Look::IfAny)
             .named("name")
     }
 }

@@ -11,7 +11,7 @@ use super::holders::{Holders, NoteFields};
 use super::service::find;
 use crate::documents::Document;
 use crate::documents::ids::mode;
-use crate::view::{Cell, Table, View};
+use crate::view::{Cell, Look, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Show who holds a lock and who waits for it
@@ -146,7 +146,7 @@ impl Lock {
         };
         let states = self.holders.iter().map(|_| "holds".to_owned());
         let states = states.chain(self.waiters.iter().map(waits));
-        let columns = "NAME,STATE,MODE:mode,OWNER:owner,SESSION:session,TOKEN:token,COUNT:count,\
+        let columns = "NAME,STATE,MODE:mode,OWNER:owner,SESSION:session,TOKEN:token,LEVELS:count,\
                        EXPIRES:expires_in_ms,WAITING:waiting_ms,HELD:held_ms,NOTE:note";
         let rows = document.each("holders").iter().chain(document.each("waiters"));
         let name = Cell::text(&self.name);
@@ -156,7 +156,7 @@ impl Lock {
         if table.rows.is_empty() {
             table.row([name, Cell::text("free")]);
         }
-        table
+        table.look("WAITING,NOTE", Look::IfAny).look("SESSION,LEVELS,HELD,NAME", Look::Spare)
     }
 }
 

@@ -17,11 +17,11 @@ pub use version::{NodeVersion, Version};
 macro_rules! node_verbs {
     ($then:ident) => {
         $then! { node:
-            // verb dsctl    HTTP
-            Info    derived  derived;
-            Ping    own      none;
-            Config  derived  derived;
-            Version derived  derived;
+            // verb dsctl    HTTP     effect    unknown name
+            Info    derived  derived  Reads     Fails;
+            Ping    own      none     Reads     Fails;
+            Config  derived  derived  Reads     Fails;
+            Version derived  derived  Reads     Fails;
         }
     };
 }

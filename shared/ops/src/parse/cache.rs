@@ -4,16 +4,21 @@ use std::time::Duration;
 
 use dsync::cache::LongKey as Key;
 
-use super::{duration, with_hint};
+use super::{any_duration, with_hint};
+
+const TTL_MAX: Duration = Duration::from_millis(dsync_core::cache::op::TTL_MAX_MS);
 
 /// A key of the cache.
 pub fn key(text: &str) -> Result<Key, String> {
     Key::parse("key", text).map_err(with_hint)
 }
 
-/// A time to live of a key: 1 ms or longer.
+/// A time to live of a key: 1 ms to ten years.
 pub fn ttl_of_key(text: &str) -> Result<Duration, String> {
-    let ttl = duration(text)?;
+    let ttl = any_duration(text)?;
+    if ttl > TTL_MAX {
+        return Err(format!("{text:?} is longer than ten years, the maximum"));
+    }
     if ttl.is_zero() {
         return Err(format!(
             "{text:?} is not a time to live; write 10m; a key without one does not expire"

@@ -92,10 +92,10 @@ pub fn wait(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// `K/N` permits.
+/// `K/N` permits, or `N` for one of so many.
 pub fn permits(text: &str) -> Result<Mode, String> {
     let bad = || format!("{text:?} is not K/N with 1 <= K <= N; write 2/5 to take 2 of 5 permits");
-    let (take, of) = text.split_once('/').ok_or_else(bad)?;
+    let (take, of) = text.split_once('/').unwrap_or(("1", text));
     let take: u32 = take.trim().parse().map_err(|_| bad())?;
     let of: u32 = of.trim().parse().map_err(|_| bad())?;
     if take == 0 || take > of { Err(bad()) } else { Ok(Mode::Permits { take, of }) }
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn permits_are_some_of_all() {
         assert_eq!(permits("2/5"), Ok(Mode::Permits { take: 2, of: 5 }));
-        for bad in ["", "2", "0/5", "6/5", "a/b", "2/", "-1/2"] {
+        for bad in ["", "0", "0/5", "6/5", "a/b", "2/", "-1/2"] {
             assert!(permits(bad).is_err(), "{bad}");
         }
     }

@@ -12,6 +12,9 @@ use super::{ZERO, any_duration, duration, ttl};
 /// Maximum length of an error message or a reason.
 const TEXT_MAX: usize = 8 * 1024;
 
+/// September 2001. A smaller number is a year, a date or a time of day; only 0 means "at once".
+const SECONDS_MIN: u64 = 1_000_000_000;
+
 /// A delay or a pause: at most 30 days.
 pub fn delay(text: &str) -> Result<Duration, String> {
     match duration(text)? {
@@ -125,6 +128,11 @@ pub fn time(text: &str) -> Result<Time, String> {
     };
     let (whole, ms) = without_fraction(text.trim()).ok_or_else(bad)?;
     let seconds = whole.trim_start_matches('@').parse().ok();
+    if seconds.is_some_and(|seconds| (1..SECONDS_MIN).contains(&seconds)) {
+        return Err(format!(
+            "{text:?} as seconds since 1970 is decades ago; write a date as 2026-11-25T18:30:00Z"
+        ));
+    }
     let seconds = seconds.or_else(|| u64::try_from(rfc3339(&whole)?).ok()).ok_or_else(bad)?;
     Ok(Time(Duration::from_secs(seconds).saturating_add(Duration::from_millis(ms))))
 }
@@ -167,7 +175,11 @@ fn rfc3339(text: &str) -> Option<i64> {
 fn zoned(text: &str) -> Option<(&str, i64)> {
     let (time, offset) = text.split_at_checked(text.rfind(['+', '-'])?)?;
     let sign = if offset.starts_with('-') { -1 } else { 1 };
-    let (hours, minutes) = offset.get(1..)?.split_once(':')?;
+    let digits = offset.get(1..)?;
+    // `date +%z` writes no colon.
+    let (hours, minutes) = digits
+        .split_once(':')
+        .or_else(|| digits.split_at_checked(2).filter(|_| digits.len() == 4))?;
     Some((time, sign * (number(hours, 23)? * 3_600 + number(minutes, 59)? * 60)))
 }
 
@@ -202,6 +214,8 @@ mod tests {
             ("2026-11-25T18:30:00Z", 1_795_631_400),
             ("2026-11-25T19:30:00+01:00", 1_795_631_400),
             ("2026-11-25 13:00:00.000-05:30", 1_795_631_400),
+            ("2026-11-25T19:30:00+0100", 1_795_631_400),
+            ("0", 0),
             ("1795631400", 1_795_631_400),
             ("@1795631400", 1_795_631_400),
         ] {
@@ -214,6 +228,8 @@ mod tests {
             "",
             "1.",
             "now",
+            "20270101",
+            "1830",
             "2026-11-25",
             "2026-11-25T18:30:00",
             "2026-02-29T00:00:00Z",

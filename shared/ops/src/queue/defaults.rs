@@ -127,8 +127,6 @@ impl NewDefaults {
             adjust(backend, &self.queue, change, (&Limits::default(), now)).await?;
             let found = details(backend, &self.queue).await.map_err(Error::done)?;
             settings = found.and_then(|found| found.settings).unwrap_or_default();
-        } else if found.is_none() {
-            backend.note(&format!("there is no queue {}", self.queue));
         }
         let created = changes && found.is_none();
         Ok(QueueDefaults {

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::execute;
-use crate::view::View;
+use crate::view::{Look, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, parse};
 
 /// The fencing token of a push.
@@ -79,6 +79,9 @@ impl Answer for QueueFence {
 
     fn view(&self) -> View {
         let columns = "QUEUE:queue,FENCE:fence_name,RESULT:result";
-        View::from(self.document()).columns(columns).named("queue")
+        View::from(self.document())
+            .columns(columns)
+            .look("RESULT", Look::Worded(&[("none", "there was no fence")]))
+            .named("queue")
     }
 }

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::{QueryReply, query};
-use super::stats::{Counts, RateFields, Rates, state_cell, with_rates};
-use crate::view::{Table, View};
+use super::stats::{Counts, PAUSED, RateFields, Rates, state_cell, with_rates};
+use crate::view::{Look, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route};
 
 /// Queues in one request, if the caller wants all.
@@ -107,7 +107,9 @@ impl Answer for QueueList {
                        OLDEST:oldest_ms,BYTES:bytes,STATE";
         let states = self.items.iter().map(|one| state_cell(one.counts.paused.as_deref()));
         let table = Table::of(document.records(), columns).fill("STATE", states);
-        let table = with_rates(table, &document, self.has_rates);
+        let table = with_rates(table, &document, self.has_rates)
+            .look("STATE", Look::Worded(PAUSED))
+            .look("BYTES", Look::Spare);
         View::from(document).table(table).named("queue")
     }
 }

@@ -48,37 +48,37 @@ pub use stats::{Counts, Queue, QueueStats, Rate, Rates, Show, Stats, state_cell}
 macro_rules! queue_verbs {
     ($then:ident) => {
         $then! { queue:
-            // verb   dsctl    HTTP
-            Push      own      own;
-            PushBatch none     derived;
-            Pop       own      own;
-            Ack       derived  derived;
-            Nack      derived  derived;
-            Reject    derived  derived;
-            Release   derived  derived;
-            Extend    derived  derived;
-            Progress  derived  derived;
-            Job       own      none;
-            Work      own      none;
-            List      derived  derived;
-            Stats     own      derived;
-            Show      derived  derived;
-            Peek      derived  derived;
-            Search    none     derived;
-            Create    derived  derived;
-            Defaults  derived  derived;
-            Pause     derived  derived;
-            Resume    derived  derived;
-            Purge     derived  derived;
-            Delete    derived  derived;
-            Limit     derived  derived;
-            Cron      own      none;
-            ClearFence derived derived;
-            Dlq       own      none;
-            Export    own      none;
-            Import    own      none;
-            Audit     derived  derived;
-            Ring      derived  derived;
+            // verb   dsctl    HTTP     effect    unknown name
+            Push      own      own      Creates   New;
+            PushBatch none     derived  Creates   New;
+            Pop       own      own      Changes   Fails;
+            Ack       derived  derived  Changes   Fails;
+            Nack      derived  derived  Changes   Fails;
+            Reject    derived  derived  Changes   Fails;
+            Release   derived  derived  Changes   Fails;
+            Extend    derived  derived  Changes   Fails;
+            Progress  derived  derived  Changes   Fails;
+            Job       own      none     Reads     Unnamed;
+            Work      own      none     Changes   Remark;
+            List      derived  derived  Reads     Unnamed;
+            Stats     own      derived  Reads     Fails;
+            Show      derived  derived  Reads     Fails;
+            Peek      derived  derived  Reads     Fails;
+            Search    none     derived  Reads     Fails;
+            Create    derived  derived  Creates   New;
+            Defaults  derived  derived  Creates   Remark;
+            Pause     derived  derived  Creates   Remark;
+            Resume    derived  derived  Changes   Remark;
+            Purge     derived  derived  Destroys  Fails;
+            Delete    derived  derived  Destroys  Fails;
+            Limit     derived  derived  Creates   Remark;
+            Cron      own      none     Reads     Unnamed;
+            ClearFence derived derived  Changes   Remark;
+            Dlq       own      none     Reads     Unnamed;
+            Export    own      none     Reads     Fails;
+            Import    own      none     Creates   New;
+            Audit     derived  derived  Reads     Fails;
+            Ring      derived  derived  Reads     Unnamed;
         }
     };
 }

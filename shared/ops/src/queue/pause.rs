@@ -6,7 +6,7 @@ use dsync_core::queue::Command;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{execute, find};
+use super::service::execute;
 use crate::view::View;
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
 
@@ -50,9 +50,6 @@ impl Operation for Resume {
     type Answer = QueuePause;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueuePause> {
-        if find(backend, &self.queue).await?.is_none() {
-            backend.note(&format!("there is no queue {}", self.queue));
-        }
         execute(backend, &self.queue, Command::Resume).await?.set()?;
         Ok(QueuePause { queue: self.queue.into(), paused: false, reason: None })
     }

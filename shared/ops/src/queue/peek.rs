@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use super::job::{Payload, headers};
 use super::service::{get, if_supported, query};
 use crate::parameters::word_parameters;
-use crate::view::{Cell, Table, View};
+use crate::view::{Cell, Look, Table, View};
 use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
 
 /// Jobs in one request, if the caller wants more than one page.
@@ -373,7 +373,18 @@ impl Answer for QueueJobViewList {
         } else {
             table
         };
-        View::from(document).table(table).named("id")
+        let time = match self.items.first().map(|job| &job.facts) {
+            Some(job) if job.expires_in_ms.is_some() => "LEASE LEFT",
+            Some(job) if job.died_ms_ago.is_some() => "DEAD FOR",
+            Some(_) | None => "DUE IN",
+        };
+        let table = table.look("TIME", Look::IfAny).look("TIME", Look::Headed(time));
+        let spare = if has_receipts {
+            "ID,STATE,BYTES,PRIORITY,AGE,LEASED FOR"
+        } else {
+            "BYTES,STATE,PRIORITY"
+        };
+        View::from(document).table(table.look(spare, Look::Spare)).named("id")
     }
 }
 

@@ -10,7 +10,7 @@ use super::service::{execute, find, no_queue};
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
 
-/// Remove all jobs except the dead letters
+/// Remove all jobs of a queue for good, except the dead letters
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue purge mails --confirm mails")]
 pub struct Purge {
@@ -27,7 +27,7 @@ impl Operation for Purge {
     }
 }
 
-/// Remove a queue with its jobs, dead letters, schedules, settings and counters
+/// Remove a queue for good, with its jobs, dead letters, schedules, settings and counters
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue delete mails --confirm mails")]
 pub struct Delete {

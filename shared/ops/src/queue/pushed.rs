@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::jobs::QueueJobStatus;
 use crate::documents::ids::hex_id;
-use crate::view::View;
+use crate::view::{Look, View};
 use crate::{Answer, Error, Reason, Verdict, batch};
 
 /// What is kept of a job while it is sent, to explain its outcome.
@@ -154,7 +154,7 @@ impl Answer for QueuePush {
     const KIND: &'static str = "QueuePush";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).named("id")
+        View::from(self.document()).columns(COLUMNS).look("STATE", Look::IfAny).named("id")
     }
 
     fn verdict(&self) -> Verdict {
@@ -221,7 +221,7 @@ impl Answer for QueuePushList {
     const ITEM_KIND: Option<&'static str> = Some(QueuePush::KIND);
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).named("id")
+        View::from(self.document()).columns(COLUMNS).look("STATE", Look::IfAny).named("id")
     }
 
     fn batch_error(&self) -> Option<Error> {

@@ -224,7 +224,7 @@ mod tests {
             (r#"{"payload":"a","priority":1.5}"#, "priority: 1.5"),
             (r#"{"payload":"a","delay_ms":-5}"#, "delay_ms"),
             (r#"{"payload":"a","delay_ms":99999999999999}"#, "ten years"),
-            (r#"{"payload":"a","delay":"1s","at":5}"#, "use one"),
+            (r#"{"payload":"a","delay":"1s","at":0}"#, "use one"),
             (r#"{"payload":"a","at":1795631400500}"#, "ten years"),
             (r#"{"payload":"a","id":"a b"}"#, "space"),
             (r#"{"payload":"a","headers":{"":"x"}}"#, "header name"),

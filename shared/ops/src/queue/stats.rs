@@ -12,7 +12,7 @@ use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
 use super::service::{QueryReply, details, get, if_supported};
 use crate::documents::{Document, tenths};
-use crate::view::{Cell, Severity, Table, View};
+use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Count the jobs of a queue
@@ -143,6 +143,10 @@ pub fn state_cell(paused: Option<&str>) -> Cell {
     }
 }
 
+/// The reasons of a pause that was given none.
+pub(super) const PAUSED: &[(&str, &str)] =
+    &[("paused: paused by dsctl", "paused"), ("paused: paused", "paused")];
+
 /// A queue with its counts, limits and totals.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueStats {
@@ -185,7 +189,8 @@ impl Answer for QueueStats {
                        OLDEST:oldest_ms,STATE,OWNER:owner,STORE:store";
         let table = Table::of(document.records(), columns)
             .fill("STATE", [state_cell(self.counts.paused.as_deref())]);
-        let table = with_rates(table, &document, self.rate.is_some());
+        let table =
+            with_rates(table, &document, self.rate.is_some()).look("STATE", Look::Worded(PAUSED));
         View::from(document).table(table).named("queue")
     }
 }

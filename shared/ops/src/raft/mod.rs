@@ -27,14 +27,14 @@ pub use status::{RaftDetails, Status};
 macro_rules! raft_verbs {
     ($then:ident) => {
         $then! { raft:
-            // verb  dsctl    HTTP
-            Leader   derived  derived;
-            Peers    derived  derived;
-            Status   derived  derived;
-            Probe    own      derived;
-            Transfer derived  derived;
-            Replace  derived  derived;
-            Snapshot own      none;
+            // verb  dsctl    HTTP     effect    unknown name
+            Leader   derived  derived  Reads     Unnamed;
+            Peers    derived  derived  Reads     Unnamed;
+            Status   derived  derived  Reads     Fails;
+            Probe    own      derived  Changes   Unnamed;
+            Transfer derived  derived  Changes   Fails;
+            Replace  derived  derived  Changes   Fails;
+            Snapshot own      none     Reads     Unnamed;
         }
     };
 }

@@ -12,7 +12,7 @@ use super::group::{self, Group};
 use super::role::RoleArg;
 use super::verdict;
 use crate::node::NodeReply;
-use crate::view::{Cell, Severity, Table, View};
+use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, Verdict, human};
 
 /// Show the voters and learners of the Raft groups, including unreachable ones
@@ -233,7 +233,8 @@ impl Answer for RaftPeers {
                        COMMITTED:committed,APPLIED:applied,LAG:lag,LAST CONTACT,ROLE:role";
         let table = Table::of(document.records(), columns)
             .fill("STATE", self.items.iter().map(RaftPeer::state_cell))
-            .fill("LAST CONTACT", self.items.iter().map(|one| Cell::text(one.last_heard())));
+            .fill("LAST CONTACT", self.items.iter().map(|one| Cell::text(one.last_heard())))
+            .look("COMMITTED,APPLIED,ADDRESS", Look::Spare);
         self.notes.iter().fold(View::from(document).table(table), View::note).named("node")
     }
 

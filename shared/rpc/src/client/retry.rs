@@ -426,7 +426,7 @@ fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> Fault {
     let all_wrong = !failures.is_empty() && failures.iter().all(|f| f.class.is_wrong());
     if !all_wrong {
         return Fault::unavailable(text)
-            .hint("is a dsd running there? `dsctl cluster status` shows which nodes answer");
+            .hint("is a dsd running there? `dsctl doctor` looks for the cause");
     }
     if any(Class::WrongCluster) {
         return Fault::new(Code::WrongCluster, text).hint("check the endpoints");

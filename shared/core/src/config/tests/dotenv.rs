@@ -80,6 +80,11 @@ fn a_line_that_cannot_be_read_is_not_shown() {
 }
 
 #[test]
+fn lines_may_end_with_cr_alone() {
+    assert_eq!(lines(b"# a node\rA=1\rB=2\r"), lines(b"# a node\nA=1\nB=2\n"));
+}
+
+#[test]
 fn every_line_is_looked_at() {
     let text = b"\xef\xbb\xbfA=1\r\n\r\n  # no\r\nB\xff=2\r\nC=3\nD='\nE=5";
     let (good, bad) = lines(text);

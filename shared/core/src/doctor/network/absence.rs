@@ -63,9 +63,11 @@ pub(super) fn anybody(observed: &Observations) -> Option<Check> {
             "check the network of this machine: it has no route to the nodes (ip route get)"
                 .to_owned()
         }
-        (None, _) => "start the nodes, or give the address of a running one: \
+        (None, _) => {
+            "start the nodes (to try dsync: dsd dev), or give the address of a running one: \
                       dsctl -e HOST:PORT doctor cluster health"
-            .to_owned(),
+                .to_owned()
+        }
         (Some((_, fix)), [] | [_]) => fix.clone(),
         // Include other containers too: Redis was stopped together with the nodes.
         (Some(_), [..]) => {

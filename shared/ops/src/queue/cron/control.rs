@@ -53,7 +53,7 @@ verb! {
 }
 
 verb! {
-    /// Remove a schedule; its jobs stay
+    /// Remove a schedule for good; its jobs stay
     #[command(before_help = "Example:\n  dsctl queue cron delete reports nightly")]
     Delete, "/v1/queue/cron-delete/{name}", "/v1/queue/cron/delete/{name}"
 }

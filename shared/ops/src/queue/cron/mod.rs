@@ -22,13 +22,13 @@ use crate::{Backend, Call, Error, Result, Served};
 macro_rules! cron_verbs {
     ($then:ident) => {
         $then! { cron:
-            // verb dsctl    HTTP
-            Add     own      derived;
-            List    derived  derived;
-            Pause   derived  derived;
-            Resume  derived  derived;
-            Run     derived  derived;
-            Delete  derived  derived;
+            // verb dsctl    HTTP     effect    unknown name
+            Add     own      derived  Creates   New;
+            List    derived  derived  Reads     Remark;
+            Pause   derived  derived  Changes   Fails;
+            Resume  derived  derived  Changes   Fails;
+            Run     derived  derived  Changes   Fails;
+            Delete  derived  derived  Destroys  Remark;
         }
     };
 }

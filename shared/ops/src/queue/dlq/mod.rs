@@ -15,12 +15,12 @@ pub use show::Show;
 macro_rules! dlq_verbs {
     ($then:ident) => {
         $then! { dlq:
-            // verb dsctl    HTTP
-            List    derived  derived;
-            Show    derived  derived;
-            Errors  none     derived;
-            Redrive derived  derived;
-            Purge   derived  derived;
+            // verb dsctl    HTTP     effect    unknown name
+            List    derived  derived  Reads     Fails;
+            Show    derived  derived  Reads     Fails;
+            Errors  none     derived  Reads     Fails;
+            Redrive derived  derived  Changes   Fails;
+            Purge   derived  derived  Destroys  Fails;
         }
     };
 }

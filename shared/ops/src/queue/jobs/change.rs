@@ -14,7 +14,7 @@ use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, parse};
 use dsync_core::name::Name;
 
-/// Cancel a job
+/// Cancel a job: it is removed for good
 ///
 /// A ready or delayed job is removed. The consumer of a leased one is told when it next extends
 /// the lease or reports progress.

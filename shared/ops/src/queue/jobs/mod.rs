@@ -32,13 +32,13 @@ struct NamedJob {
 macro_rules! job_verbs {
     ($then:ident) => {
         $then! { jobs:
-            // verb      dsctl    HTTP
-            Show         derived  derived;
-            Wait         own      own;
-            Cancel       derived  derived;
-            Run          derived  derived;
-            Reschedule   derived  derived;
-            ForceRelease derived  derived;
+            // verb      dsctl    HTTP     effect    unknown name
+            Show         derived  derived  Reads     Fails;
+            Wait         own      own      Reads     Fails;
+            Cancel       derived  derived  Destroys  Fails;
+            Run          derived  derived  Changes   Fails;
+            Reschedule   derived  derived  Changes   Fails;
+            ForceRelease derived  derived  Changes   Fails;
         }
     };
 }

@@ -1,0 +1,70 @@
+//! Reads a command line without judging it: which command it names, and which words are flags.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+
+/// A command line, as far as it names a command.
+#[derive(Debug)]
+pub(crate) struct Words<'a> {
+    /// The names of the subcommands.
+    pub(crate) path: Vec<&'a str>,
+    /// The last of them, or the program.
+    pub(crate) command: &'a Command,
+    /// The flags that the command knows, each with the word after it if that is its value.
+    pub(crate) flags: Vec<(&'a Arg, &'a OsString, Option<&'a OsString>)>,
+    /// The other words before `--`.
+    pub(crate) others: Vec<&'a OsString>,
+    /// The words after it.
+    pub(crate) rest: Option<&'a [OsString]>,
+}
+
+impl<'a> Words<'a> {
+    pub(crate) fn of(root: &'a Command, raw: &'a [OsString]) -> Self {
+        let mut words = Self {
+            path: Vec::new(),
+            command: root,
+            flags: Vec::new(),
+            others: Vec::new(),
+            rest: None,
+        };
+        let mut left = raw.get(1..).unwrap_or_default().iter();
+        while let Some(word) = left.next() {
+            let text = word.to_string_lossy();
+            let mut known = words.command.get_arguments().chain(root.get_arguments());
+            if text == "--" {
+                words.rest = Some(left.as_slice());
+                break;
+            } else if let Some(flag) = known.find(|arg| is_named(arg, &text)) {
+                let has_next = flag.get_action().takes_values() && !text.contains('=');
+                words.flags.push((flag, word, has_next.then(|| left.next()).flatten()));
+            } else if let Some(sub) =
+                words.command.find_subcommand(word).filter(|_| words.others.is_empty())
+            {
+                words.path.push(sub.get_name());
+                words.command = sub;
+            } else {
+                words.others.push(word);
+            }
+        }
+        words
+    }
+
+    /// As it is typed.
+    pub(crate) fn name(&self) -> String {
+        [&["dsctl"], self.path.as_slice()].concat().join(" ")
+    }
+}
+
+fn is_named(arg: &Arg, word: &str) -> bool {
+    match word.strip_prefix("--") {
+        Some(long) => arg.get_long().is_some_and(|name| long.split('=').next() == Some(name)),
+        None => arg.get_short().is_some_and(|short| word == format!("-{short}")),
+    }
+}
+
+/// What the help calls the value of an argument.
+pub(crate) fn value_name(arg: &Arg) -> String {
+    let named = arg.get_value_names().and_then(|names| names.first());
+    named.map_or_else(|| arg.get_id().as_str().to_uppercase(), ToString::to_string)
+}

@@ -1,0 +1,37 @@
+//! "Did you mean".
+
+/// The name that a slip of one key, or in a longer name of two, makes this one.
+pub(crate) fn nearest<'a>(
+    typed: &str,
+    names: impl IntoIterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let most = match typed.chars().count() {
+        ..=2 => 0,
+        3..=7 => 1,
+        _ => 2,
+    };
+    // Shards, builds and regions are numbered or lettered on purpose.
+    let letters = |name: &str| {
+        let lettered =
+            name.rsplit_once(|c: char| !c.is_alphanumeric()).filter(|(_, last)| last.len() <= 2);
+        lettered.map_or(name, |(stem, _)| stem).replace(|c: char| c.is_ascii_digit(), "")
+    };
+    let others = names.into_iter().filter(|name| letters(name) != letters(typed));
+    let distances = others
+        .map(|name| (strsim::osa_distance(&typed.to_lowercase(), &name.to_lowercase()), name));
+    distances.filter(|(distance, _)| *distance <= most).min().map(|(_, name)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slip_is_near_and_another_word_or_number_is_not() {
+        let names = ["mails", "del", "shard-1", "invoices"];
+        let found = ["mials", "Mails", "invocie", "invocies_", "decr", "shard-b", "mails"]
+            .map(|typed| nearest(typed, names));
+        assert_eq!(found, [Some("mails"), Some("mails"), None, Some("invoices"), None, None, None]);
+        assert_eq!(nearest("orders-us", ["orders-eu"]), None);
+    }
+}

@@ -1,0 +1,132 @@
+//! Nobody gets a lock or a job while the work of the last holder goes on, and nobody frees that of another.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+
+use super::shell_doubts::Shell;
+
+/// It ignores INT and HUP, and needs a while after TERM.
+const WORKER: &str = "trap '' INT HUP; trap 'sleep 0.5; echo worker >> log; exit' TERM; touch began
+while :; do sleep 0.1; done";
+
+/// Starts a command with a worker, and signals it when that runs. Job control leaves INT to background jobs.
+fn stopped(command: &str, stop: &str) -> String {
+    format!(
+        "set -m; rm -f began log; {command} & run=$!
+        until [ -e began ]; do sleep 0.05; done; {stop}; wait $run; echo next >> log; cat log"
+    )
+}
+
+#[tokio::test]
+async fn whichever_signal_ends_a_command_its_workers_end_before_the_release() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("worker"), WORKER).unwrap();
+    for (job, stop) in [
+        ("sh worker & wait", "kill -INT $run"),
+        ("sh worker & wait", "kill -HUP $run"),
+        ("timeout 60 sh worker; true", "kill -TERM $run"),
+        ("setsid sh worker & wait", "kill -QUIT $run"),
+        ("echo $$ > pid; sh worker & wait", "kill -KILL $(cat pid)"),
+        ("trap \"exit 143\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+        ("trap \"exit 139\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+    ] {
+        let command = format!("dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1");
+        let run = shell.run(&stopped(&command, stop)).await;
+        assert_eq!(run.stdout, "worker\nnext\n", "{job}; {stop}: {run}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_that_has_reloaded_ends_by_itself_and_leaves_its_daemon() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("worker"), WORKER).unwrap();
+    let job = "trap \"touch go\" HUP; setsid sh worker & echo $! > pid; until [ -e go ]; do sleep 0.05; done; true";
+    let text =
+        stopped(&format!("dsctl lock run l -- sh -c '{job}' >/dev/null 2>&1"), "kill -HUP $run");
+    assert_eq!(shell.run(&format!("{text}; kill -9 $(cat pid)")).await.expect(0).stdout, "next\n");
+}
+
+#[tokio::test]
+async fn the_workers_of_a_job_end_before_it_goes_back() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("worker"), WORKER).unwrap();
+    shell.run("dsctl queue push q x").await.expect(0);
+    let work = "dsctl queue work q --max-jobs 1 --grace 30s --stop-timeout 0";
+    let command =
+        format!("{work} -- sh -c 'echo $$ > pid; setsid sh worker & wait' >/dev/null 2>&1");
+    for stop in ["kill $run", "kill -KILL $(cat pid)"] {
+        let run = shell.run(&stopped(&command, stop)).await;
+        assert_eq!(run.stdout, "worker\nnext\n", "{stop}: {run}");
+    }
+}
+
+#[tokio::test]
+async fn a_closed_pipe_ends_the_worker_and_costs_no_job_an_attempt() {
+    let shell = Shell::start();
+    let text = "seq 20 | dsctl queue push q --lines --max-attempts 1 >/dev/null
+        dsctl queue work q --drain -- sh -c 'cat; echo; until [ -e gone ]; do sleep 0.05; done' |
+            { head -1; exec <&-; touch gone; }
+        echo ${PIPESTATUS[0]}; dsctl queue stats q -o plain | cut -f 2-5";
+    assert_eq!(shell.run(text).await.stdout, "1\n70\n19\t0\t0\t0\n");
+}
+
+#[tokio::test]
+async fn a_job_that_was_refused_does_not_free_the_lock_of_another() {
+    let shell = Shell::start();
+    let job = "trap 'dsctl lock release deploy >/dev/null; echo $1 $?' EXIT
+        timeout 60 dsctl lock acquire deploy --ttl 5m >/dev/null || exit
+        touch held; until [ -e go ]; do sleep 0.05; done";
+    fs::write(shell.folder().join("job"), job).unwrap();
+    // In one process group, and each in its own.
+    for control in ["+m", "-m"] {
+        let text = format!(
+            "set {control}; rm -f held go; sh job first & until [ -e held ]; do sleep 0.05; done
+            sh job second; touch go; wait"
+        );
+        let run = shell.run(&text).await;
+        assert_eq!(run.stdout, "second 77\nfirst 0\n", "{run}");
+        assert!(run.stderr.contains("another script, which still runs"), "{run}");
+    }
+}
+
+#[tokio::test]
+async fn a_later_step_and_a_subshell_may_release_and_the_lock_of_a_program_needs_its_owner() {
+    let shell = Shell::start();
+    let text = "release() { \"$@\" >/dev/null; echo $?; }
+        sh -c 'dsctl lock acquire a; true' >/dev/null; release setsid -w sh -c 'dsctl lock release a; exit $?'
+        (dsctl lock acquire a; true) >/dev/null; release timeout 60 dsctl lock release a
+        sh -c 'dsctl lock acquire a; true' >/dev/null; (setsid sh -c 'dsctl lock release a >/dev/null; echo $? > code' &)
+        until [ -s code ]; do sleep 0.05; done; cat code
+        curl -sX POST \"$DSCTL_ENDPOINTS/v1/lock/acquire/a?owner=ci&ttl=5m\" >/dev/null
+        release env DSCTL_OWNER=ci dsctl lock release a; release dsctl lock release a --owner ci";
+    assert_eq!(shell.run(text).await.stdout, "0\n0\n0\n77\n0\n");
+}
+
+#[tokio::test]
+async fn a_script_releases_what_its_running_subshell_has_acquired() {
+    let text = "(dsctl lock acquire a >/dev/null; touch held; until [ -e go ]; do sleep 0.05; done) &
+        until [ -e held ]; do sleep 0.05; done; dsctl lock release a >/dev/null; echo $?; touch go; wait";
+    assert_eq!(Shell::start().run(text).await.stdout, "0\n");
+}
+
+#[tokio::test]
+async fn a_wait_says_for_whom_and_ends_at_its_limit_also_with_again() {
+    let shell = Shell::start();
+    let text = "dsctl lock acquire m --owner ann --ttl 5m >/dev/null
+        dsctl lock run m --again --wait 0.2 -- true 2>/dev/null; echo $?
+        dsctl lock run m -- true 2> said & until grep -q waiting said; do sleep 0.05; done
+        kill $!; wait; cat said";
+    let waiting = "waiting for m, held by ann (position 1)";
+    let interrupted = "error: interrupted by signal 15; the request was abandoned while";
+    assert_eq!(shell.run(text).await.stdout, format!("75\n{waiting}\n{interrupted} {waiting}\n"));
+}
+
+#[tokio::test]
+async fn no_turn_is_skipped_in_the_pause_after_a_loss() {
+    let shell = Shell::start();
+    let text = "token=$(dsctl lock acquire l -o token); dsctl lock run l -n -E 0 -- echo held
+        dsctl lock force-release l --token $token --reason gone >/dev/null
+        dsctl lock run l -n -E 0 -- echo free";
+    assert_eq!(shell.run(text).await.expect(0).stdout, "free\n");
+}
