@@ -22,8 +22,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::transfer_slots::{TransferSlot, TransferSlots};
 use super::chunks::Chunks;
+use super::encode::{self, Encode};
 use super::engine::{Core, ProposeError};
-use super::machine::Encode;
 use super::replica::{Piece, restore_id};
 use crate::telemetry::wall_ms;
 
@@ -253,7 +253,7 @@ async fn take(
     // Encoding a large state takes long, so it must block neither the state nor the runtime. The
     // slot stays taken until that ends, even if the client has gone.
     let encoded =
-        engine.run_blocking(move || whole(&header, state).map(|whole| (slot, whole))).await;
+        engine.run_blocking(move || whole(&header, &state).map(|whole| (slot, whole))).await;
     encoded.map_err(|error| failed(&error))?
 }
 
@@ -262,10 +262,10 @@ fn failed(error: &std::io::Error) -> Fault {
 }
 
 /// Adds the header and the checksum to a state.
-pub(super) fn whole(header: &Header, state: Encode) -> Result<Vec<u8>, Fault> {
+pub(super) fn whole(header: &Header, state: &Encode) -> Result<Vec<u8>, Fault> {
     let no_header = || Fault::new(Code::Internal, "backup: cannot write the header");
     let header = header.write().ok_or_else(no_header)?;
-    let mut whole = state(header).map_err(|error| failed(&error))?;
+    let mut whole = encode::append(state, header).map_err(|error| failed(&error))?;
     let checksum = xxh3_64(&whole);
     whole.extend(checksum.to_le_bytes());
     Ok(whole)
@@ -317,7 +317,7 @@ mod tests {
 
     fn sample() -> Vec<u8> {
         let header = Header { format: FORMAT, role: Role::Lock, index: 9, t_ms: 5 };
-        whole(&header, Box::new(|bytes| Ok([&bytes[..], b"state"].concat()))).unwrap()
+        whole(&header, &encode::encode_later(*b"state")).unwrap()
     }
 
     /// As it arrives, in pieces of that size.

@@ -1,4 +1,4 @@
-//! Limits the size of the log in bytes: openraft only counts entries, and a thousand entries may
+//! Decides by bytes when a snapshot is taken and the log is shortened: openraft only counts entries, and a thousand entries may
 //! have a megabyte or a gigabyte.
 //!
 //! The log may always be as large as the latest snapshot. Otherwise a large state would be written
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::engine::Core;
 use super::options::EngineOptions;
+use super::problems::ProblemKind;
 
 /// Interval of the checks.
 const EVERY: Duration = Duration::from_millis(250);
@@ -19,6 +20,8 @@ const EVERY: Duration = Duration::from_millis(250);
 const PART_OF_DISK: u64 = 10;
 /// Interval of snapshots on an almost full disk: the state may have become smaller.
 const EVERY_IF_SHORT: Duration = Duration::from_secs(10);
+/// A snapshot that is due by the number of entries is at most this many times as large as they are.
+const SNAPSHOT_PER_LOG: u64 = 4;
 
 /// What to do about a log that is too large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +62,23 @@ fn spare(
     (bytes > kept && upto > purged).then_some(upto)
 }
 
+/// Whether a snapshot is worth its writes although the log is within its limit: it shortens the
+/// next start. The entries count as equally large. A state that has shrunk is cheaper to write than
+/// its last snapshot was.
+fn is_due(
+    (bytes, snapshot_bytes): (usize, usize),
+    state_bytes: impl FnOnce() -> usize,
+    options: EngineOptions,
+    (purged, snapshot, applied): (u64, u64, u64),
+) -> bool {
+    let wide = |size| u64::try_from(size).unwrap_or(u64::MAX);
+    let (new, all) = (applied.saturating_sub(snapshot), applied.saturating_sub(purged));
+    let new_bytes = wide(bytes).saturating_mul(new) / all.max(1);
+    options.kept_bytes.is_some()
+        && new >= options.snapshot_every
+        && new_bytes >= wide(snapshot_bytes.min(state_bytes())) / SNAPSHOT_PER_LOG
+}
+
 /// Watches the memory size of an engine's log and its free disk space until `stop`.
 pub async fn keep_short(engine: Core, options: EngineOptions, stop: CancellationToken) {
     let watching = async {
@@ -72,11 +92,11 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let limit = options.log_bytes.min(engine.part_of_disk(PART_OF_DISK));
             let (short, sizes) = (engine.is_short(), (log.memory_bytes, engine.snapshot_bytes()));
             let spare = spare(sizes, options, (places.0, snapshot)).map(Step::Purge);
-            if log.memory_bytes <= limit && !short && spare.is_none() {
-                continue;
-            }
+            let is_postponed = !short && engine.active_problems().has(ProblemKind::Room);
+            let due = is_postponed || is_due(sizes, || engine.state_bytes(), options, places);
+            let usual = spare.or_else(|| (due && !engine.retry_at()).then_some(Step::Snapshot));
             let limit = limit.max(sizes.1);
-            let step = decide(log.memory_bytes, limit, places).or(spare).or_else(|| {
+            let step = decide(log.memory_bytes, limit, places).or(usual).or_else(|| {
                 let due = short && shortened.elapsed() >= EVERY_IF_SHORT;
                 (short && snapshot > places.0)
                     .then_some(Step::Purge(snapshot))
@@ -86,7 +106,7 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             if short && step == Step::Snapshot {
                 shortened = Instant::now();
             }
-            tracing::debug!(bytes = log.memory_bytes, ?step, "the log is long: taking a snapshot");
+            tracing::debug!(bytes = log.memory_bytes, ?step, "shortening the log");
             let trigger = engine.raft().trigger();
             let done = match step {
                 Step::Snapshot => trigger.snapshot().await,
@@ -119,6 +139,16 @@ mod tests {
         assert_eq!([of((50, 900)), of((51, 900))], [None, Some(190)]);
         assert_eq!(spare((99, 5), options, (190, 200)), None, "these are kept in any case");
         assert_eq!(spare((99, 5), EngineOptions::default(), (0, 200)), None);
+    }
+
+    #[test]
+    fn a_large_state_is_not_written_again_for_a_few_small_entries() {
+        let options = EngineOptions { snapshot_every: 100, ..EngineOptions::of_node() };
+        let of = |sizes, applied| is_due(sizes, || usize::MAX, options, (0, 100, applied));
+        assert_eq!([of((2_000, 0), 199), of((2_000, 0), 200)], [false, true]);
+        assert_eq!([of((2_000, 4_000), 200), of((2_000, 4_004), 200)], [true, false]);
+        assert!(!of((200_000, 1 << 30), 20_000));
+        assert!(is_due((2_000, 1 << 30), || 10, options, (0, 100, 200)), "the state has shrunk");
     }
 
     #[test]

@@ -22,18 +22,19 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
+use super::encode;
 use super::hashes::Hashes;
 use super::problems::ProblemKind;
 use super::replica::{self, Replica, Response, Step};
-use super::snapshot::{Snapshot, SnapshotStore};
-use super::snapshot_maintenance::SnapshotMaintenance;
+use super::snapshot::{Snapshot, SnapshotData, SnapshotStore, Stored};
+use super::snapshot_maintenance::{Frozen, SnapshotMaintenance};
 use super::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
 
 mod contract;
 mod origin;
 
 pub(super) use self::contract::{AnyMachine, AnyState};
-pub use self::contract::{Count, Encode, Machine, Read, encode_later};
+pub use self::contract::{Count, Machine, Read};
 
 /// Information about the applied entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,15 +154,11 @@ impl Shared {
         self.applied.borrow().format.max(formed_at(&self.cluster))
     }
 
-    /// Creates a snapshot of the applied entries. Calls `frozen` when nobody waits for it any more.
-    fn encode(&self, frozen: fn()) -> io::Result<Snapshot> {
-        let (applied, state) = {
-            let machine = self.machine.lock();
-            (self.applied.borrow().clone(), machine.frozen())
-        };
-        frozen();
+    fn freeze(&self) -> Frozen {
+        let machine = self.machine.lock();
+        let applied = self.applied.borrow().clone();
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership };
-        Ok(Snapshot { meta, data: state(Vec::new())? })
+        Frozen { meta, state: machine.frozen(), estimate: machine.weight() }
     }
 
     fn apply(&self, entry: Entry) -> io::Result<()> {
@@ -229,15 +226,15 @@ fn formed_at(cluster: &watch::Receiver<Option<ClusterId>>) -> Format {
 
 /// What openraft needs.
 impl Shared {
-    /// Encodes the state and stores it as the latest snapshot; if there is no space, returns an
-    /// empty one.
-    fn take_snapshot(&self, frozen: fn()) -> io::Result<Snapshot> {
-        let snapshot = self.encode(frozen)?;
-        if self.snapshots.keep(&snapshot)? {
-            return Ok(snapshot);
-        }
+    /// Stores the state as the latest snapshot, if there is space. Calls `frozen` when nobody waits
+    /// for it any more.
+    fn take_snapshot(&self, frozen: fn()) -> io::Result<SnapshotOf> {
+        let state = self.freeze();
+        frozen();
         // openraft ignores a snapshot that covers nothing, and keeps the log.
-        Ok(Snapshot { meta: SnapshotMeta::default(), data: Vec::new() })
+        let meta = if self.snapshots.keep(&state)? { state.meta } else { SnapshotMeta::default() };
+        // It asks for the bytes when it has to send them.
+        Ok(SnapshotOf { meta, snapshot: SnapshotData::InMemory(Vec::new()) })
     }
 
     /// Replaces the state by a snapshot. If that cannot be read or restored, nothing has changed.
@@ -263,9 +260,13 @@ impl Shared {
 
     /// The latest snapshot, if there is one. A damaged one is replaced, because the state is in
     /// memory.
-    pub(super) fn current_snapshot(&self) -> io::Result<Option<Snapshot>> {
-        let error = match self.snapshots.store.current() {
-            Ok(current) => return Ok(current),
+    pub(super) fn current_snapshot(&self) -> io::Result<Option<SnapshotOf>> {
+        let on_disk = |file: Stored| SnapshotOf {
+            meta: file.meta.clone(),
+            snapshot: SnapshotData::OnDisk { file: Box::new(file), in_place: self.in_place },
+        };
+        let error = match self.snapshots.store.open_current() {
+            Ok(current) => return Ok(current.map(on_disk)),
             Err(error) => error,
         };
         let active_problems = &self.snapshots.active_problems;
@@ -273,9 +274,14 @@ impl Shared {
             ProblemKind::Snapshot,
             error.explanation().leading_to("its disk returned corrupted data"),
         );
-        let snapshot = self.encode(|| {})?;
-        self.snapshots.keep(&snapshot)?;
-        Ok(Some(snapshot))
+        let frozen = self.freeze();
+        if self.snapshots.keep(&frozen)?
+            && let Ok(Some(file)) = self.snapshots.store.open_current()
+        {
+            return Ok(Some(on_disk(file)));
+        }
+        let snapshot = SnapshotData::InMemory(encode::to_vec(&frozen.state)?);
+        Ok(Some(SnapshotOf { meta: frozen.meta, snapshot }))
     }
 
     /// Records why the machine stops, because openraft only reports this in its own words.
@@ -318,35 +324,29 @@ impl StateMachine {
     }
 }
 
-type SnapshotOf = openraft::alias::SnapshotOf<TypeConfig, Vec<u8>>;
-
-fn to_openraft(snapshot: Snapshot) -> SnapshotOf {
-    SnapshotOf { meta: snapshot.meta, snapshot: snapshot.data }
-}
+pub(super) type SnapshotOf = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
-    type SnapshotData = Vec<u8>;
+    type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
         let machine = Arc::clone(&self.0);
         if machine.in_place {
-            return machine.take_snapshot(|| {}).map(to_openraft);
+            return machine.take_snapshot(|| {});
         }
         let (done, built) = oneshot::channel();
         let builder = std::thread::Builder::new().name("raft-snapshot".to_owned());
         let started = builder.spawn(move || drop(done.send(machine.take_snapshot(lower_priority))));
         match started {
-            Ok(_) => built.await.map_err(io::Error::other)?.map(to_openraft),
+            Ok(_) => built.await.map_err(io::Error::other)?,
             // This process may have no more threads, but it has those that wait for such work.
-            Err(_) => {
-                self.run_blocking(|machine| machine.take_snapshot(|| {})).await.map(to_openraft)
-            }
+            Err(_) => self.run_blocking(|machine| machine.take_snapshot(|| {})).await,
         }
     }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Vec<u8>;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -381,16 +381,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
-        let snapshot = Snapshot { meta: meta.clone(), data };
-        let installed = self.run_blocking(|machine| machine.install(snapshot)).await;
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        data: SnapshotData,
+    ) -> io::Result<()> {
+        let meta = meta.clone();
+        let install = |machine: &Shared| machine.install(Snapshot { meta, data: data.whole()? });
+        let installed = self.run_blocking(install).await;
         self.note(installed)
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {
         // This reads a whole file and computes its checksum.
-        let current = self.run_blocking(Shared::current_snapshot).await?;
-        Ok(current.map(to_openraft))
+        self.run_blocking(Shared::current_snapshot).await
     }
 }
 

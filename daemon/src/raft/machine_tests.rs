@@ -7,6 +7,7 @@ use std::thread::{self, ThreadId};
 use bytes::Bytes;
 
 use super::*;
+use crate::raft::Encode;
 use crate::raft::fs::{Fs, FsFile, FsLock, SimFs};
 use crate::raft::replica::{Kind, Piece, encode};
 
@@ -34,10 +35,7 @@ impl Machine for Nothing {
     fn apply(&mut self, _: LogPosition, (): ()) {}
     fn frozen(&self) -> Encode {
         let is_free = self.is_free();
-        Box::new(move |mut bytes| {
-            bytes.extend(is_free().map(u8::from));
-            Ok(bytes)
-        })
+        Box::new(move |to| to.write_all(is_free().map(u8::from).as_slice()))
     }
     fn weight(&self) -> u64 {
         0
@@ -138,7 +136,8 @@ fn the_machine_goes_on_while_a_snapshot_of_it_is_encoded() {
     let shared = over(&SimFs::new());
     let itself = Arc::clone(&shared.machine.lock().machine.shared);
     itself.set(Arc::downgrade(&shared)).unwrap();
-    assert_eq!(any(&shared).take_snapshot(|| {}).unwrap().data.last(), Some(&1));
+    any(&shared).take_snapshot(|| {}).unwrap();
+    assert_eq!(shared.snapshots.store.current().unwrap().unwrap().data.last(), Some(&1));
 }
 
 #[test]
@@ -168,6 +167,21 @@ async fn a_damaged_snapshot_is_made_anew_from_memory() {
     assert_eq!(current.meta, built.meta);
     assert!(shared.snapshots.store.current().unwrap().is_some());
     assert_eq!(shared.snapshots.active_problems.list(), [], "it is mended");
+}
+
+#[tokio::test]
+async fn a_follower_gets_the_state_though_the_file_is_damaged_and_the_disk_full() {
+    let fs = SimFs::new();
+    let shared = over(&fs);
+    let mut machine = StateMachine(shared.clone());
+    machine.build_snapshot().await.unwrap();
+    let whole = shared.snapshots.store.current().unwrap().unwrap().data;
+    fs.flip_bit(&fs.files()[0], 20, 1).unwrap();
+    fs.limit(40);
+    let source = machine.get_current_snapshot().await.unwrap().unwrap().snapshot;
+    let (source, first) = source.piece(0, 1).await.unwrap();
+    let (_, rest) = source.piece(1, 1_000).await.unwrap();
+    assert_eq!([first, rest].concat(), whole);
 }
 
 #[tokio::test]

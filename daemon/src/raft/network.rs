@@ -10,14 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use dsync::PeerConnection;
 use dsync::peer::{self, Destination, RaftCall, RaftReply};
 use dsync_core::tunable_limit::TunableLimit;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;
-use openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
+use openraft::alias::{LogIdOf, VoteOf};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -30,6 +29,8 @@ use tokio::time::{Instant, sleep};
 use self::timeouts::{APPEND_TIMEOUT, PIECE_TIMEOUT, bytes_of, time_to_append, time_to_restore};
 use super::appends::worth_sending;
 use super::contact::Contact;
+use super::machine::SnapshotOf;
+use super::snapshot::SnapshotData;
 use super::transport::Transport;
 use super::types::{
     RaftNode, TypeConfig, Vote, entry_to_peer, log_id_from_peer, log_id_to_peer,
@@ -211,15 +212,17 @@ impl PeerNetwork {
     async fn send_snapshot(
         &mut self,
         vote: VoteOf<TypeConfig>,
-        snapshot: SnapshotOf<TypeConfig, Vec<u8>>,
+        snapshot: SnapshotOf,
     ) -> Result<SnapshotResponse<TypeConfig>, Unreachable<TypeConfig>> {
-        let data = Bytes::from(snapshot.snapshot);
-        let meta = snapshot.meta;
+        let SnapshotOf { meta, snapshot: mut source } = snapshot;
+        let length = source.len();
         let id = self.transport.next_transfer();
         let mut offset = 0;
         loop {
-            let end = data.len().min(offset + SNAPSHOT_PIECE.get());
-            let done = end == data.len();
+            let read = source.piece(offset, SNAPSHOT_PIECE.get()).await;
+            let (rest, data) = read.map_err(|error| unreachable(error.to_string()))?;
+            let end = offset + data.len();
+            let done = end == length;
             let call = RaftCall::Snapshot {
                 vote: vote_to_peer(&vote),
                 id,
@@ -227,12 +230,12 @@ impl PeerNetwork {
                 membership_at: meta.last_membership.log_id().as_ref().map(log_id_to_peer),
                 membership: membership_to_peer(meta.last_membership.membership()),
                 offset: u64::try_from(offset).unwrap_or(u64::MAX),
-                data: data.slice(offset..end),
+                data,
                 done,
             };
             // The last piece is answered only after the state is stored and restored.
             let within =
-                PIECE_TIMEOUT + if done { time_to_restore(data.len()) } else { Duration::ZERO };
+                PIECE_TIMEOUT + if done { time_to_restore(length) } else { Duration::ZERO };
             let reply = self.call(call, within).await?;
             self.transport
                 .note(self.target, |it| if done { it.advanced() } else { it.received(end) });
@@ -243,7 +246,7 @@ impl PeerNetwork {
             if done || theirs > vote {
                 return Ok(SnapshotResponse::new(theirs));
             }
-            offset = end;
+            (source, offset) = (rest, end);
         }
     }
 }
@@ -381,7 +384,7 @@ impl Line {
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerNetwork {
-    type SnapshotData = Vec<u8>;
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
@@ -452,7 +455,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<TypeConfig>,
-        snapshot: SnapshotOf<TypeConfig, Vec<u8>>,
+        snapshot: SnapshotOf,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {

@@ -11,10 +11,11 @@ use dsync_core::raft::LogPosition;
 use openraft::entry::EntryPayload;
 
 use super::backup::whole;
+use super::encode::Encode;
 use super::fs::Fs;
 use super::identity::Owner;
 use super::log;
-use super::machine::{Encode, Machine};
+use super::machine::Machine;
 use super::replica::Replica;
 use super::snapshot::{self, Snapshot};
 use super::types::{Entry, LogId};
@@ -77,7 +78,7 @@ pub fn backup(
     let state = held.replay(&mut machine_of(owner.role).0);
     let (index, t_ms, state) = state.map_err(|error| format!("{at}: {error}"))?;
     let header = Header { format: FORMAT, role: owner.role, index, t_ms };
-    let whole = whole(&header, state).map_err(|fault| fault.to_string())?;
+    let whole = whole(&header, &state).map_err(|fault| fault.to_string())?;
     drop(lock);
     Ok((owner, whole))
 }

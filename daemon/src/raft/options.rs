@@ -30,11 +30,12 @@ static SCRUB_EVERY: TunableLimit =
 /// Options of the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineOptions {
-    /// Number of entries between two snapshots. A tenth as many are kept after a snapshot, for
+    /// Least number of entries between two snapshots, unless they exceed `log_bytes`. A tenth as many are kept after a snapshot, for
     /// followers that are slightly behind.
     pub snapshot_every: u64,
     /// The log may have this size before the entries covered by a snapshot are removed, so that it
-    /// is still there when a follower has received the snapshot; `None`: they are removed at once.
+    /// is still there when a follower has received the snapshot; `None`: they are removed at once,
+    /// and a snapshot is due by the number of entries alone, as a small test needs it.
     pub kept_bytes: Option<usize>,
     /// Maximum size of a command.
     pub command_max: usize,
@@ -94,8 +95,11 @@ pub(super) fn raft_config(timers: &Timers, options: EngineOptions) -> io::Result
         backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         install_snapshot_timeout: 30_000,
         max_payload_entries: options.entries_per_append(),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
-        // `keep_short` removes them, if a size is given.
+        // If a size is given, `keep_short` decides both.
+        snapshot_policy: match options.kept_bytes {
+            Some(_) => SnapshotPolicy::Never,
+            None => SnapshotPolicy::LogsSinceLast(options.snapshot_every),
+        },
         max_in_snapshot_log_to_keep: options.kept_bytes.map_or(options.kept(), |_| u64::MAX),
         replication_lag_threshold: options.snapshot_every.saturating_mul(2),
         broadcast_submitted_on_append: Some(true),

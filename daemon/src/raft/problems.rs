@@ -44,6 +44,10 @@ impl Problems {
         }
     }
 
+    pub(super) fn has(&self, about: ProblemKind) -> bool {
+        self.0.lock().contains_key(&about)
+    }
+
     /// All current problems.
     pub(super) fn list(&self) -> Vec<Problem> {
         let typed = |(kind, what): (&ProblemKind, &Explanation)| match kind {

@@ -18,8 +18,9 @@ use dsync_core::unique_numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};
 
 use super::chunks::Chunks;
+use super::encode::{Encode, write};
 use super::engine::ProposeError;
-use super::machine::{AnyMachine, AnyState, Encode, Machine, Read};
+use super::machine::{AnyMachine, AnyState, Machine, Read};
 use super::types::{Entry, EntryPayload, LogId, Membership};
 
 mod preface;
@@ -112,11 +113,9 @@ struct Restoring {
 
 impl Restoring {
     /// Appends the id, and all pieces as one byte string.
-    fn write(&self, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-        let head = (self.id, self.pieces.len());
-        let mut bytes = postcard::to_extend(&head, bytes).map_err(io::Error::other)?;
-        self.pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
-        Ok(bytes)
+    fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
+        write(&(self.id, self.pieces.len()), to)?;
+        self.pieces.iter().try_for_each(|piece| to.write_all(piece))
     }
 
     fn read(bytes: &[u8]) -> io::Result<(Self, &[u8])> {
@@ -368,22 +367,26 @@ impl Replica {
         let (format, piece_ms, origin) = (self.format, self.piece_ms, self.origin);
         let roster = Arc::clone(&self.roster);
         let (restoring, machine) = (Arc::clone(&self.restoring), self.machine.frozen());
-        Box::new(move |mut bytes| {
-            bytes.extend(preface(format)?);
-            bytes = restoring.write(bytes)?;
+        Box::new(move |to| {
+            to.write_all(&preface(format)?)?;
+            restoring.write(to)?;
             if format > Format::FIRST {
-                bytes = postcard::to_extend(&piece_ms, bytes).map_err(io::Error::other)?;
+                write(&piece_ms, to)?;
             }
             if format >= WITH_ORIGIN {
-                bytes =
-                    postcard::to_extend(&(origin, &*roster), bytes).map_err(io::Error::other)?;
+                write(&(origin, &*roster), to)?;
             }
             if format >= WITH_RECORDS {
-                let appendix = Appendix::of([&*roster]).map_err(io::Error::other)?;
-                bytes = postcard::to_extend(&appendix, bytes).map_err(io::Error::other)?;
+                write(&Appendix::of([&*roster]).map_err(io::Error::other)?, to)?;
             }
-            machine(bytes)
+            machine(to)
         })
+    }
+
+    /// Approximate size of a snapshot in bytes.
+    pub(super) fn weight(&self) -> u64 {
+        let backup = u64::try_from(self.restoring.pieces.len()).unwrap_or(u64::MAX);
+        self.machine.weight().saturating_add(backup)
     }
 
     /// Replaces everything by a snapshot that covers the log up to `last`.

@@ -23,8 +23,9 @@ fn replica(format: Format) -> Box<Replica> {
     replica
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "each is used once")]
 fn bytes_of(state: Encode) -> Vec<u8> {
-    state(Vec::new()).unwrap()
+    crate::raft::encode::to_vec(&state).unwrap()
 }
 
 /// A snapshot as the first version reads it: the pieces of a backup, then the machine's.

@@ -7,7 +7,6 @@ use dsync::peer::{Destination, Membership, RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
-use openraft::alias::SnapshotOf;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, VoteRequest,
 };
@@ -18,8 +17,9 @@ use super::appends::CommitGuard;
 use super::chunks::Chunks;
 use super::engine::Core;
 use super::identity::{Identity, is_same_name};
+use super::machine::SnapshotOf;
 use super::replica::check_format;
-use super::snapshot::Snapshot;
+use super::snapshot::{Snapshot, SnapshotData};
 use super::types::{
     LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, entry_from_peer, log_id_from_peer,
     log_id_to_peer, membership_from_peer, vote_from_peer, vote_to_peer,
@@ -343,7 +343,7 @@ async fn install(
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, Fault> {
     let Snapshot { meta, data } = engine.receive(snapshot).await.map_err(internal)?;
-    let snapshot = SnapshotOf::<TypeConfig, Vec<u8>> { meta, snapshot: data };
+    let snapshot = SnapshotOf { meta, snapshot: SnapshotData::InMemory(data) };
     let installed = engine.raft().install_full_snapshot(vote, snapshot).await;
     engine.drop_received();
     installed.map_err(internal)

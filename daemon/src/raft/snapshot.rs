@@ -24,18 +24,25 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::fs::{Fs, FsFile, read_all};
+use super::encode::{Each, Encode};
+use super::fs::{Fs, FsFile};
 use super::types::{
     LogId, SnapshotMeta, StoredMembership, Unusable, log_id_from_peer, log_id_to_peer,
     membership_from_peer, membership_to_peer,
 };
+
+mod data;
+mod stored;
+
+pub(super) use self::data::SnapshotData;
+pub(super) use self::stored::Stored;
 
 const MAGIC: &[u8; 8] = b"DSYNCSNP";
 pub(super) const FORMAT: u8 = 1;
 /// Size of magic, format and header length.
 const FIXED: usize = 13;
 const CHECKSUM: usize = 8;
-/// Size of a single write.
+/// Size of a single write or read.
 const PIECE: usize = 1 << 20;
 /// Bytes after which what was written is flushed: the log, on the same disk, waits for all that is not.
 const SYNC_EVERY: u64 = 4 << 20;
@@ -97,13 +104,6 @@ impl SnapshotError {
     }
 }
 
-impl SnapshotError {
-    /// True if the disk is full.
-    pub fn is_full(&self) -> bool {
-        matches!(self.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-    }
-}
-
 impl From<SnapshotError> for io::Error {
     fn from(error: SnapshotError) -> Self {
         Self::new(error.kind(), error)
@@ -159,7 +159,7 @@ pub struct SnapshotStore {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     drafts: AtomicU64,
-    /// Locked while a snapshot is published or read.
+    /// Locked while a snapshot is published or opened.
     publishing: Mutex<()>,
     /// Size of the latest snapshot, available without locking.
     size: AtomicU64,
@@ -206,10 +206,13 @@ impl SnapshotStore {
     /// [`SnapshotError::Damaged`] or [`SnapshotError::Format`] with the file; no older snapshot is
     /// used instead.
     pub fn current(&self) -> Result<Option<Snapshot>, SnapshotError> {
-        let publishing = self.publishing.lock();
-        let read = read_newest(self.fs.as_ref(), &self.dir)?;
-        drop(publishing);
-        read.map(check).transpose()
+        self.open_current()?.map(Stored::whole).transpose()
+    }
+
+    /// The same, without its state in memory.
+    pub(super) fn open_current(&self) -> Result<Option<Stored>, SnapshotError> {
+        let _publishing = self.publishing.lock();
+        open_newest(self.fs.as_ref(), &self.dir)
     }
 
     /// Size of the latest snapshot in bytes; 0: there is none.
@@ -254,6 +257,13 @@ impl SnapshotStore {
             draft.write(draft.written(), piece)?;
         }
         draft.close()
+    }
+
+    /// Writes a state to a temporary file while it is encoded.
+    pub(super) fn write_state(&self, meta: &SnapshotMeta, state: &Encode) -> io::Result<Written> {
+        let mut draft = self.draft(meta)?;
+        state(&mut Each(|piece: &[u8]| Ok(draft.put(piece)?)))?;
+        Ok(draft.close()?)
     }
 
     /// Starts to receive a snapshot in pieces.
@@ -308,30 +318,11 @@ impl SnapshotStore {
 /// # Errors
 /// See [`SnapshotStore::current`].
 pub fn newest(fs: &dyn Fs, dir: &Path) -> Result<Option<Snapshot>, SnapshotError> {
-    read_newest(fs, dir)?.map(check).transpose()
+    open_newest(fs, dir)?.map(Stored::whole).transpose()
 }
 
-/// The path, name and content of a file.
-type Read = (PathBuf, String, Vec<u8>);
-
-fn read_newest(fs: &dyn Fs, dir: &Path) -> Result<Option<Read>, SnapshotError> {
-    let Some(name) = names(fs, dir)?.pop() else { return Ok(None) };
-    let path = dir.join(&name);
-    let bytes = read_all(fs, &path).map_err(io_error("read", &path))?;
-    Ok(Some((path, name, bytes)))
-}
-
-fn check((path, name, bytes): Read) -> Result<Snapshot, SnapshotError> {
-    let (header, start, end) = parse(&path, &bytes)?;
-    let damaged = |why: String| SnapshotError::Damaged { path: path.clone(), why };
-    if header.name() != name {
-        return Err(damaged(format!("it holds {}", header.name())));
-    }
-    let meta = header.meta().map_err(|error| damaged(error.to_string()))?;
-    let mut data = bytes;
-    data.truncate(end);
-    data.drain(..start);
-    Ok(Snapshot { meta, data })
+fn open_newest(fs: &dyn Fs, dir: &Path) -> Result<Option<Stored>, SnapshotError> {
+    names(fs, dir)?.pop().map(|name| Stored::open(fs, dir, &name)).transpose()
 }
 
 /// File names of the snapshots in a folder, the latest last.
@@ -361,6 +352,12 @@ pub struct Written {
     path: PathBuf,
     name: String,
     bytes: u64,
+}
+
+impl Written {
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
 }
 
 impl Drop for Written {
@@ -445,28 +442,6 @@ fn other(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
 fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
     let path = path.to_path_buf();
     move |source| SnapshotError::Io { doing, path, source }
-}
-
-/// Verifies a file; returns its header, and the start and end of its data.
-fn parse(path: &Path, bytes: &[u8]) -> Result<(Header, usize, usize), SnapshotError> {
-    let damaged = |why: &str| SnapshotError::Damaged { path: path.into(), why: why.to_owned() };
-    if !bytes.starts_with(MAGIC) {
-        return Err(damaged("it does not begin like a snapshot"));
-    }
-    let (body, checksum) =
-        bytes.split_last_chunk::<CHECKSUM>().ok_or_else(|| damaged("it is too short"))?;
-    if xxhash_rust::xxh3::xxh3_64(body) != u64::from_le_bytes(*checksum) {
-        return Err(damaged("its checksum does not match"));
-    }
-    let (fixed, rest) = body.split_at_checked(FIXED).ok_or_else(|| damaged("it is too short"))?;
-    let [.., format, a, b, c, d] = fixed else { return Err(damaged("it is too short")) };
-    if *format != FORMAT {
-        return Err(SnapshotError::Format { path: path.into(), format: *format });
-    }
-    let size = usize::try_from(u32::from_le_bytes([*a, *b, *c, *d])).unwrap_or(usize::MAX);
-    let encoded = rest.get(..size).ok_or_else(|| damaged("its header is cut off"))?;
-    let header = postcard::from_bytes(encoded).map_err(|error| damaged(&error.to_string()))?;
-    Ok((header, FIXED + size, body.len()))
 }
 
 #[cfg(test)]

@@ -9,12 +9,23 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::encode::{self, Encode};
 use super::problems::{ProblemKind, Problems};
 use super::snapshot::{Snapshot, SnapshotStore, Written};
 use super::types::SnapshotMeta;
 
 /// Pause after there was no space for a snapshot.
 const REST: Duration = Duration::from_secs(10);
+/// With this much space to spare beside four times its estimate, the size of a snapshot is not counted.
+const PLENTY: u64 = 1 << 30;
+
+/// The state after the applied entries, to be encoded while the machine goes on.
+pub(super) struct Frozen {
+    pub(super) meta: SnapshotMeta,
+    pub(super) state: Encode,
+    /// Its approximate size in bytes.
+    pub(super) estimate: u64,
+}
 
 /// The snapshots of a node, and their problems.
 #[derive(Debug)]
@@ -29,8 +40,8 @@ pub(super) struct SnapshotMaintenance {
     received: Mutex<Option<(SnapshotMeta, Written)>>,
 }
 
-fn length(snapshot: &Snapshot) -> u64 {
-    u64::try_from(snapshot.data.len()).unwrap_or(u64::MAX)
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 impl SnapshotMaintenance {
@@ -51,20 +62,26 @@ impl SnapshotMaintenance {
         self.retry_at.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Writes a snapshot if there is space. `None`: there is not enough, which is reported.
-    fn write(&self, snapshot: &Snapshot, about: ProblemKind) -> io::Result<Option<Written>> {
-        let bytes = length(snapshot);
+    /// Writes a snapshot of this size if there is space. `None`: there is not enough, which is reported.
+    fn write(
+        &self,
+        bytes: u64,
+        about: ProblemKind,
+        write: impl FnOnce() -> io::Result<Written>,
+    ) -> io::Result<Option<Written>> {
         let space = self.store.space();
         if space.is_none_or(|space| space.takes(bytes)) {
-            match self.store.write(snapshot) {
+            match write() {
                 Ok(written) => {
+                    self.state.store(written.bytes(), Ordering::Relaxed);
                     self.active_problems.clear(about);
                     return Ok(Some(written));
                 }
-                Err(error) if error.is_full() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) if is_full(&error) => {}
+                Err(error) => return Err(error),
             }
         }
+        self.state.store(bytes, Ordering::Relaxed);
         *self.retry_at.lock() = Some(Instant::now() + REST);
         let free = space.map_or(0, |space| space.free);
         let whose =
@@ -82,9 +99,13 @@ impl SnapshotMaintenance {
     }
 
     /// Stores a snapshot of this node's own state as the latest; false: there is no space.
-    pub(super) fn keep(&self, snapshot: &Snapshot) -> io::Result<bool> {
-        self.state.store(length(snapshot), Ordering::Relaxed);
-        match self.write(snapshot, ProblemKind::Room)? {
+    pub(super) fn keep(&self, frozen: &Frozen) -> io::Result<bool> {
+        let Frozen { meta, state, estimate } = frozen;
+        let ample = estimate.saturating_mul(4).saturating_add(PLENTY);
+        // A file that does not fit would take the space of the log, which stops the node.
+        let is_tight = self.store.space().is_some_and(|space| !space.takes(ample));
+        let bytes = if is_tight { encode::length(state)? } else { *estimate };
+        match self.write(bytes, ProblemKind::Room, || self.store.write_state(meta, state))? {
             Some(written) => {
                 self.store.publish(written)?;
                 // This also solves problems of the previous one.
@@ -101,8 +122,9 @@ impl SnapshotMaintenance {
     /// `StorageFull`: there is no space, and nothing has changed. Others are system errors.
     pub(super) fn receive(&self, snapshot: &Snapshot) -> io::Result<()> {
         *self.received.lock() = None;
-        self.state.store(length(snapshot), Ordering::Relaxed);
-        let written = self.write(snapshot, ProblemKind::Received)?;
+        let bytes = u64::try_from(snapshot.data.len()).unwrap_or(u64::MAX);
+        let written =
+            self.write(bytes, ProblemKind::Received, || Ok(self.store.write(snapshot)?))?;
         let written = written.ok_or_else(|| io::Error::from(io::ErrorKind::StorageFull))?;
         *self.received.lock() = Some((snapshot.meta.clone(), written));
         Ok(())

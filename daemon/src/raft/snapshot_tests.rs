@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::raft::fs::{Crash, SimFs};
+use crate::raft::fs::{Crash, SimFs, read_all};
 use crate::raft::types::{Membership, RaftNode};
 
 const DIR: &str = "/data/snapshots";
@@ -165,4 +165,26 @@ fn the_bytes_on_disk_do_not_change() {
         hex,
         "4453594e43534e5001120000000102050101000101010101026e3103683a31646174610e7dd54471523f21"
     );
+}
+
+#[test]
+fn an_open_snapshot_is_read_to_its_end_though_a_later_one_replaces_it() {
+    let store = open(&SimFs::new());
+    store.save(&snapshot(5, b"the fifth")).unwrap();
+    let mut fifth = store.open_current().unwrap().unwrap();
+    assert_eq!(fifth.next(4).unwrap(), b"the ");
+    store.save(&snapshot(6, b"six")).unwrap();
+    assert_eq!((fifth.left(), fifth.next(100).unwrap()), (5, b"fifth".to_vec()));
+}
+
+#[test]
+fn damage_after_the_check_keeps_the_last_piece_back() {
+    let fs = SimFs::new();
+    let store = open(&fs);
+    store.save(&snapshot(5, b"the fifth")).unwrap();
+    let mut fifth = store.open_current().unwrap().unwrap();
+    let first = usize::try_from(store.size()).unwrap() - CHECKSUM - fifth.left();
+    fs.flip_bit(&fs.files()[0], first, 1).unwrap();
+    assert_ne!(fifth.next(4).unwrap(), b"the ");
+    assert!(matches!(fifth.next(100), Err(SnapshotError::Damaged { .. })));
 }

@@ -22,8 +22,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::ProposeError;
+use crate::raft::encode::{self, Encode};
 use crate::raft::log::{LogReader, LogStore, LogWatch};
-use crate::raft::machine::{AppliedState, Encode, Shared, StateMachine};
+use crate::raft::machine::{AppliedState, Shared, StateMachine};
 use crate::raft::network::PeerNetworkFactory;
 use crate::raft::options::{EngineOptions, raft_config};
 use crate::raft::replica::{Kind, Piece, Response, encode};
@@ -321,8 +322,7 @@ impl Core {
             }
             let state = machine.frozen();
             drop(machine);
-            let bytes = state(Vec::new()).unwrap_or_default();
-            *known = Hashed { index, hash: xxhash_rust::xxh3::xxh3_64(&bytes) };
+            *known = Hashed { index, hash: encode::hash(&state).unwrap_or_default() };
         }
         (index, known.hash)
     }

@@ -34,6 +34,11 @@ impl Core {
         usize::try_from(self.inner.shared.snapshots.store.size()).unwrap_or(usize::MAX)
     }
 
+    /// Approximate size of a snapshot that is taken now.
+    pub(in crate::raft) fn state_bytes(&self) -> usize {
+        usize::try_from(self.inner.shared.machine.lock().weight()).unwrap_or(usize::MAX)
+    }
+
     /// The size of the disk divided by `parts`; `usize::MAX` if it is unknown.
     pub(in crate::raft) fn part_of_disk(&self, parts: u64) -> usize {
         let total = self.inner.shared.snapshots.store.space().map(|space| space.total / parts);

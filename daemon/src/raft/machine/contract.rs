@@ -9,16 +9,7 @@ use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::raft::hashes::Digest;
-
-/// Appends the encoded state to a buffer. It is the state at the time this was created, even if the
-/// machine has changed since.
-pub type Encode = Box<dyn FnOnce(Vec<u8>) -> io::Result<Vec<u8>> + Send>;
-
-/// Creates a function that encodes that state later.
-pub fn encode_later(state: impl Serialize + Send + 'static) -> Encode {
-    Box::new(move |bytes| postcard::to_extend(&state, bytes).map_err(io::Error::other))
-}
+use crate::raft::encode::Encode;
 
 /// Reads the state in a snapshot or a backup, without the machine that it is for. This takes seconds
 /// if the state is large.
@@ -47,12 +38,6 @@ pub trait Machine: Send + 'static {
     /// restore must not extend leases by that time.
     fn backup(&self, _now_ms: u64) -> Encode {
         self.frozen()
-    }
-    /// The hash of [`frozen`](Self::frozen), to be computed later. With
-    /// [`hash_later`](crate::raft::hash_later), that needs no copy in memory.
-    fn digest(&self) -> Digest {
-        let encode = self.frozen();
-        Box::new(|| Ok(xxhash_rust::xxh3::xxh3_64(&encode(Vec::new())?)))
     }
     /// Approximate size of the encoded state in bytes.
     fn weight(&self) -> u64;
@@ -101,7 +86,6 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     ) -> postcard::Result<Box<dyn Any + Send>>;
     fn frozen(&self) -> Encode;
     fn backup(&self, now_ms: u64) -> Encode;
-    fn digest(&self) -> Digest;
     fn weight(&self) -> u64;
     /// [`Machine::read`]
     fn reader(&self) -> Read<AnyState>;
@@ -114,14 +98,6 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     fn begin(&mut self, origin: Origin);
 }
 
-/// Reserves the memory first: a vector that grows step by step needs up to three times as much.
-fn with_room(bytes: u64, encode: Encode) -> Encode {
-    Box::new(move |mut to| {
-        to.reserve(usize::try_from(bytes).unwrap_or_default());
-        encode(to)
-    })
-}
-
 impl<M: Machine> AnyMachine for M {
     fn apply_bytes(
         &mut self,
@@ -132,15 +108,11 @@ impl<M: Machine> AnyMachine for M {
     }
 
     fn frozen(&self) -> Encode {
-        with_room(Machine::weight(self), Machine::frozen(self))
+        Machine::frozen(self)
     }
 
     fn backup(&self, now_ms: u64) -> Encode {
-        with_room(Machine::weight(self), Machine::backup(self, now_ms))
-    }
-
-    fn digest(&self) -> Digest {
-        Machine::digest(self)
+        Machine::backup(self, now_ms)
     }
 
     fn weight(&self) -> u64 {

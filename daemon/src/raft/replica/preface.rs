@@ -28,7 +28,8 @@ pub(super) fn preface(format: Format) -> io::Result<Vec<u8>> {
         return Ok(Vec::new());
     }
     let none = Restoring { id: NO_RESTORE, pieces: Chunks::default() };
-    let bytes = none.write(Vec::new())?;
+    let mut bytes = Vec::new();
+    none.write(&mut bytes)?;
     let mut bytes = postcard::to_extend(&format, bytes).map_err(io::Error::other)?;
     bytes.extend(EMPTY_STATE);
     Ok(bytes)

@@ -16,7 +16,7 @@ use dsync_core::unique_numbers::Origin;
 use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;
-use crate::raft::{Count, Digest, Encode, Machine, Read, encode_later, hash_later};
+use crate::raft::{Count, Encode, Machine, Read, encode_later};
 use crate::telemetry::Metrics;
 
 /// Maximum number of events that are kept for watchers. A watcher that is further behind must start
@@ -246,10 +246,6 @@ impl Machine for LockState {
 
     fn backup(&self, now_ms: u64) -> Encode {
         encode_later(self.machine.backup(now_ms))
-    }
-
-    fn digest(&self) -> Digest {
-        hash_later(self.machine.frozen())
     }
 
     fn weight(&self) -> u64 {

@@ -11,7 +11,7 @@ use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
-use crate::raft::{Count, Digest, Encode, Machine, Read, encode_later, hash_later};
+use crate::raft::{Count, Encode, Machine, Read, encode_later};
 use crate::roles::proposer::Batched;
 use crate::roles::queue::waiting::Waiting;
 use crate::telemetry::Metrics;
@@ -87,10 +87,6 @@ impl Machine for QueueState {
 
     fn backup(&self, now_ms: u64) -> Encode {
         encode_later(self.machine.backup(now_ms))
-    }
-
-    fn digest(&self) -> Digest {
-        hash_later(self.machine.frozen())
     }
 
     fn weight(&self) -> u64 {

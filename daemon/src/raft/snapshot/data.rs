@@ -1,0 +1,57 @@
+//! The state in a snapshot, as openraft passes it between the machine and the network.
+
+use std::io;
+
+use bytes::Bytes;
+
+use super::Stored;
+
+/// The bytes of a snapshot.
+pub(in crate::raft) enum SnapshotData {
+    /// Received from the leader, or made for a follower while the disk has no room for it.
+    InMemory(Vec<u8>),
+    /// It is read on another thread, unless a simulation needs it `in_place`.
+    OnDisk { file: Box<Stored>, in_place: bool },
+}
+
+impl SnapshotData {
+    pub(in crate::raft) fn len(&self) -> usize {
+        match self {
+            Self::InMemory(bytes) => bytes.len(),
+            Self::OnDisk { file, .. } => file.left(),
+        }
+    }
+
+    /// All bytes in memory. This blocks.
+    pub(in crate::raft) fn whole(self) -> io::Result<Vec<u8>> {
+        match self {
+            Self::InMemory(bytes) => Ok(bytes),
+            Self::OnDisk { file, .. } => Ok(file.whole()?.data),
+        }
+    }
+
+    /// The piece at `offset`, of at most `most` bytes. Pieces must be asked for in their order.
+    pub(in crate::raft) async fn piece(
+        self,
+        offset: usize,
+        most: usize,
+    ) -> io::Result<(Self, Bytes)> {
+        match self {
+            Self::InMemory(bytes) => {
+                let piece = bytes.get(offset..bytes.len().min(offset + most));
+                let piece = Bytes::copy_from_slice(piece.unwrap_or_default());
+                Ok((Self::InMemory(bytes), piece))
+            }
+            Self::OnDisk { mut file, in_place } => {
+                let read = move || {
+                    let piece = file.next(most)?;
+                    Ok((Self::OnDisk { file, in_place }, piece.into()))
+                };
+                if in_place {
+                    return read();
+                }
+                tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?
+            }
+        }
+    }
+}
