@@ -31,6 +31,8 @@ pub mod lock;
 #[cfg_attr(promised, doc(hidden))]
 pub mod logs;
 #[cfg_attr(promised, doc(hidden))]
+pub mod memory;
+#[cfg_attr(promised, doc(hidden))]
 pub mod name;
 #[cfg_attr(promised, doc(hidden))]
 pub mod node;

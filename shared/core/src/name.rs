@@ -104,7 +104,9 @@ macro_rules! checked_text {
 
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                from.deserialize_str($crate::name::Parsed(|text: &str| $type::parse($what, text)))
+                from.deserialize_string($crate::name::Parsed(|text: &str| {
+                    $type::parse($what, text)
+                }))
             }
         }
 

@@ -139,6 +139,10 @@ impl<K: Ord, V> RankMap<K, V> {
             }
             Err(at) => at,
         };
+        if block.len() == block.capacity() {
+            // If it doubled, half of a large map would be unused.
+            block.reserve_exact(block.len().min(NARROW));
+        }
         block.insert(at, (key, value));
         self.len += 1;
         if block.len() > BLOCK {
@@ -149,6 +153,7 @@ impl<K: Ord, V> RankMap<K, V> {
                 _ => BLOCK / 2,
             };
             let behind = block.split_off(cut);
+            block.shrink_to_fit();
             self.blocks.insert(place + 1, behind);
         }
     }

@@ -3,6 +3,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
+use std::iter::Map;
 use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -21,12 +22,37 @@ use node::Node;
 
 /// The map. A change first clones the parts that are shared with a copy: one value, and a few dozen
 /// keys next to it.
-pub(crate) struct Tree<K, V> {
-    root: Option<Arc<Node<K, V>>>,
+pub(crate) struct Tree<K, V, S = Arc<V>> {
+    root: Option<Arc<Node<K, S>>>,
     len: usize,
+    values: PhantomData<V>,
 }
 
-impl<K, V> Tree<K, V> {
+/// How a leaf holds a value: shared, or itself if that is about as small as a pointer to it.
+pub(crate) trait Slot<V>: Borrow<V> + From<V> + Clone {
+    /// The value, which no copy of the map shares any more.
+    fn make_mut(&mut self) -> &mut V;
+    fn into_value(self) -> V;
+}
+
+impl<V: Clone> Slot<V> for Arc<V> {
+    fn make_mut(&mut self) -> &mut V {
+        Self::make_mut(self)
+    }
+
+    fn into_value(self) -> V {
+        Self::unwrap_or_clone(self)
+    }
+}
+
+/// Keys with their values, sorted.
+pub(crate) type Pairs<'a, K, V, S> = Map<Iter<'a, K, S>, fn((&'a K, &'a S)) -> (&'a K, &'a V)>;
+
+fn pair<'a, K, V, S: Borrow<V>>((key, slot): (&'a K, &'a S)) -> (&'a K, &'a V) {
+    (key, slot.borrow())
+}
+
+impl<K, V, S: Borrow<V>> Tree<K, V, S> {
     /// Number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -38,8 +64,8 @@ impl<K, V> Tree<K, V> {
     }
 
     /// All keys with their values, sorted.
-    pub(crate) fn iter(&self) -> Iter<'_, K, V> {
-        Iter::new(self.root.as_deref())
+    pub(crate) fn iter(&self) -> Pairs<'_, K, V, S> {
+        Iter::new(self.root.as_deref()).map(pair)
     }
 
     /// All keys, sorted.
@@ -54,7 +80,7 @@ impl<K, V> Tree<K, V> {
 
     /// The highest key.
     pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
-        self.root.as_deref().and_then(Node::last)
+        self.root.as_deref().and_then(Node::last).map(pair)
     }
 
     /// True if neither map has changed since one was copied from the other.
@@ -68,7 +94,7 @@ impl<K, V> Tree<K, V> {
     }
 }
 
-impl<K: Ord, V> Tree<K, V> {
+impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
     /// The value of a key.
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
@@ -82,7 +108,7 @@ impl<K: Ord, V> Tree<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.root.as_deref()?.get(key)
+        self.root.as_deref()?.get(key).map(pair)
     }
 
     /// True if the key exists.
@@ -94,21 +120,21 @@ impl<K: Ord, V> Tree<K, V> {
     }
 
     /// The keys from a bound on, sorted.
-    pub(crate) fn range_from<Q: Ord + ?Sized>(&self, from: Bound<&Q>) -> Iter<'_, K, V>
+    pub(crate) fn range_from<Q: Ord + ?Sized>(&self, from: Bound<&Q>) -> Pairs<'_, K, V, S>
     where
         K: Borrow<Q>,
     {
-        Iter::from(self.root.as_deref(), from)
+        Iter::from(self.root.as_deref(), from).map(pair)
     }
 }
 
-impl<K: Ord + Clone, V: Clone> Tree<K, V> {
+impl<K: Ord + Clone, V, S: Slot<V>> Tree<K, V, S> {
     /// The mutable value of a key.
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
-        Arc::make_mut(self.root.as_mut()?).get_mut(key)
+        Arc::make_mut(self.root.as_mut()?).get_mut(key).map(S::make_mut)
     }
 
     /// Changes the value of a key, starting with the default if it does not exist.
@@ -128,14 +154,14 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     /// Inserts a value, and returns the previous one.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let root = self.root.get_or_insert_with(|| Arc::new(Node::Leaf(Vec::new())));
-        let (before, beside) = Arc::make_mut(root).insert(key, Arc::new(value));
+        let (before, beside) = Arc::make_mut(root).insert(key, S::from(value));
         if let Some(beside) = beside {
             *root = Arc::new(Node::Inner { first: Arc::clone(root), rest: vec![beside] });
         }
         if before.is_none() {
             self.len += 1;
         }
-        before.map(Arc::unwrap_or_clone)
+        before.map(S::into_value)
     }
 
     /// Removes a key, and returns its value.
@@ -151,7 +177,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         } else if let Some(only) = root.only_child() {
             *root = only;
         }
-        Some(Arc::unwrap_or_clone(gone))
+        Some(gone.into_value())
     }
 
     /// All keys with their mutable values.
@@ -160,7 +186,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         if let Some(root) = &mut self.root {
             Arc::make_mut(root).all_mut(&mut all);
         }
-        all.into_iter()
+        all.into_iter().map(|(key, slot)| (key, slot.make_mut()))
     }
 
     /// All mutable values.
@@ -169,27 +195,27 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
     }
 }
 
-impl<K, V> Clone for Tree<K, V> {
+impl<K, V, S> Clone for Tree<K, V, S> {
     fn clone(&self) -> Self {
-        Self { root: self.root.clone(), len: self.len }
+        Self { root: self.root.clone(), ..*self }
     }
 }
 
-impl<K, V> Default for Tree<K, V> {
+impl<K, V, S> Default for Tree<K, V, S> {
     fn default() -> Self {
-        Self { root: None, len: 0 }
+        Self { root: None, len: 0, values: PhantomData }
     }
 }
 
-impl<K: PartialEq, V: PartialEq> PartialEq for Tree<K, V> {
+impl<K: PartialEq, V: PartialEq, S: Borrow<V>> PartialEq for Tree<K, V, S> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
 }
 
-impl<K: Eq, V: Eq> Eq for Tree<K, V> {}
+impl<K: Eq, V: Eq, S: Borrow<V>> Eq for Tree<K, V, S> {}
 
-impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Tree<K, V> {
+impl<K: fmt::Debug, V: fmt::Debug, S: Borrow<V>> fmt::Debug for Tree<K, V, S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
@@ -205,27 +231,27 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for Tree<K, V> {
     }
 }
 
-impl<'a, K, V> IntoIterator for &'a Tree<K, V> {
+impl<'a, K, V, S: Borrow<V>> IntoIterator for &'a Tree<K, V, S> {
     type Item = (&'a K, &'a V);
-    type IntoIter = Iter<'a, K, V>;
+    type IntoIter = Pairs<'a, K, V, S>;
 
-    fn into_iter(self) -> Iter<'a, K, V> {
+    fn into_iter(self) -> Self::IntoIter {
         self.iter()
     }
 }
 
 impl<K: Clone, V: Clone> IntoIterator for Tree<K, V> {
     type Item = (K, V);
-    type IntoIter = IntoIter<K, V>;
+    type IntoIter = Map<IntoIter<K, Arc<V>>, fn((K, Arc<V>)) -> (K, V)>;
 
-    fn into_iter(self) -> IntoIter<K, V> {
-        IntoIter::new(self.root)
+    fn into_iter(self) -> Self::IntoIter {
+        IntoIter::new(self.root).map(|(key, slot)| (key, slot.into_value()))
     }
 }
 
 /// Serialises to the same bytes as a `BTreeMap`.
-impl<K: Serialize, V: Serialize> Serialize for Tree<K, V> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl<K: Serialize, V: Serialize, S: Borrow<V>> Serialize for Tree<K, V, S> {
+    fn serialize<T: Serializer>(&self, to: T) -> Result<T::Ok, T::Error> {
         let mut map = to.serialize_map(Some(self.len))?;
         for (key, value) in self {
             map.serialize_entry(key, value)?;
@@ -234,30 +260,30 @@ impl<K: Serialize, V: Serialize> Serialize for Tree<K, V> {
     }
 }
 
-impl<'de, K, V> Deserialize<'de> for Tree<K, V>
+impl<'de, K, V, S: Slot<V>> Deserialize<'de> for Tree<K, V, S>
 where
     K: Deserialize<'de> + Ord + Clone,
-    V: Deserialize<'de> + Clone,
+    V: Deserialize<'de>,
 {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         from.deserialize_map(Entries(PhantomData))
     }
 }
 
-struct Entries<K, V>(PhantomData<(K, V)>);
+struct Entries<K, V, S>(PhantomData<(K, V, S)>);
 
-impl<'de, K, V> Visitor<'de> for Entries<K, V>
+impl<'de, K, V, S: Slot<V>> Visitor<'de> for Entries<K, V, S>
 where
     K: Deserialize<'de> + Ord + Clone,
-    V: Deserialize<'de> + Clone,
+    V: Deserialize<'de>,
 {
-    type Value = Tree<K, V>;
+    type Value = Tree<K, V, S>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a map")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Tree<K, V>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut tree = Tree::default();
         while let Some((key, value)) = map.next_entry()? {
             tree.insert(key, value);

@@ -3,9 +3,8 @@
 //! They decide which writes fit, so all nodes must use the same ones: a change needs a new format.
 
 use super::op::{Key, Value};
+use crate::memory::{SHARED, allocated};
 
-/// The counters in front of shared bytes.
-const SHARED: usize = 16;
 /// Numbers are counted with their largest size, so that an increment needs no room.
 const NUMBER: usize = 20;
 /// A record, its places in the tree and in the order of eviction, and the counters of its uses.
@@ -16,12 +15,6 @@ const EXPIRY: u64 = 70;
 const TAG: u64 = 90;
 /// A mark, and its places in the tree and in the order of expiry.
 const MARK: u64 = 260;
-
-/// What an allocator takes for so many bytes: it has four sizes between two powers of two.
-fn allocated(bytes: usize) -> u64 {
-    let bytes = u64::try_from(bytes).unwrap_or(u64::MAX >> 1).max(1);
-    bytes.next_multiple_of((1_u64 << bytes.ilog2() >> 2).max(16))
-}
 
 /// The memory of the text of a key.
 pub fn of_key(key: &Key) -> u64 {
@@ -42,15 +35,4 @@ pub(super) fn of_record(key: &Key, value: &Value, expires: bool) -> u64 {
 /// The memory of the mark of a key.
 pub(super) fn of_mark(key: &Key) -> u64 {
     MARK + of_key(key)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_are_rounded_as_an_allocator_does() {
-        let sizes = [0, 16, 17, 100, 129, 1_024, 1_025, 300_000];
-        assert_eq!(sizes.map(allocated), [16, 16, 32, 112, 160, 1_024, 1_280, 327_680]);
-    }
 }

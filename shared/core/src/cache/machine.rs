@@ -93,7 +93,8 @@ impl BackingMachine {
         self.records.bytes() + self.marks.bytes()
     }
 
-    fn cost(&self) -> u64 {
+    /// The memory that its keys take.
+    pub fn cost(&self) -> u64 {
         self.records.cost().0 + self.marks.bytes()
     }
 

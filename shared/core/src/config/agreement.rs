@@ -51,6 +51,7 @@ impl Key {
             | Self::TokensFile
             | Self::Join
             | Self::DsyncInsecure
+            | Self::MaxMemoryBytes
             | Self::LogFormat
             | Self::LogLevel => Agreement::Free,
             Self::Store

@@ -73,7 +73,7 @@ pub(super) fn choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static s
 }
 
 /// Reads a size: `64MiB`, `64mb` or a plain number of bytes.
-fn bytes(values: &mut Values, key: Key, default: u64) -> u64 {
+pub(super) fn bytes(values: &mut Values, key: Key, default: u64) -> u64 {
     let fix = format!("{}=256MiB, or a number of bytes, at least 1MiB", key.name());
     let value = values.read(key, default, &fix, |text| {
         let lower = text.to_ascii_lowercase();

@@ -106,6 +106,8 @@ pub enum Key {
     MaxInFlight,
     /// Maximum memory for long client messages.
     MaxArrivingBytes,
+    /// The memory budget of the process.
+    MaxMemoryBytes,
     /// Timeout of the greeting.
     GreetTimeoutMs,
     /// Maximum idle time of a client connection.
@@ -130,7 +132,7 @@ pub enum Key {
 
 impl Key {
     /// All keys.
-    pub const ALL: [Self; 61] = [
+    pub const ALL: [Self; 62] = [
         Self::NodeId,
         Self::NodeType,
         Self::NodeHost,
@@ -182,6 +184,7 @@ impl Key {
         Self::MaxUngreetedPerAddress,
         Self::MaxInFlight,
         Self::MaxArrivingBytes,
+        Self::MaxMemoryBytes,
         Self::GreetTimeoutMs,
         Self::IdleTimeoutMs,
         Self::WriteStallMs,
@@ -248,6 +251,7 @@ impl Key {
             Self::MaxUngreetedPerAddress => "MAX_UNGREETED_PER_ADDRESS",
             Self::MaxInFlight => "MAX_IN_FLIGHT",
             Self::MaxArrivingBytes => "MAX_ARRIVING_BYTES",
+            Self::MaxMemoryBytes => "MAX_MEMORY_BYTES",
             Self::GreetTimeoutMs => "GREET_TIMEOUT_MS",
             Self::IdleTimeoutMs => "IDLE_TIMEOUT_MS",
             Self::WriteStallMs => "WRITE_STALL_MS",

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::Key;
+use super::cache::bytes;
 use super::tuning::{milliseconds, number, parse_bool};
 use super::values::Values;
 
@@ -23,6 +24,8 @@ pub struct LimitsConfig {
     pub in_flight: usize,
     /// `MAX_ARRIVING_BYTES`: maximum memory for long messages of all clients.
     pub arriving_bytes: usize,
+    /// `MAX_MEMORY_BYTES`: the memory budget of the process; `None`: it is not set.
+    pub memory_bytes: Option<u64>,
     /// `GREET_TIMEOUT_MS`: timeout of the TLS handshake and the greeting.
     pub greet_ms: u64,
     /// `IDLE_TIMEOUT_MS`: maximum idle time of a client connection.
@@ -47,6 +50,7 @@ impl Default for LimitsConfig {
             ungreeted_per_address: 2_048,
             in_flight: 128,
             arriving_bytes: 16 * MIB,
+            memory_bytes: None,
             greet_ms: 3_000,
             idle_ms: 300_000,
             write_stall_ms: 10_000,
@@ -91,6 +95,7 @@ pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
             default.arriving_bytes,
             4 * MIB..=1024 * MIB,
         ),
+        memory_bytes: memory(values),
         greet_ms: milliseconds(values, Key::GreetTimeoutMs, default.greet_ms, 100, 60_000),
         idle_ms: milliseconds(values, Key::IdleTimeoutMs, default.idle_ms, 1_000, DAY_MS),
         write_stall_ms: milliseconds(values, Key::WriteStallMs, stall, 100, DAY_MS),
@@ -98,6 +103,15 @@ pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
         sqs: switch(values, Key::Sqs, default.sqs),
         resp: switch(values, Key::Resp, default.resp),
     }
+}
+
+fn memory(values: &mut Values) -> Option<u64> {
+    let key = Key::MaxMemoryBytes;
+    if values.get(key).is_some_and(|given| !given.value.eq_ignore_ascii_case("auto")) {
+        return Some(bytes(values, key, u64::MAX));
+    }
+    values.settle(key, "auto");
+    None
 }
 
 fn switch(values: &mut Values, key: Key, default: bool) -> bool {

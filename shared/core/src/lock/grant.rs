@@ -59,6 +59,7 @@ impl LockMachine {
                 expired: Expired::default(),
                 note: GrantNote::new(to.note, step.now_ms, self.format),
             };
+            self.counted += held.memory(&want.lock);
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);
             lock.count_user(want.mode);
@@ -129,6 +130,7 @@ impl LockMachine {
             }
         }
         self.grants = self.grants.saturating_sub(1);
+        self.counted = self.counted.saturating_sub(held.memory(name));
         if let Some(until) = held.hold_until_ms {
             self.deadlines.remove(until, Deadline::Hold(name.clone(), token));
         }

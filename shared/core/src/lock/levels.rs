@@ -279,7 +279,9 @@ impl LockMachine {
         // A time of 0 would be a deadline that has passed.
         session.ttl_ms = after_ms.max(1);
         session.expires_at_ms = step.now_ms.saturating_add(session.ttl_ms);
+        self.counted = self.counted.saturating_sub(session.memory());
         meta.clone_into(&mut session.meta);
+        self.counted += session.memory();
         self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
         let expires_in_ms = session.ttl_ms;
         self.state.nesting.change(id, Nesting::leave_to_cluster);

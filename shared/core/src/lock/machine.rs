@@ -35,6 +35,8 @@ pub struct LockMachine {
     pub(super) awaited: BTreeSet<Name>,
     /// Total number of grants.
     pub(super) grants: usize,
+    /// The memory of all sessions, grants and tickets.
+    pub(super) counted: u64,
     /// The active format.
     pub(super) format: Format,
 }

@@ -116,6 +116,7 @@ mod lease;
 mod levels;
 mod levels_format2;
 mod machine;
+mod memory;
 mod merge;
 mod mode_compatibility;
 mod nested_owners;

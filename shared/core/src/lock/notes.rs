@@ -24,6 +24,10 @@ impl GrantNote {
         Self { text: text.into(), since_ms: (format >= WITH_NOTES).then(|| now_ms.cast_signed()) }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.text.len()
+    }
+
     /// Keeps the age while cluster time is set from one value to another.
     pub(super) fn move_time(&mut self, from_ms: u64, to_ms: u64) {
         let by = to_ms.cast_signed().saturating_sub(from_ms.cast_signed());

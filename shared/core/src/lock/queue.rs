@@ -107,6 +107,7 @@ impl LockMachine {
             session.tickets.insert(ticket.owner.clone(), id);
             session.positions += positions;
         }
+        self.counted += ticket.memory();
         self.pending.insert(ticket.key, id);
         self.deadlines.add(ticket.until_ms, Deadline::Wait(id));
     }
@@ -114,6 +115,7 @@ impl LockMachine {
     /// Removes a ticket from all queues and indexes (L6); its locks are served later.
     pub(super) fn remove_ticket(&mut self, step: &mut Step, id: TicketId) -> Option<Ticket> {
         let ticket = self.state.tickets.remove(&id)?;
+        self.counted = self.counted.saturating_sub(ticket.memory());
         let mut positions = 0;
         for (name, mode, position) in ticket.positions(id) {
             if let Some(lock) = self.state.locks.get_mut(name) {

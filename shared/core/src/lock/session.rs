@@ -46,6 +46,7 @@ impl LockMachine {
                 positions: 0,
             },
         );
+        self.counted += self.state.sessions.get(&session).map_or(0, Session::memory);
         Outcome::SessionOpened { session, ttl_ms }
     }
 
@@ -157,6 +158,7 @@ impl LockMachine {
         outcome: &Outcome,
     ) -> Option<Session> {
         let session = self.state.sessions.remove(&id)?;
+        self.counted = self.counted.saturating_sub(session.memory());
         self.state.history.restored_from.remove(&id);
         self.remove_waiting_lease(id);
         self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));

@@ -12,7 +12,7 @@ use super::deadlines::{Deadline, Deadlines};
 use super::machine::LockMachine;
 use super::nested_owners::{Nesting, NestingIndex};
 use super::snapshot_format3::Format3;
-use super::state::State;
+use super::state::{Session, State};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::record::{self, Appendix, WITH_RECORDS};
@@ -197,6 +197,7 @@ impl LockMachine {
     pub(super) fn reindex(&mut self) {
         let mut deadlines = Deadlines::default();
         self.awaited.clear();
+        self.counted = self.state.sessions.values().map(Session::memory).sum();
         self.state.remembered.reindex();
         for (id, session) in &self.state.sessions {
             deadlines.add(session.expires_at_ms, Deadline::Session(*id));
@@ -206,6 +207,7 @@ impl LockMachine {
         }
         for (name, lock) in self.state.locks.iter_mut() {
             for (token, held) in &lock.holders {
+                self.counted += held.memory(name);
                 lock.occupancy.add(held.mode);
                 if let Some(until) = held.hold_until_ms {
                     deadlines.add(until, Deadline::Hold(name.clone(), *token));

@@ -117,7 +117,7 @@ impl Queue {
         }
         if job.may_expire() {
             audit.expiries += 1;
-            if !order.expiries.contains(&(job.expires_ms, no)) {
+            if !order.expiries.contains(&(job.rare.expires_ms, no)) {
                 audit.note("lives");
             }
         }

@@ -41,7 +41,7 @@ impl Queue {
     pub(super) fn cancel_delivered(&mut self, step: &mut Step<'_>, receipt: &Receipt) -> Settled {
         let found = self.order.find(&receipt.id).and_then(|no| Some((no, self.jobs.get(no)?)));
         let Some((no, job)) = found else { return Settled::Stale };
-        let is_same = job.ended.is_some_and(|(token, _)| token <= receipt.token);
+        let is_same = job.rare.ended.is_some_and(|(token, _)| token <= receipt.token);
         let has_successor = job.extra.as_ref().is_some_and(|extra| extra.successor.is_some());
         if !is_same || has_successor || job.is_dead() {
             return Settled::Stale;

@@ -17,6 +17,7 @@ impl Queue {
         self.order.dead = std::mem::take(&mut order.dead);
         self.order.letters = std::mem::take(&mut order.letters);
         self.order.done = std::mem::take(&mut order.done);
+        self.order.done_memory = order.done_memory;
         self.order.pops = std::mem::take(&mut order.pops);
         self.order.ends = std::mem::take(&mut order.ends);
         self.order.result_bytes = order.result_bytes;
@@ -46,11 +47,11 @@ impl Queue {
             let state = self.ready_at(End::Tail);
             let now = step.now_ms;
             self.change(*no, |job| {
-                job.attempts = 0;
-                job.errors.clear();
-                job.ended = None;
-                if job.ttl_ms > 0 {
-                    job.expires_ms = now.saturating_add(job.ttl_ms);
+                job.rare.attempts = 0;
+                job.rare.errors.clear();
+                job.rare.ended = None;
+                if job.rare.ttl_ms > 0 {
+                    job.rare.expires_ms = now.saturating_add(job.rare.ttl_ms);
                 }
                 job.state = state;
             });

@@ -76,7 +76,7 @@ impl Queue {
         let has_end = is_cancelled || result.is_some();
         if has_end
             && step.format >= WITH_GENERATIONS
-            && let Some(done) = self.done.get_mut(&job.id)
+            && let Some(done) = self.done.get_mut(&(&job.id).into())
         {
             done.token |= HAD_END;
         }
@@ -195,15 +195,14 @@ impl Queue {
     }
 
     fn keep_receipt(&mut self, now: u64, id: &JobId, token: u64) {
-        self.remember_done(receipt_key(id, token), token, now.saturating_add(RECEIPT_MS));
+        self.remember_done(&receipt_key(id, token), token, now.saturating_add(RECEIPT_MS));
     }
 
     /// Frees the id of an acknowledged job for a new one. The ack may still be repeated.
     pub(super) fn forget_done(&mut self, now: u64, id: &JobId) {
-        let Some(done) = self.done.remove(id) else {
+        let Some(done) = self.remove_done(id.into()) else {
             return;
         };
-        self.order.done.remove(&(done.until_ms, id.clone()));
         if done.until_ms > now {
             self.keep_receipt(now, id, done.token());
         }
@@ -211,7 +210,8 @@ impl Queue {
 
     /// Whether a job was acknowledged with this receipt lately.
     pub(super) fn was_acked(&self, Receipt { id, token }: &Receipt) -> bool {
-        let has = |key: &JobId| self.done.get(key).is_some_and(|done| done.token() == *token);
+        let has =
+            |key: &JobId| self.done.get(&key.into()).is_some_and(|done| done.token() == *token);
         has(id) || has(&receipt_key(id, *token))
     }
 }

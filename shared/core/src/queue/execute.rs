@@ -150,7 +150,7 @@ impl Queue {
     /// Whether it has nothing but its counters, so that it may make room for another queue.
     pub(super) fn is_spare(&self, now: u64) -> bool {
         self.jobs.is_empty()
-            && self.order.done.last().is_none_or(|(until, _)| *until <= now)
+            && self.order.done.last().is_none_or(|((until, _), ())| *until <= now)
             && self.paused.is_none()
             && self.limits == Limits::default()
             && self.extra == QueueExtra::default()

@@ -129,7 +129,7 @@ impl Job {
     /// Its time limit, if its delivery has reached that by this time.
     pub(super) fn exceeded_limit(&self, at_ms: u64) -> Option<u64> {
         let limit = self.extra.as_ref().map(|extra| extra.timeout_ms).filter(|ms| *ms > 0)?;
-        (at_ms >= self.leased_ms?.saturating_add(limit)).then_some(limit)
+        (at_ms >= self.rare.leased_ms?.saturating_add(limit)).then_some(limit)
     }
 }
 
@@ -138,9 +138,9 @@ impl Additions {
     pub(super) fn of(queues: &BTreeMap<Name, Queue>) -> BTreeMap<&Name, Self> {
         let of_queue = |queue: &Queue| {
             let jobs = queue.jobs.iter();
-            let jobs = jobs.filter(|(_, job)| job.leased_ms.is_some() || job.extra.is_some());
+            let jobs = jobs.filter(|(_, job)| job.rare.leased_ms.is_some() || job.extra.is_some());
             let jobs: Vec<_> =
-                jobs.map(|(no, job)| (*no, job.leased_ms, job.extra.clone())).collect();
+                jobs.map(|(no, job)| (*no, job.rare.leased_ms, job.extra.clone())).collect();
             (!jobs.is_empty() || queue.extra != QueueExtra::default())
                 .then(|| Self { queue: queue.extra.clone(), jobs })
         };
@@ -152,7 +152,7 @@ impl Additions {
         queue.extra = self.queue;
         for (no, leased_ms, extra) in self.jobs {
             if let Some(job) = queue.jobs.get_mut(no) {
-                (job.leased_ms, job.extra) = (leased_ms, extra);
+                job.set_additions(leased_ms, extra);
             }
         }
     }

@@ -293,7 +293,7 @@ impl Queue {
             self.has_place(step, &group, ticket)
         } else {
             let groups = &self.order.groups;
-            let is_behind = |next| job.consumer.is_none() && next < ticket;
+            let is_behind = |next| job.rare.consumer.is_none() && next < ticket;
             self.is_within_limit(|| {
                 (groups.leases(&group) + groups.admitted.len(&group)).saturating_sub(1)
             }) && !self.next_of(step, &group).is_some_and(is_behind)

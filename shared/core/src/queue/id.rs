@@ -106,7 +106,7 @@ impl Serialize for JobId {
 
 impl<'de> Deserialize<'de> for JobId {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_str(Parsed(Self::parse))
+        from.deserialize_string(Parsed(Self::parse))
     }
 }
 

@@ -1,5 +1,7 @@
 //! The state of a job, and how snapshots have it.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::State;
@@ -16,8 +18,8 @@ pub(super) enum JobState {
     Waiting,
     /// Leased with this token until this time.
     Leased { token: u64, until_ms: u64 },
-    /// Dead since this time, for this reason.
-    Dead { since_ms: u64, cause: String },
+    /// Dead since this time, for this reason; behind one pointer, so that the other states stay small.
+    Dead { since_ms: u64, cause: Arc<String> },
 }
 
 impl JobState {
@@ -48,7 +50,7 @@ impl From<JobState> for Stored {
             JobState::Delayed { due_ms, head } => Self::Delayed(due_ms, head),
             JobState::Waiting => Self::Delayed(u64::MAX, false),
             JobState::Leased { token, until_ms } => Self::Leased(token, until_ms),
-            JobState::Dead { since_ms, cause } => Self::Dead(since_ms, cause),
+            JobState::Dead { since_ms, cause } => Self::Dead(since_ms, Arc::unwrap_or_clone(cause)),
         }
     }
 }
@@ -60,7 +62,7 @@ impl From<Stored> for JobState {
             Stored::Delayed(u64::MAX, _) => Self::Waiting,
             Stored::Delayed(due_ms, head) => Self::Delayed { due_ms, head },
             Stored::Leased(token, until_ms) => Self::Leased { token, until_ms },
-            Stored::Dead(since_ms, cause) => Self::Dead { since_ms, cause },
+            Stored::Dead(since_ms, cause) => Self::Dead { since_ms, cause: cause.into() },
         }
     }
 }

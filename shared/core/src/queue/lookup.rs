@@ -25,7 +25,8 @@ impl Queue {
             return end.found(now);
         }
         // A job whose result is gone is forgotten: "done" would read as an empty result.
-        if self.done.get(id).is_some_and(|done| done.until_ms > now && done.is_whole_end()) {
+        if self.done.get(&id.into()).is_some_and(|done| done.until_ms > now && done.is_whole_end())
+        {
             return JobLookup::Ended(JobEnd::REMEMBERED);
         }
         JobLookup::Unknown
@@ -108,7 +109,7 @@ impl Job {
     pub(super) fn details(&self, time: (u64, Clock), whole: bool) -> JobDetails {
         let ((now, _), mut view) = (time, self.view(time));
         if whole {
-            view.payload.clone_from(&self.payload);
+            view.payload = self.payload.to_vec();
         }
         let (token, at_ms) = match self.state {
             JobState::Leased { token, .. } => (Some(token), None),
@@ -120,10 +121,10 @@ impl Job {
         JobDetails {
             view,
             token,
-            leased_for_ms: token.and(self.leased_ms).map(|since| now.saturating_sub(since)),
-            backoff: self.backoff,
-            ttl_ms: self.ttl_ms,
-            ttl_left_ms: (self.ttl_ms > 0).then(|| self.expires_ms.saturating_sub(now)),
+            leased_for_ms: token.and(self.rare.leased_ms).map(|since| now.saturating_sub(since)),
+            backoff: self.rare.backoff,
+            ttl_ms: self.rare.ttl_ms,
+            ttl_left_ms: (self.rare.ttl_ms > 0).then(|| self.rare.expires_ms.saturating_sub(now)),
             at_ms,
             group,
             waits_for_group: self.state == JobState::Waiting,

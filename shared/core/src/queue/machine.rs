@@ -193,6 +193,16 @@ impl QueueMachine {
         self.queues.values().map(of).fold(0, u64::saturating_add)
     }
 
+    /// The memory that it takes.
+    pub fn memory(&self) -> u64 {
+        self.answers.memory() + self.queues.values().map(|queue| queue.memory().0).sum::<u64>()
+    }
+
+    /// The part of it that deliveries have added: results, and the errors of jobs that failed.
+    pub fn memory_of_deliveries(&self) -> u64 {
+        self.queues.values().map(|queue| queue.memory().1).sum()
+    }
+
     /// When an empty batch would have an effect: a lease ends, or a job is due or expires.
     pub fn next_deadline(&self) -> Option<u64> {
         self.due.by_time.first().map(|(at, _)| *at)

@@ -47,7 +47,7 @@ impl Queue {
                 break;
             };
             let no = *no;
-            let is_over = self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms);
+            let is_over = self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms);
             if is_over && step.format >= WITH_STRICT_TTL {
                 // The sweep has not removed it yet: `next_try` tells the client to retry
                 // immediately.
@@ -81,6 +81,7 @@ impl Queue {
         } else {
             let most = if step.format >= WITH_ONCE { POP_MEMORY_MS } else { u64::MAX };
             let until_ms = step.now_ms.saturating_add(options.lease_ms.min(most));
+            taken.shrink_to_fit();
             let pop = StoredPop { until_ms, jobs: taken, claimed: false, is_overdue: false };
             self.remember_pop(options.request, pop);
         }
@@ -163,13 +164,13 @@ impl Queue {
         let is_limited = step.format >= WITH_GENERATIONS && self.group_limit().is_some();
         self.change(no, |job| {
             job.state = JobState::Leased { token, until_ms };
-            job.leased_ms = leased_ms;
+            job.rare.leased_ms = leased_ms;
             if let Some(extra) = &mut job.extra {
                 extra.progress = None;
                 extra.has_begun = is_limited && extra.group.is_some();
             }
-            job.attempts = job.attempts.saturating_add(1);
-            job.consumer = Some(options.consumer.clone());
+            job.rare.attempts = job.rare.attempts.saturating_add(1);
+            job.rare.consumer = Some(options.consumer.clone());
         });
         self.totals.delivered += 1;
         let lease_ms = if options.ack { 0 } else { options.lease_ms };
@@ -236,7 +237,7 @@ impl Job {
 
     pub(super) fn bytes(&self) -> usize {
         let headers: usize =
-            self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+            self.rare.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.payload.len() + headers
     }
 
@@ -245,12 +246,12 @@ impl Job {
             receipt: Receipt { id: self.id.clone(), token },
             payload: self.payload.to_vec(),
             priority: self.priority,
-            attempt: self.attempts,
+            attempt: self.rare.attempts,
             max_attempts: self.max_attempts,
             lease_ms,
             age_ms: now.saturating_sub(self.pushed_ms),
-            headers: self.headers.clone(),
-            last_error: self.errors.last().cloned(),
+            headers: self.rare.headers.clone(),
+            last_error: self.rare.errors.last().cloned(),
         }
     }
 }

@@ -172,13 +172,13 @@ impl Queue {
             self.change(no, |job| job.extra_mut().generation = carried.generation);
         }
         if carried.redrive_ttl_ms > 0 && job.ttl_ms > 0 {
-            self.change(no, |job| job.ttl_ms = carried.redrive_ttl_ms);
+            self.change(no, |job| job.rare.ttl_ms = carried.redrive_ttl_ms);
         }
         let past = options.history.as_deref();
         if let Some(History { consumer: Some(consumer), errors, attempts, .. }) = past {
             self.change(no, |job| {
-                (job.consumer, job.attempts) = (Some(consumer.clone()), *attempts);
-                job.errors.clone_from(errors);
+                (job.rare.consumer, job.rare.attempts) = (Some(consumer.clone()), *attempts);
+                job.rare.errors.clone_from(errors);
             });
         }
         if let Some(cause) = past.and_then(|past| past.cause.clone()) {
@@ -215,7 +215,9 @@ impl Queue {
     fn state_of(&self, found: Option<JobNo>, id: &super::JobId, now: u64) -> Option<State> {
         match found.and_then(|no| self.jobs.get(no)) {
             Some(job) => Some(job.state.state()),
-            None => self.done.get(id).filter(|done| done.until_ms > now).map(|_| State::Done),
+            None => {
+                self.done.get(&id.into()).filter(|done| done.until_ms > now).map(|_| State::Done)
+            }
         }
     }
 
@@ -247,7 +249,7 @@ impl Queue {
     pub(super) fn dead_letter(&mut self, step: &mut Step<'_>, no: JobNo, cause: String) {
         self.totals.died += 1;
         let since_ms = step.now_ms;
-        self.change(no, |job| job.state = JobState::Dead { since_ms, cause });
+        self.change(no, |job| job.state = JobState::Dead { since_ms, cause: cause.into() });
         if step.format >= WITH_ONCE {
             self.forget_letters(since_ms);
         }

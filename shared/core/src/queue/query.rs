@@ -180,21 +180,21 @@ impl Job {
             JobState::Delayed { due_ms, .. } => (clock.due_ms(*due_ms).saturating_sub(now), None),
             JobState::Leased { until_ms, .. } => (until_ms.saturating_sub(now), None),
             JobState::Dead { since_ms, cause } => {
-                (now.saturating_sub(*since_ms), Some(cause.clone()))
+                (now.saturating_sub(*since_ms), Some(cause.to_string()))
             }
         };
         JobView {
             id: self.id.clone(),
             state: self.state.state(),
             priority: self.priority,
-            attempts: self.attempts,
+            attempts: self.rare.attempts,
             max_attempts: self.max_attempts,
             age_ms: now.saturating_sub(self.pushed_ms),
             time_ms,
-            consumer: self.consumer.clone(),
-            errors: self.errors.clone(),
+            consumer: self.rare.consumer.clone(),
+            errors: self.rare.errors.clone(),
             cause,
-            headers: self.headers.clone(),
+            headers: self.rare.headers.clone(),
             payload: self.payload.iter().take(PEEK_BYTES).copied().collect(),
             payload_bytes: u32::try_from(self.payload.len()).unwrap_or(u32::MAX),
         }

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Outcome, Pushed};
+use super::job::of_headers;
+use super::{Delivery, Outcome, Pushed};
 use crate::format::Format;
+use crate::memory::allocated;
 use crate::tree::Tree;
 
 /// From this format on, a command that found no job to move is known too: its repetition would move those
@@ -18,7 +20,35 @@ pub(super) const SLICE_MS: u64 = 8_192;
 
 /// Answers by time slice and key, with the time when they were given.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct ReplyCache(BTreeMap<u64, Slice>);
+#[serde(from = "BTreeMap<u64, Slice>")]
+pub(super) struct ReplyCache {
+    slices: BTreeMap<u64, Slice>,
+    /// The memory of each slice.
+    #[serde(skip)]
+    memory: BTreeMap<u64, u64>,
+}
+
+impl From<BTreeMap<u64, Slice>> for ReplyCache {
+    fn from(slices: BTreeMap<u64, Slice>) -> Self {
+        let of_slice = |slice: &Slice| slice.values().map(|(_, outcome)| memory(outcome)).sum();
+        Self { memory: slices.iter().map(|(at, slice)| (*at, of_slice(slice))).collect(), slices }
+    }
+}
+
+/// The memory of a stored answer. That of `pop --ack` has the only copy of its jobs.
+fn memory(outcome: &Outcome) -> u64 {
+    let of_job = |job: &Delivery| {
+        let error = job.last_error.as_ref().map_or(0, String::len);
+        256 + allocated(job.payload.len()) + of_headers(&job.headers) + allocated(error)
+    };
+    if let Outcome::Popped(popped) = outcome {
+        160 + popped.jobs.iter().map(of_job).sum::<u64>()
+    } else if let Outcome::Pushed(jobs) = outcome {
+        160 + allocated(size_of_val(jobs.as_slice()))
+    } else {
+        160
+    }
+}
 
 /// The answers of one slice of time.
 pub(super) type Slice = Tree<u128, (u64, Outcome)>;
@@ -27,14 +57,27 @@ impl ReplyCache {
     /// Takes out what is over: of a busy cluster hundreds of thousands at once.
     pub(super) fn forget(&mut self, now: u64) -> impl Iterator<Item = Slice> {
         let first = (now / SLICE_MS).saturating_sub(1);
-        let kept = self.0.split_off(&first);
-        std::mem::replace(&mut self.0, kept).into_values()
+        self.memory.retain(|slice, _| *slice >= first);
+        let kept = self.slices.split_off(&first);
+        std::mem::replace(&mut self.slices, kept).into_values()
+    }
+
+    /// The memory of all answers.
+    pub(super) fn memory(&self) -> u64 {
+        self.memory.values().sum()
+    }
+
+    fn insert(&mut self, key: u128, at: u64, outcome: Outcome) {
+        let all = self.memory.entry(at / SLICE_MS).or_default();
+        *all += memory(&outcome);
+        let before = self.slices.entry(at / SLICE_MS).or_default().insert(key, (at, outcome));
+        *all -= before.map_or(0, |(_, outcome)| memory(&outcome));
     }
 
     /// The answer to a request. The last one counts, because a repetition may have added jobs that
     /// were refused at first.
     pub(super) fn get(&self, now: u64, key: u128) -> Option<Outcome> {
-        let (at, outcome) = self.0.values().rev().find_map(|slice| slice.get(&key))?;
+        let (at, outcome) = self.slices.values().rev().find_map(|slice| slice.get(&key))?;
         let mut outcome = outcome.clone();
         if let Outcome::Popped(popped) = &mut outcome {
             popped.jobs.iter_mut().for_each(|job| job.age_ms += now - at);
@@ -56,17 +99,15 @@ impl ReplyCache {
             Outcome::Invalid(_) | Outcome::LimitReached(_) => false,
         };
         if has_effect {
-            let slice = self.0.entry(now / SLICE_MS).or_default();
-            slice.insert(key, (now, outcome.clone()));
+            self.insert(key, now, outcome.clone());
         }
     }
 
     /// Adjusts the times so that every answer keeps its age when the clock changes.
     pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
-        let all = std::mem::take(&mut self.0);
+        let all = std::mem::take(self).slices;
         for (key, (at, outcome)) in all.into_values().flatten() {
-            let at = moved(at);
-            self.0.entry(at / SLICE_MS).or_default().insert(key, (at, outcome));
+            self.insert(key, moved(at), outcome);
         }
     }
 }

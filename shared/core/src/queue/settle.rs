@@ -43,7 +43,7 @@ impl Queue {
         wanted: SettleKind,
     ) -> Settled {
         self.settle_purged(step, receipt);
-        match self.job(&receipt.id).filter(|job| job.ended == Some((receipt.token, wanted))) {
+        match self.job(&receipt.id).filter(|job| job.rare.ended == Some((receipt.token, wanted))) {
             Some(job) if job.is_dead() => Settled::Dead,
             Some(_) => Settled::Done,
             None => Settled::Stale,
@@ -79,7 +79,7 @@ impl Queue {
         self.totals.acked += 1;
         if self.limits.dedup_ms > 0 {
             let until = step.now_ms.saturating_add(self.limits.dedup_ms);
-            self.remember_done(job.id.clone(), token, until);
+            self.remember_done(&job.id, token, until);
         }
         self.after_exit(step, job, Exit::Done(result));
     }
@@ -106,7 +106,7 @@ impl Queue {
         };
         self.ended(no, receipt.token, SettleKind::Nacked);
         let pause = delay_ms.or_else(|| {
-            self.jobs.get(no).map(|job| backoff_ms(job.backoff, &job.id, job.attempts))
+            self.jobs.get(no).map(|job| backoff_ms(job.rare.backoff, &job.id, job.rare.attempts))
         });
         self.failed(step, no, error, pause.unwrap_or(0))
     }
@@ -153,9 +153,9 @@ impl Queue {
         if self.ends_cancelled(step, no) {
             return Settled::Done;
         }
-        self.change(no, |job| job.attempts = job.attempts.saturating_sub(1));
+        self.change(no, |job| job.rare.attempts = job.rare.attempts.saturating_sub(1));
         step.woken |= self.limits.max_in_flight > 0;
-        if self.jobs.get(no).is_some_and(|job| job.expires_ms <= step.now_ms) {
+        if self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms) {
             self.outlived(step, no);
             return Settled::Dead;
         }
@@ -188,7 +188,7 @@ impl Queue {
 
     fn ended(&mut self, no: JobNo, token: u64, how: SettleKind) {
         if let Some(job) = self.jobs.get_mut(no) {
-            job.ended = Some((token, how));
+            job.rare.ended = Some((token, how));
         }
     }
 
@@ -203,13 +203,13 @@ impl Queue {
         let Some(job) = self.jobs.get(no) else {
             return Settled::Stale;
         };
-        if job.expires_ms <= step.now_ms {
+        if job.rare.expires_ms <= step.now_ms {
             self.outlived(step, no);
             return Settled::Dead;
         }
-        if job.max_attempts > 0 && job.attempts >= job.max_attempts {
-            let times = if job.attempts == 1 { "time" } else { "times" };
-            let cause = format!("failed {} {times}", job.attempts);
+        if job.max_attempts > 0 && job.rare.attempts >= job.max_attempts {
+            let times = if job.rare.attempts == 1 { "time" } else { "times" };
+            let cause = format!("failed {} {times}", job.rare.attempts);
             self.dead_letter(step, no, cause);
             return Settled::Dead;
         }
@@ -298,12 +298,12 @@ impl Queue {
             return false;
         };
         // A part of the state, as the next reason is: nodes of two versions must write the same.
-        let who = job.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
+        let who = job.rare.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let error = match job.exceeded_limit(until) {
             Some(limit) => crate::released_texts::time_limit_exceeded(limit),
             None => format!("the lease{who} ran out"),
         };
-        if job.ended.is_none() && step.format >= WITH_GENERATIONS {
+        if job.rare.ended.is_none() && step.format >= WITH_GENERATIONS {
             self.ended(no, token, SettleKind::Expired);
         }
         self.failed(step, no, &error, 0);
@@ -364,9 +364,9 @@ pub(super) fn beginning(text: &str, most: usize) -> &str {
 impl Job {
     /// Stores an error message.
     pub(super) fn note(&mut self, error: &str) {
-        if self.errors.len() >= ERRORS_KEPT {
-            self.errors.remove(0);
+        if self.rare.errors.len() >= ERRORS_KEPT {
+            self.rare.errors.remove(0);
         }
-        self.errors.push(kept_error(error).to_owned());
+        self.rare.errors.push(kept_error(error).to_owned());
     }
 }

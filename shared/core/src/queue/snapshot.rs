@@ -242,8 +242,10 @@ impl Queue {
     fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
         for job in self.jobs.values_mut() {
             job.pushed_ms = moved(job.pushed_ms);
-            job.expires_ms = moved(job.expires_ms);
-            job.leased_ms = job.leased_ms.map(&moved);
+            let times = (moved(job.rare.expires_ms), job.rare.leased_ms.map(&moved));
+            if times != (job.rare.expires_ms, job.rare.leased_ms) {
+                (job.rare.expires_ms, job.rare.leased_ms) = times;
+            }
             match &mut job.state {
                 JobState::Ready { .. }
                 | JobState::Waiting

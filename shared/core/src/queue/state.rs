@@ -1,79 +1,28 @@
 //! The jobs of one queue, each in exactly one state, and their indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use super::done::AckedId;
+use super::done::DoneId;
 use super::due::Clock;
 use super::extra::{Extra, QueueExtra, StoredEnd};
 use super::groups::{Groups, PurgedLease};
 use super::id::JobId;
+pub(super) use super::job::{Job, SettleKind};
 pub(super) use super::job_state::JobState;
 use super::jobs::Jobs;
 use super::limits::Limits;
 use super::view::Totals;
-use super::{Backoff, NewJob, PRIORITY_MAX};
-use crate::name::Name;
+use super::{NewJob, PRIORITY_MAX};
+use crate::memory::of_records;
 use crate::rank_map::RankMap;
 use crate::record::Record;
 use crate::tree::Tree;
 
 /// The number of a job in its queue, in order of the pushes.
 pub(super) type JobNo = u64;
-
-/// A job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
-#[record(stored)]
-pub(super) struct Job {
-    pub(super) id: JobId,
-    #[serde(with = "super::bytes")]
-    pub(super) payload: Arc<Vec<u8>>,
-    pub(super) headers: Vec<(String, String)>,
-    pub(super) priority: u8,
-    pub(super) max_attempts: u32,
-    pub(super) backoff: Backoff,
-    pub(super) pushed_ms: u64,
-    /// Time to live from the push, stored for a redrive; 0: unlimited.
-    pub(super) ttl_ms: u64,
-    /// When it expires; `u64::MAX`: never.
-    pub(super) expires_ms: u64,
-    /// Number of deliveries, without those that were released.
-    pub(super) attempts: u32,
-    /// The last errors, oldest first.
-    pub(super) errors: Vec<String>,
-    /// The current or last consumer.
-    pub(super) consumer: Option<Name>,
-    /// The token of its last lease, and the command that ended it, to recognise a repetition. Until a command has ended
-    /// one, since format 4, that of the first lease that ran out.
-    pub(super) ended: Option<(u64, SettleKind)>,
-    pub(super) state: JobState,
-    /// When its last lease began.
-    #[serde(skip)]
-    #[record(tag = 1, since = 3)]
-    pub(super) leased_ms: Option<u64>,
-    #[serde(skip)]
-    #[record(tag = 2, since = 3)]
-    pub(super) extra: Option<Box<Extra>>,
-}
-
-/// The ways in which a lease ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum SettleKind {
-    Acked,
-    Nacked,
-    Rejected,
-    Released,
-    Expired,
-}
-
-/// The remembered id of an acknowledged job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct AckedId {
-    /// That of its receipt; `ends.rs` has a use for the highest bit.
-    pub(super) token: u64,
-    pub(super) until_ms: u64,
-}
 
 /// The stored answer of a pop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
@@ -101,7 +50,7 @@ pub(super) struct Bucket {
 #[record(stored)]
 pub(super) struct Queue {
     pub(super) jobs: Jobs,
-    pub(super) done: Tree<JobId, AckedId>,
+    pub(super) done: Tree<DoneId, AckedId, AckedId>,
     pub(super) pops: Tree<u128, StoredPop>,
     pub(super) limits: Limits,
     pub(super) paused: Option<String>,
@@ -142,7 +91,8 @@ pub(super) struct Indexes {
     /// By the time at which they died.
     pub(super) dead: RankMap<(u64, JobNo), ()>,
     pub(super) letters: JobsById,
-    pub(super) done: BTreeSet<(u64, JobId)>,
+    pub(super) done: RankMap<(u64, DoneId), ()>,
+    pub(super) done_memory: u64,
     pub(super) pops: BTreeSet<(u64, u128)>,
     pub(super) groups: Groups,
     /// The ends of jobs by when they are forgotten, and the bytes of their results.
@@ -157,6 +107,8 @@ pub(super) struct Indexes {
 pub(super) struct JobsById {
     pub(super) ids: BTreeMap<JobId, JobNo>,
     pub(super) bytes: u64,
+    /// The sums of [`Job::memory`].
+    memory: (u64, u64),
 }
 
 /// Where a job is inserted when it becomes ready.
@@ -224,9 +176,11 @@ impl Indexes {
             }
         }
         if job.may_expire() {
-            self.expiries.insert((job.expires_ms, no));
+            self.expiries.insert((job.rare.expires_ms, no));
         }
         self.groups.enter(no, job);
+        let ((pushed, added), all) = (job.memory(), &mut self.of(job).memory);
+        *all = (all.0 + pushed, all.1 + added);
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
@@ -248,15 +202,17 @@ impl Indexes {
             }
         }
         if job.may_expire() {
-            self.expiries.remove(&(job.expires_ms, no));
+            self.expiries.remove(&(job.rare.expires_ms, no));
         }
         self.groups.leave(no, job);
+        let ((pushed, added), all) = (job.memory(), &mut self.of(job).memory);
+        *all = (all.0.saturating_sub(pushed), all.1.saturating_sub(added));
     }
 }
 
 impl Job {
     pub(super) fn may_expire(&self) -> bool {
-        self.expires_ms != u64::MAX
+        self.rare.expires_ms != u64::MAX
             && matches!(
                 self.state,
                 JobState::Ready { .. } | JobState::Delayed { .. } | JobState::Waiting
@@ -287,7 +243,13 @@ impl Queue {
             order.of(job).add(*no, job);
             order.enter(*no, job);
         }
-        order.done = self.done.iter().map(|(id, done)| (done.until_ms, id.clone())).collect();
+        let done = self.done.iter().map(|(id, done)| (done.until_ms, id.clone()));
+        let mut done: Vec<_> = done.collect();
+        done.sort_unstable();
+        for key in done {
+            order.done.insert(key, ());
+        }
+        order.done_memory = self.done.keys().map(DoneId::memory).sum();
         order.pops = self.pops.iter().map(|(id, pop)| (pop.until_ms, *id)).collect();
         let QueueExtra { ends, schedules, .. } = &self.extra;
         order.ends = ends.iter().map(|(bits, end)| (end.until_ms, *bits)).collect();
@@ -316,25 +278,7 @@ impl Queue {
             Some(due_ms) => JobState::Delayed { due_ms, head: false },
             None => self.ready_at(End::Tail),
         };
-        let expires_ms = if new.ttl_ms == 0 { u64::MAX } else { now.saturating_add(new.ttl_ms) };
-        let job = Job {
-            id: new.id,
-            payload: Arc::new(new.payload),
-            headers: new.headers,
-            priority: new.priority,
-            max_attempts: new.max_attempts,
-            backoff: new.backoff,
-            pushed_ms: now,
-            ttl_ms: new.ttl_ms,
-            expires_ms,
-            attempts: 0,
-            errors: Vec::new(),
-            consumer: None,
-            ended: None,
-            state,
-            leased_ms: None,
-            extra,
-        };
+        let job = Job::new(new, now, state, extra);
         self.order.live.add(no, &job);
         self.order.enter(no, &job);
         self.jobs.insert(no, job);
@@ -383,28 +327,43 @@ impl Queue {
     }
 
     /// Remembers the id of an acknowledged job.
-    pub(super) fn remember_done(&mut self, id: JobId, token: u64, until_ms: u64) {
-        self.order.done.insert((until_ms, id.clone()));
-        if let Some(before) = self.done.insert(id.clone(), AckedId { token, until_ms })
-            && before.until_ms != until_ms
-        {
-            self.order.done.remove(&(before.until_ms, id));
+    pub(super) fn remember_done(&mut self, id: &JobId, token: u64, until_ms: u64) {
+        let id = DoneId::from(id);
+        match self.done.insert(id.clone(), AckedId { token, until_ms }) {
+            Some(before) => drop(self.order.done.remove(&(before.until_ms, id.clone()))),
+            None => self.order.done_memory += id.memory(),
         }
+        self.order.done.insert((until_ms, id), ());
+    }
+
+    /// Forgets such an id.
+    pub(super) fn remove_done(&mut self, id: DoneId) -> Option<AckedId> {
+        let done = self.done.remove(&id)?;
+        self.order.done_memory -= id.memory();
+        self.order.done.remove(&(done.until_ms, id));
+        Some(done)
     }
 
     /// Deletes expired ids, at most `most`.
     pub(super) fn forget_ids(&mut self, now: u64, most: usize) {
         for _ in 0..most {
-            let Some((until, _)) = self.order.done.first() else {
-                break;
-            };
-            if *until > now {
-                break;
-            }
-            if let Some((_, id)) = self.order.done.pop_first() {
-                self.done.remove(&id);
-            }
+            let first = self.order.done.first().filter(|((until, _), ())| *until <= now);
+            let Some(((_, id), ())) = first else { break };
+            self.remove_done(id.clone());
         }
+    }
+
+    /// The memory that it takes, and how much of that deliveries have added: results and errors.
+    pub(super) fn memory(&self) -> (u64, u64) {
+        let Indexes { live, letters, done_memory, result_bytes, .. } = &self.order;
+        let QueueExtra { ends, schedules, fences, .. } = &self.extra;
+        // The allocator rounds a result up by a quarter at most.
+        let results = of_records(ends.len(), 320) + result_bytes + result_bytes / 4;
+        let added = results + live.memory.1 + letters.memory.1;
+        let records =
+            [(1, 2_048), (self.pops.len(), 240), (schedules.len(), 2_048), (fences.len(), 160)];
+        let records: u64 = records.into_iter().map(|(count, each)| of_records(count, each)).sum();
+        (live.memory.0 + letters.memory.0 + done_memory + records + added, added)
     }
 
     /// Number of jobs that count for `max_jobs`.

@@ -11,7 +11,7 @@ use super::node::{Node, Sibling, child, place};
 pub(crate) struct Iter<'a, K, V> {
     /// The remaining nodes after the current leaf, for each level.
     above: Vec<slice::Iter<'a, Sibling<K, V>>>,
-    leaf: slice::Iter<'a, (K, Arc<V>)>,
+    leaf: slice::Iter<'a, (K, V)>,
 }
 
 impl<'a, K, V> Iter<'a, K, V> {
@@ -85,10 +85,10 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 /// The same for an owned tree.
 pub(crate) struct IntoIter<K, V> {
     above: Vec<vec::IntoIter<Sibling<K, V>>>,
-    leaf: vec::IntoIter<(K, Arc<V>)>,
+    leaf: vec::IntoIter<(K, V)>,
 }
 
-impl<K: Clone, V> IntoIter<K, V> {
+impl<K: Clone, V: Clone> IntoIter<K, V> {
     pub(super) fn new(root: Option<Arc<Node<K, V>>>) -> Self {
         let mut iter = Self { above: Vec::new(), leaf: Vec::new().into_iter() };
         if let Some(root) = root {
@@ -118,8 +118,8 @@ impl<K: Clone, V: Clone> Iterator for IntoIter<K, V> {
 
     fn next(&mut self) -> Option<(K, V)> {
         loop {
-            if let Some((key, value)) = self.leaf.next() {
-                return Some((key, Arc::unwrap_or_clone(value)));
+            if let Some(item) = self.leaf.next() {
+                return Some(item);
             }
             match self.above.last_mut()?.next() {
                 Some((_, node)) => self.enter(node),

@@ -9,6 +9,8 @@ use std::sync::Arc;
 const WIDTH: usize = 32;
 /// A node with fewer entries is merged with a neighbour if both fit in one.
 const NARROW: usize = WIDTH / 4;
+/// Places by which a leaf grows at most. If it doubled as vectors do, most of its memory would be unused.
+const GROWTH: usize = 8;
 /// Keys that a search passes in one step.
 const STRIDE: usize = 5;
 
@@ -17,12 +19,12 @@ pub(super) type Sibling<K, V> = (K, Arc<Node<K, V>>);
 
 pub(super) enum Node<K, V> {
     /// Values, sorted by key.
-    Leaf(Vec<(K, Arc<V>)>),
+    Leaf(Vec<(K, V)>),
     /// `first` has the smallest keys; each node in `rest` has the keys from its own key on.
     Inner { first: Arc<Self>, rest: Vec<Sibling<K, V>> },
 }
 
-impl<K: Clone, V> Clone for Node<K, V> {
+impl<K: Clone, V: Clone> Clone for Node<K, V> {
     fn clone(&self) -> Self {
         match self {
             Self::Leaf(items) => Self::Leaf(items.clone()),
@@ -92,7 +94,7 @@ impl<K, V> Node<K, V> {
         let mut node = self;
         loop {
             match node {
-                Self::Leaf(items) => return items.last().map(|(key, value)| (key, &**value)),
+                Self::Leaf(items) => return items.last().map(|(key, value)| (key, value)),
                 Self::Inner { first, rest } => node = child(first, rest, rest.len()),
             }
         }
@@ -109,7 +111,7 @@ impl<K: Ord, V> Node<K, V> {
             match node {
                 Self::Leaf(items) => {
                     let at = find(items, key).ok()?;
-                    return items.get(at).map(|(key, value)| (key, &**value));
+                    return items.get(at).map(|(key, value)| (key, value));
                 }
                 Self::Inner { first, rest } => node = child(first, rest, place(rest, key)),
             }
@@ -125,7 +127,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         match self {
             Self::Leaf(items) => {
                 let at = find(items, key).ok()?;
-                items.get_mut(at).map(|(_, value)| Arc::make_mut(value))
+                items.get_mut(at).map(|(_, value)| value)
             }
             Self::Inner { first, rest } => {
                 let place = place(rest, key);
@@ -135,11 +137,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 
     /// Returns the previous value, and a new right neighbour if the node had to be split.
-    pub(super) fn insert(
-        &mut self,
-        key: K,
-        value: Arc<V>,
-    ) -> (Option<Arc<V>>, Option<Sibling<K, V>>) {
+    pub(super) fn insert(&mut self, key: K, value: V) -> (Option<V>, Option<Sibling<K, V>>) {
         match self {
             Self::Leaf(items) => match find(items, &key) {
                 Ok(at) => {
@@ -147,6 +145,10 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                     (known.map(|(_, known)| std::mem::replace(known, value)), None)
                 }
                 Err(at) => {
+                    if items.len() == items.capacity() {
+                        let left = (WIDTH + 1).saturating_sub(items.len());
+                        items.reserve_exact(items.len().min(GROWTH).min(left).max(1));
+                    }
                     items.insert(at, (key, value));
                     (None, split_leaf(items, at))
                 }
@@ -164,7 +166,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<Arc<V>>
+    pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
@@ -188,7 +190,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     pub(super) fn all_mut<'a>(&'a mut self, all: &mut Vec<(&'a K, &'a mut V)>) {
         match self {
             Self::Leaf(items) => {
-                all.extend(items.iter_mut().map(|(key, value)| (&*key, Arc::make_mut(value))));
+                all.extend(items.iter_mut().map(|(key, value)| (&*key, value)));
             }
             Self::Inner { first, rest } => {
                 Arc::make_mut(first).all_mut(all);
@@ -216,12 +218,13 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
 
 /// Splits a leaf with too many keys, after one was inserted at `at`. Keys often arrive in order:
 /// then the left part stays full.
-fn split_leaf<K: Clone, V>(items: &mut Vec<(K, Arc<V>)>, at: usize) -> Option<Sibling<K, V>> {
+fn split_leaf<K: Clone, V>(items: &mut Vec<(K, V)>, at: usize) -> Option<Sibling<K, V>> {
     if items.len() <= WIDTH {
         return None;
     }
     let cut = if at + 1 == items.len() { at } else { items.len() / 2 };
     let behind = items.split_off(cut);
+    items.shrink_to_fit();
     let begin = behind.first()?.0.clone();
     Some((begin, Arc::new(Node::Leaf(behind))))
 }

@@ -61,7 +61,7 @@ fn what_could_be_read_in_two_ways_is_refused() {
         ("K=a\u{a0}b", "contains the space"),
         ("K=a\0b", "control character '\\0'"),
         ("K=a\u{1b}[31m", "control character '\\u{1b}'"),
-        ("K=a\rL=b", "control character '\\r'"),
+        ("K=a\rL=b\n# more", "control character '\\r'"),
     ] {
         let (good, bad) = lines(text.as_bytes());
         assert_eq!(good, [], "{text}");

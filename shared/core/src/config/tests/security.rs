@@ -30,7 +30,7 @@ fn limits_have_ends() {
         assert_eq!(told(&format!("{key}={value}")), [format!("node.env:5: {why}")]);
     }
     let lines = "MAX_CLIENTS=1\nMAX_UNGREETED=2\nMAX_UNGREETED_PER_ADDRESS=3\nMAX_IN_FLIGHT=4\n\
-                 MAX_NODES=5\nMAX_ARRIVING_BYTES=5000000\n\
+                 MAX_NODES=5\nMAX_ARRIVING_BYTES=5000000\nMAX_MEMORY_BYTES=2GiB\n\
                  GREET_TIMEOUT_MS=500\nIDLE_TIMEOUT_MS=6000\nWRITE_STALL_MS=700\nHTTP=off\n";
     let meant = LimitsConfig {
         clients: 1,
@@ -39,6 +39,7 @@ fn limits_have_ends() {
         ungreeted_per_address: 3,
         in_flight: 4,
         arriving_bytes: 5_000_000,
+        memory_bytes: Some(2 << 30),
         greet_ms: 500,
         idle_ms: 6_000,
         write_stall_ms: 700,

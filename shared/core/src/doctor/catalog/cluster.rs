@@ -320,6 +320,16 @@ pub(super) const CHECKS: &[Entry] = &[
          PEER_ADDRESSES.",
     ),
     check(
+        "DS-RAFT-018",
+        Raft,
+        34,
+        "nodes have memory for their data",
+        "Every member keeps all locks, jobs or keys in memory. When they reach what \
+         MAX_MEMORY_BYTES allows at a majority, new ones are refused; a member that has less may \
+         be killed before that. Start consumers, purge what is not needed, or give the nodes more \
+         memory.",
+    ),
+    check(
         "DS-SEC-001",
         Security,
         3,

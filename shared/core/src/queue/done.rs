@@ -1,0 +1,121 @@
+//! The ids of acknowledged jobs, which are remembered for the dedup window: millions at full rate.
+
+use std::cmp::Ordering;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::id::JobId;
+use crate::memory::{SHARED, allocated};
+use crate::tree::Slot;
+
+/// The places of an id in the tree and in the index by time.
+const PLACES: u64 = 100;
+
+/// What is remembered with the id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AckedId {
+    /// That of its receipt; `ends.rs` has a use for the highest bit.
+    pub(super) token: u64,
+    pub(super) until_ms: u64,
+}
+
+impl Slot<Self> for AckedId {
+    fn make_mut(&mut self) -> &mut Self {
+        self
+    }
+
+    fn into_value(self) -> Self {
+        self
+    }
+}
+
+/// A [`JobId`], without its text if it is a random one. It is ordered and stored as that.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum DoneId {
+    /// The upper and the lower bits: one `u128` would be aligned to twice the size.
+    Random(u64, u64),
+    Chosen(JobId),
+}
+
+impl From<&JobId> for DoneId {
+    fn from(id: &JobId) -> Self {
+        let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).unwrap_or_default();
+        let random = |bits: u128| Self::Random(half(bits >> 64), half(bits));
+        id.random_bits().map_or_else(|| Self::Chosen(id.clone()), random)
+    }
+}
+
+/// The text of a random id.
+fn digits(upper: u64, lower: u64) -> [u8; 32] {
+    let bits = u128::from(upper) << 64 | u128::from(lower);
+    std::array::from_fn(|at| {
+        let digit = (bits >> (124 - 4 * at)).to_le_bytes()[0] & 15;
+        digit + if digit < 10 { b'0' } else { b'a' - 10 }
+    })
+}
+
+impl DoneId {
+    /// The memory that it takes to remember it.
+    pub(super) fn memory(&self) -> u64 {
+        match self {
+            Self::Random(..) => PLACES,
+            Self::Chosen(id) => PLACES + allocated(SHARED + id.as_str().len()),
+        }
+    }
+}
+
+impl Ord for DoneId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            (Self::Random(a, b), Self::Random(c, d)) => (a, b).cmp(&(c, d)),
+            (Self::Chosen(one), Self::Chosen(other)) => one.cmp(other),
+            (Self::Random(a, b), Self::Chosen(id)) => {
+                digits(*a, *b).as_slice().cmp(id.as_str().as_bytes())
+            }
+            (Self::Chosen(_), Self::Random(..)) => other.cmp(self).reverse(),
+        }
+    }
+}
+
+impl PartialOrd for DoneId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Serialize for DoneId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Random(a, b) => to.serialize_str(&String::from_utf8_lossy(&digits(*a, *b))),
+            Self::Chosen(id) => id.serialize(to),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for DoneId {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        JobId::deserialize(from).map(|id| Self::from(&id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_ordered_and_stored_as_its_text() {
+        let random = [0, 9, 10, 1 << 64, 0xa << 124, 0x0123_4567_89ab_cdef << 60, u128::MAX];
+        let chosen = ["!", "0", "00000000000000000000000000000009x", "9", "A", "a", "a1", "ü"];
+        let all = random.map(JobId::random).into_iter();
+        let all: Vec<_> = all.chain(chosen.map(|text| JobId::parse(text).unwrap())).collect();
+        for one in &all {
+            let bytes = postcard::to_allocvec(one).unwrap();
+            assert_eq!(postcard::to_allocvec(&DoneId::from(one)).unwrap(), bytes);
+            assert_eq!(postcard::from_bytes(&bytes), Ok(DoneId::from(one)));
+            for other in &all {
+                assert_eq!(DoneId::from(one).cmp(&other.into()), one.cmp(other), "{one} {other}");
+            }
+        }
+        assert_eq!(size_of::<DoneId>(), size_of::<JobId>());
+    }
+}

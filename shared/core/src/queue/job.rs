@@ -1,0 +1,277 @@
+//! A job in memory, and as snapshots have it. A backlog has millions, so one that only waits is small.
+
+use std::borrow::Cow;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, LazyLock};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::extra::Extra;
+use super::id::JobId;
+use super::job_state::JobState;
+use super::{Backoff, NewJob};
+use crate::memory::{SHARED, allocated};
+use crate::name::Name;
+use crate::record::{self, OptionalFields, TaggedFields};
+
+/// The places of a job in the tree and in the indexes of ids and states.
+const PLACES: u64 = 96;
+/// The same in the index of expiries.
+const EXPIRY: u64 = 40;
+/// The places of a job in its group, and the copy of its options while a snapshot is written or read.
+const WITH_OPTIONS: u64 = 320;
+
+/// A job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Job {
+    pub(super) id: JobId,
+    pub(super) payload: Arc<[u8]>,
+    pub(super) priority: u8,
+    pub(super) max_attempts: u32,
+    pub(super) pushed_ms: u64,
+    pub(super) state: JobState,
+    pub(super) rare: Rare,
+    pub(super) extra: Option<Box<Extra>>,
+}
+
+/// What has its default value in most jobs that wait.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RareFields {
+    pub(super) headers: Vec<(String, String)>,
+    pub(super) backoff: Backoff,
+    /// Time to live from the push, stored for a redrive; 0: unlimited.
+    pub(super) ttl_ms: u64,
+    /// When it expires; `u64::MAX`: never.
+    pub(super) expires_ms: u64,
+    /// Number of deliveries, without those that were released.
+    pub(super) attempts: u32,
+    /// The last errors, oldest first.
+    pub(super) errors: Vec<String>,
+    /// The current or last consumer.
+    pub(super) consumer: Option<Name>,
+    /// The token of its last lease, and the command that ended it, to recognise a repetition. Until a command has ended
+    /// one, since format 4, that of the first lease that ran out.
+    pub(super) ended: Option<(u64, SettleKind)>,
+    /// When its last lease began. Since format 3.
+    pub(super) leased_ms: Option<u64>,
+}
+
+static DEFAULTS: LazyLock<RareFields> = LazyLock::new(|| RareFields {
+    headers: Vec::new(),
+    backoff: Backoff::default(),
+    ttl_ms: 0,
+    expires_ms: u64::MAX,
+    attempts: 0,
+    errors: Vec::new(),
+    consumer: None,
+    ended: None,
+    leased_ms: None,
+});
+
+/// A box that is allocated by the first change.
+#[derive(Debug, Clone, Eq)]
+pub(super) struct Rare(Option<Box<RareFields>>);
+
+impl From<RareFields> for Rare {
+    fn from(fields: RareFields) -> Self {
+        Self((fields != *DEFAULTS).then(|| Box::new(fields)))
+    }
+}
+
+impl Deref for Rare {
+    type Target = RareFields;
+
+    fn deref(&self) -> &RareFields {
+        self.0.as_deref().unwrap_or_else(|| &DEFAULTS)
+    }
+}
+
+impl DerefMut for Rare {
+    fn deref_mut(&mut self) -> &mut RareFields {
+        self.0.get_or_insert_with(|| Box::new(DEFAULTS.clone()))
+    }
+}
+
+impl PartialEq for Rare {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+/// The ways in which a lease ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum SettleKind {
+    Acked,
+    Nacked,
+    Rejected,
+    Released,
+    Expired,
+}
+
+fn text(text: &str) -> u64 {
+    allocated(text.len())
+}
+
+/// The memory of the headers of a job.
+pub(super) fn of_headers(headers: &[(String, String)]) -> u64 {
+    headers.iter().map(|(name, value)| 56 + text(name) + text(value)).sum()
+}
+
+impl Job {
+    pub(super) fn new(new: NewJob, now: u64, state: JobState, extra: Option<Box<Extra>>) -> Self {
+        let NewJob { id, payload, headers, priority, ttl_ms, max_attempts, backoff, .. } = new;
+        let expires_ms = if ttl_ms == 0 { u64::MAX } else { now.saturating_add(ttl_ms) };
+        let rare = RareFields { headers, backoff, ttl_ms, expires_ms, ..DEFAULTS.clone() }.into();
+        Self {
+            id,
+            payload: payload.into(),
+            priority,
+            max_attempts,
+            pushed_ms: now,
+            state,
+            rare,
+            extra,
+        }
+    }
+
+    /// The memory that it took when it was pushed, and what deliveries have added.
+    pub(super) fn memory(&self) -> (u64, u64) {
+        let RareFields { headers, backoff, ttl_ms, errors, consumer, .. } = &*self.rare;
+        let shared = [size_of::<Self>(), self.id.as_str().len(), self.payload.len()];
+        let mut pushed = PLACES + shared.map(|bytes| allocated(SHARED + bytes)).iter().sum::<u64>();
+        pushed += of_headers(headers) + if *ttl_ms > 0 { EXPIRY } else { 0 };
+        let mut added = errors.iter().map(|error| 48 + text(error)).sum();
+        let rare = allocated(size_of::<RareFields>());
+        if !headers.is_empty() || *ttl_ms > 0 || *backoff != DEFAULTS.backoff {
+            pushed += rare;
+        } else if consumer.is_some() {
+            added += rare;
+        }
+        added += consumer.as_ref().map_or(0, |name| allocated(SHARED + name.as_str().len()));
+        if let JobState::Dead { cause, .. } = &self.state {
+            added += 48 + text(cause);
+        }
+        if let Some(extra) = &self.extra {
+            let group = extra.group.as_ref().map_or(0, |name| name.as_str().len());
+            let successor = extra.successor.as_ref().map_or(0, |next| next.size() + 256);
+            pushed += WITH_OPTIONS
+                + [size_of::<Extra>(), group, successor].map(allocated).iter().sum::<u64>();
+            added += extra.progress.as_deref().map_or(0, text);
+        }
+        (pushed, added)
+    }
+}
+
+/// The released form of a job.
+#[derive(Serialize, Deserialize)]
+struct Stored<'a> {
+    id: Cow<'a, JobId>,
+    #[serde(with = "super::bytes")]
+    payload: Cow<'a, [u8]>,
+    headers: Cow<'a, [(String, String)]>,
+    priority: u8,
+    max_attempts: u32,
+    backoff: Backoff,
+    pushed_ms: u64,
+    ttl_ms: u64,
+    expires_ms: u64,
+    attempts: u32,
+    errors: Cow<'a, [String]>,
+    consumer: Cow<'a, Option<Name>>,
+    ended: Option<(u64, SettleKind)>,
+    state: Cow<'a, JobState>,
+}
+
+impl Serialize for Job {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let RareFields { backoff, ttl_ms, expires_ms, attempts, ended, .. } = *self.rare;
+        let stored = Stored {
+            id: Cow::Borrowed(&self.id),
+            payload: Cow::Borrowed(&self.payload),
+            headers: Cow::Borrowed(&self.rare.headers),
+            priority: self.priority,
+            max_attempts: self.max_attempts,
+            backoff,
+            pushed_ms: self.pushed_ms,
+            ttl_ms,
+            expires_ms,
+            attempts,
+            errors: Cow::Borrowed(&self.rare.errors),
+            consumer: Cow::Borrowed(&self.rare.consumer),
+            ended,
+            state: Cow::Borrowed(&self.state),
+        };
+        stored.serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Job {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let stored = Stored::deserialize(from)?;
+        let rare = RareFields {
+            headers: stored.headers.into_owned(),
+            backoff: stored.backoff,
+            ttl_ms: stored.ttl_ms,
+            expires_ms: stored.expires_ms,
+            attempts: stored.attempts,
+            errors: stored.errors.into_owned(),
+            consumer: stored.consumer.into_owned(),
+            ended: stored.ended,
+            leased_ms: None,
+        };
+        Ok(Self {
+            id: stored.id.into_owned(),
+            payload: stored.payload.into(),
+            priority: stored.priority,
+            max_attempts: stored.max_attempts,
+            pushed_ms: stored.pushed_ms,
+            state: stored.state.into_owned(),
+            rare: rare.into(),
+            extra: None,
+        })
+    }
+}
+
+impl Job {
+    /// Sets what format 3 has added.
+    pub(super) fn set_additions(&mut self, leased_ms: Option<u64>, extra: Option<Box<Extra>>) {
+        if leased_ms != self.rare.leased_ms {
+            self.rare.leased_ms = leased_ms;
+        }
+        self.extra = extra;
+    }
+}
+
+impl OptionalFields for Job {
+    fn optional_fields(&self) -> record::Result<TaggedFields> {
+        TaggedFields::default().with(1, &self.rare.leased_ms)?.with(2, &self.extra)
+    }
+
+    fn set_optional_fields(&mut self, mut tagged: TaggedFields) -> record::Result<()> {
+        self.set_additions(tagged.take(1, false)?, tagged.take(2, false)?);
+        tagged.finish(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_that_waits_has_one_small_record() {
+        let new = NewJob {
+            id: JobId::random(7),
+            payload: vec![0; 200],
+            headers: Vec::new(),
+            priority: 0,
+            delay_ms: 0,
+            ttl_ms: 0,
+            max_attempts: 5,
+            backoff: Backoff::default(),
+        };
+        let job = Job::new(new, 1, JobState::Ready { order: 1 }, None);
+        let read: Job = postcard::from_bytes(&postcard::to_allocvec(&job).unwrap()).unwrap();
+        assert!(job.rare.0.is_none() && read.rare.0.is_none());
+        assert_eq!((&read, job.memory()), (&job, (480, 0)));
+    }
+}
