@@ -15,7 +15,8 @@ use dsd::raft::identity::Identity;
 use dsd::raft::log::{LogOptions, LogStore};
 use dsd::raft::snapshot::SnapshotStore;
 use dsd::raft::{
-    Core, Encode, Engine, EngineOptions, Machine, RaftGroup, Read, Transport, encode_later, follow,
+    Core, Encode, Engine, EngineOptions, Machine, RaftGroup, Read, Source, Transport, encode_later,
+    follow,
 };
 use dsd::telemetry::Metrics;
 use dsync_core::config::{LimitsConfig, Timers};
@@ -79,23 +80,13 @@ impl Machine for Stock {
         0
     }
 
-    fn read(bytes: &[u8]) -> io::Result<Self::State> {
-        let read = |error: postcard::Error| io::Error::other(error.to_string());
-        let ((form, now_ms, count), rest) =
-            postcard::take_from_bytes::<(u16, u64, i64)>(bytes).map_err(read)?;
-        let taken = if form < 2 { 0 } else { postcard::from_bytes(rest).map_err(read)? };
-        Ok((now_ms, count, taken))
+    fn read(from: &mut Source) -> io::Result<Self::State> {
+        read_stock(from, Format::LATEST)
     }
 
     fn read_backup(&self, _: LogPosition, _: u64) -> Read<Self::State> {
         let format = self.format;
-        Box::new(move |bytes| {
-            // A backup of a later format must not come in before that is in force.
-            match postcard::take_from_bytes(bytes) {
-                Ok((form, _)) if Format(form) <= format => Self::read(bytes),
-                _ => Err(io::Error::other(format!("it has a later format than {format}"))),
-            }
-        })
+        Box::new(move |from| read_stock(from, format))
     }
 
     fn replace(&mut self, _: u64, state: Self::State) -> Self::State {
@@ -111,6 +102,15 @@ impl Machine for Stock {
     fn set_format(&mut self, format: Format) {
         self.format = format;
     }
+}
+
+/// A backup of a later format must not come in before that is in force.
+fn read_stock(from: &mut Source, format: Format) -> io::Result<(u64, i64, i64)> {
+    let (form, now_ms, count) = from.decode("stock")?;
+    if Format(form) > format {
+        return Err(io::Error::other(format!("it has a later format than {format}")));
+    }
+    Ok((now_ms, count, if form < 2 { 0 } else { from.decode("stock")? }))
 }
 
 /// Takes some out of the stock.

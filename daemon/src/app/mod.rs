@@ -13,6 +13,7 @@ pub mod fd_limit;
 mod free_ports;
 pub mod healthcheck;
 mod last_words;
+mod memory_limit;
 pub mod report;
 pub mod run;
 mod sample;

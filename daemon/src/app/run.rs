@@ -10,11 +10,12 @@ use dsync::net::TcpNetwork;
 use dsync_core::config::{Key, LimitsConfig};
 use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::logs::NodeEvent;
+use dsync_core::memory::default_budget;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::bootstrap::{CannotStart, Host, RunningNode};
 use crate::app::config::Loaded;
-use crate::app::{data_dir, exit, fd_limit, last_words};
+use crate::app::{data_dir, exit, fd_limit, last_words, memory_limit};
 use crate::inbound::OWN_DESCRIPTORS;
 use crate::raft::EngineOptions;
 use crate::raft::fs::RealFs;
@@ -50,7 +51,7 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
 
 /// Starts one of so many nodes in this process, and its server for metrics.
 pub(super) async fn start(
-    Loaded { config, settings, .. }: Loaded,
+    Loaded { mut config, settings, .. }: Loaded,
     recent: &Recent,
     nodes: usize,
 ) -> Result<(RunningNode, Option<HttpServer>), CannotStart> {
@@ -76,6 +77,9 @@ pub(super) async fn start(
             Some(server.map_err(|error| CannotStart::unavailable(error.explanation()))?)
         }
     };
+    let budget =
+        config.limits.memory_bytes.unwrap_or_else(|| default_budget(memory_limit::allowed()));
+    config.limits.memory_bytes = Some(budget / u64::try_from(nodes.max(1)).unwrap_or(1));
     let mut host = Host { security, ..real_host(nodes, &config.limits) };
     if config.has_all_roles {
         host.limits = host.limits.within(fd_limit::raise().saturating_sub(2 * OWN_DESCRIPTORS));

@@ -6,6 +6,7 @@
 //! replace their state at the same index, including nodes that are down at that time. Copying files
 //! to a single node would give it a different state than the others.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,19 +19,18 @@ use dsync_core::node::Role;
 use dsync_core::tunable_limit::TunableLimit;
 use dsync_ops::raft::Restored;
 use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_64;
 
+use self::taken::{Taken, memory_of};
+pub(super) use self::taken::{whole, with_memory};
 use self::transfer_slots::{TransferSlot, TransferSlots};
 use super::chunks::Chunks;
-use super::encode::{self, Encode};
 use super::engine::{Core, ProposeError};
 use super::replica::{Piece, restore_id};
 use crate::telemetry::wall_ms;
 
+mod taken;
 mod transfer_slots;
 
-/// Size of a piece on the network: well below the frame limit for clients.
-const PIECE: usize = 256 * 1024;
 /// Size of a piece in the log: below the maximum size of a command.
 static LOG_PIECE: TunableLimit = TunableLimit::new("raft: piece of a restore", 1_024, 96 * 1024);
 /// Timeout for a quorum to confirm the leader, however long the backup itself may take.
@@ -52,7 +52,7 @@ pub struct Upload {
 /// Backups that are being transferred.
 #[derive(Debug, Default)]
 pub struct Transfers {
-    out: TransferSlots<Vec<u8>>,
+    out: TransferSlots<Arc<Taken>>,
     into: TransferSlots<Chunks>,
 }
 
@@ -106,16 +106,17 @@ impl Transfers {
         within: Duration,
     ) -> Result<AdminReply, Fault> {
         if id == 0 {
-            // First of all, because a backup takes memory as soon as it is being encoded.
+            // First of all, because a backup takes space as soon as it is being encoded.
             let slot = self.out.take(rand::random::<u64>() | 1).await?;
-            let (slot, data) = take(engine, role, slot, within).await?;
-            return begin(slot, data);
+            return take(engine, role, slot, within).await;
         }
-        let reply = self.out.with(id, |data| piece_of(id, data, offset)).ok_or_else(|| {
+        let taken = self.out.with(id, |taken| Arc::clone(taken)).ok_or_else(|| {
             let why = "the node was restarted, or nobody asked for the backup for a while";
             Fault::new(Code::Unavailable, format!("this node no longer has the backup: {why}"))
                 .hint("run the command again")
-        })??;
+        })?;
+        let reply = engine.run_blocking(move || taken.piece(id, offset)).await;
+        let reply = reply.map_err(|error| failed(&error))??;
         if let AdminReply::Snapshot { total, data, .. } = &reply
             && offset + u64::try_from(data.len()).unwrap_or(0) >= *total
         {
@@ -128,7 +129,7 @@ impl Transfers {
     ///
     /// # Errors
     /// `InvalidArgument`: it is not a backup, is damaged, or belongs to another role or a later
-    /// format; `LimitReached`: the disks have no room for it; `Unavailable`: the transfer was
+    /// format; `LimitReached`: the disks or the memory have no room for it; `Unavailable`: the transfer was
     /// interrupted. Then nothing was changed.
     pub async fn write(
         &self,
@@ -157,11 +158,14 @@ impl Transfers {
         if upload.offset == 0 {
             self.into.take(id).await?.begin(Chunks::default());
         }
-        engine.check_room_for(self.collect(upload)?)?;
+        let bytes = self.collect(upload)?;
+        engine.check_room_for(bytes)?;
+        engine.check_memory_for(bytes)?;
         let whole = if done { self.into.end(id) } else { None };
         let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
         let opened = engine.run_blocking(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| failed(&error))??;
+        engine.check_memory_for(memory_of(&state.pieces))?;
         let count = replicate(engine, state, until).await?;
         let text = Restored { role, count }.report(header.index);
         tracing::warn!(event = %NodeEvent::SnapshotRestored, "{text}");
@@ -195,7 +199,7 @@ async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u6
     let mut offset = 0;
     loop {
         // The pieces fill up the disks.
-        engine.check_room()?;
+        engine.check_disks()?;
         let data = state.pieces.take(LOG_PIECE.get());
         let next = offset + u64::try_from(data.len()).unwrap_or(0);
         let done = (state.pieces.len() == 0).then_some(state.checksum);
@@ -222,53 +226,38 @@ async fn before_the_end<T>(
         .map_err(|error| interrupted_by(&error))
 }
 
-/// The first piece of a new backup. If the backup fits in it, the transfer is complete.
-fn begin(slot: TransferSlot<Vec<u8>>, data: Vec<u8>) -> Result<AdminReply, Fault> {
-    let reply = piece_of(slot.id(), &data, 0)?;
-    if data.len() > PIECE {
-        slot.begin(data);
+/// Keeps a backup for its other pieces. If it fits in the first one, the transfer is complete.
+fn begin(slot: TransferSlot<Arc<Taken>>, taken: Taken) {
+    if !taken.is_one_piece() {
+        slot.begin(Arc::new(taken));
     }
-    Ok(reply)
 }
 
-fn piece_of(id: u64, whole: &[u8], offset: u64) -> Result<AdminReply, Fault> {
-    let past_end = || Fault::new(Code::InvalidArgument, format!("offset {offset} is past the end"));
-    let start = usize::try_from(offset).map_err(|_| past_end())?;
-    let rest = whole.get(start..).ok_or_else(past_end)?;
-    let data = rest.get(..PIECE).unwrap_or(rest).to_vec();
-    let total = u64::try_from(whole.len()).unwrap_or(u64::MAX);
-    Ok(AdminReply::Snapshot { id, total, data })
-}
-
-/// Creates a backup of everything acknowledged so far.
+/// Creates a backup of everything acknowledged so far, and returns its first piece.
 async fn take(
     engine: &Core,
     role: Role,
-    slot: TransferSlot<Vec<u8>>,
+    slot: TransferSlot<Arc<Taken>>,
     within: Duration,
-) -> Result<(TransferSlot<Vec<u8>>, Vec<u8>), Fault> {
+) -> Result<AdminReply, Fault> {
     engine.catch_up(within.min(CONFIRMED_WITHIN)).await.map_err(|e| not_done(&e))?;
     let (index, t_ms, state) = engine.backup();
-    let header = Header { format: FORMAT, role, index, t_ms };
+    let (backup, core) =
+        (whole(&Header { format: FORMAT, role, index, t_ms }, state), engine.clone());
     // Encoding a large state takes long, so it must block neither the state nor the runtime. The
     // slot stays taken until that ends, even if the client has gone.
-    let encoded =
-        engine.run_blocking(move || whole(&header, &state).map(|whole| (slot, whole))).await;
-    encoded.map_err(|error| failed(&error))?
+    let encode = move || {
+        let taken = Taken::new(&core, backup)?;
+        Ok::<_, Fault>((taken.piece(slot.id(), 0)?, slot, taken))
+    };
+    let (first, slot, taken) =
+        engine.run_blocking(encode).await.map_err(|error| failed(&error))??;
+    begin(slot, taken);
+    Ok(first)
 }
 
 fn failed(error: &std::io::Error) -> Fault {
     Fault::new(Code::Internal, format!("backup: {error}"))
-}
-
-/// Adds the header and the checksum to a state.
-pub(super) fn whole(header: &Header, state: &Encode) -> Result<Vec<u8>, Fault> {
-    let no_header = || Fault::new(Code::Internal, "backup: cannot write the header");
-    let header = header.write().ok_or_else(no_header)?;
-    let mut whole = encode::append(state, header).map_err(|error| failed(&error))?;
-    let checksum = xxh3_64(&whole);
-    whole.extend(checksum.to_le_bytes());
-    Ok(whole)
 }
 
 /// The state in a backup.
@@ -312,12 +301,16 @@ fn open(mut whole: Chunks, role: Role) -> Result<(Header, State), Fault> {
 
 #[cfg(test)]
 mod tests {
+    use xxhash_rust::xxh3::xxh3_64;
+
+    use super::taken::PIECE;
     use super::transfer_slots::SLOTS;
     use super::*;
+    use crate::raft::encode;
 
     fn sample() -> Vec<u8> {
         let header = Header { format: FORMAT, role: Role::Lock, index: 9, t_ms: 5 };
-        whole(&header, &encode::encode_later(*b"state")).unwrap()
+        encode::to_vec(&whole(&header, encode::encode_later(*b"state"))).unwrap()
     }
 
     /// As it arrives, in pieces of that size.
@@ -345,15 +338,22 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_backup_tells_the_memory_of_its_state_unless_an_earlier_version_took_it() {
+        let state = || encode::encode_later([7_u8; 30]);
+        let of = |state| memory_of(&pieces(&encode::to_vec(&state).unwrap(), 7));
+        assert_eq!([of(with_memory(state(), 900)), of(state())], [900, 120]);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_backup_of_one_piece_is_not_on_its_way_any_more() {
         let out = TransferSlots::default();
         let slots = u64::try_from(SLOTS).unwrap();
         for id in 0..=slots {
-            begin(out.take(id).await.unwrap(), vec![7; PIECE]).unwrap();
+            begin(out.take(id).await.unwrap(), Taken::InMemory(vec![7; PIECE]));
         }
         for id in 0..slots {
-            begin(out.take(id).await.unwrap(), vec![8; PIECE + 1]).unwrap();
+            begin(out.take(id).await.unwrap(), Taken::InMemory(vec![8; PIECE + 1]));
         }
         assert!((0..slots).all(|id| out.end(id).is_some()));
     }

@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::decode::Source;
+
 /// Pieces that follow each other. A copy shares them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Chunks {
@@ -64,6 +66,16 @@ impl Chunks {
         let mut hash = Xxh3Default::new();
         self.list.iter().for_each(|piece| hash.update(piece));
         hash.digest()
+    }
+
+    /// To be decoded. Chunks that are not shared are freed as they are read.
+    pub(super) fn into_source(mut self) -> Source {
+        Source::new(move || Ok(self.take(usize::MAX)))
+    }
+
+    /// The last `N` bytes, if there are so many.
+    pub(super) fn end<const N: usize>(&self) -> Option<[u8; N]> {
+        self.clone().take_end()
     }
 
     /// All bytes in one vector. Chunks that are not shared are freed as they are copied.

@@ -79,7 +79,7 @@ fn is_due(
         && new_bytes >= wide(snapshot_bytes.min(state_bytes())) / SNAPSHOT_PER_LOG
 }
 
-/// Watches the memory size of an engine's log and its free disk space until `stop`.
+/// Watches the size of an engine's log and its free disk space until `stop`.
 pub async fn keep_short(engine: Core, options: EngineOptions, stop: CancellationToken) {
     let watching = async {
         let mut shortened = Instant::now();
@@ -90,13 +90,13 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let (snapshot, applied) = engine.covered();
             let places = (log.purged.map_or(0, |id| id.index()), snapshot, applied);
             let limit = options.log_bytes.min(engine.part_of_disk(PART_OF_DISK));
-            let (short, sizes) = (engine.is_short(), (log.memory_bytes, engine.snapshot_bytes()));
+            let (short, sizes) = (engine.is_short(), (log.bytes, engine.snapshot_bytes()));
             let spare = spare(sizes, options, (places.0, snapshot)).map(Step::Purge);
             let is_postponed = !short && engine.active_problems().has(ProblemKind::Room);
             let due = is_postponed || is_due(sizes, || engine.state_bytes(), options, places);
             let usual = spare.or_else(|| (due && !engine.retry_at()).then_some(Step::Snapshot));
             let limit = limit.max(sizes.1);
-            let step = decide(log.memory_bytes, limit, places).or(usual).or_else(|| {
+            let step = decide(log.bytes, limit, places).or(usual).or_else(|| {
                 let due = short && shortened.elapsed() >= EVERY_IF_SHORT;
                 (short && snapshot > places.0)
                     .then_some(Step::Purge(snapshot))
@@ -106,7 +106,7 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             if short && step == Step::Snapshot {
                 shortened = Instant::now();
             }
-            tracing::debug!(bytes = log.memory_bytes, ?step, "shortening the log");
+            tracing::debug!(bytes = log.bytes, ?step, "shortening the log");
             let trigger = engine.raft().trigger();
             let done = match step {
                 Step::Snapshot => trigger.snapshot().await,

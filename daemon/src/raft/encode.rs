@@ -27,16 +27,10 @@ pub(super) fn write(value: &impl Serialize, to: &mut dyn Write) -> io::Result<()
 
 /// All bytes of a state, for what needs them at once.
 pub(super) fn to_vec(state: &Encode) -> io::Result<Vec<u8>> {
-    append(state, Vec::new())
-}
-
-/// Reserves the memory first, with some for a checksum: a vector that grows step by step needs up
-/// to three times as much.
-pub(super) fn append(state: &Encode, mut to: Vec<u8>) -> io::Result<Vec<u8>> {
-    let bytes = usize::try_from(length(state)?).map_err(io::Error::other)?;
-    to.reserve_exact(bytes + size_of::<u64>());
-    state(&mut to)?;
-    Ok(to)
+    // A vector that grows step by step needs up to three times as much.
+    let mut bytes = Vec::with_capacity(usize::try_from(length(state)?).map_err(io::Error::other)?);
+    state(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// The number of its bytes.

@@ -20,6 +20,7 @@ mod core;
 mod disk;
 mod format;
 mod hashes;
+mod memory;
 
 pub use self::core::{Core, Metrics, Progress};
 
@@ -92,6 +93,19 @@ impl<M: Machine> Engine<M> {
     /// Accesses the locally applied state, which may be outdated.
     pub fn peek<R>(&self, look: impl FnOnce(&mut M) -> R) -> R {
         look(&mut self.shared.machine.lock().machine)
+    }
+
+    /// The same for a request that has waited, and must not mistake a state that is being replaced for an empty one.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`]: this node reads a snapshot or a backup.
+    pub fn peek_again<R>(&self, look: impl FnOnce(&mut M) -> R) -> Result<R, ProposeError> {
+        let mut replica = self.shared.machine.lock();
+        if replica.is_loading {
+            Err(ProposeError::NotLeader(None))
+        } else {
+            Ok(look(&mut replica.machine))
+        }
     }
 
     /// Accesses the state after all proposals that were answered before the call.

@@ -58,6 +58,15 @@ impl Hashes {
         }
     }
 
+    /// Returns when no frozen state is in memory any more. This blocks.
+    pub(super) fn give_up(&self, in_place: bool) {
+        let waiting = self.work.lock().next.take();
+        drop(waiting);
+        if !in_place {
+            drop(self.turn.blocking_lock());
+        }
+    }
+
     /// Begins to hash the state that waits, unless another one is not finished. `in_place`: does it
     /// at once, so that a simulation is reproducible.
     pub(super) fn hash(&self, in_place: bool) {

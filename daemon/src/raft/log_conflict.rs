@@ -113,6 +113,7 @@ impl Core {
             RaftCall::Standing { .. }
             | RaftCall::Roster(_)
             | RaftCall::Hashes
+            | RaftCall::Memory
             | RaftCall::Committed(_) => return Ok(()),
         };
         let known = self.peer_reports().contradictions.lock().evidence_of(from);

@@ -26,7 +26,7 @@ use super::encode;
 use super::hashes::Hashes;
 use super::problems::ProblemKind;
 use super::replica::{self, Replica, Response, Step};
-use super::snapshot::{Snapshot, SnapshotData, SnapshotStore, Stored};
+use super::snapshot::{SnapshotData, SnapshotStore, Stored, Written};
 use super::snapshot_maintenance::{Frozen, SnapshotMaintenance};
 use super::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -99,6 +99,9 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(super) in_place: bool,
     /// The machine is known to have its origin, so proposals need not lock it to find out.
     has_origin: AtomicBool,
+    /// Held while a snapshot is written, and while the state is replaced: that gives up the former state first, which
+    /// a snapshot must neither see nor keep in memory.
+    whole: Mutex<()>,
     /// The last field, so that the type of the machine can be forgotten.
     pub(super) machine: Mutex<Replica<M>>,
 }
@@ -127,6 +130,7 @@ impl<M: Machine> Shared<M> {
             failed: OnceLock::new(),
             in_place,
             has_origin: AtomicBool::new(false),
+            whole: Mutex::default(),
             machine: Mutex::new(Replica::new(machine)),
         }
     }
@@ -138,9 +142,9 @@ impl Shared {
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
         let (mut last, mut membership) = (None, StoredMembership::default());
-        if let Some(snapshot) = self.snapshots.store.current()? {
-            machine.restore(snapshot.meta.last_log_id.as_ref(), &snapshot.data)?;
-            (last, membership) = (snapshot.meta.last_log_id, snapshot.meta.last_membership);
+        if let Some(snapshot) = self.snapshots.store.open_current()? {
+            (last, membership) = (snapshot.meta.last_log_id, snapshot.meta.last_membership.clone());
+            machine.restore(last.as_ref(), snapshot.into_source())?;
         }
         let (format, roster) = (machine.format(), Arc::clone(&machine.roster));
         self.applied.send_replace(AppliedState { last, membership, format, roster });
@@ -154,15 +158,19 @@ impl Shared {
         self.applied.borrow().format.max(formed_at(&self.cluster))
     }
 
-    fn freeze(&self) -> Frozen {
+    fn freeze(&self) -> io::Result<Frozen> {
         let machine = self.machine.lock();
+        if machine.is_loading {
+            return Err(io::Error::other("the leader's snapshot could not be read"));
+        }
         let applied = self.applied.borrow().clone();
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership };
-        Frozen { meta, state: machine.frozen(), estimate: machine.weight() }
+        Ok(Frozen { meta, state: machine.frozen(), estimate: machine.weight() })
     }
 
     fn apply(&self, entry: Entry) -> io::Result<()> {
         let id = entry.log_id;
+        let _whole = replica::ends_restore(&entry).then(|| self.whole.lock());
         // Locked until the position is written too, so that a snapshot always sees both.
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
@@ -180,7 +188,7 @@ impl Shared {
                 let response = match machine.step(at, &data)? {
                     Step::Done(response) => response,
                     Step::Restore(backup) => {
-                        // Nothing has changed yet, and the state can be read until it is replaced.
+                        // The state can be read until it is replaced.
                         let read = MutexGuard::unlocked(&mut machine, || backup.read());
                         let (response, state) = machine.restored(at, read);
                         former = state;
@@ -229,7 +237,8 @@ impl Shared {
     /// Stores the state as the latest snapshot, if there is space. Calls `frozen` when nobody waits
     /// for it any more.
     fn take_snapshot(&self, frozen: fn()) -> io::Result<SnapshotOf> {
-        let state = self.freeze();
+        let _whole = self.whole.lock();
+        let state = self.freeze()?;
         frozen();
         // openraft ignores a snapshot that covers nothing, and keeps the log.
         let meta = if self.snapshots.keep(&state)? { state.meta } else { SnapshotMeta::default() };
@@ -237,24 +246,29 @@ impl Shared {
         Ok(SnapshotOf { meta, snapshot: SnapshotData::InMemory(Vec::new()) })
     }
 
-    /// Replaces the state by a snapshot. If that cannot be read or restored, nothing has changed.
-    fn install(&self, snapshot: Snapshot) -> io::Result<()> {
-        let written = self.snapshots.received(&snapshot)?;
-        let reader = self.machine.lock().machine.reader();
-        let read = replica::read(&snapshot.data, reader)?;
+    /// Replaces the state by a snapshot. If that fails, the node stops, and its disk is as it was.
+    fn install(&self, snapshot: Stored, written: Written) -> io::Result<()> {
+        let _whole = self.whole.lock();
+        let meta = snapshot.meta.clone();
+        let index = self.applied.borrow().last.as_ref().map_or(0, LogId::index);
+        let (former, reader) = {
+            let mut machine = self.machine.lock();
+            (machine.take_state(index), machine.machine.reader())
+        };
+        self.hashes.give_up(self.in_place);
+        drop(former);
+        let read = replica::read(snapshot.into_source(), reader)?;
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
-        let former = machine.replace_by(snapshot.meta.last_log_id.as_ref(), read)?;
-        self.snapshots.store.publish(written)?;
+        machine.replace_by(meta.last_log_id.as_ref(), read)?;
+        self.snapshots.publish(written)?;
         self.time.lock().applied(machine.machine.now_ms());
         self.applied.send_replace(AppliedState {
-            last: snapshot.meta.last_log_id,
-            membership: snapshot.meta.last_membership,
+            last: meta.last_log_id,
+            membership: meta.last_membership,
             format: machine.format(),
             roster: Arc::clone(&machine.roster),
         });
-        drop(machine);
-        drop_aside(former);
         Ok(())
     }
 
@@ -274,7 +288,8 @@ impl Shared {
             ProblemKind::Snapshot,
             error.explanation().leading_to("its disk returned corrupted data"),
         );
-        let frozen = self.freeze();
+        let _whole = self.whole.lock();
+        let frozen = self.freeze()?;
         if self.snapshots.keep(&frozen)?
             && let Ok(Some(file)) = self.snapshots.store.open_current()
         {
@@ -359,7 +374,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            let applied = if replica::is_restore(&entry) {
+            let applied = if replica::ends_restore(&entry) {
                 // The last piece of a large backup takes seconds. Heartbeats must not wait for it.
                 self.run_blocking(|machine| machine.apply(entry)).await
             } else {
@@ -381,14 +396,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.clone()
     }
 
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        data: SnapshotData,
-    ) -> io::Result<()> {
-        let meta = meta.clone();
-        let install = |machine: &Shared| machine.install(Snapshot { meta, data: data.whole()? });
-        let installed = self.run_blocking(install).await;
+    async fn install_snapshot(&mut self, _: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        let SnapshotData::Received(file, written) = data else {
+            return self.note(Err(io::Error::other("only a received snapshot is installed")));
+        };
+        let installed = self.run_blocking(|machine| machine.install(*file, written)).await;
         self.note(installed)
     }
 

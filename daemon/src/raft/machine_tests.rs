@@ -7,9 +7,9 @@ use std::thread::{self, ThreadId};
 use bytes::Bytes;
 
 use super::*;
-use crate::raft::Encode;
 use crate::raft::fs::{Fs, FsFile, FsLock, SimFs};
 use crate::raft::replica::{Kind, Piece, encode};
+use crate::raft::{Encode, Source};
 
 /// A machine without state. It tells whether it could go on while a snapshot was encoded, or read.
 #[derive(Default)]
@@ -21,9 +21,9 @@ struct Nothing {
 
 impl Nothing {
     /// A look whether the machine can be used.
-    fn is_free(&self) -> impl FnOnce() -> Option<bool> + use<> {
+    fn is_free(&self) -> impl Fn() -> Option<bool> + use<> {
         let shared = self.shared.get().and_then(Weak::upgrade);
-        move || shared.map(|shared| shared.machine.try_lock().is_some())
+        move || shared.as_ref().map(|shared| shared.machine.try_lock().is_some())
     }
 }
 
@@ -41,12 +41,12 @@ impl Machine for Nothing {
         0
     }
 
-    fn read(_: &[u8]) -> io::Result<bool> {
+    fn read(_: &mut Source) -> io::Result<bool> {
         Ok(false)
     }
     fn read_backup(&self, _: LogPosition, _: u64) -> Read<bool> {
         let is_free = self.is_free();
-        Box::new(|_| Ok(is_free().unwrap_or_default()))
+        Box::new(move |_| Ok(is_free().unwrap_or_default()))
     }
     fn replace(&mut self, _: u64, state: bool) -> bool {
         std::mem::replace(&mut self.was_free, state)
@@ -106,13 +106,30 @@ async fn snapshots_are_written_and_read_beside_the_runtime() {
     let shared = Shared::new(Nothing::default(), snapshots, none(), false);
     let mut machine = StateMachine(Arc::new(shared));
     machine.0.load().unwrap();
+    let received = received(&machine.0);
     fs.on.lock().clear();
     machine.build_snapshot().await.unwrap();
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
-    machine.install_snapshot(&current.meta, current.snapshot).await.unwrap();
+    machine.install_snapshot(&current.meta, received).await.unwrap();
     let here = thread::current().id();
     let used = fs.on.lock();
     assert!(!used.is_empty() && !used.contains(&here), "{used:?}, the runtime is on {here:?}");
+}
+
+/// Its own state, as if the leader had sent it.
+fn received(shared: &Shared) -> SnapshotData {
+    let written = shared.snapshots.write(&shared.freeze().unwrap()).unwrap().unwrap();
+    SnapshotData::Received(Box::new(written.open().unwrap()), written)
+}
+
+#[tokio::test]
+async fn a_state_that_was_given_up_for_an_unreadable_snapshot_is_never_stored() {
+    let fs = SimFs::new();
+    let mut machine = StateMachine(over(&fs));
+    let received = received(&machine.0);
+    fs.flip_bit(&fs.files()[0], usize::try_from(fs.written()).unwrap() - 9, 1).unwrap();
+    machine.install_snapshot(&SnapshotMeta::default(), received).await.unwrap_err();
+    assert!(machine.build_snapshot().await.is_err() && fs.files().is_empty());
 }
 
 fn over(fs: &SimFs) -> Arc<Shared<Nothing>> {

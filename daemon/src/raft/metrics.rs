@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dsync_core::memory::Usage;
 use openraft::ServerState;
 
 use super::engine::Core;
@@ -25,6 +26,8 @@ pub struct EngineStats {
     pub voters: usize,
     /// This node leads, and is adding or removing members.
     pub is_changing: bool,
+    /// The memory of the replicated state, and its limits; `None`: it has none.
+    pub memory: Option<Usage>,
     /// The state of this node.
     pub state: RaftState,
 }
@@ -39,6 +42,7 @@ impl EngineStats {
         differing: 0,
         voters: 0,
         is_changing: false,
+        memory: None,
         state: RaftState::None,
     };
 }
@@ -88,6 +92,7 @@ impl Core {
             differing: self.differences().len(),
             voters: raft.membership_config.membership().voter_ids().count(),
             is_changing: false,
+            memory: Some(self.memory()).filter(|usage| usage.own < u64::MAX),
             state,
         }
     }

@@ -17,6 +17,7 @@ pub mod backup;
 mod chunks;
 mod compact;
 mod contact;
+mod decode;
 mod election;
 mod encode;
 mod engine;
@@ -53,6 +54,7 @@ mod validate;
 
 pub use compact::keep_short;
 pub use contact::Contact;
+pub use decode::Source;
 pub use election::Elections;
 pub use encode::{Encode, encode_later};
 pub use engine::{Core, Engine, Metrics, Progress, ProposeError};

@@ -7,11 +7,11 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dsync::PeerConnection;
-use dsync::peer::{self, Destination, RaftCall, RaftReply};
+use dsync::peer::{self, RaftCall, RaftReply};
 use dsync_core::tunable_limit::TunableLimit;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
@@ -26,9 +26,11 @@ use openraft::raft::{
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 
-use self::timeouts::{APPEND_TIMEOUT, PIECE_TIMEOUT, bytes_of, time_to_append, time_to_restore};
+use self::line::Line;
+use self::timeouts::{PIECE_TIMEOUT, bytes_of, time_to_append, time_to_restore};
 use super::appends::worth_sending;
 use super::contact::Contact;
+use super::log::LogWatch;
 use super::machine::SnapshotOf;
 use super::snapshot::SnapshotData;
 use super::transport::Transport;
@@ -38,6 +40,7 @@ use super::types::{
 };
 use super::validate;
 
+mod line;
 mod timeouts;
 
 /// Size of a piece of a snapshot.
@@ -65,16 +68,17 @@ pub(super) enum Class {
 
 /// Creates the network clients that openraft requests.
 #[derive(Debug)]
-pub(super) struct PeerNetworkFactory(Arc<Transport>);
+pub(super) struct PeerNetworkFactory(Arc<Transport>, LogWatch);
 
 impl PeerNetworkFactory {
-    pub(super) fn new(transport: Arc<Transport>) -> Self {
-        Self(transport)
+    pub(super) fn new(transport: Arc<Transport>, log: LogWatch) -> Self {
+        Self(transport, log)
     }
 
     fn client(&self, target: u64, node: &RaftNode, class: Class) -> PeerNetwork {
         PeerNetwork {
             transport: Arc::clone(&self.0),
+            log: self.1.clone(),
             target,
             node: node.clone(),
             class,
@@ -104,6 +108,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetworkFactory {
 /// The client for one peer and class.
 pub(super) struct PeerNetwork {
     transport: Arc<Transport>,
+    log: LogWatch,
     target: u64,
     node: RaftNode,
     class: Class,
@@ -297,6 +302,7 @@ fn appended(
         | RaftReply::Known(_)
         | RaftReply::Roster(_)
         | RaftReply::Committed { .. }
+        | RaftReply::Memory(_)
         | RaftReply::Hashes(_) => Err(unexpected(reply)),
     }
 }
@@ -318,69 +324,6 @@ fn in_order(
         Err(_) => {}
     }
     Ok(result)
-}
-
-/// One connection on which appends follow each other without waiting.
-#[derive(Clone)]
-struct Line {
-    transport: Arc<Transport>,
-    connection: PeerConnection,
-    to: Destination,
-    node: RaftNode,
-    broken: Arc<AtomicBool>,
-    /// Bytes of the appends that are not answered yet.
-    under_way: Arc<AtomicUsize>,
-}
-
-impl Line {
-    async fn open(peer: &mut PeerNetwork) -> Result<Self, RPCError<TypeConfig>> {
-        if peer.broken.load(Ordering::Relaxed) {
-            peer.connection = None;
-        }
-        let connection = peer.connect(APPEND_TIMEOUT).await.map_err(|why| {
-            peer.transport.note_failure(peer.target, &peer.node, &why);
-            unreachable(why)
-        })?;
-        let to = peer.transport.destination(peer.target).map_err(unreachable)?;
-        peer.broken = Arc::new(AtomicBool::new(false));
-        Ok(Self {
-            transport: Arc::clone(&peer.transport),
-            connection,
-            to,
-            node: peer.node.clone(),
-            broken: Arc::clone(&peer.broken),
-            under_way: Arc::default(),
-        })
-    }
-
-    async fn append(
-        self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let call = append_call(&rpc, &self.transport)?;
-        let bytes = bytes_of(&call);
-        let within = time_to_append(self.under_way.fetch_add(bytes, Ordering::Relaxed) + bytes);
-        let asked_at = Instant::now();
-        let sent = self.connection.raft(self.to, call, within).await;
-        self.under_way.fetch_sub(bytes, Ordering::Relaxed);
-        let (transport, peer) = (&self.transport, self.to.to);
-        let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {
-            reply.map_err(|fault| transport.refused(peer, self.connection.address(), &fault))
-        });
-        let reply = reply.map_err(|why| {
-            self.broken.store(true, Ordering::Relaxed);
-            transport.note_failure(peer, &self.node, &why);
-            transport.note(peer, |contact| contact.stall = Some(why.clone()));
-            unreachable(why)
-        })?;
-        transport.note(peer, |contact| {
-            contact.answered(asked_at);
-            if reply == RaftReply::Appended && !rpc.entries.is_empty() {
-                contact.advanced();
-            }
-        });
-        appended(&rpc, &reply)
-    }
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerNetwork {

@@ -10,14 +10,14 @@ use dsync_core::node::{ClusterId, Role};
 use dsync_core::raft::LogPosition;
 use openraft::entry::EntryPayload;
 
-use super::backup::whole;
-use super::encode::Encode;
+use super::backup::{whole, with_memory};
+use super::encode::{self, Encode};
 use super::fs::Fs;
 use super::identity::Owner;
 use super::log;
 use super::machine::Machine;
 use super::replica::Replica;
-use super::snapshot::{self, Snapshot};
+use super::snapshot::{self, Stored};
 use super::types::{Entry, LogId};
 
 /// The machine of a role, before its first entry.
@@ -67,7 +67,8 @@ pub fn backup(
     }
     let cluster =
         owner.cluster.ok_or_else(|| format!("{at}: {} never joined a cluster", owner.node))?;
-    let found = snapshot::newest(fs, &dir.join("snapshots")).map_err(|error| error.to_string())?;
+    let found =
+        snapshot::open_newest(fs, &dir.join("snapshots")).map_err(|error| error.to_string())?;
     let (purged, entries) =
         log::entries(fs, &dir.join("log"), owner.log).map_err(|error| error.to_string())?;
     let covered = found.as_ref().and_then(|one| one.meta.last_log_id).map(|id| id.index());
@@ -78,7 +79,7 @@ pub fn backup(
     let state = held.replay(&mut machine_of(owner.role).0);
     let (index, t_ms, state) = state.map_err(|error| format!("{at}: {error}"))?;
     let header = Header { format: FORMAT, role: owner.role, index, t_ms };
-    let whole = whole(&header, &state).map_err(|fault| fault.to_string())?;
+    let whole = encode::to_vec(&whole(&header, state)).map_err(|error| error.to_string())?;
     drop(lock);
     Ok((owner, whole))
 }
@@ -86,7 +87,7 @@ pub fn backup(
 /// The data on disk.
 struct StoredData {
     cluster: ClusterId,
-    snapshot: Option<Snapshot>,
+    snapshot: Option<Stored>,
     entries: Vec<Entry>,
 }
 
@@ -95,9 +96,10 @@ impl StoredData {
     fn replay(self, replica: &mut Replica) -> io::Result<(u64, u64, Encode)> {
         replica.enter(self.cluster.format())?;
         let mut last = 0;
-        if let Some(Snapshot { meta, data }) = self.snapshot {
-            replica.restore(meta.last_log_id.as_ref(), &data)?;
-            last = meta.last_log_id.as_ref().map_or(0, LogId::index);
+        if let Some(snapshot) = self.snapshot {
+            let covered = snapshot.meta.last_log_id;
+            replica.restore(covered.as_ref(), snapshot.into_source())?;
+            last = covered.as_ref().map_or(0, LogId::index);
         }
         let covered = last;
         for entry in self.entries.into_iter().filter(|entry| entry.log_id.index() > covered) {
@@ -112,6 +114,6 @@ impl StoredData {
             last = id.index();
         }
         let machine = &replica.machine;
-        Ok((last, machine.now_ms(), machine.frozen()))
+        Ok((last, machine.now_ms(), with_memory(machine.frozen(), machine.memory())))
     }
 }

@@ -11,9 +11,9 @@ use openraft::{Config, SnapshotPolicy};
 
 /// Maximum size of a command, unless a role needs more.
 pub const COMMAND_MAX: usize = 128 * 1024;
-/// Maximum size of the log in memory.
+/// Maximum size of the log, unless the snapshot is larger.
 const LOG_BYTES: usize = 64 << 20;
-/// Size that the log may always have in memory.
+/// Size that the log may always have.
 const KEPT_BYTES: usize = 4 << 20;
 /// Maximum size of the entries in one append, below the frame limit of 16 MiB between nodes.
 const APPEND_MAX: usize = 13 << 20;
@@ -39,9 +39,11 @@ pub struct EngineOptions {
     pub kept_bytes: Option<usize>,
     /// Maximum size of a command.
     pub command_max: usize,
-    /// A snapshot is taken when the log in memory exceeds this size, whatever the number of
+    /// A snapshot is taken when the log exceeds this size, whatever the number of
     /// entries.
     pub log_bytes: usize,
+    /// The memory that the state may take; `None`: any.
+    pub memory_bytes: Option<u64>,
     /// Interval of disk checks.
     pub scrub_every: Duration,
     /// Where a new cluster begins to count, if this node is its first leader.
@@ -57,6 +59,7 @@ impl Default for EngineOptions {
             kept_bytes: None,
             command_max: COMMAND_MAX,
             log_bytes: LOG_BYTES,
+            memory_bytes: None,
             scrub_every,
             // Fixed, so that runs are reproducible. A real node reads it from its configuration.
             count_from: CountFrom::One,

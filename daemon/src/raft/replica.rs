@@ -14,19 +14,24 @@ use dsync_core::format::Format;
 use dsync_core::raft::LogPosition;
 use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
 use dsync_core::record::{Appendix, WITH_RECORDS};
-use dsync_core::unique_numbers::{self, Origin, SECOND_BITS, WITH_ORIGIN};
+use dsync_core::unique_numbers::{Origin, SECOND_BITS, WITH_ORIGIN};
 use serde::{Deserialize, Serialize};
 
 use super::chunks::Chunks;
+use super::decode::Source;
 use super::encode::{Encode, write};
 use super::engine::ProposeError;
 use super::machine::{AnyMachine, AnyState, Machine, Read};
-use super::types::{Entry, EntryPayload, LogId, Membership};
+use super::types::{LogId, Membership};
 
 mod preface;
+mod restore;
 
 pub(super) use self::preface::check_format;
-use self::preface::{after_preface, preface};
+use self::preface::{preface, read_preface};
+pub use self::restore::Piece;
+use self::restore::{Backup, PieceRef, RANDOM_BITS, Restoring, is_piece};
+pub(super) use self::restore::{ends_restore, restore_id};
 
 /// What a log entry has, followed by it. Append only: the variant's number is stored on disk.
 #[derive(Serialize, Deserialize)]
@@ -64,93 +69,6 @@ pub(super) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, Pro
     Ok([encode(Kind::Origin, &origin)?, entry].concat())
 }
 
-/// The id of a restore has so many random bits below the number of the clock.
-const RANDOM_BITS: u32 = 32 - SECOND_BITS;
-
-/// The id of a restore that begins `wall_ms` after 1970.
-pub(super) fn restore_id(wall_ms: u64, random: u64) -> u64 {
-    unique_numbers::of_clock(wall_ms) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
-}
-
-/// A piece of a backup in the log.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Piece {
-    /// See `restore_id`. Before [`WITH_ORIGIN`], only its whole seconds are taken for the time.
-    pub id: u64,
-    /// Position of the piece; 0 starts a new restore.
-    pub offset: u64,
-    /// The piece.
-    pub data: Bytes,
-    /// In the last piece: xxh3 of the whole backup.
-    pub done: Option<u64>,
-}
-
-/// A [`Piece`] in a log entry.
-#[derive(Deserialize)]
-struct PieceRef<'a> {
-    id: u64,
-    offset: u64,
-    data: &'a [u8],
-    done: Option<u64>,
-}
-
-/// True if the entry has a piece of a backup.
-pub(super) fn is_restore(entry: &Entry) -> bool {
-    matches!(&entry.payload, EntryPayload::Normal(proposal) if is_piece(&proposal.data))
-}
-
-fn is_piece(data: &[u8]) -> bool {
-    matches!(postcard::take_from_bytes(data), Ok((Kind::Restore, _)))
-}
-
-/// The pieces received so far: replicated state, like the machine itself. They share the memory of
-/// their log entries.
-#[derive(Debug, Clone, Default)]
-struct Restoring {
-    id: u64,
-    pieces: Chunks,
-}
-
-impl Restoring {
-    /// Appends the id, and all pieces as one byte string.
-    fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
-        write(&(self.id, self.pieces.len()), to)?;
-        self.pieces.iter().try_for_each(|piece| to.write_all(piece))
-    }
-
-    fn read(bytes: &[u8]) -> io::Result<(Self, &[u8])> {
-        let ((id, data), rest): ((u64, &[u8]), _) =
-            postcard::take_from_bytes(bytes).map_err(invalid)?;
-        let mut pieces = Chunks::default();
-        if !data.is_empty() {
-            pieces.push(Bytes::copy_from_slice(data));
-        }
-        Ok((Self { id, pieces }, rest))
-    }
-}
-
-/// A backup whose last piece has arrived. It is read without the machine, which is in use meanwhile:
-/// nothing changes before [`Replica::restored`].
-pub(super) struct Backup {
-    before: Arc<Restoring>,
-    last: Bytes,
-    checksum: u64,
-    read: Read<(AnyState, u64)>,
-}
-
-impl Backup {
-    /// Decodes its state, and counts the restored items.
-    pub(super) fn read(self) -> Result<(AnyState, u64), String> {
-        let mut pieces = self.before.pieces.clone();
-        pieces.push(self.last);
-        let data = pieces.joined();
-        if xxhash_rust::xxh3::xxh3_64(&data) != self.checksum {
-            return Err("the backup was damaged during the transfer".to_owned());
-        }
-        (self.read)(&data).map_err(|error| error.to_string())
-    }
-}
-
 /// What an entry needs to be applied.
 pub(super) enum Step {
     /// Nothing more.
@@ -183,6 +101,8 @@ pub(super) struct Replica<M: ?Sized = dyn AnyMachine> {
     /// there.
     is_told: bool,
     origin: Option<Origin>,
+    /// A part of the state was given up to make room for the one that is being read: it is not that of any index.
+    pub(super) is_loading: bool,
     pub(super) roster: Arc<Roster>,
     pub(super) machine: M,
 }
@@ -198,6 +118,7 @@ impl<M: Machine> Replica<M> {
             format: Format::FIRST,
             is_told: false,
             origin: None,
+            is_loading: false,
             roster: Arc::default(),
             machine,
         }
@@ -263,7 +184,9 @@ impl Replica {
         // The sender has gone.
         let is_over =
             self.format > Format::FIRST && at.t_ms > self.piece_ms.saturating_add(PIECE_REST_MS);
-        let over = is_over.then(|| std::mem::take(&mut self.restoring));
+        if is_over {
+            self.restoring = Arc::default();
+        }
         let (mut kind, mut rest) = postcard::take_from_bytes(entry).map_err(unreadable)?;
         if let Kind::Origin = kind {
             let origin;
@@ -281,10 +204,12 @@ impl Replica {
             Kind::Restore => {
                 let PieceRef { id, offset, data, done } =
                     postcard::from_bytes(rest).map_err(unreadable)?;
-                let piece = Piece { id, offset, data: entry.slice_ref(data), done };
+                // A slice would keep the whole buffer of the entry, which may be twice as large.
+                let piece = Piece { id, offset, data: Bytes::copy_from_slice(data), done };
                 match self.take(at, piece) {
                     Ok(Some(backup)) => {
-                        self.restoring = over.unwrap_or_else(|| Arc::clone(&self.restoring));
+                        // Its pieces are freed as they are read.
+                        (self.restoring, self.is_loading) = (Arc::default(), true);
                         return Ok(Step::Restore(backup));
                     }
                     Ok(None) => self.answer(at, Ok(0)),
@@ -349,7 +274,7 @@ impl Replica {
         at: LogPosition,
         read: Result<(AnyState, u64), String>,
     ) -> (Response, Option<AnyState>) {
-        self.restoring = Arc::default();
+        self.is_loading = false;
         let replaced = read.and_then(|(state, count)| {
             let former = self.machine.replace_by(at.index, state);
             Ok((former.map_err(|error| error.to_string())?, count))
@@ -389,12 +314,26 @@ impl Replica {
         self.machine.weight().saturating_add(backup)
     }
 
+    /// The memory that it takes.
+    pub(super) fn memory(&self) -> u64 {
+        let backup = u64::try_from(self.restoring.pieces.len()).unwrap_or(u64::MAX);
+        self.machine.memory().saturating_add(backup)
+    }
+
+    /// Gives up the state after that index, before a snapshot is read: a node has no memory for both.
+    pub(super) fn take_state(&mut self, index: u64) -> AnyState {
+        (self.restoring, self.is_loading) = (Arc::default(), true);
+        let former = self.machine.take_state(index);
+        self.machine.set_format(self.format);
+        former
+    }
+
     /// Replaces everything by a snapshot that covers the log up to `last`.
     ///
     /// # Errors
     /// It cannot be read: nothing has changed.
-    pub(super) fn restore(&mut self, last: Option<&LogId>, bytes: &[u8]) -> io::Result<()> {
-        let read = read(bytes, self.machine.reader())?;
+    pub(super) fn restore(&mut self, last: Option<&LogId>, from: Source) -> io::Result<()> {
+        let read = read(from, self.machine.reader())?;
         self.replace_by(last, read).map(drop)
     }
 
@@ -406,7 +345,7 @@ impl Replica {
         by: Snapshot,
     ) -> io::Result<AnyState> {
         self.enter(by.format)?;
-        self.is_told = by.format > Format::FIRST;
+        (self.is_told, self.is_loading) = (by.format > Format::FIRST, false);
         let former = self.machine.replace_by(last.map_or(0, LogId::index), by.state)?;
         self.machine.set_format(self.format);
         (self.restoring, self.piece_ms) = (Arc::new(by.restoring), by.piece_ms);
@@ -432,26 +371,19 @@ pub(super) struct Snapshot {
 ///
 /// # Errors
 /// It is not a snapshot of that machine, or has an unsupported format.
-pub(super) fn read(bytes: &[u8], state: Read<AnyState>) -> io::Result<Snapshot> {
-    let (format, rest) = after_preface(bytes)?;
+pub(super) fn read(mut from: Source, state: Read<AnyState>) -> io::Result<Snapshot> {
+    let (format, restore) = read_preface(&mut from)?;
     format.check().map_err(invalid)?;
-    let (restoring, rest) = Restoring::read(rest)?;
-    let (piece_ms, rest) = if format > Format::FIRST {
-        postcard::take_from_bytes(rest).map_err(invalid)?
-    } else {
-        (0, rest)
-    };
-    let ((origin, mut roster), mut rest) = if format >= WITH_ORIGIN {
-        postcard::take_from_bytes(rest).map_err(invalid)?
-    } else {
-        ((None, Roster::default()), rest)
-    };
+    let restoring = Restoring::read(restore, &mut from)?;
+    let piece_ms = if format > Format::FIRST { from.decode("snapshot")? } else { 0 };
+    let (origin, mut roster) =
+        if format >= WITH_ORIGIN { from.decode("snapshot")? } else { (None, Roster::default()) };
     if format >= WITH_RECORDS {
-        let appendix: Appendix;
-        (appendix, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
-        appendix.add_to([&mut roster]).map_err(invalid)?;
+        from.decode::<Appendix>("snapshot")?.add_to([&mut roster]).map_err(invalid)?;
     }
-    Ok(Snapshot { format, restoring, piece_ms, origin, roster, state: state(rest)? })
+    let state = state(&mut from)?;
+    from.finish()?;
+    Ok(Snapshot { format, restoring, piece_ms, origin, roster, state })
 }
 
 fn unreadable(index: u64, error: &postcard::Error) -> String {

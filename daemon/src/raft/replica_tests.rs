@@ -17,6 +17,10 @@ fn apply(replica: &mut Replica, t_ms: u64, kind: Kind, content: &impl Serialize)
     replica.apply(at, &encode(kind, content).unwrap().into()).map(drop)
 }
 
+fn source(bytes: &[u8]) -> Source {
+    Bytes::copy_from_slice(bytes).into()
+}
+
 fn replica(format: Format) -> Box<Replica> {
     let mut replica = new();
     replica.enter(format).unwrap();
@@ -65,7 +69,7 @@ fn the_format_comes_back_with_a_snapshot() {
     for format in [Format::FIRST, Format(2)] {
         let bytes = bytes_of(replica(format).frozen());
         let mut fresh = new();
-        fresh.restore(None, &bytes).unwrap();
+        fresh.restore(None, source(&bytes)).unwrap();
         assert_eq!((fresh.format(), fresh.is_told()), (format, true));
         assert_eq!(bytes_of(fresh.frozen()), bytes);
     }
@@ -105,7 +109,7 @@ fn a_restore_that_nobody_goes_on_with_is_dropped() {
         apply(&mut replica, 5, Kind::Restore, &piece(0, b"abc")).unwrap();
         apply(&mut replica, 5 + PIECE_REST_MS, Kind::Command, &tick).unwrap();
         let mut again = new();
-        again.restore(None, &bytes_of(replica.frozen())).unwrap();
+        again.restore(None, source(&bytes_of(replica.frozen()))).unwrap();
         assert_eq!(
             (again.restoring.pieces.len(), again.piece_ms),
             (3, if kept == 0 { 5 } else { 0 })
@@ -115,10 +119,9 @@ fn a_restore_that_nobody_goes_on_with_is_dropped() {
     }
 }
 
-/// A snapshot that is taken meanwhile covers the log up to the entry before: a node that starts from it
-/// applies the last piece again.
+/// A node that starts from a snapshot of the entry before applies the last piece again.
 #[test]
-fn while_a_backup_is_read_the_state_is_the_one_before_it() {
+fn a_restore_goes_on_after_a_snapshot_between_its_pieces() {
     let backup = bytes_of(replica(Format::LATEST).machine.frozen());
     let (begin, end) = backup.split_at(backup.len() / 2);
     let piece = |offset: usize, data: &[u8], done| {
@@ -133,25 +136,25 @@ fn while_a_backup_is_read_the_state_is_the_one_before_it() {
         let last = encode(Kind::Restore, &piece(begin.len(), end, Some(checksum))).unwrap().into();
         let at = LogPosition { index: 2, term: 1, t_ms: 9 };
         let Step::Restore(read) = replica.step(at, &last).unwrap() else { panic!("{format}") };
-        assert_eq!(bytes_of(replica.frozen()), before, "{format}");
+        assert!(replica.is_loading, "{format}");
 
         let mut fresh = new();
-        fresh.restore(None, &before).unwrap();
+        fresh.restore(None, source(&before)).unwrap();
         let Response::Restore(done) = fresh.apply(at, &last).unwrap() else { panic!("{format}") };
         replica.restored(at, read.read());
         assert_eq!(done.is_ok(), format == Format::LATEST, "{format}: a later backup, {done:?}");
         assert_eq!(bytes_of(replica.frozen()), bytes_of(fresh.frozen()), "{format}");
-        assert_eq!(replica.restoring.pieces.len(), 0);
+        assert_eq!((replica.restoring.pieces.len(), replica.is_loading), (0, false));
     }
 }
 
 /// The first bytes are enough: nothing of it is kept.
 #[test]
 fn a_snapshot_of_a_later_version_is_refused_before_it_is_taken_in() {
-    check_format(&bytes_of(replica(Format::LATEST).frozen())).unwrap();
-    check_format(b"no snapshot at all").unwrap();
+    check_format(bytes_of(replica(Format::LATEST).frozen()).into()).unwrap();
+    check_format("no snapshot at all".into()).unwrap();
     let later = preface(Format(Format::LATEST.0 + 1)).unwrap();
-    let why = check_format(&later).unwrap_err().to_string();
+    let why = check_format(later.into()).unwrap_err().to_string();
     assert!(why.contains("run the later version"), "{why}");
 }
 
@@ -179,7 +182,7 @@ fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
     let bytes = bytes_of(replica.frozen());
     let mut fresh = Replica::new(LockState::new(Metrics::new()));
     let any: &mut Replica = &mut fresh;
-    any.restore(None, &bytes).unwrap();
+    any.restore(None, source(&bytes)).unwrap();
     assert!(any.is_told());
     assert_eq!(bytes_of(any.frozen()), bytes);
     assert_eq!(fresh.machine.last_token().0, 5_000);
@@ -189,6 +192,9 @@ fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
 #[test]
 fn the_id_of_a_restore_has_the_clock() {
     let (wall_ms, id) = (1_800_000_000_999, restore_id(1_800_000_000_999, u64::MAX));
-    assert_eq!((id >> 32, id >> RANDOM_BITS), (wall_ms / 1_000, unique_numbers::of_clock(wall_ms)));
+    assert_eq!(
+        (id >> 32, id >> RANDOM_BITS),
+        (wall_ms / 1_000, dsync_core::unique_numbers::of_clock(wall_ms))
+    );
     assert_ne!(restore_id(u64::MAX, u64::MAX), preface::NO_RESTORE);
 }

@@ -325,9 +325,12 @@ impl Core {
             **id != me && format >= WITH_STANDING
         });
         let all = others.map(|(id, member)| async move {
-            let both =
-                async { self.compare_with(*id, &self.stand_before(*id, member).await?).await };
-            if let Err(why) = both.await {
+            let calls = async {
+                let link = self.stand_before(*id, member).await?;
+                self.compare_with(*id, &link).await?;
+                self.ask_for_memory(*id, &link).await
+            };
+            if let Err(why) = calls.await {
                 tracing::debug!(node = %member.node, why, "cannot compare logs and states");
             }
         });

@@ -27,9 +27,18 @@ pub async fn scrub(
     stop: CancellationToken,
 ) {
     let reading = async {
-        let mut pause = every;
+        let (mut pause, mut unreadable) = (every, engine.log().unreadable());
         while !stop.is_cancelled() {
-            tokio::time::sleep(pause).await;
+            if tokio::time::timeout(pause, unreadable.changed()).await.is_ok() {
+                let error = unreadable.borrow_and_update().clone().map(|it| it.error.to_string());
+                tracing::warn!(error, "cannot read the log for a follower, which gets a snapshot");
+            }
+            // A follower waits for this, whatever the cause is.
+            let is_lacking =
+                engine.log().lacks(engine.log().status().purged.map_or(0, |id| id.index() + 1));
+            if is_lacking {
+                replace_log(&engine).await;
+            }
             if let Err(error) = engine.verify_snapshot().await {
                 tracing::warn!(%error, "cannot replace the damaged snapshot");
             }
@@ -55,6 +64,9 @@ pub async fn scrub(
                     every
                 }
             };
+            if is_lacking {
+                pause = SOON;
+            }
         }
     };
     stop.run_until_cancelled(reading).await.unwrap_or_default();

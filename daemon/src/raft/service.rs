@@ -7,32 +7,29 @@ use dsync::peer::{Destination, Membership, RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
-use openraft::raft::{
-    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use parking_lot::Mutex;
 use tokio::task::unconstrained;
 
 use super::appends::CommitGuard;
-use super::chunks::Chunks;
 use super::engine::Core;
 use super::identity::{Identity, is_same_name};
-use super::machine::SnapshotOf;
 use super::replica::check_format;
-use super::snapshot::{Snapshot, SnapshotData};
+use super::snapshot::Draft;
 use super::types::{
-    LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, entry_from_peer, log_id_from_peer,
+    LogId, SnapshotMeta, StoredMembership, TypeConfig, entry_from_peer, log_id_from_peer,
     log_id_to_peer, membership_from_peer, vote_from_peer, vote_to_peer,
 };
 use super::validate;
 use crate::task::spawn;
 
 /// A snapshot that is being received.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Incoming {
     from: u64,
     id: u64,
-    pieces: Chunks,
+    meta: SnapshotMeta,
+    draft: Draft,
 }
 
 /// One piece of a snapshot, with information about the whole.
@@ -51,7 +48,7 @@ struct Piece {
 pub struct RaftService {
     engine: Core,
     identity: Arc<Mutex<Identity>>,
-    incoming: Mutex<Incoming>,
+    incoming: tokio::sync::Mutex<Option<Incoming>>,
     installing: Arc<tokio::sync::Mutex<()>>,
     /// The last authenticated sender, because most calls come from the leader.
     vouched: Mutex<Option<(u64, String)>>,
@@ -155,6 +152,7 @@ impl RaftService {
                 Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
             }
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
+            RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
             RaftCall::Committed(last) => Ok(self.engine.answer_committed(to.from, last)),
             RaftCall::Roster(told) => {
                 self.engine.is_told(to.from, told);
@@ -221,6 +219,7 @@ impl RaftService {
             | RaftCall::Transfer { from: vote, .. } => vote.node,
             RaftCall::Standing { .. }
             | RaftCall::Hashes
+            | RaftCall::Memory
             | RaftCall::Roster(_)
             | RaftCall::Committed(_) => None,
         };
@@ -282,69 +281,47 @@ impl RaftService {
     /// Adds a piece; the last one installs the snapshot.
     async fn receive(&self, from: u64, piece: Piece) -> Result<RaftReply, Fault> {
         let vote = vote_from_peer(&piece.vote).map_err(unusable)?;
-        let pieces = {
-            let mut incoming = self.incoming.lock();
-            if piece.offset == 0 {
-                // The first bytes show whether this version can read the snapshot.
-                check_format(&piece.data).map_err(unusable)?;
-                if self.engine.retry_at() {
-                    return Err(Fault::unavailable("this node's disk has no space for a snapshot"));
-                }
-                *incoming = Incoming { from, id: piece.id, pieces: Chunks::default() };
-            }
-            let expected = u64::try_from(incoming.pieces.len()).unwrap_or(u64::MAX);
-            if (incoming.from, incoming.id, expected) != (from, piece.id, piece.offset) {
-                return Err(unusable(format!(
-                    "snapshot piece at {} of transfer {}, expected {expected} of {}",
-                    piece.offset, piece.id, incoming.id
-                )));
-            }
-            // What fits on no disk of this size must not fill the memory.
-            let disk = self.engine.part_of_disk(1);
-            if incoming.pieces.len() > disk {
-                return Err(unusable(format!(
-                    "the snapshot is larger than the disk of this node, which has {} MB",
-                    disk >> 20
-                )));
-            }
-            incoming.pieces.push(piece.data);
-            if !piece.done {
-                return Ok(RaftReply::Received(vote_to_peer(&vote)));
-            }
-            std::mem::take(&mut incoming.pieces)
-        };
         let last = piece.last.map(log_id_from_peer);
-        self.engine.transport().heard_leader(from, (piece.vote.term, 0), index_of(last.as_ref()));
         let membership = membership_from_peer(&piece.membership).map_err(unusable)?;
-        let meta = SnapshotMeta {
-            last_log_id: piece.last.map(log_id_from_peer),
-            last_membership: StoredMembership::new(
-                piece.membership_at.map(log_id_from_peer),
-                membership,
-            ),
+        let membership =
+            StoredMembership::new(piece.membership_at.map(log_id_from_peer), membership);
+        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
+        let mut incoming = self.incoming.lock().await;
+        let before = if piece.offset == 0 {
+            // The first bytes show whether this version can read the snapshot.
+            check_format(piece.data.clone()).map_err(unusable)?;
+            if self.engine.retry_at() {
+                return Err(Fault::unavailable("this node's disk has no space for a snapshot"));
+            }
+            *incoming = None;
+            None
+        } else {
+            let is_next = |it: &mut Incoming| {
+                (it.from, it.id, &it.meta, it.draft.written())
+                    == (from, piece.id, &meta, piece.offset)
+            };
+            let (at, id) = (piece.offset, piece.id);
+            let stray =
+                || unusable(format!("snapshot piece at {at} of transfer {id} is not the next one"));
+            Some(incoming.take_if(is_next).ok_or_else(stray)?.draft)
         };
+        let draft =
+            self.engine.receive(before, meta.clone(), piece.data).await.map_err(internal)?;
+        if !piece.done {
+            *incoming = Some(Incoming { from, id: piece.id, meta, draft });
+            return Ok(RaftReply::Received(vote_to_peer(&vote)));
+        }
+        drop(incoming);
+        self.engine.transport().heard_leader(from, (piece.vote.term, 0), index_of(last.as_ref()));
         // On a slow disk, the leader may give up before this is finished. It continues
         // nevertheless, one at a time.
         let (engine, turn) = (self.engine.clone(), Arc::clone(&self.installing));
         let work = async move {
             let _turn = turn.lock().await;
-            let data = engine.run_blocking(|| pieces.joined()).await.map_err(internal)?;
-            install(&engine, vote, Snapshot { meta, data }).await
+            let snapshot = engine.received(draft).await.map_err(internal)?;
+            engine.raft().install_full_snapshot(vote, snapshot).await.map_err(internal)
         };
         let reply = spawn(work).await.map_err(internal)??;
         Ok(RaftReply::Received(vote_to_peer(&reply.vote)))
     }
-}
-
-/// Writes a snapshot to disk, and then replaces the state.
-async fn install(
-    engine: &Core,
-    vote: Vote,
-    snapshot: Snapshot,
-) -> Result<SnapshotResponse<TypeConfig>, Fault> {
-    let Snapshot { meta, data } = engine.receive(snapshot).await.map_err(internal)?;
-    let snapshot = SnapshotOf { meta, snapshot: SnapshotData::InMemory(data) };
-    let installed = engine.raft().install_full_snapshot(vote, snapshot).await;
-    engine.drop_received();
-    installed.map_err(internal)
 }

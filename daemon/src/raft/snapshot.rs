@@ -12,7 +12,6 @@
 //!
 //! Everything here blocks.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,19 +21,20 @@ use dsync::peer;
 use dsync_core::raft::disk_space::Space;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3Default;
 
 use super::encode::{Each, Encode};
-use super::fs::{Fs, FsFile};
+use super::fs::Fs;
 use super::types::{
     LogId, SnapshotMeta, StoredMembership, Unusable, log_id_from_peer, log_id_to_peer,
     membership_from_peer, membership_to_peer,
 };
 
 mod data;
+mod draft;
 mod stored;
 
 pub(super) use self::data::SnapshotData;
+pub use self::draft::{Draft, Written};
 pub(super) use self::stored::Stored;
 
 const MAGIC: &[u8; 8] = b"DSYNCSNP";
@@ -44,8 +44,6 @@ const FIXED: usize = 13;
 const CHECKSUM: usize = 8;
 /// Size of a single write or read.
 const PIECE: usize = 1 << 20;
-/// Bytes after which what was written is flushed: the log, on the same disk, waits for all that is not.
-const SYNC_EVERY: u64 = 4 << 20;
 
 /// Why a snapshot cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -270,22 +268,9 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// [`SnapshotError::Io`].
-    pub fn draft(&self, meta: &SnapshotMeta) -> Result<Draft<'_>, SnapshotError> {
-        let header = Header::of(meta);
+    pub fn draft(&self, meta: &SnapshotMeta) -> Result<Draft, SnapshotError> {
         let number = self.drafts.fetch_add(1, Ordering::Relaxed);
-        let path = self.dir.join(format!("draft-{number}.tmp"));
-        let file = self.fs.create(&path).map_err(io_error("create", &path))?;
-        let name = header.name();
-        let (length, hash) = (0, Xxh3Default::new());
-        let written = Written { fs: Arc::clone(&self.fs), path, name, bytes: 0 };
-        let mut draft = Draft { store: self, file, written, length, synced: 0, data_at: 0, hash };
-        let encoded = postcard::to_stdvec(&header)
-            .map_err(|error| io_error("encode the header of", &draft.written.path)(other(error)))?;
-        let size = u32::try_from(encoded.len())
-            .map_err(|error| io_error("encode the header of", &draft.written.path)(other(error)))?;
-        draft.put(&[MAGIC, &[FORMAT][..], &size.to_le_bytes(), &encoded].concat())?;
-        draft.data_at = draft.length;
-        Ok(draft)
+        Draft::create(&self.fs, self.dir.join(format!("draft-{number}.tmp")), &Header::of(meta))
     }
 
     /// Makes a snapshot the latest and removes older ones, unless there is a newer one.
@@ -302,7 +287,7 @@ impl SnapshotStore {
         let path = self.dir.join(name);
         self.fs.rename(&written.path, &path).map_err(io_error("rename to", &path))?;
         self.fs.sync_dir(&self.dir).map_err(io_error("sync", &self.dir))?;
-        self.size.store(written.bytes, Ordering::Relaxed);
+        self.size.store(written.bytes(), Ordering::Relaxed);
         for older in self.names()?.iter().filter(|older| older.as_str() < name) {
             let path = self.dir.join(older);
             self.fs.remove(&path).map_err(io_error("remove", &path))?;
@@ -313,16 +298,9 @@ impl SnapshotStore {
     }
 }
 
-/// Reads and verifies the latest snapshot in a folder.
-///
-/// # Errors
-/// See [`SnapshotStore::current`].
-pub fn newest(fs: &dyn Fs, dir: &Path) -> Result<Option<Snapshot>, SnapshotError> {
-    open_newest(fs, dir)?.map(Stored::whole).transpose()
-}
-
-fn open_newest(fs: &dyn Fs, dir: &Path) -> Result<Option<Stored>, SnapshotError> {
-    names(fs, dir)?.pop().map(|name| Stored::open(fs, dir, &name)).transpose()
+/// Opens and verifies the latest snapshot in a folder.
+pub(super) fn open_newest(fs: &dyn Fs, dir: &Path) -> Result<Option<Stored>, SnapshotError> {
+    names(fs, dir)?.pop().map(|name| Stored::open(fs, dir.join(&name), &name)).transpose()
 }
 
 /// File names of the snapshots in a folder, the latest last.
@@ -343,96 +321,6 @@ pub fn remove_drafts(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     };
     let drafts = names.iter().filter(|name| name.starts_with("draft-"));
     drafts.map(|name| dir.join(name)).try_for_each(|path| fs.remove(&path))
-}
-
-/// A complete snapshot on disk that is not published yet; if it is dropped, the file is removed.
-#[derive(Debug)]
-pub struct Written {
-    fs: Arc<dyn Fs>,
-    path: PathBuf,
-    name: String,
-    bytes: u64,
-}
-
-impl Written {
-    pub(super) const fn bytes(&self) -> u64 {
-        self.bytes
-    }
-}
-
-impl Drop for Written {
-    fn drop(&mut self) {
-        // After publishing, this name no longer exists. If removing fails, the next start does it.
-        drop(self.fs.remove(&self.path));
-    }
-}
-
-/// A snapshot that is being written; if it is dropped, the file is removed.
-pub struct Draft<'a> {
-    store: &'a SnapshotStore,
-    file: Box<dyn FsFile>,
-    /// Removes the file, unless it is published.
-    written: Written,
-    length: u64,
-    /// What of it was flushed.
-    synced: u64,
-    data_at: u64,
-    hash: Xxh3Default,
-}
-
-impl fmt::Debug for Draft<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Draft").field("of", &self.written).field("length", &self.length).finish()
-    }
-}
-
-impl Draft<'_> {
-    /// Number of data bytes so far: the position of the next piece.
-    pub const fn written(&self) -> u64 {
-        self.length - self.data_at
-    }
-
-    /// Adds a piece.
-    ///
-    /// # Errors
-    /// [`SnapshotError::OutOfOrder`]: it does not follow; nothing was changed.
-    pub fn write(&mut self, offset: u64, piece: &[u8]) -> Result<(), SnapshotError> {
-        let expected = self.written();
-        if offset != expected {
-            return Err(SnapshotError::OutOfOrder { offset, expected });
-        }
-        self.put(piece)
-    }
-
-    fn put(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        let write = io_error("write", &self.written.path);
-        self.file.write_at(bytes, self.length).map_err(write)?;
-        self.hash.update(bytes);
-        self.length += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        if self.length >= self.synced + SYNC_EVERY {
-            self.file.sync_data().map_err(io_error("sync", &self.written.path))?;
-            self.synced = self.length;
-        }
-        Ok(())
-    }
-
-    /// Publishes it as the latest snapshot, unless there is a newer one. Durable when this returns.
-    ///
-    /// # Errors
-    /// [`SnapshotError::Io`]: the latest snapshot is unchanged.
-    pub fn finish(self) -> Result<(), SnapshotError> {
-        let store = self.store;
-        store.publish(self.close()?)
-    }
-
-    /// Completes the file. Durable when this returns.
-    fn close(mut self) -> Result<Written, SnapshotError> {
-        let checksum = self.hash.digest().to_le_bytes();
-        self.put(&checksum)?;
-        self.file.sync_data().map_err(io_error("sync", &self.written.path))?;
-        self.written.bytes = self.length;
-        Ok(self.written)
-    }
 }
 
 fn other(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::encode::{self, Encode};
 use super::problems::{ProblemKind, Problems};
-use super::snapshot::{Snapshot, SnapshotStore, Written};
+use super::snapshot::{Draft, SnapshotStore, Written};
 use super::types::SnapshotMeta;
 
 /// Pause after there was no space for a snapshot.
@@ -36,8 +36,6 @@ pub(super) struct SnapshotMaintenance {
     state: AtomicU64,
     /// No snapshot is attempted before this time, because there was no space for the last one.
     retry_at: Mutex<Option<Instant>>,
-    /// The snapshot received from the leader, on disk next to the latest one.
-    received: Mutex<Option<(SnapshotMeta, Written)>>,
 }
 
 fn is_full(error: &io::Error) -> bool {
@@ -47,9 +45,7 @@ fn is_full(error: &io::Error) -> bool {
 impl SnapshotMaintenance {
     pub(super) fn new(store: SnapshotStore) -> Self {
         let state = AtomicU64::new(store.size());
-        let (active_problems, retry_at, received) =
-            (Problems::default(), Mutex::default(), Mutex::default());
-        Self { store, active_problems, state, retry_at, received }
+        Self { store, active_problems: Problems::default(), state, retry_at: Mutex::default() }
     }
 
     /// Approximate size of the state in bytes.
@@ -62,85 +58,87 @@ impl SnapshotMaintenance {
         self.retry_at.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Writes a snapshot of this size if there is space. `None`: there is not enough, which is reported.
-    fn write(
+    /// Writes so many bytes if there is space; `None`: there is not enough.
+    fn if_it_fits<T>(
         &self,
         bytes: u64,
-        about: ProblemKind,
-        write: impl FnOnce() -> io::Result<Written>,
-    ) -> io::Result<Option<Written>> {
-        let space = self.store.space();
-        if space.is_none_or(|space| space.takes(bytes)) {
-            match write() {
-                Ok(written) => {
-                    self.state.store(written.bytes(), Ordering::Relaxed);
-                    self.active_problems.clear(about);
-                    return Ok(Some(written));
-                }
-                Err(error) if is_full(&error) => {}
-                Err(error) => return Err(error),
-            }
+        write: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<Option<T>> {
+        // A file that does not fit would take the space of the log, which stops the node.
+        if self.store.space().is_some_and(|space| !space.takes(bytes)) {
+            return Ok(None);
         }
+        match write() {
+            Err(error) if is_full(&error) => Ok(None),
+            written => written.map(Some),
+        }
+    }
+
+    /// Reports a snapshot of this size that does not fit, and pauses.
+    fn put_off(&self, about: ProblemKind, bytes: u64) {
         self.state.store(bytes, Ordering::Relaxed);
         *self.retry_at.lock() = Some(Instant::now() + REST);
-        let free = space.map_or(0, |space| space.free);
-        let whose =
-            if about == ProblemKind::Received { "the leader's snapshot" } else { "a snapshot" };
-        self.active_problems.set(
-            about,
-            Explanation::new(format!(
-                "its disk is nearly full: {whose} of {} MB does not fit, {} MB are free",
-                bytes >> 20,
-                free >> 20
-            ))
-            .advise("free some space"),
-        );
-        Ok(None)
+        let (bytes, free) = (bytes >> 20, self.store.space().map_or(0, |space| space.free >> 20));
+        let whose = if about == ProblemKind::Received {
+            "the leader's snapshot of at least"
+        } else {
+            "a snapshot of"
+        };
+        let what =
+            format!("its disk is nearly full: {whose} {bytes} MB does not fit, {free} MB are free");
+        self.active_problems.set(about, Explanation::new(what).advise("free some space"));
+    }
+
+    /// Writes a state to a temporary file. `Err` inside: there is no space for so many bytes.
+    pub(super) fn write(&self, frozen: &Frozen) -> io::Result<Result<Written, u64>> {
+        let Frozen { meta, state, estimate } = frozen;
+        let ample = estimate.saturating_mul(4).saturating_add(PLENTY);
+        let is_tight = self.store.space().is_some_and(|space| !space.takes(ample));
+        let bytes = if is_tight { encode::length(state)? } else { *estimate };
+        Ok(self.if_it_fits(bytes, || self.store.write_state(meta, state))?.ok_or(bytes))
     }
 
     /// Stores a snapshot of this node's own state as the latest; false: there is no space.
     pub(super) fn keep(&self, frozen: &Frozen) -> io::Result<bool> {
-        let Frozen { meta, state, estimate } = frozen;
-        let ample = estimate.saturating_mul(4).saturating_add(PLENTY);
-        // A file that does not fit would take the space of the log, which stops the node.
-        let is_tight = self.store.space().is_some_and(|space| !space.takes(ample));
-        let bytes = if is_tight { encode::length(state)? } else { *estimate };
-        match self.write(bytes, ProblemKind::Room, || self.store.write_state(meta, state))? {
-            Some(written) => {
-                self.store.publish(written)?;
-                // This also solves problems of the previous one.
-                self.active_problems.clear(ProblemKind::Snapshot);
-                Ok(true)
+        match self.write(frozen)? {
+            Ok(written) => self.publish(written).map(|()| true),
+            Err(bytes) => {
+                self.put_off(ProblemKind::Room, bytes);
+                Ok(false)
             }
-            None => Ok(false),
         }
     }
 
-    /// Writes a snapshot from the leader, next to the latest one, before anything depends on it.
-    ///
-    /// # Errors
-    /// `StorageFull`: there is no space, and nothing has changed. Others are system errors.
-    pub(super) fn receive(&self, snapshot: &Snapshot) -> io::Result<()> {
-        *self.received.lock() = None;
-        let bytes = u64::try_from(snapshot.data.len()).unwrap_or(u64::MAX);
-        let written =
-            self.write(bytes, ProblemKind::Received, || Ok(self.store.write(snapshot)?))?;
-        let written = written.ok_or_else(|| io::Error::from(io::ErrorKind::StorageFull))?;
-        *self.received.lock() = Some((snapshot.meta.clone(), written));
+    /// Makes a snapshot the latest, which also solves the problems of the previous one.
+    pub(super) fn publish(&self, written: Written) -> io::Result<()> {
+        self.state.store(written.bytes(), Ordering::Relaxed);
+        self.store.publish(written)?;
+        for kind in [ProblemKind::Room, ProblemKind::Received, ProblemKind::Snapshot] {
+            self.active_problems.clear(kind);
+        }
         Ok(())
     }
 
-    /// Drops the received snapshot.
-    pub(super) fn drop_received(&self) {
-        *self.received.lock() = None;
-    }
-
-    /// The file that [`receive`](Self::receive) wrote for that snapshot; writes it now if there is
-    /// none.
-    pub(super) fn received(&self, snapshot: &Snapshot) -> io::Result<Written> {
-        match self.received.lock().take() {
-            Some((meta, written)) if meta == snapshot.meta => Ok(written),
-            Some(_) | None => Ok(self.store.write(snapshot)?),
-        }
+    /// Writes a piece of the leader's snapshot, next to the latest one. `draft` has those before it.
+    ///
+    /// # Errors
+    /// `StorageFull`, or those of the system: the file is removed.
+    pub(super) fn receive(
+        &self,
+        draft: Option<Draft>,
+        meta: &SnapshotMeta,
+        piece: &[u8],
+    ) -> io::Result<Draft> {
+        let before = draft.as_ref().map_or(0, Draft::written);
+        let bytes = u64::try_from(piece.len()).unwrap_or(u64::MAX);
+        let write = || {
+            let mut draft = draft.map_or_else(|| self.store.draft(meta), Ok)?;
+            draft.write(before, piece)?;
+            Ok(draft)
+        };
+        self.if_it_fits(bytes, write)?.ok_or_else(|| {
+            self.put_off(ProblemKind::Received, before + bytes);
+            io::ErrorKind::StorageFull.into()
+        })
     }
 }

@@ -57,7 +57,7 @@ fn pieces_are_taken_in_order_only() {
     assert!(matches!(error, SnapshotError::OutOfOrder { offset: 4, expected: 3 }), "{error}");
     draft.write(3, b"def").unwrap();
     let other = store.draft(&snapshot(9, b"").meta).unwrap();
-    draft.finish().unwrap();
+    store.publish(draft.close().unwrap()).unwrap();
     assert_eq!(store.current().unwrap(), Some(whole.clone()));
     assert_eq!(files(&fs).len(), 2);
     drop(other);

@@ -141,7 +141,7 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
             .advise("free space on the disk of DATA_DIR");
         found.push(Problem::failure("DS-RAFT-009", cause).fix(FREE_SPACE));
     }
-    found.extend(engine.active_problems().list());
+    found.extend(engine.active_problems().list().into_iter().chain(engine.memory_problem()));
     let differs = |cause| Problem::failure("DS-RAFT-015", cause).about(About::Group);
     found.extend(engine.differences().into_iter().map(differs));
     let patience = Duration::from_millis(2 * engine.timers().election_max_ms);

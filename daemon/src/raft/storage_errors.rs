@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::released_texts::doctor::{BELONGS_TO, IN_USE};
@@ -18,6 +19,7 @@ pub fn explain(error: &io::Error) -> Explanation {
     let known = error.get_ref().and_then(|inner| {
         (inner.downcast_ref().map(IdentityError::explanation))
             .or_else(|| inner.downcast_ref().map(LogError::explanation))
+            .or_else(|| inner.downcast_ref().map(|it: &Arc<LogError>| it.explanation()))
             .or_else(|| inner.downcast_ref().map(LogFailure::explanation))
             .or_else(|| inner.downcast_ref().map(SnapshotError::explanation))
     });

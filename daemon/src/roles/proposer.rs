@@ -41,6 +41,8 @@ const OPEN_AGAIN: Duration = Duration::from_millis(25);
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
 /// The least size that a request counts for there, which limits their number to 16 384.
 const COUNTED_MIN: usize = 4 * 1024;
+/// Interval of empty entries while the memory is full.
+pub const TIDY_EVERY: Duration = Duration::from_secs(2);
 
 /// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
 /// and expires what is due.
@@ -157,6 +159,7 @@ impl<M: Batched> Proposer<M> {
             bytes: 0,
             last_requests: 0,
             opened_term: None,
+            looked_at_memory: Instant::now(),
             open_again: Instant::now(),
             ticks: Ticks::default(),
             backlog: Backlog::default(),
@@ -217,6 +220,7 @@ struct Task<M: Batched> {
     opened_term: Option<u64>,
     /// Do not propose the first entry of a term again before this time.
     open_again: Instant,
+    looked_at_memory: Instant,
     ticks: Ticks,
     backlog: Backlog,
     started: Instant,
@@ -334,7 +338,7 @@ impl<M: Batched> Task<M> {
             self.ticks.is_due(deadline, t, now_ms) || self.ticks.is_unnoted(deadline, t)
         });
         let by_itself = [self.lingering_until, self.opening(term)].into_iter().flatten().min();
-        let is_due = by_itself.is_some_and(|at| at <= Instant::now());
+        let is_due = by_itself.is_some_and(|at| at <= Instant::now()) | self.is_full_again(term);
         if self.waiting.is_empty() && !is_due && !tick {
             return None;
         }
@@ -356,12 +360,31 @@ impl<M: Batched> Task<M> {
         (M::OPENS_TERMS && is_new).then_some(self.open_again)
     }
 
+    /// When a leader with a memory budget looks at it next.
+    fn next_look(&self, term: Option<u64>) -> Option<Instant> {
+        (term.is_some() && self.engine.memory().own < u64::MAX)
+            .then(|| self.looked_at_memory + TIDY_EVERY)
+    }
+
+    /// Whether it is time to look, and new work is refused. Only an entry drops answers that have expired, and work
+    /// that is refused makes none.
+    fn is_full_again(&mut self, term: Option<u64>) -> bool {
+        if self.looked_at_memory.elapsed() < TIDY_EVERY || self.next_look(term).is_none() {
+            return false;
+        }
+        self.looked_at_memory = Instant::now();
+        self.engine.memory().is_full()
+    }
+
     /// When the next entry is due without a new command.
     fn wake_at(&self) -> Option<Instant> {
         let (term, t) = self.engine.leader_time().unzip();
         let pause = t.zip(*self.deadlines.borrow()).map(|(t, deadline)| pause_ms(deadline, t));
         let tick = pause.map(|ms| Instant::now() + Duration::from_millis(ms));
-        [self.lingering_until, tick, self.opening(term)].into_iter().flatten().min()
+        [self.lingering_until, tick, self.opening(term), self.next_look(term)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

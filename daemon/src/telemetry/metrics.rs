@@ -117,6 +117,10 @@ pub struct Metrics {
     pub raft_voters: Level,
     /// Raft: 1 at a leader that is adding or removing members.
     pub raft_changing: Level,
+    /// Raft: the memory that the replicated data takes.
+    pub raft_memory: Level,
+    /// Raft: what it may take.
+    pub raft_memory_limit: Level,
     /// Raft: how often this node became the leader.
     pub raft_leader_changes: Counter,
     /// Live sessions.
@@ -170,6 +174,8 @@ impl Metrics {
             raft_differing: Level::default(),
             raft_voters: Level::default(),
             raft_changing: Level::default(),
+            raft_memory: Level::default(),
+            raft_memory_limit: Level::default(),
             raft_leader_changes: Counter::default(),
             sessions: Level::default(),
             locks: Level::default(),
@@ -223,6 +229,9 @@ impl Metrics {
         registry.register("differing_members", "Members with another state", differing);
         registry.register("voters", "Voters of the group", self.raft_voters.clone());
         registry.register("changing_members", "1 during a change", self.raft_changing.clone());
+        let (memory, limit) = (self.raft_memory.clone(), self.raft_memory_limit.clone());
+        registry.register("memory_bytes", "Memory that the replicated data takes", memory);
+        registry.register("memory_limit_bytes", "Memory that the replicated data may take", limit);
         registry.register(
             "leader_changes",
             "Leadership changes to this node",

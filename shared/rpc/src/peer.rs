@@ -238,6 +238,8 @@ pub enum RaftCall {
     Roster(Acquaintance),
     /// The last entry that the sender has committed. Since [`WITH_COMMITTED`].
     Committed(Option<Landmark>),
+    /// Asks how much memory the state may take at the receiver. Since [`WITH_MEMORY`].
+    Memory,
 }
 
 /// A committed entry, by which two logs are compared.
@@ -267,6 +269,8 @@ pub const WITH_STANDING: Format = Format(2);
 pub const WITH_HASHES: Format = Format(3);
 /// The first format whose nodes know `Committed`.
 pub const WITH_COMMITTED: Format = Format(4);
+/// The first format whose nodes answer [`RaftCall::Memory`].
+pub const WITH_MEMORY: Format = Format(4);
 
 /// Raft's replies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -305,4 +309,6 @@ pub enum RaftReply {
         /// The receiver has found that the two logs conflict.
         conflicts: bool,
     },
+    /// Reply to `Memory`, in bytes.
+    Memory(u64),
 }

@@ -33,7 +33,7 @@ pub fn log_segments(bytes: &[u8]) {
 fn open(fs: &SimFs, runtime: &Runtime) -> Result<LogStatus, LogError> {
     let inside = runtime.enter();
     let writer = WriterKind::Task { sync_takes: Duration::ZERO };
-    let options = LogOptions { writer, segment_bytes: 4_096, step_bytes: 64 };
+    let options = LogOptions { writer, segment_bytes: 4_096, step_bytes: 64, tail_bytes: 256 };
     let store = LogStore::open(Arc::new(fs.clone()), Path::new(DIR), options)?;
     drop(inside);
     let watch = store.watch();

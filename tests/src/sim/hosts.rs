@@ -171,6 +171,8 @@ impl Hosts {
                 writer: WriterKind::Task { sync_takes: Duration::from_millis(2) },
                 segment_bytes: SEGMENT.get(),
                 step_bytes: 64 << 10,
+                // So small that a follower that falls behind gets its entries from the disk.
+                tail_bytes: 1 << 10,
             },
             limits: Limits::default(),
             engine: EngineOptions::default(),

@@ -90,7 +90,7 @@ impl RaftStateMachine<TypeConfig> for PositionOnly {
 
 /// Small segments, so that the suite's purges remove some.
 const SMALL: LogOptions =
-    LogOptions { writer: WriterKind::Thread, segment_bytes: 256, step_bytes: 128 };
+    LogOptions { writer: WriterKind::Thread, segment_bytes: 256, step_bytes: 128, tail_bytes: 0 };
 
 struct OnDisk;
 

@@ -133,6 +133,28 @@ async fn a_damaged_snapshot_of_the_leader_is_made_anew_for_a_new_disk() {
     assert_eq!(picture(&client).await.len(), 20);
 }
 
+/// Entries that the leader has only on its disk are damaged there, and a follower lacks them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_gets_a_snapshot_for_entries_that_the_leader_cannot_read() {
+    let (mut local, disks) = start(Role::Queue).await;
+    let leader = local.leader().await;
+    let behind = (leader + 1) % 3;
+    stop(&mut local, &disks, behind).await;
+    let queue = QueueTestClient::new(local.client(), "large");
+    for number in 0..16 {
+        queue.create([job(&number.to_string(), vec![7; 400_000])]).await;
+    }
+    let file = newest(&disks[leader], &local.folder(leader).join("log"));
+    disks[leader].flip_bit(&file, 600_000, 2).unwrap();
+    local.run(behind).await;
+    wait_until("a snapshot", async || local.status(behind).await.filter(|at| at.snapshot > 16))
+        .await;
+    // A large state has no hash.
+    assert_eq!(queue.moved(Command::Purge).await, 16);
+    local.converge().await;
+    assert_eq!(local.leader().await, leader, "it went on");
+}
+
 /// A new disk fails while the log is copied to it, and is replaced again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_is_replaced_twice_is_not_waited_for() {

@@ -1,7 +1,5 @@
 //! Nobody gets a lock or a job while the work of the last holder goes on, and nobody frees that of another.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 
 use super::shell_doubts::Shell;

@@ -45,6 +45,7 @@ fn raft_calls() {
         RaftCall::Hashes,
         RaftCall::Roster(known),
         RaftCall::Committed(Some(Landmark { id, stamp: Some((1, 2)) })),
+        RaftCall::Memory,
     ];
     let replies = [
         RaftReply::Appended,
@@ -58,16 +59,17 @@ fn raft_calls() {
         RaftReply::Hashes(vec![StateHash { index: 300, hash: 5 }]),
         RaftReply::Roster(known),
         RaftReply::Committed { last: None, conflicts: true },
+        RaftReply::Memory(300),
     ];
     let calls = golden(
         &calls,
-        variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster Committed),
+        variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster Committed Memory),
     );
     let replies = golden(
         &replies,
         variants!(
             RaftReply: Appended AppendedUpTo Conflict HigherVote Voted Received Transferring Known
-                Hashes Roster Committed
+                Hashes Roster Committed Memory
         ),
     );
     insta::assert_snapshot!(format!("{payload_bytes}{calls}{replies}"));

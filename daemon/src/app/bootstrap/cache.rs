@@ -7,8 +7,9 @@ use std::sync::atomic::AtomicBool;
 
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::view::Member;
-use dsync_core::config::NodeConfig;
+use dsync_core::config::{CacheConfig, NodeConfig};
 use dsync_core::doctor::{Condition, Explanation, Fix};
+use dsync_core::memory::Share;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::released_texts::doctor::IN_USE;
@@ -63,6 +64,19 @@ fn locked(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, C
     })
 }
 
+/// The settings of the cache, within the memory of the process.
+fn fitted(config: &NodeConfig) -> CacheConfig {
+    let cache = Share::of(config).cache;
+    if cache != config.cache {
+        tracing::info!(
+            "the cache runs with CACHE_BYTES={} and CACHE_MEMORY_BYTES={}: more does not fit into MAX_MEMORY_BYTES",
+            cache.bytes,
+            cache.memory_bytes
+        );
+    }
+    cache
+}
+
 /// A cache node with its values in Raft.
 pub(super) async fn on_raft(
     config: NodeConfig,
@@ -72,6 +86,7 @@ pub(super) async fn on_raft(
 ) -> Result<(Common, Started), CannotStart> {
     let ground = RaftBase::open(config, telemetry, host)?;
     let config = &ground.config;
+    let cache = fitted(config);
     let me = member(config, ground.identity.lock().incarnation())?;
     let replicated = Replicated {
         machine: BackingState::new(),
@@ -90,7 +105,7 @@ pub(super) async fn on_raft(
         let backing = BackingStore::Raft(backing);
         let (stop, notes, store_mismatch) = (stop_role, notes(config), Arc::default());
         let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
-        RunningRole::Cache(CacheRole::start(parts, config.cache))
+        RunningRole::Cache(CacheRole::start(parts, cache))
     };
     ground.start(replicated, host, stop, role).await
 }
@@ -120,7 +135,7 @@ pub(super) async fn on_redis(
     let mismatch = Arc::clone(&store_mismatch);
     let (seed, notes) = (host.seed, notes(config));
     let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
-    let role = CacheRole::start(parts, config.cache);
+    let role = CacheRole::start(parts, fitted(config));
     let watched = role.clone();
     let problems: Problems = Box::new(move || {
         // Held while the node is running.

@@ -9,6 +9,7 @@ use dsync::api::Setting;
 use dsync::net::Net;
 use dsync_core::config::{NodeConfig, Store};
 use dsync_core::doctor::Explanation;
+use dsync_core::memory::Share;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
 use parking_lot::Mutex;
@@ -205,7 +206,8 @@ impl RaftBase {
         let Self { config, nodes, own_greeting, forwarder, identity, transport, log, snapshots } =
             self;
         let Replicated { machine, command_max, noop } = replicated;
-        let options = EngineOptions { command_max, count_from: config.count_from, ..host.engine };
+        let (count_from, memory_bytes) = (config.count_from, Share::of(&config).state);
+        let options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
         let raft_id = transport.raft_id();
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await

@@ -1,5 +1,5 @@
-//! Limits the number of concurrent backup transfers, because each backup is held in memory as a
-//! whole.
+//! Limits the number of concurrent backup transfers, because each backup is held as a whole, on
+//! disk or in memory.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,6 +22,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::ProposeError;
+use super::memory::Memory;
+use crate::raft::backup::with_memory;
 use crate::raft::encode::{self, Encode};
 use crate::raft::log::{LogReader, LogStore, LogWatch};
 use crate::raft::machine::{AppliedState, Shared, StateMachine};
@@ -81,6 +83,7 @@ pub(super) struct Inner {
     command_max: usize,
     count_from: CountFrom,
     state_hash: Mutex<Hashed>,
+    pub(super) memory: Mutex<Memory>,
 }
 
 impl Core {
@@ -104,7 +107,7 @@ impl Core {
         let (watch, entries) = (log.watch(), log.get_log_reader().await);
         let covered = shared.applied.borrow().last;
         shared.snapshots.store.check_covers(covered, watch.status().purged)?;
-        let network = PeerNetworkFactory::new(Arc::clone(&transport));
+        let network = PeerNetworkFactory::new(Arc::clone(&transport), watch.clone());
         let config = raft_config(&timers, options)?;
         let machine = StateMachine(Arc::clone(&shared));
         let raft = Raft::new(transport.raft_id(), config, network, log, machine).await;
@@ -122,6 +125,7 @@ impl Core {
             command_max: options.command_max,
             count_from: options.count_from,
             state_hash: Mutex::default(),
+            memory: Mutex::new(Memory::new(options.memory_bytes)),
         };
         let core = Self { inner: Arc::new(inner) };
         let clock = Arc::downgrade(&core.inner);
@@ -306,7 +310,12 @@ impl Core {
     pub(in crate::raft) fn backup(&self) -> (u64, u64, Encode) {
         let now_ms = self.leader_time().map_or(0, |(_, t)| t);
         let replica = self.inner.shared.machine.lock();
-        (self.reached().applied, replica.machine.now_ms(), replica.machine.backup(now_ms))
+        let machine = &replica.machine;
+        (
+            self.reached().applied,
+            machine.now_ms(),
+            with_memory(machine.backup(now_ms), machine.memory()),
+        )
     }
 
     /// The last applied index and a hash of the state after it, which is equal on all nodes for the
@@ -317,7 +326,7 @@ impl Core {
         let machine = self.inner.shared.machine.lock();
         let index = self.reached().applied;
         if known.index != index {
-            if machine.machine.weight() > HASHED_MAX {
+            if machine.is_loading || machine.weight() > HASHED_MAX {
                 return (index, 0);
             }
             let state = machine.frozen();

@@ -4,17 +4,21 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dsync_core::Code;
 use dsync_core::doctor::Explanation;
 use dsync_core::error::Fault;
 use dsync_core::raft::disk_space::VoterDiskSpace;
+use dsync_core::vec_map::VecMap;
 use tokio::time::Instant;
 
 use super::Core;
-use crate::raft::machine::StateMachine;
+use crate::raft::machine::{SnapshotOf, StateMachine};
 use crate::raft::problems::{ProblemKind, Problems};
 use crate::raft::rollback_detection::PeerReports;
-use crate::raft::snapshot::Snapshot;
+use crate::raft::snapshot::{Draft, SnapshotData, Written};
+use crate::raft::snapshot_maintenance::Frozen;
+use crate::raft::types::SnapshotMeta;
 
 /// Interval of checks of the free space while there is new work.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,12 +49,18 @@ impl Core {
         total.and_then(|part| usize::try_from(part).ok()).unwrap_or(usize::MAX)
     }
 
-    /// Refuses new work while the disks of a majority are nearly full; commands that free space are
-    /// still accepted.
+    /// Refuses new work while the memory or the disks of a majority are nearly full; commands that free
+    /// space are still accepted.
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
     pub fn check_room(&self) -> Result<(), Fault> {
+        self.check_disks()?;
+        self.check_memory()
+    }
+
+    /// The same for the disks alone.
+    pub(in crate::raft) fn check_disks(&self) -> Result<(), Fault> {
         let last = *self.peer_reports().disk_space.lock();
         let disk_space = match last {
             Some((at, disk_space)) if at.elapsed() < RECHECK_INTERVAL => disk_space,
@@ -76,7 +86,7 @@ impl Core {
     /// # Errors
     /// Same as [`check_room`](Self::check_room); nothing was done.
     pub(in crate::raft) fn check_room_for(&self, backup: u64) -> Result<(), Fault> {
-        self.check_room()?;
+        self.check_disks()?;
         let needs = self.next_snapshot().saturating_add(backup.saturating_mul(2));
         match self.inner.shared.snapshots.store.space() {
             Some(space) if space.is_short(needs) => {
@@ -94,12 +104,12 @@ impl Core {
 
     /// Maximum size of the next snapshot: it contains the state, and what the log has changed since.
     fn next_snapshot(&self) -> u64 {
-        let log = u64::try_from(self.log().status().memory_bytes).unwrap_or(u64::MAX);
+        let log = u64::try_from(self.log().status().bytes).unwrap_or(u64::MAX);
         self.inner.shared.snapshots.state_bytes().saturating_add(log)
     }
 
     /// Checks whether this disk has space for the next snapshot, and whether those of a majority
-    /// have.
+    /// have; counts the memory too.
     pub(in crate::raft) fn look_for_room(&self) -> VoterDiskSpace {
         let (kept, peer_reports) = (&self.inner.shared.snapshots, self.peer_reports());
         if !kept.is_backing_off() {
@@ -113,8 +123,9 @@ impl Core {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters = membership.voter_ids();
-        let voters =
+        let voters: VecMap<_, _> =
             voters.filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect();
+        self.count_memory(&voters);
         let disk_space = peer_reports.disk_space(self.transport().raft_id(), &voters);
         *peer_reports.disk_space.lock() = Some((Instant::now(), disk_space));
         disk_space
@@ -130,18 +141,39 @@ impl Core {
         self.inner.shared.snapshots.is_backing_off()
     }
 
-    /// Writes a snapshot from the leader to disk before anything depends on it, and returns it.
+    /// Writes a piece of the leader's snapshot to disk, after those in `draft`.
     ///
     /// # Errors
-    /// This version cannot read it, or there is no space: nothing has changed.
-    pub(in crate::raft) async fn receive(&self, snapshot: Snapshot) -> io::Result<Snapshot> {
+    /// There is no space, or the disk fails: the pieces are dropped.
+    pub(in crate::raft) async fn receive(
+        &self,
+        draft: Option<Draft>,
+        meta: SnapshotMeta,
+        piece: Bytes,
+    ) -> io::Result<Draft> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
-        machine.run_blocking(move |it| it.snapshots.receive(&snapshot).map(|()| snapshot)).await
+        machine.run_blocking(move |it| it.snapshots.receive(draft, &meta, &piece)).await
     }
 
-    /// Drops the received snapshot, because it is installed or no longer needed.
-    pub(in crate::raft) fn drop_received(&self) {
-        self.inner.shared.snapshots.drop_received();
+    /// Completes that snapshot and reads it back, before anything depends on it.
+    ///
+    /// # Errors
+    /// Same as [`receive`](Self::receive).
+    pub(in crate::raft) async fn received(&self, draft: Draft) -> io::Result<SnapshotOf> {
+        let check = || {
+            let written = draft.close()?;
+            let file = Box::new(written.open()?);
+            Ok(SnapshotOf {
+                meta: file.meta.clone(),
+                snapshot: SnapshotData::Received(file, written),
+            })
+        };
+        self.run_blocking(check).await?
+    }
+
+    /// Writes a backup to a temporary file; `Err`: the disk has no space for so many bytes. This blocks.
+    pub(in crate::raft) fn spool(&self, backup: &Frozen) -> io::Result<Result<Written, u64>> {
+        self.inner.shared.snapshots.write(backup)
     }
 
     /// Runs blocking work on another thread; in a simulation, runs it in place.

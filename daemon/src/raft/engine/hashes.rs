@@ -27,7 +27,9 @@ impl Core {
         let membership = metrics.membership_config.membership();
         shared.hashes.compared.lock().keep_members(|id| membership.get_node(&id).is_some());
         let replica = shared.machine.lock();
-        shared.hashes.look(self.reached().applied, &replica.machine);
+        if !replica.is_loading {
+            shared.hashes.look(self.reached().applied, &replica.machine);
+        }
         drop(replica);
         shared.hashes.hash(shared.in_place);
     }

@@ -1,10 +1,11 @@
-//! The log in memory: all entries since the last purge, with the rules for changes.
+//! The log in memory: its last entries and the places of the others, with the rules for changes.
 
 use std::collections::VecDeque;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 
 use super::error::LogError;
 use super::record::SegmentHeader;
+use super::spans::{Place, Spans};
 use crate::raft::types::{
     Entry, EntryPayload, LogId, Unusable, Vote, log_id_from_peer, log_id_to_peer, vote_from_peer,
     vote_to_peer,
@@ -18,7 +19,11 @@ pub(super) struct Memory {
     pub(super) purged: Option<LogId>,
     /// The last entry, or the last purged one.
     pub(super) last: Option<LogId>,
+    /// The entries before those in memory.
+    pub(super) spans: Spans,
     entries: VecDeque<Entry>,
+    /// The places of those of them that are on disk.
+    places: VecDeque<Place>,
     bytes: usize,
     /// According to the oldest segment, there were entries before it.
     begun_late: bool,
@@ -77,6 +82,8 @@ impl Memory {
         while self.entries.back().is_some_and(|entry| !keep(entry)) {
             self.bytes -= self.entries.pop_back().as_ref().map_or(0, weight);
         }
+        self.places.truncate(self.entries.len());
+        self.spans.keep(&(0..place.map_or(0, |p| p.index().saturating_add(1))));
         let place = later(place, self.purged);
         if self.last.map(|last| last.index()) > place.map(|p| p.index()) {
             self.last = place;
@@ -91,36 +98,50 @@ impl Memory {
         let gone = |entry: &Entry| entry.log_id.index() <= place.index();
         while self.entries.front().is_some_and(gone) {
             self.bytes -= self.entries.pop_front().as_ref().map_or(0, weight);
+            self.places.pop_front();
         }
+        self.spans.keep(&(place.index().saturating_add(1)..u64::MAX));
         self.purged = Some(place);
         if self.last.is_none_or(|last| last.index() < place.index()) {
             self.last = Some(place);
         }
     }
 
+    /// Notes the record that has the entries up to this index. A truncation returns only after the writer has done
+    /// it, so the entry of an index is never another one than the writer means.
+    pub(super) fn placed(&mut self, last: u64, place: Place) {
+        while self.entries.get(self.places.len()).is_some_and(|it| it.log_id.index() <= last) {
+            self.places.push_back(place);
+        }
+    }
+
+    /// Keeps only the places of the oldest entries, until the others have at most `most` bytes. Those from index
+    /// `needed` on stay, and those that are not on disk.
+    pub(super) fn shorten(&mut self, most: usize, needed: u64) {
+        while self.bytes > most
+            && let Some(place) = self.places.front().copied()
+            && let Some(entry) = self.entries.front().filter(|it| it.log_id.index() < needed)
+        {
+            self.bytes -= weight(entry);
+            self.spans.push(entry.log_id.index(), weight(entry), place);
+            self.entries.pop_front();
+            self.places.pop_front();
+        }
+    }
+
     /// Index of the first entry in memory.
-    pub(super) fn first(&self) -> Option<u64> {
+    fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index())
     }
 
-    /// Number of entries, and their approximate memory size.
+    /// Number of entries in memory, and their approximate size.
     pub(super) fn size(&self) -> (usize, usize) {
         (self.entries.len(), self.bytes)
     }
 
     /// The entries of a range that are in memory.
     pub(super) fn range(&self, range: &impl RangeBounds<u64>) -> impl Iterator<Item = &Entry> {
-        let first = self.first().unwrap_or(0);
-        let start = match range.start_bound() {
-            Bound::Included(index) => *index,
-            Bound::Excluded(index) => index.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(index) => index.saturating_add(1),
-            Bound::Excluded(index) => *index,
-            Bound::Unbounded => u64::MAX,
-        };
+        let (first, Range { start, end }) = (self.first().unwrap_or(0), indexes(range));
         let position = |index: u64| {
             let offset = usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX);
             offset.min(self.entries.len())
@@ -137,7 +158,7 @@ impl Memory {
             None if self.begun_late => 0,
             None => return None,
         };
-        let first = self.first().unwrap_or(last.saturating_add(1));
+        let first = self.spans.first().or(self.first()).unwrap_or(last.saturating_add(1));
         (first > start).then(|| (start, first - 1))
     }
 
@@ -161,6 +182,21 @@ impl Memory {
             last: self.last.as_ref().map(log_id_to_peer),
         }
     }
+}
+
+/// A range of any kind as a plain one.
+pub(super) fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => index.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(index) => index.saturating_add(1),
+        Bound::Excluded(index) => *index,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
 }
 
 fn later(a: Option<LogId>, b: Option<LogId>) -> Option<LogId> {
@@ -194,7 +230,7 @@ mod tests {
         assert_eq!(indices(&memory, 5..=6), [5, 6]);
         assert_eq!(indices(&memory, 0..2), [0_u64; 0]);
         assert_eq!(indices(&memory, 20..30), [0_u64; 0]);
-        assert_eq!(indices(&memory, std::ops::Range { start: 8, end: 5 }), [0_u64; 0]);
+        assert_eq!(indices(&memory, Range { start: 8, end: 5 }), [0_u64; 0]);
     }
 
     #[test]

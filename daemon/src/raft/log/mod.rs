@@ -39,17 +39,19 @@
 //! and does not start: after a power failure, this could affect every node.
 //!
 //! # Limits
-//! Entries since the last purge are kept in memory, and are only read from there; the snapshot
-//! policy limits their size. One encoded entry has at most [`RECORD_MAX`] bytes. The queue holds
+//! Only the last entries are kept in memory ([`LogOptions::tail_bytes`]); older ones are read from their
+//! segments, and verified each time. One encoded entry has at most [`RECORD_MAX`] bytes. The queue holds
 //! [`QUEUE_MAX`] calls; further appends wait.
 
 mod committed;
 mod end;
 mod error;
 mod memory;
+mod reader;
 mod record;
 mod recover;
 mod segment;
+mod spans;
 mod stats;
 mod store;
 #[cfg(test)]
@@ -60,9 +62,10 @@ mod writer;
 
 pub use end::{LogEnd, LogEndFile};
 pub use error::{LogError, LogFailure};
+pub use reader::{LogReader, Unreadable};
 pub use record::RECORD_MAX;
 pub use segment::{holds_log, remove_drafts};
 pub use stats::SyncLatency;
-pub use store::{LogOptions, LogReader, LogStore, QUEUE_MAX, WriterKind};
+pub use store::{LogOptions, LogStore, QUEUE_MAX, WriterKind};
 pub use verify::{entries, verify};
 pub use watch::{LogStatus, LogWatch};

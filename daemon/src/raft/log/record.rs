@@ -185,9 +185,9 @@ impl Header {
         usize::try_from(u32::from_le_bytes(synced)).unwrap_or(usize::MAX)
     }
 
-    fn payload<'a>(&self, bytes: &'a [u8], offset: usize) -> Option<&'a [u8]> {
+    fn payload<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let length = usize::try_from(u32::from_le_bytes(self.length)).ok()?;
-        bytes.get(offset + HEADER..)?.get(..length)
+        bytes.get(HEADER..)?.get(..length)
     }
 }
 
@@ -197,8 +197,17 @@ pub(super) fn read(
     sequence: u64,
     offset: usize,
 ) -> Result<ParsedRecord<'_>, RecordError> {
-    let header = Header::at(bytes, offset).ok_or(RecordError::Short)?;
-    let payload = header.payload(bytes, offset).ok_or(RecordError::Short)?;
+    read_first(bytes.get(offset..).unwrap_or_default(), sequence, offset)
+}
+
+/// The same, of the bytes from that offset on.
+pub(super) fn read_first(
+    bytes: &[u8],
+    sequence: u64,
+    offset: usize,
+) -> Result<ParsedRecord<'_>, RecordError> {
+    let header = Header::at(bytes, 0).ok_or(RecordError::Short)?;
+    let payload = header.payload(bytes).ok_or(RecordError::Short)?;
     let crc = checksum(sequence, offset, header.length, header.rest, payload);
     if crc != header.crc {
         return Err(RecordError::Checksum);

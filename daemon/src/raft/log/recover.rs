@@ -10,6 +10,7 @@ use super::error::LogError;
 use super::memory::Memory;
 use super::record::{self, FORMAT, Kind, ParsedRecord, RecordError, SegmentHeader};
 use super::segment::{self, MAGIC, Segment};
+use super::spans::Place;
 use crate::raft::fs::{Fs, read_all};
 use crate::raft::types::{Unusable, entry_from_peer, log_id_from_peer, vote_from_peer};
 
@@ -38,10 +39,11 @@ pub(super) fn recover(
     fs: &dyn Fs,
     dir: &Path,
     known: Option<LogEnd>,
+    tail_bytes: usize,
 ) -> Result<Recovered, LogError> {
     let found = segment::list(fs, dir)?;
     let Some(Replayed { memory, complete, newest, end, body, highest }) =
-        replay(fs, dir, &found, known)?
+        replay(fs, dir, &found, known, tail_bytes)?
     else {
         let active =
             Segment::create(fs, dir, &SegmentHeader { sequence: 1, ..SegmentHeader::default() })?;
@@ -73,10 +75,11 @@ pub(super) fn replay(
     dir: &Path,
     found: &[u64],
     known: Option<LogEnd>,
+    tail_bytes: usize,
 ) -> Result<Option<Replayed>, LogError> {
     check_newest(dir, found.last().copied(), known)?;
     let Some((&last, older)) = found.split_last() else { return Ok(None) };
-    let mut replay = Replay::default();
+    let mut replay = Replay { tail_bytes, ..Replay::default() };
     let mut complete = VecDeque::new();
     for &sequence in unbroken(older, last) {
         let file = SegmentBytes::read(fs, dir, sequence)?;
@@ -241,6 +244,8 @@ pub(super) fn check_segment(file: &SegmentBytes) -> Result<(), LogError> {
 #[derive(Debug, Default)]
 struct Replay {
     memory: Memory,
+    /// So many bytes of the last entries stay in memory.
+    tail_bytes: usize,
     begun: bool,
     /// The end of the records in the last segment, and the reason.
     stopped: (usize, Option<RecordError>),
@@ -265,6 +270,12 @@ impl Replay {
             match record::read(&file.bytes, file.sequence, offset) {
                 Ok(found) => {
                     let index = self.apply(&found).map_err(|detail| file.at(offset, detail))?;
+                    if let Some(index) = index {
+                        let place =
+                            Place { sequence: file.sequence, start: offset, end: found.end };
+                        self.memory.placed(index, place);
+                        self.memory.shorten(self.tail_bytes, u64::MAX);
+                    }
                     highest = highest.max(index);
                     offset = found.end;
                 }

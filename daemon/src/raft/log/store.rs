@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,8 +18,10 @@ use tokio::time::Instant;
 use super::end::LogEndFile;
 use super::error::{LogError, LogFailure};
 use super::memory::{Memory, weight};
+use super::reader::{LogReader, Unreadable};
 use super::record::{self, RECORD_MAX};
 use super::recover::recover;
+use super::spans::Place;
 use super::stats::Latencies;
 use super::watch::LogWatch;
 use super::writer::{Change, Command, Completion, ExitGuard, Writer};
@@ -31,8 +34,6 @@ use crate::raft::types::{
 pub const QUEUE_MAX: usize = 4_096;
 /// Approximate size of the records into which the entries of an append are split.
 const RECORD_AIM: usize = 1 << 20;
-/// Maximum size of a limited read, unless a single entry is larger.
-const READ_MAX: usize = 4 << 20;
 
 /// How the writer runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,18 +56,33 @@ pub struct LogOptions {
     pub segment_bytes: usize,
     /// Space is allocated in steps of this size.
     pub step_bytes: usize,
+    /// So many bytes of the last entries stay in memory, and all that are not applied.
+    pub tail_bytes: usize,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { writer: WriterKind::Thread, segment_bytes: 16 << 20, step_bytes: 1 << 20 }
+        Self {
+            writer: WriterKind::Thread,
+            segment_bytes: 16 << 20,
+            step_bytes: 1 << 20,
+            tail_bytes: 4 << 20,
+        }
     }
 }
 
 /// State shared by all handles.
 #[derive(Debug)]
 pub(super) struct Shared {
+    pub(super) fs: Arc<dyn Fs>,
+    pub(super) dir: PathBuf,
+    /// Files are read in place.
+    pub(super) is_simulated: bool,
     pub(super) memory: RwLock<Memory>,
+    tail_bytes: usize,
+    /// The first entry that was not read to be applied.
+    pub(super) needed: AtomicU64,
+    pub(super) unreadable: watch::Sender<Option<Unreadable>>,
     pub(super) disk: Mutex<Disk>,
     pub(super) failed: watch::Sender<Option<LogFailure>>,
     pub(super) ended: watch::Sender<bool>,
@@ -151,21 +167,25 @@ impl Shared {
         }
     }
 
-    fn check(&self) -> io::Result<()> {
+    /// Notes the places of entries that are on disk, and drops the oldest from memory.
+    pub(super) fn placed(&self, records: &[(u64, Place)]) {
+        let mut memory = self.memory.write();
+        for (last, place) in records {
+            memory.placed(*last, *place);
+        }
+        memory.shorten(self.tail_bytes, self.needed.load(Ordering::Relaxed));
+    }
+
+    pub(super) fn check(&self) -> io::Result<()> {
         self.failed.borrow().as_ref().map_or(Ok(()), |failure| Err(failure.to_io()))
     }
 }
-
-/// Reads entries and the vote.
-#[derive(Debug, Clone)]
-pub struct LogReader(Arc<Shared>);
 
 /// The Raft log of one node. See the module documentation for its guarantees.
 #[derive(Debug)]
 pub struct LogStore {
     shared: Arc<Shared>,
     queue: mpsc::Sender<Command>,
-    simulated: bool,
 }
 
 impl LogStore {
@@ -203,7 +223,7 @@ impl LogStore {
             }
         })?;
         let known = keeper.as_ref().and_then(|keeper| keeper.known());
-        let found = recover(fs.as_ref(), dir, known)?;
+        let found = recover(fs.as_ref(), dir, known, options.tail_bytes)?;
         let state = found.memory.head(found.active.sequence);
         let bytes = found.complete.iter().map(|s| s.bytes).sum::<usize>();
         let disk = Disk {
@@ -213,7 +233,13 @@ impl LogStore {
             ..Disk::default()
         };
         let shared = Arc::new(Shared {
+            fs: Arc::clone(&fs),
+            dir: dir.to_path_buf(),
+            is_simulated: options.writer != WriterKind::Thread,
             memory: RwLock::new(found.memory),
+            tail_bytes: options.tail_bytes,
+            needed: AtomicU64::new(0),
+            unreadable: watch::Sender::new(None),
             disk: Mutex::new(disk),
             failed: watch::Sender::new(None),
             ended: watch::Sender::new(false),
@@ -237,13 +263,12 @@ impl LogStore {
             ended: ExitGuard(Arc::clone(&shared)),
         };
         let queue = start(writer, options.writer, dir)?;
-        let simulated = options.writer != WriterKind::Thread;
-        Ok(Self { shared, queue, simulated })
+        Ok(Self { shared, queue })
     }
 
     /// True if the writer is a task, as in a simulation.
     pub fn is_simulated(&self) -> bool {
-        self.simulated
+        self.shared.is_simulated
     }
 
     /// A handle for status and metrics.
@@ -326,33 +351,6 @@ fn send(room: &mut mpsc::PermitIterator<'_, Command>, change: Change, done: Comp
     // There is one reserved slot per change.
     if let Some(permit) = room.next() {
         permit.send(Command { change, done });
-    }
-}
-
-impl RaftLogReader<TypeConfig> for LogReader {
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        self.0.check()?;
-        Ok(self.0.memory.read().range(&range).cloned().collect())
-    }
-
-    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.0.check()?;
-        Ok(self.0.memory.read().vote)
-    }
-
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.0.check()?;
-        let memory = self.0.memory.read();
-        let mut size = 0;
-        let fits = |entry: &&Entry| {
-            let first = size == 0;
-            size += weight(entry);
-            first || size <= READ_MAX
-        };
-        Ok(memory.range(&(start..end)).take_while(fits).cloned().collect())
     }
 }
 

@@ -10,7 +10,7 @@ use super::segment;
 use crate::raft::fs::Fs;
 use crate::raft::types::{Entry, LogId};
 
-/// Verifies all complete segments on disk. Their entries are also in memory, so a damaged segment
+/// Verifies all complete segments on disk. Their entries were applied, so a damaged segment
 /// can be replaced by a snapshot.
 ///
 /// # Errors
@@ -40,7 +40,9 @@ pub fn entries(
     known: Option<LogEnd>,
 ) -> Result<(Option<LogId>, Vec<Entry>), LogError> {
     let found = segment::sequences(fs, dir)?;
-    let Some(replayed) = replay(fs, dir, &found, known)? else { return Ok((None, Vec::new())) };
+    let Some(replayed) = replay(fs, dir, &found, known, usize::MAX)? else {
+        return Ok((None, Vec::new()));
+    };
     let memory = replayed.memory;
     Ok((memory.purged, memory.range(&(..)).cloned().collect()))
 }

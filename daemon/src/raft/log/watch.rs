@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::error::LogFailure;
+use super::reader::Unreadable;
 use super::stats::SyncLatency;
 use super::store::{Observer, Shared};
 use crate::raft::types::{LogId, Vote, log_id_from_peer};
@@ -26,6 +27,8 @@ pub struct LogStatus {
     pub entries: usize,
     /// Their approximate memory size in bytes.
     pub memory_bytes: usize,
+    /// The same with those that are only on disk.
+    pub bytes: usize,
     /// Number of files.
     pub segments: usize,
     /// Their size on disk in bytes.
@@ -58,12 +61,23 @@ impl LogWatch {
             flushed: disk.flushed.map(log_id_from_peer),
             entries,
             memory_bytes,
+            bytes: memory_bytes + memory.spans.weight(),
             segments: disk.segments,
             disk_bytes: disk.bytes,
             sync,
             syncing,
             failed: self.0.failure(),
         }
+    }
+
+    /// Changes when entries could not be read for a follower.
+    pub fn unreadable(&self) -> watch::Receiver<Option<Unreadable>> {
+        self.0.unreadable.subscribe()
+    }
+
+    /// True if a follower whose next entry has this index cannot get it, or a later one.
+    pub fn lacks(&self, index: u64) -> bool {
+        self.0.unreadable.borrow().as_ref().is_some_and(|it| index <= it.index)
     }
 
     /// Calls `observe` with the duration of each sync from now on; only the first callback is used.

@@ -19,6 +19,7 @@ use super::error::{LogError, LogFailure};
 use super::record::{self, Kind, SMALL, SegmentHeader};
 use super::recover::SealedSegment;
 use super::segment::{self, Segment};
+use super::spans::Place;
 use super::store::Shared;
 use crate::raft::fs::{Fs, FsLock};
 use crate::raft::types::TypeConfig;
@@ -114,6 +115,8 @@ impl Drop for ExitGuard {
 /// Commands that were written together.
 struct Batch {
     done: Vec<Completion>,
+    /// The records with entries, each with its last index.
+    placed: Vec<(u64, Place)>,
     vote: Option<peer::Vote>,
     purge: bool,
     sync: bool,
@@ -192,7 +195,15 @@ impl Writer {
         let (changes, done): (Vec<_>, Vec<_>) =
             commands.into_iter().map(|command| (command.change, command.done)).unzip();
         let written = Instant::now();
-        let mut batch = Batch { done, vote: None, purge: false, sync: false, keep: false, written };
+        let mut batch = Batch {
+            done,
+            placed: Vec::new(),
+            vote: None,
+            purge: false,
+            sync: false,
+            keep: false,
+            written,
+        };
         let failure = self.shared.failure().or_else(|| {
             let error = self.put(changes, &mut batch).err()?;
             Some(self.fail(&error))
@@ -208,13 +219,13 @@ impl Writer {
     fn put(&mut self, changes: Vec<Change>, batch: &mut Batch) -> Result<(), LogError> {
         let mut payloads = Vec::with_capacity(changes.len());
         let mut after = self.state;
-        let mut highest = None;
+        let mut lasts = Vec::new();
         for change in changes {
             batch.sync = true;
             match change {
                 Change::Entries(record, last) => {
                     payloads.push((Kind::Entries, record));
-                    highest = highest.max(Some(last.index));
+                    lasts.push(last.index);
                     after.last = Some(last);
                 }
                 Change::Vote(vote) => {
@@ -238,25 +249,36 @@ impl Writer {
             after.committed = Some(place);
         }
         if !payloads.is_empty() {
-            self.put_records(&payloads)?;
+            batch.placed = lasts.iter().copied().zip(self.put_records(&payloads)?).collect();
         }
-        self.highest = self.highest.max(highest);
+        self.highest = self.highest.max(lasts.into_iter().max());
         self.state = after;
         Ok(())
     }
 
-    fn put_records(&mut self, payloads: &[(Kind, Vec<u8>)]) -> Result<(), LogError> {
+    /// Returns the places of those with entries.
+    fn put_records(&mut self, payloads: &[(Kind, Vec<u8>)]) -> Result<Vec<Place>, LogError> {
         let size: usize = payloads.iter().map(|(_, payload)| record::HEADER + payload.len()).sum();
         let used = self.active.end > self.active.body;
-        if used && self.active.end + size > self.segment_bytes {
+        // Only a complete segment can be removed.
+        let is_damaged = self
+            .shared
+            .unreadable
+            .borrow()
+            .as_ref()
+            .is_some_and(|it| it.sequence == self.active.sequence);
+        if used && (is_damaged || self.active.end + size > self.segment_bytes) {
             self.rotate()?;
         }
-        let mut bytes = Vec::with_capacity(size);
+        let (mut bytes, mut places) = (Vec::with_capacity(size), Vec::new());
         for (kind, payload) in payloads {
-            let place = (self.active.sequence, self.active.end + bytes.len());
-            record::frame(&mut bytes, place, self.active.synced, *kind, payload)?;
+            let (sequence, start) = (self.active.sequence, self.active.end + bytes.len());
+            record::frame(&mut bytes, (sequence, start), self.active.synced, *kind, payload)?;
+            if *kind == Kind::Entries {
+                places.push(Place { sequence, start, end: self.active.end + bytes.len() });
+            }
         }
-        self.active.write(&bytes, self.step)
+        self.active.write(&bytes, self.step).map(|()| places)
     }
 
     /// Completes the active segment and starts the next one.
@@ -309,6 +331,9 @@ impl Writer {
             self.active.sync()?;
             self.shared.synced(batch.written.elapsed(), self.state.last);
         }
+        if !batch.placed.is_empty() {
+            self.shared.placed(&batch.placed);
+        }
         if let Some(vote) = &batch.vote {
             self.shared.vote_saved(vote);
         }
@@ -329,7 +354,12 @@ impl Writer {
                 break;
             }
             let path = self.dir.join(segment::name(oldest.sequence));
-            self.fs.remove(&path).map_err(|e| LogError::io("remove", &path, e))?;
+            match self.fs.remove(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(LogError::io("remove", &path, error));
+                }
+                Ok(()) | Err(_) => {}
+            }
             self.complete.pop_front();
             removed = true;
         }

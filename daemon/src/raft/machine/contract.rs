@@ -9,11 +9,12 @@ use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::raft::decode::Source;
 use crate::raft::encode::Encode;
 
 /// Reads the state in a snapshot or a backup, without the machine that it is for. This takes seconds
 /// if the state is large.
-pub type Read<S> = Box<dyn FnOnce(&[u8]) -> io::Result<S> + Send>;
+pub type Read<S> = Box<dyn FnOnce(&mut Source) -> io::Result<S> + Send>;
 
 /// Counts the locks, jobs or keys that a backup has brought into a state.
 pub type Count<S> = Box<dyn FnOnce(&S) -> u64 + Send>;
@@ -27,7 +28,7 @@ pub trait Machine: Send + 'static {
     /// The result of applying it, on the node that proposed it.
     type Response: Send + 'static;
     /// The replicated state, as it is read from a snapshot or a backup.
-    type State: Send + 'static;
+    type State: Default + Send + 'static;
 
     /// Applies an entry. Must not read a clock: the time is `at.t_ms`.
     fn apply(&mut self, at: LogPosition, command: Self::Command) -> Self::Response;
@@ -41,11 +42,15 @@ pub trait Machine: Send + 'static {
     }
     /// Approximate size of the encoded state in bytes.
     fn weight(&self) -> u64;
+    /// The memory that the state takes.
+    fn memory(&self) -> u64 {
+        self.weight()
+    }
     /// Reads a snapshot.
     ///
     /// # Errors
     /// The data is not a snapshot of this machine, or has an unsupported version.
-    fn read(bytes: &[u8]) -> io::Result<Self::State>;
+    fn read(from: &mut Source) -> io::Result<Self::State>;
     /// Returns a function that reads a backup. This state may be newer than the backup: what must be
     /// kept of it is copied now, which must be fast, because the machine is in use meanwhile. No
     /// entries are applied until the state is replaced.
@@ -87,6 +92,9 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     fn frozen(&self) -> Encode;
     fn backup(&self, now_ms: u64) -> Encode;
     fn weight(&self) -> u64;
+    fn memory(&self) -> u64;
+    /// Replaces the state by an empty one, and returns it.
+    fn take_state(&mut self, index: u64) -> AnyState;
     /// [`Machine::read`]
     fn reader(&self) -> Read<AnyState>;
     /// [`Machine::read_backup`] and [`Machine::count_restored`]
@@ -119,14 +127,22 @@ impl<M: Machine> AnyMachine for M {
         Machine::weight(self)
     }
 
+    fn memory(&self) -> u64 {
+        Machine::memory(self)
+    }
+
+    fn take_state(&mut self, index: u64) -> AnyState {
+        Box::new(self.replace(index, M::State::default()))
+    }
+
     fn reader(&self) -> Read<AnyState> {
-        Box::new(|bytes| Ok(Box::new(M::read(bytes)?)))
+        Box::new(|from| Ok(Box::new(M::read(from)?)))
     }
 
     fn backup_reader(&self, at: LogPosition, floor: u64) -> Read<(AnyState, u64)> {
         let (read, count) = (self.read_backup(at, floor), self.count_restored());
-        Box::new(|bytes| {
-            let state = read(bytes)?;
+        Box::new(|from| {
+            let state = read(from)?;
             let count = count(&state);
             Ok((Box::new(state), count))
         })

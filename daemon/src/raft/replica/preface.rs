@@ -2,17 +2,18 @@
 
 use std::io;
 
+use bytes::Bytes;
 use dsync_core::format::Format;
 
-use super::{Chunks, Restoring, invalid};
+use super::{Chunks, Restoring, Source, invalid};
 
 /// Refuses a snapshot by its first bytes if its format is not supported.
 ///
 /// # Errors
 /// The format, and what to do.
-pub(in crate::raft) fn check_format(bytes: &[u8]) -> io::Result<()> {
+pub(in crate::raft) fn check_format(bytes: Bytes) -> io::Result<()> {
     // If it is not a snapshot at all, another check reports it.
-    let format = after_preface(bytes).map_or(Format::FIRST, |(format, _)| format);
+    let format = read_preface(&mut bytes.into()).map_or(Format::FIRST, |(format, _)| format);
     format.check().map(drop).map_err(invalid)
 }
 
@@ -35,14 +36,16 @@ pub(super) fn preface(format: Format) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The format of a snapshot, and the data after the preface.
-pub(super) fn after_preface(bytes: &[u8]) -> io::Result<(Format, &[u8])> {
-    let ((id, _), rest): ((u64, &[u8]), _) = postcard::take_from_bytes(bytes).map_err(invalid)?;
-    if id != NO_RESTORE {
-        return Ok((Format::FIRST, bytes));
+/// The format of a snapshot, and the id and the size of the restore in it, whose pieces follow.
+pub(super) fn read_preface(from: &mut Source) -> io::Result<(Format, (u64, usize))> {
+    let first: (u64, usize) = from.decode("snapshot")?;
+    if first.0 != NO_RESTORE {
+        return Ok((Format::FIRST, first));
     }
-    let (format, rest): (Format, _) = postcard::take_from_bytes(rest).map_err(invalid)?;
-    let rest =
-        rest.strip_prefix(&EMPTY_STATE).ok_or_else(|| invalid("its beginning is damaged"))?;
-    Ok((format, rest))
+    let (format, empty): (Format, [[u8; EMPTY_STATE.len() / 2]; 2]) = from.decode("snapshot")?;
+    if first.1 != 0 || empty.as_flattened() != EMPTY_STATE {
+        return Err(invalid("its beginning is damaged"));
+    }
+    // What follows in a later format is unknown.
+    Ok((format, if format.check().is_ok() { from.decode("snapshot")? } else { (0, 0) }))
 }

@@ -4,29 +4,23 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::Stored;
+use super::{Stored, Written};
 
 /// The bytes of a snapshot.
 pub(in crate::raft) enum SnapshotData {
-    /// Received from the leader, or made for a follower while the disk has no room for it.
+    /// Made for a follower while the disk has no room for it.
     InMemory(Vec<u8>),
     /// It is read on another thread, unless a simulation needs it `in_place`.
     OnDisk { file: Box<Stored>, in_place: bool },
+    /// Received from the leader, and not published yet.
+    Received(Box<Stored>, Written),
 }
 
 impl SnapshotData {
     pub(in crate::raft) fn len(&self) -> usize {
         match self {
             Self::InMemory(bytes) => bytes.len(),
-            Self::OnDisk { file, .. } => file.left(),
-        }
-    }
-
-    /// All bytes in memory. This blocks.
-    pub(in crate::raft) fn whole(self) -> io::Result<Vec<u8>> {
-        match self {
-            Self::InMemory(bytes) => Ok(bytes),
-            Self::OnDisk { file, .. } => Ok(file.whole()?.data),
+            Self::OnDisk { file, .. } | Self::Received(file, _) => file.left(),
         }
     }
 
@@ -42,6 +36,7 @@ impl SnapshotData {
                 let piece = Bytes::copy_from_slice(piece.unwrap_or_default());
                 Ok((Self::InMemory(bytes), piece))
             }
+            Self::Received(..) => Err(io::Error::other("only a published snapshot is sent")),
             Self::OnDisk { mut file, in_place } => {
                 let read = move || {
                     let piece = file.next(most)?;

@@ -1,10 +1,11 @@
 //! Reads the file of a snapshot piece by piece. Everything here blocks.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{CHECKSUM, FIXED, FORMAT, Header, MAGIC, PIECE, Snapshot, SnapshotError, io_error};
+use crate::raft::decode::Source;
 use crate::raft::fs::{Fs, FsFile};
 use crate::raft::types::SnapshotMeta;
 
@@ -23,8 +24,7 @@ pub(in crate::raft) struct Stored {
 
 impl Stored {
     /// Verifies the whole file before its header is believed.
-    pub(super) fn open(fs: &dyn Fs, dir: &Path, name: &str) -> Result<Self, SnapshotError> {
-        let path = dir.join(name);
+    pub(super) fn open(fs: &dyn Fs, path: PathBuf, name: &str) -> Result<Self, SnapshotError> {
         let file = fs.open(&path).map_err(io_error("read", &path))?;
         let end = file.size().map_err(io_error("read", &path))?;
         let (meta, hash) = (SnapshotMeta::default(), Box::default());
@@ -80,6 +80,11 @@ impl Stored {
             return Err(self.damaged("its checksum does not match"));
         }
         Ok(piece)
+    }
+
+    /// All that is left, to be decoded.
+    pub(in crate::raft) fn into_source(mut self) -> Source {
+        Source::new(move || Ok(self.next(PIECE)?.into()))
     }
 
     /// All that is left, in memory.

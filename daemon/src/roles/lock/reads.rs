@@ -37,7 +37,7 @@ impl LockRole {
             LockRequest::Holding { lock, token, known, wait_ms } => {
                 let slice = SLICE.min(Duration::from_millis(*wait_ms)).min(within);
                 self.engine().read(within, |_| ()).await.map_err(read_fault)?;
-                Ok(LockReply::Holding(self.holding((lock, *token), known, slice).await))
+                Ok(LockReply::Holding(self.holding((lock, *token), known, slice).await?))
             }
             LockRequest::Get { .. }
             | LockRequest::List { .. }
@@ -70,7 +70,9 @@ impl LockRole {
         drop(waiting);
         Ok(LockReply::Lookup(match decided {
             Ok(Ok(outcome)) => Lookup::Done(outcome),
-            _ => self.engine().peek(|state| state.machine.lookup(&key)),
+            _ => {
+                self.engine().peek_again(|state| state.machine.lookup(&key)).map_err(read_fault)?
+            }
         }))
     }
 
@@ -102,16 +104,19 @@ impl LockRole {
         of: (&Name, Token),
         known: &GrantStatus,
         slice: Duration,
-    ) -> GrantStatus {
+    ) -> Result<GrantStatus, Fault> {
         let until = Instant::now() + slice;
         // Dropped after the receiver below, which then counts as gone.
         let _watching = StopWatching { role: self, of };
         let same = |now: &GrantStatus| std::mem::discriminant(now) == std::mem::discriminant(known);
         loop {
             let now = self.engine().leader_time().map_or(0, |(_, t)| t);
-            let (status, change) = self.engine().peek(|state| state.holding(of.0, of.1, now));
+            let (status, change) = self
+                .engine()
+                .peek_again(|state| state.holding(of.0, of.1, now))
+                .map_err(read_fault)?;
             if !same(&status) || Instant::now() >= until {
-                return status;
+                return Ok(status);
             }
             // Ends with a change, with a restored state, or after the wait.
             drop(tokio::time::timeout_at(until, change).await);

@@ -16,7 +16,7 @@ use dsync_core::unique_numbers::Origin;
 use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;
-use crate::raft::{Count, Encode, Machine, Read, encode_later};
+use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
 use crate::telemetry::Metrics;
 
 /// Maximum number of events that are kept for watchers. A watcher that is further behind must start
@@ -220,10 +220,8 @@ impl LockState {
     }
 }
 
-fn read_snapshot(bytes: &[u8]) -> io::Result<Snapshot> {
-    postcard::from_bytes(bytes).map_err(|error| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("lock snapshot: {error}"))
-    })
+fn read_snapshot(from: &mut Source) -> io::Result<Snapshot> {
+    from.decode("lock snapshot")
 }
 
 /// Approximate size of a session, a lock, a grant or a waiting request in a snapshot.
@@ -254,14 +252,18 @@ impl Machine for LockState {
         u64::try_from((held + counts.remembered) * RECORD_BYTES).unwrap_or(u64::MAX)
     }
 
-    fn read(bytes: &[u8]) -> io::Result<LockMachine> {
-        LockMachine::restore(read_snapshot(bytes)?).map_err(io::Error::other)
+    fn memory(&self) -> u64 {
+        self.machine.memory()
+    }
+
+    fn read(from: &mut Source) -> io::Result<LockMachine> {
+        LockMachine::restore(read_snapshot(from)?).map_err(io::Error::other)
     }
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<LockMachine> {
         let running = self.machine.outline();
-        Box::new(move |bytes| {
-            running.with_backup(read_snapshot(bytes)?, at, floor).map_err(io::Error::other)
+        Box::new(move |from| {
+            running.with_backup(read_snapshot(from)?, at, floor).map_err(io::Error::other)
         })
     }
 

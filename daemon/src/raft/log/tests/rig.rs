@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use tokio::runtime::Runtime;
@@ -27,6 +28,7 @@ pub(super) const SMALL: LogOptions = LogOptions {
     writer: WriterKind::Task { sync_takes: Duration::from_micros(50) },
     segment_bytes: 300,
     step_bytes: 64,
+    tail_bytes: 200,
 };
 
 /// A call.
@@ -271,6 +273,11 @@ async fn make(
         }
         Op::Commit => {
             run.committed.extend(state.last);
+            // What was read to be applied may leave memory.
+            let mut reader = store.get_log_reader().await;
+            if let Ok(read) = reader.entries_stream(..).await.try_collect::<Vec<_>>().await {
+                assert_eq!(read, state.entries);
+            }
             return Some(store.save_committed(state.last).await.is_ok());
         }
         Op::Purge(keep) => {

@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::heartbeats::Heartbeats;
-use super::state::{BackingState, noop};
-use crate::raft::Engine;
+use super::state::{BackingState, KeyLimit, noop};
+use crate::raft::{Core, Engine};
 use crate::roles::cache::Peers;
 use crate::roles::leader::{LeaderCall, LeaderClient, no_leader, read_fault};
 use crate::roles::proposer::Proposer;
@@ -34,12 +34,12 @@ pub struct RaftBacking {
     proposer: Proposer<BackingState>,
     peers: Peers,
     beats: Arc<Mutex<Heartbeats>>,
-    limit: u64,
+    limit: KeyLimit,
 }
 
 impl RaftBacking {
     /// Starts it on a running engine. `limit`: maximum size of all values in bytes while this node
-    /// is the leader; 0: no limit.
+    /// is the leader, if the memory holds them; 0: no limit.
     pub fn start(
         to_leader: LeaderClient<BackingState>,
         peers: Peers,
@@ -47,7 +47,8 @@ impl RaftBacking {
         metrics: Arc<Metrics>,
     ) -> Self {
         let engine = to_leader.engine().clone();
-        let proposer = Proposer::start(engine, to_leader.leadership(), limit, metrics);
+        let limit = KeyLimit { configured: limit, engine: Core::clone(&engine) };
+        let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);
         Self { to_leader, proposer, peers, beats: Arc::default(), limit }
     }
 
@@ -145,7 +146,7 @@ impl RaftBacking {
             if !over {
                 return Ok(found);
             }
-            let entry = noop(self.limit);
+            let entry = noop(self.limit.bytes());
             match tokio::time::timeout_at(until, self.engine().propose(&entry)).await {
                 Ok(dropped) => drop(dropped.map_err(read_fault)?),
                 Err(_) => return Err(Fault::unavailable("the quorum did not answer in time")),

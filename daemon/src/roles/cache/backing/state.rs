@@ -11,7 +11,7 @@ use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
-use crate::raft::{Count, Encode, Machine, Read, encode_later};
+use crate::raft::{Core, Count, Encode, Machine, Read, Source, encode_later};
 use crate::roles::proposer::Batched;
 use crate::telemetry::Metrics;
 
@@ -46,10 +46,8 @@ impl BackingState {
     }
 }
 
-fn read_snapshot(bytes: &[u8]) -> io::Result<Snapshot> {
-    postcard::from_bytes(bytes).map_err(|error| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("cache snapshot: {error}"))
-    })
+fn read_snapshot(from: &mut Source) -> io::Result<Snapshot> {
+    from.decode("cache snapshot")
 }
 
 impl Machine for BackingState {
@@ -75,8 +73,12 @@ impl Machine for BackingState {
         self.machine.weight()
     }
 
-    fn read(bytes: &[u8]) -> io::Result<BackingMachine> {
-        BackingMachine::restore(read_snapshot(bytes)?).map_err(io::Error::other)
+    fn memory(&self) -> u64 {
+        self.machine.cost()
+    }
+
+    fn read(from: &mut Source) -> io::Result<BackingMachine> {
+        BackingMachine::restore(read_snapshot(from)?).map_err(io::Error::other)
     }
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<BackingMachine> {
@@ -85,8 +87,8 @@ impl Machine for BackingState {
             // The previous entry may be old: the remaining times in the backup start now.
             running.apply(at, &noop(running.limit()));
         }
-        Box::new(move |bytes| {
-            running.restore_backup(read_snapshot(bytes)?, floor).map_err(io::Error::other)
+        Box::new(move |from| {
+            running.restore_backup(read_snapshot(from)?, floor).map_err(io::Error::other)
         })
     }
 
@@ -113,11 +115,25 @@ impl Machine for BackingState {
     }
 }
 
+/// The size that all keys may have.
+#[derive(Debug, Clone)]
+pub struct KeyLimit {
+    /// `CACHE_MEMORY_BYTES`; 0: no limit.
+    pub(super) configured: u64,
+    pub(super) engine: Core,
+}
+
+impl KeyLimit {
+    /// It follows the memory of the majority, whoever leads, and lets the cache evict before that is nearly full.
+    pub(super) fn bytes(&self) -> u64 {
+        self.configured.min(self.engine.memory().limit / 100 * 85)
+    }
+}
+
 impl Batched for BackingState {
     type Item = Command;
     type Outcome = CommandResult;
-    /// Maximum size in bytes; 0: no limit.
-    type Settings = u64;
+    type Settings = KeyLimit;
 
     fn size(command: &Command) -> usize {
         command.size()
@@ -131,8 +147,8 @@ impl Batched for BackingState {
         matches!(command, Command::Write { write: WritePayload::Apply(_), .. })
     }
 
-    fn entry(commands: Vec<Command>, limit: &u64, _: Format) -> Batch {
-        Batch { commands, limit: *limit }
+    fn entry(commands: Vec<Command>, limit: &KeyLimit, _: Format) -> Batch {
+        Batch { commands, limit: limit.bytes() }
     }
 
     fn outcomes(done: Vec<CommandResult>, _: &Metrics) -> Vec<CommandResult> {

@@ -1,5 +1,6 @@
 //! Queues in the nodes' own Raft log: an acknowledged command is on the disks of a majority.
 
+mod memory;
 mod state;
 mod time;
 
@@ -20,6 +21,7 @@ use dsync_core::queue::{
     Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, WITH_ONCE,
     partition_of,
 };
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -43,6 +45,8 @@ pub struct RaftQueues {
     time_of_day: Arc<TimeOfDay>,
     /// This process has applied the log once, so it knows the active format.
     has_caught_up: Arc<AtomicBool>,
+    /// When a job was last delivered although deliveries were stopped.
+    delivered_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl RaftQueues {
@@ -54,10 +58,12 @@ impl RaftQueues {
             Proposer::start(engine.clone(), to_leader.leadership(), (), Arc::clone(&metrics));
         let service = QueueService::new(proposer, waiting, metrics);
         let time_of_day = Arc::new(TimeOfDay::new(Arc::clone(to_leader.forwarder())));
-        let queues = Self { to_leader, service, time_of_day, has_caught_up: Arc::default() };
+        let (has_caught_up, delivered_at) = Default::default();
+        let queues = Self { to_leader, service, time_of_day, has_caught_up, delivered_at };
         let stop = queues.stopping();
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_clock()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().tidy()));
         queues
     }
 
@@ -109,6 +115,15 @@ impl RaftQueues {
                     self.engine().check_room()?;
                 }
                 let wait = Duration::from_millis(*wait_ms);
+                let slowed;
+                let mut command = command;
+                if matches!(command, Command::Pop { .. }) && self.stops_deliveries() {
+                    let Some(one) = self.single_delivery(command) else {
+                        return Ok(Box::pin(memory::paused(wait, until)).await);
+                    };
+                    slowed = one;
+                    command = &slowed;
+                }
                 let id = self.knows_once().then_some(id);
                 let done = self.service.execute_command(queue, (command, id), wait, until);
                 let outcome = self.while_leading(pin!(done)).await?;

@@ -11,7 +11,7 @@ use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
-use crate::raft::{Count, Encode, Machine, Read, encode_later};
+use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
 use crate::roles::proposer::Batched;
 use crate::roles::queue::waiting::Waiting;
 use crate::telemetry::Metrics;
@@ -57,10 +57,8 @@ impl QueueState {
     }
 }
 
-fn read_snapshot(bytes: &[u8]) -> io::Result<Snapshot> {
-    postcard::from_bytes(bytes).map_err(|error| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("queue snapshot: {error}"))
-    })
+fn read_snapshot(from: &mut Source) -> io::Result<Snapshot> {
+    from.decode("queue snapshot")
 }
 
 impl Machine for QueueState {
@@ -93,8 +91,12 @@ impl Machine for QueueState {
         self.machine.weight()
     }
 
-    fn read(bytes: &[u8]) -> io::Result<QueueMachine> {
-        QueueMachine::restore(read_snapshot(bytes)?).map_err(io::Error::other)
+    fn memory(&self) -> u64 {
+        self.machine.memory()
+    }
+
+    fn read(from: &mut Source) -> io::Result<QueueMachine> {
+        QueueMachine::restore(read_snapshot(from)?).map_err(io::Error::other)
     }
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<QueueMachine> {
@@ -103,8 +105,8 @@ impl Machine for QueueState {
             // The previous entry may be old: the remaining times in the backup start now.
             running.apply(at, &Batch::default());
         }
-        Box::new(move |bytes| {
-            running.restore_backup(read_snapshot(bytes)?, floor).map_err(io::Error::other)
+        Box::new(move |from| {
+            running.restore_backup(read_snapshot(from)?, floor).map_err(io::Error::other)
         })
     }
 

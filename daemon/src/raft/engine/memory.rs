@@ -1,0 +1,130 @@
+//! The memory of the state against the limits of the members; [`dsync_core::memory`] decides.
+
+use std::time::Duration;
+
+use dsync::PeerConnection;
+use dsync::peer::{RaftCall, RaftReply, WITH_MEMORY};
+use dsync_core::Code;
+use dsync_core::doctor::Problem;
+use dsync_core::error::Fault;
+use dsync_core::memory::{Shortage, Usage};
+use dsync_core::node::RaftId;
+use dsync_core::vec_map::VecMap;
+
+use super::Core;
+use crate::raft::types::RaftNode;
+
+/// Timeout of a request for a member's limit.
+const WITHIN: Duration = Duration::from_secs(1);
+const MAKE_ROOM: &str = "work off or purge what waits, dead letters too, or give the nodes more memory (MAX_MEMORY_BYTES): docs/operations.md, \"Memory\"";
+
+/// What a node knows of the memory of its group.
+#[derive(Debug)]
+pub(super) struct Memory {
+    /// As last counted.
+    usage: Usage,
+    /// The limits that the others have told.
+    limits: VecMap<RaftId, u64>,
+}
+
+impl Memory {
+    pub(super) fn new(own: Option<u64>) -> Self {
+        let own = own.unwrap_or(u64::MAX);
+        Self { usage: Usage { used: 0, own, limit: own }, limits: VecMap::default() }
+    }
+}
+
+fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
+}
+
+impl Core {
+    /// The memory of the state, as it was a moment ago.
+    pub fn memory(&self) -> Usage {
+        self.inner.memory.lock().usage
+    }
+
+    pub(super) fn count_memory(&self, voters: &VecMap<RaftId, RaftNode>) {
+        let used = self.inner.shared.machine.lock().memory();
+        let mut memory = self.inner.memory.lock();
+        memory.limits.retain(|id, _| voters.contains_key(id));
+        let limits = voters.keys().map(|id| memory.limits.get(id).copied());
+        memory.usage = Usage::new(used, memory.usage.own, limits);
+    }
+
+    /// Asks a member for its limit, if its program has one.
+    ///
+    /// # Errors
+    /// It does not tell it.
+    pub(in crate::raft) async fn ask_for_memory(
+        &self,
+        id: RaftId,
+        link: &PeerConnection,
+    ) -> Result<(), String> {
+        if link.format() < WITH_MEMORY || self.memory().own == u64::MAX {
+            return Ok(());
+        }
+        let told = link.raft(self.transport().destination(id)?, RaftCall::Memory, WITHIN).await;
+        let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+        let RaftReply::Memory(limit) = told else { return Err("another answer".to_owned()) };
+        self.inner.memory.lock().limits.insert(id, limit);
+        Ok(())
+    }
+
+    pub(super) fn check_memory(&self) -> Result<(), Fault> {
+        let usage = self.memory();
+        if !usage.is_full() {
+            return Ok(());
+        }
+        let text = format!(
+            "the memory of the nodes is full: their data takes {} of {} MiB, and no new data is accepted",
+            mib(usage.used),
+            mib(usage.limit)
+        );
+        Err(Fault::new(Code::LimitReached, text).hint(MAKE_ROOM))
+    }
+
+    /// Refuses a backup whose state takes at least so much memory, unless that fits beside the running one.
+    ///
+    /// # Errors
+    /// `LimitReached`; nothing was done.
+    pub(in crate::raft) fn check_memory_for(&self, backup: u64) -> Result<(), Fault> {
+        // Without the pieces of an earlier restore, which this one replaces.
+        let usage =
+            Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };
+        // What work may have added beyond the limit is in a backup too.
+        if usage.used.saturating_add(backup) <= usage.limit.saturating_add(usage.limit / 4) {
+            return Ok(());
+        }
+        let text = format!(
+            "the nodes have no memory for this restore: the backup needs at least {} MiB, and their data takes {} of {} MiB",
+            mib(backup),
+            mib(usage.used),
+            mib(usage.limit)
+        );
+        Err(Fault::new(Code::LimitReached, text)
+            .hint("empty the cluster first, or give the nodes more memory (MAX_MEMORY_BYTES)"))
+    }
+
+    /// What an operator must know about this node's memory.
+    pub(in crate::raft) fn memory_problem(&self) -> Option<Problem> {
+        const CHECK: &str = "DS-RAFT-018";
+        let usage = self.memory();
+        let [used, own, limit] = [usage.used, usage.own, usage.limit].map(mib);
+        let full = |how| format!("its memory is {how}: the data takes {used} of {limit} MiB");
+        let smaller = || {
+            format!(
+                "it has less memory than the majority, and may be killed: the data takes {used} of its {own} MiB, and may grow to {limit}"
+            )
+        };
+        let alike = "give it as much memory as the others, or lower their MAX_MEMORY_BYTES";
+        Some(match usage.shortage()? {
+            Shortage::NearlyFull => Problem::warning(CHECK, full("nearly full")).fix(MAKE_ROOM),
+            Shortage::Full => {
+                Problem::failure(CHECK, full("full, and new work is refused")).fix(MAKE_ROOM)
+            }
+            Shortage::Smaller => Problem::warning(CHECK, smaller()).fix(alike),
+            Shortage::Outgrown => Problem::failure(CHECK, smaller()).fix(alike),
+        })
+    }
+}
