@@ -3,7 +3,7 @@
 # Before a release, every test has to pass at its first try.
 export NEXTEST_RETRIES=0
 
-parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers systemd kubernetes sim1 sim2 sim3 sim4 members soak)
+parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory systemd kubernetes sim1 sim2 sim3 sim4 members soak)
 
 with_server() {
   local folder
@@ -78,6 +78,7 @@ part() {
     sim3) simulate 'test(/^lock::/) - test(/^lock::seeds_of_the_/) - test(::members_change_)' ;;
     sim4) simulate 'not test(/^lock::/) - test(::members_change_)' ;;
     members) DSYNC_SIM_SEEDS=200 simulate 'test(::members_change_)' ;;
+    memory) tests/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
     systemd | kubernetes) "tests/rigs/$1" "${CARGO_TARGET_DIR:-target}/release" ;;
     properties | releases | losses | containers | soak) "$1" ;;
   esac
@@ -90,7 +91,7 @@ long() {
   for name in "$@"; do
     [[ " ${parts[*]} " == *" $name "* ]] || { echo "tests/run: there is no part $name: see tests/run --help" >&2; exit 2; }
   done
-  if [[ " $* " == *" containers "* ]]; then engine; fi
+  if [[ " $* " == *" containers "* || " $* " == *" memory "* ]]; then engine; fi
   programs
   for name in "$@"; do
     say "part $name"

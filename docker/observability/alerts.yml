@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to flush its log"
           description: "Every write waits for a majority of flushes; dsctl doctor cluster raft (DS-RAFT-008)."
+      - alert: DsyncMemoryNearlyFull
+        expr: dsync_raft_memory_bytes / (dsync_raft_memory_limit_bytes > 0) > 0.9
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "the {{ $labels.role }} data of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its memory: new work is refused at 100%"
+          description: "dsctl doctor cluster raft (DS-RAFT-018); for a backlog, dsctl queue list."
       - alert: DsyncDeadJobs
         # Without jobs whose time to live was over. The threshold allows for rounding errors of the rates.
         expr: sum(rate(dsync_queue_jobs_total{event="dead"}[5m])) - (sum(rate(dsync_queue_jobs_total{event="outlived"}[5m])) or vector(0)) > 0.001

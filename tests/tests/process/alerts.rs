@@ -245,6 +245,24 @@ async fn a_target_whose_role_nobody_set() {
     raised(&watch, &["DsyncNoRole"]);
 }
 
+#[tokio::test]
+async fn a_backlog_that_fills_the_memory() {
+    let cluster = Cluster::start_plan(super::memory::plan(1)).await;
+    let mut watch = Watch::default();
+    for _ in 0..3 {
+        watch.look(&nodes(&cluster)).await;
+    }
+    raised(&watch, &NONE);
+    super::memory::fill(&cluster).await;
+    let figure = async |name: &str| metric(&cluster.nodes[0], &format!("dsync_raft_{name} ")).await;
+    let is_full =
+        async || (figure("memory_bytes").await >= figure("memory_limit_bytes").await).then_some(());
+    cluster.wait_until("the metric to tell", is_full).await;
+    watch.look(&nodes(&cluster)).await;
+    watch.look(&nodes(&cluster)).await;
+    raised(&watch, &["DsyncMemoryNearlyFull"]);
+}
+
 /// The disks are simulated: nothing else makes a real one slow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_is_slow() {

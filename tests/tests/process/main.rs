@@ -40,6 +40,7 @@ mod logs;
 mod manual;
 mod manual_start;
 mod members;
+mod memory;
 mod networks;
 mod new_clusters;
 mod node;
