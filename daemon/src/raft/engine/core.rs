@@ -11,6 +11,7 @@ use dsync_core::doctor::Explanation;
 use dsync_core::node::RaftId;
 use dsync_core::raft::LeaderClock;
 use dsync_core::unique_numbers::CountFrom;
+use dsync_core::vec_map::VecMap;
 use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -128,6 +129,8 @@ impl Core {
             memory: Mutex::new(Memory::new(options.memory_bytes)),
         };
         let core = Self { inner: Arc::new(inner) };
+        // Before the first request: the state may fill the memory already.
+        core.count_memory(&VecMap::default());
         let clock = Arc::downgrade(&core.inner);
         core.inner.transport.set_clock(Box::new(move || {
             clock.upgrade().map_or(0, |inner| inner.leader_time().map_or(0, |(_, t)| t))

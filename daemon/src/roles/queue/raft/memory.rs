@@ -24,13 +24,17 @@ impl RaftQueues {
 
     /// The pop for one job, if it is the turn of one. Errors leave only with their jobs: so a worker that works
     /// again must get some.
-    pub(super) fn single_delivery(&self, pop: &Command) -> Option<Command> {
-        let (usage, mut last) = (self.engine().memory(), self.delivered_at.lock());
+    pub(super) fn single_delivery(&self, queue: &Name, pop: &Command) -> Option<Command> {
+        let (usage, last) = (self.engine().memory(), *self.delivered_at.lock());
         let is_early = last.is_some_and(|at| at.elapsed() < DELIVERY_EVERY);
         if is_early || usage.used > usage.limit.saturating_add(usage.limit / 4) {
             return None;
         }
-        *last = Some(Instant::now());
+        // A consumer of an empty queue must not use up the turn.
+        if self.engine().peek(|state| state.machine.ready(queue)) == 0 {
+            return None;
+        }
+        *self.delivered_at.lock() = Some(Instant::now());
         let mut pop = pop.clone();
         if let Command::Pop { max, .. } = &mut pop {
             *max = (*max).min(1);
@@ -40,14 +44,18 @@ impl RaftQueues {
 
     /// A queue forgets its finished jobs only with its next commands, and pushes that are refused are none.
     pub(super) async fn tidy(self) {
+        let mut took = Duration::ZERO;
         loop {
-            tokio::time::sleep(TIDY_EVERY).await;
+            // A round has an entry for each queue, and is in vain while a backlog fills the memory.
+            tokio::time::sleep(TIDY_EVERY.max(took * 20).min(Duration::from_secs(120))).await;
+            let begun = Instant::now();
             if self.engine().memory().is_full()
                 && self.engine().leader_time().is_some()
                 && let Err(fault) = self.sweep_all().await
             {
                 tracing::debug!("cannot forget finished jobs: {}", fault.message);
             }
+            took = begun.elapsed();
         }
     }
 

@@ -118,7 +118,7 @@ impl RaftQueues {
                 let slowed;
                 let mut command = command;
                 if matches!(command, Command::Pop { .. }) && self.stops_deliveries() {
-                    let Some(one) = self.single_delivery(command) else {
+                    let Some(one) = self.single_delivery(queue, command) else {
                         return Ok(Box::pin(memory::paused(wait, until)).await);
                     };
                     slowed = one;
