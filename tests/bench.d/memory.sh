@@ -15,6 +15,8 @@ memory_of_a_backlog() {
   "$target/dsctl" bench queue --clients 1 --duration 2s >/dev/null
   printf 'memory   a waiting job of 200 bytes: %s bytes, %s at the peak\n' \
     $((($(of_node status VmRSS) - empty) * 1024 / jobs)) $((($(of_node status VmHWM) - empty) * 1024 / jobs))
+  # The pushes have made one snapshot due, which comes after 20 000 entries.
+  "$target/dsctl" bench queue --clients 1 --size 100 --duration "$((seconds * 6))s" >/dev/null
   written=$(of_node io wchar)
   count=$("$target/dsctl" bench queue --clients 1 --size 100 --duration "$((seconds * 6))s" --warmup 0s -o json | jq .operations)
   printf 'memory   written for each of %s jobs beside them: %s bytes\n' "$count" $((($(of_node io wchar) - written) / count))
