@@ -21,7 +21,7 @@ pub(in crate::raft) fn restore_id(wall_ms: u64, random: u64) -> u64 {
 /// A piece of a backup in the log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Piece {
-    /// See `restore_id`. Before [`WITH_ORIGIN`], only its whole seconds are taken for the time.
+    /// See `restore_id`. Before format 3, only its whole seconds are taken for the time.
     pub id: u64,
     /// Position of the piece; 0 starts a new restore.
     pub offset: u64,
