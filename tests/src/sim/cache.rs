@@ -103,6 +103,7 @@ impl Faults {
                 | Fault::Full(..)
                 | Fault::Copy(_)
                 | Fault::Damage(..)
+                | Fault::Rot(..)
                 | Fault::Start(_)
                 | Fault::KillLeader
                 | Fault::KillFollower

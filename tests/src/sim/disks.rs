@@ -1,4 +1,4 @@
-//! What befalls the files of a node that is down.
+//! What befalls the files of a node.
 
 use std::path::Path;
 
@@ -21,13 +21,25 @@ pub(super) fn damage(disk: &SimFs, copy: Option<&Image>, seed: u64) {
         3 => newest("/snapshots/snap-").into_iter().for_each(|file| cut(disk, &file, &mut random)),
         4 => newest("/log/log-").into_iter().for_each(|file| remove(disk, &file)),
         _ => {
-            let Some(file) = files.get(random.random_range(0..files.len().max(1))) else { return };
-            let length = read_all(disk, file).map_or(0, |bytes| bytes.len());
-            if length > 0 {
-                let at = random.random_range(0..length);
-                disk.flip_bit(file, at, random.random_range(0..8)).expect("the byte is there");
-            }
+            let file = files.get(random.random_range(0..files.len().max(1)));
+            file.into_iter().for_each(|file| flip(disk, file, &mut random));
         }
+    }
+}
+
+/// Flips a bit in each segment of the log of a node that runs, and may read them for a follower.
+pub(super) fn rot(disk: &SimFs, seed: u64) {
+    let mut random = SmallRng::seed_from_u64(seed);
+    for file in disk.files().iter().filter(|file| file.to_string_lossy().contains("/log/log-")) {
+        flip(disk, file, &mut random);
+    }
+}
+
+fn flip(disk: &SimFs, file: &Path, random: &mut SmallRng) {
+    let length = read_all(disk, file).map_or(0, |bytes| bytes.len());
+    if length > 0 {
+        let at = random.random_range(0..length);
+        disk.flip_bit(file, at, random.random_range(0..8)).expect("the byte is there");
     }
 }
 

@@ -37,6 +37,8 @@ pub enum Fault {
     Damage(usize, u64),
     /// The same, and it is the copy.
     Image(usize),
+    /// Bits of its log flip while it runs.
+    Rot(usize, u64),
     /// The process ends, and its disk is empty.
     Wipe(usize),
     /// It has another address from its next start on.
@@ -103,6 +105,7 @@ impl Fault {
             Self::Full(..) => "full disk",
             Self::Damage(..) => "damaged disk",
             Self::Image(_) => "old image",
+            Self::Rot(..) => "rotting log",
             Self::Wipe(_) => "lost disk",
             Self::Move(_) => "new address",
             Self::Hang(_, 1..) => "hanging disk",
@@ -202,7 +205,7 @@ pub fn schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
     }
 }
 
-/// In two of three runs something befalls a disk, before anything else does.
+/// In five of six runs something befalls a disk, before anything else does.
 fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xd15c);
     let node = random.random_range(0..nodes);
@@ -222,6 +225,12 @@ fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
         1 => {
             let hang = Fault::Hang(node, random.random_range(50..2_000));
             vec![(at, hang), (at + random.random_range(500..3_000), Fault::Hang(node, 0))]
+        }
+        // If the rotten one leads, it has to read from its disk what the other has missed.
+        _ if seed.is_multiple_of(2) => {
+            let (back, other) = (at + random.random_range(200..1_500), (node + 1) % nodes);
+            let rot = Fault::Rot(other, seed);
+            vec![(at, Fault::Kill(node)), (back, rot), (back + 1, Fault::Start(node))]
         }
         _ => Vec::new(),
     }
@@ -454,6 +463,7 @@ mod tests {
                         | Fault::Restart(_)
                         | Fault::Copy(_)
                         | Fault::Damage(..)
+                        | Fault::Rot(..)
                         | Fault::Hang(..) => {}
                         _ => cut = true,
                     }
@@ -466,12 +476,12 @@ mod tests {
 
     #[test]
     fn every_fault_is_mended_in_time_and_every_kind_occurs() {
-        assert_eq!(mended(3, |seed| schedule(seed, 3, 40_000)), 12);
+        assert_eq!(mended(3, |seed| schedule(seed, 3, 40_000)), 13);
         assert_eq!(mended(3, |seed| stops_schedule(seed, 3, 40_000)), 2);
-        assert_eq!(mended(3, |seed| cache_schedule(seed, 3, 40_000, 2_000)), 13);
+        assert_eq!(mended(3, |seed| cache_schedule(seed, 3, 40_000, 2_000)), 14);
         assert_eq!(mended(3, |seed| links_schedule(seed, 3, 40_000)), 3);
         assert_eq!(mended(3, |seed| moves_schedule(seed, 40_000, 2_000)), 2);
         assert_eq!(mended(3, |seed| late_schedule(seed, 40_000, 2_000)), 2);
-        assert_eq!(mended(5, |seed| cache_schedule(seed, 5, 40_000, 2_000)), 14);
+        assert_eq!(mended(5, |seed| cache_schedule(seed, 5, 40_000, 2_000)), 15);
     }
 }

@@ -273,6 +273,12 @@ impl Hosts {
             }
             Fault::Damage(at, seed) => self.damage(sim, at, Some(seed)),
             Fault::Image(at) => self.damage(sim, at, None),
+            Fault::Rot(at, seed) => {
+                if let Some((life, disk)) = self.lives.get(at).zip(self.disks.get(at)) {
+                    life.lock().damaged = true;
+                    disks::rot(disk, seed);
+                }
+            }
             Fault::Hang(at, by) => {
                 if let Some(disk) = self.disks.get(at) {
                     disk.hang(Duration::from_millis(by));

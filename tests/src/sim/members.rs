@@ -49,7 +49,7 @@ pub enum Founding {
 pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
     let usual = schedule(seed, MEMBERS, CHANGES_UNTIL_MS - FOUNDING_MS);
     // Two disks at a time may be a majority.
-    let mut is_lost = usual.iter().any(|(_, fault)| matches!(fault, Fault::Damage(..)));
+    let mut is_lost = usual.iter().any(|(_, it)| matches!(it, Fault::Damage(..) | Fault::Rot(..)));
     let mut stray = Some(Fault::Start(STRAY));
     let changed = |(at, fault): (u64, Fault)| {
         let faults = match fault {
