@@ -14,8 +14,8 @@ use crate::memory::{SHARED, allocated};
 use crate::name::Name;
 use crate::record::{self, OptionalFields, TaggedFields};
 
-/// The places of a job in the tree and in the indexes of ids and states.
-const PLACES: u64 = 96;
+/// The record of a job in the tree, and its places in the indexes of ids and states.
+const PLACES: u64 = 208;
 /// The same in the index of expiries.
 const EXPIRY: u64 = 40;
 /// The places of a job in its group, and the copy of its options while a snapshot is written or read.
@@ -137,7 +137,7 @@ impl Job {
     /// The memory that it took when it was pushed, and what deliveries have added.
     pub(super) fn memory(&self) -> (u64, u64) {
         let RareFields { headers, backoff, ttl_ms, errors, consumer, .. } = &*self.rare;
-        let shared = [size_of::<Self>(), self.id.as_str().len(), self.payload.len()];
+        let shared = [self.id.as_str().len(), self.payload.len()];
         let mut pushed = PLACES + shared.map(|bytes| allocated(SHARED + bytes)).iter().sum::<u64>();
         pushed += of_headers(headers) + if *ttl_ms > 0 { EXPIRY } else { 0 };
         let mut added = errors.iter().map(|error| 48 + text(error)).sum();
@@ -272,6 +272,6 @@ mod tests {
         let job = Job::new(new, 1, JobState::Ready { order: 1 }, None);
         let read: Job = postcard::from_bytes(&postcard::to_allocvec(&job).unwrap()).unwrap();
         assert!(job.rare.0.is_none() && read.rare.0.is_none());
-        assert_eq!((&read, job.memory()), (&job, (480, 0)));
+        assert_eq!((&read, job.memory(), size_of::<Job>()), (&job, (480, 0), 96));
     }
 }

@@ -7,13 +7,24 @@ use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::state::{Job, JobNo, JobState};
-use crate::tree::Tree;
+use crate::tree::{Slot, Tree};
 
 /// All jobs. Stored as one map, in order of their numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Jobs {
-    live: Tree<JobNo, Job>,
-    dead: Tree<JobNo, Job>,
+    live: Tree<JobNo, Job, Job>,
+    dead: Tree<JobNo, Job, Job>,
+}
+
+/// A job has its place in a leaf itself, which saves a pointer and its counters.
+impl Slot<Self> for Job {
+    fn make_mut(&mut self) -> &mut Self {
+        self
+    }
+
+    fn into_value(self) -> Self {
+        self
+    }
 }
 
 impl Job {
@@ -81,7 +92,7 @@ impl Jobs {
 
     /// The highest number.
     pub(super) fn last(&self) -> Option<JobNo> {
-        let last = |jobs: &Tree<JobNo, Job>| jobs.last_key_value().map(|(no, _)| *no);
+        let last = |jobs: &Tree<JobNo, Job, Job>| jobs.last_key_value().map(|(no, _)| *no);
         last(&self.live).max(last(&self.dead))
     }
 
