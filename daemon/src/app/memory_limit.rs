@@ -2,8 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
+use dsync_core::memory::default_budget;
+
+/// The budget of the process: `MAX_MEMORY_BYTES`, or its share of what the system allows.
+pub(super) fn budget(configured: Option<u64>) -> u64 {
+    let allowed = allowed();
+    if configured.is_some_and(|budget| budget > allowed) {
+        tracing::warn!(
+            "MAX_MEMORY_BYTES is more than the {} MiB that the system allows, so a backlog can kill this node: lower it",
+            allowed >> 20
+        );
+    }
+    configured.unwrap_or_else(|| default_budget(allowed))
+}
+
 /// The lowest limit of its cgroup and those above it, or the memory of the machine.
-pub(super) fn allowed() -> u64 {
+fn allowed() -> u64 {
     let system = rustix::system::sysinfo();
     let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();

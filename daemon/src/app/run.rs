@@ -10,7 +10,6 @@ use dsync::net::TcpNetwork;
 use dsync_core::config::{Key, LimitsConfig};
 use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::logs::NodeEvent;
-use dsync_core::memory::default_budget;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::bootstrap::{CannotStart, Host, RunningNode};
@@ -77,8 +76,7 @@ pub(super) async fn start(
             Some(server.map_err(|error| CannotStart::unavailable(error.explanation()))?)
         }
     };
-    let budget =
-        config.limits.memory_bytes.unwrap_or_else(|| default_budget(memory_limit::allowed()));
+    let budget = memory_limit::budget(config.limits.memory_bytes);
     config.limits.memory_bytes = Some(budget / u64::try_from(nodes.max(1)).unwrap_or(1));
     let mut host = Host { security, ..real_host(nodes, &config.limits) };
     if config.has_all_roles {

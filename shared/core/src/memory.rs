@@ -10,6 +10,8 @@ use crate::node::Role;
 const RESERVE: u64 = 128 << 20;
 /// The counters in front of shared bytes.
 pub(crate) const SHARED: usize = 16;
+/// The percentage of its limit at which a cache evicts: below the level of a warning.
+const EVICTS_AT: u64 = 85;
 
 /// What an allocator takes for so many bytes: it has four sizes between two powers of two. The cache decides
 /// by this which writes fit, so a change needs a new format.
@@ -65,10 +67,9 @@ impl Share {
         }
     }
 
-    /// A cache evicts at its own limit, which therefore stays below the level of a warning.
     fn of_cache(own: u64, asked: CacheConfig, store: Store) -> Self {
         let keys = if store == Store::Raft { asked.memory_bytes } else { 0 };
-        let wanted = u128::from(asked.bytes) + u128::from(keys) * 100 / 85;
+        let wanted = u128::from(asked.bytes) + u128::from(keys) * 100 / u128::from(EVICTS_AT);
         let fitted = |bytes: u64| {
             let part = u128::from(bytes) * u128::from(own) / wanted.max(1);
             u64::try_from(part).map_or(bytes, |part| part.min(bytes)).max(1)
@@ -121,9 +122,19 @@ impl Usage {
         self.limit / 8
     }
 
-    /// True if so many more bytes stay within that margin, as a backup of a full state does.
+    /// True if so many more bytes stay within that margin.
     pub const fn takes(self, more: u64) -> bool {
         self.used.saturating_add(more) <= self.limit.saturating_add(self.margin())
+    }
+
+    /// True if they stay within twice the margin: the most that a state reaches, and so a backup.
+    pub const fn survives(self, more: u64) -> bool {
+        self.used.saturating_add(more) <= self.limit.saturating_add(2 * self.margin())
+    }
+
+    /// The limit of the keys of a cache: what is `configured`, if the majority has the memory for it.
+    pub fn for_keys(self, configured: u64) -> u64 {
+        configured.min(percent(self.limit, EVICTS_AT))
     }
 
     /// True if deliveries must wait. They empty a backlog, so only what they have `added` can stop them: results,
@@ -204,5 +215,14 @@ mod tests {
         assert!(!usage(5_000).stops_deliveries(|| 100));
         assert!(!usage(900).stops_deliveries(|| 900));
         assert!(usage(901).stops_deliveries(|| 101));
+        assert!(usage(1_000).survives(0) && !usage(1).survives(1_000));
+    }
+
+    #[test]
+    fn a_cache_follows_the_memory_of_the_majority_whoever_leads() {
+        let voters = [Some(1_000), Some(2_000), Some(9_000)];
+        let at = |own| Usage::new(0, own, voters.into_iter());
+        assert_eq!([1_000, 9_000].map(|own| at(own).for_keys(5_000)), [1_700; 2]);
+        assert_eq!(at(1_000).for_keys(1_500), 1_500);
     }
 }

@@ -92,8 +92,7 @@ impl Core {
         // Without the pieces of an earlier restore, which this one replaces.
         let usage =
             Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };
-        // What work may have added beyond the limit is in a backup too.
-        if usage.used.saturating_add(backup) <= usage.limit.saturating_add(usage.limit / 4) {
+        if usage.survives(backup) {
             return Ok(());
         }
         let text = format!(

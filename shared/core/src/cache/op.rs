@@ -217,8 +217,8 @@ pub fn no_room(used: u64, limit: u64) -> String {
     if used == limit {
         // Nodes with STORE=raft use this to report that they refuse writes, regardless of the
         // limit.
-        return "the cache takes no more: see `dsctl doctor cluster health` whether the disks of \
-                its nodes are nearly full"
+        return "the cache takes no more: see `dsctl doctor cluster health` whether the disks or \
+                the memory of its nodes are nearly full"
             .to_owned();
     }
     format!("the cache is full: {used} of {limit} bytes are in use")

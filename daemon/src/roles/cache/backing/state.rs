@@ -124,9 +124,9 @@ pub struct KeyLimit {
 }
 
 impl KeyLimit {
-    /// It follows the memory of the majority, whoever leads, and lets the cache evict before that is nearly full.
+    /// It follows the memory of the majority, whoever leads.
     pub(super) fn bytes(&self) -> u64 {
-        self.configured.min(self.engine.memory().limit / 100 * 85)
+        self.engine.memory().for_keys(self.configured)
     }
 }
 

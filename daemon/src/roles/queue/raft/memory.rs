@@ -27,7 +27,7 @@ impl RaftQueues {
     pub(super) fn single_delivery(&self, queue: &Name, pop: &Command) -> Option<Command> {
         let (usage, last) = (self.engine().memory(), *self.delivered_at.lock());
         let is_early = last.is_some_and(|at| at.elapsed() < DELIVERY_EVERY);
-        if is_early || usage.used > usage.limit.saturating_add(usage.limit / 4) {
+        if is_early || !usage.survives(0) {
             return None;
         }
         // A consumer of an empty queue must not use up the turn.

@@ -57,7 +57,8 @@ pub async fn change(
         fault if fault.code == Code::NotFound => error
             .hint(format!("`dsctl queue cron list {queue}` lists the schedules"))
             .http_hint("cron-list lists the schedules"),
-        fault if is_run && fault.code == Code::LimitReached => {
+        // A node that has no room itself says what helps.
+        fault if is_run && fault.code == Code::LimitReached && fault.hint.is_none() => {
             super::queue_full(queue, &fault.message)
         }
         _ => error,
