@@ -12,9 +12,10 @@ with_server() {
   DSYNC_FAILOVERS=20 store_on "$folder" -E "$store"
 }
 
+# With Raft's own checks of its invariants, which take most of the instructions of a commit.
 simulate() {
   DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} cargo nextest run --release --workspace --test sim -E "$1" \
-    --config profile.release.package.validit.debug-assertions=true
+    --config=profile.release.package.{openraft,validit}.debug-assertions=true
 }
 
 losses() {
