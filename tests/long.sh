@@ -3,7 +3,7 @@
 # Before a release, every test has to pass at its first try.
 export NEXTEST_RETRIES=0
 
-parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory systemd kubernetes sim1 sim2 sim3 sim4 members soak)
+parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory systemd kubernetes peers sim1 sim2 sim3 sim4 members soak)
 
 with_server() {
   local folder
@@ -63,6 +63,13 @@ soak() {
   cargo nextest run --release --workspace --test soak --test-threads 5
 }
 
+# The load generator of tests/bench, which no other build has.
+peers() {
+  BENCH_PROFILE=release BENCH_ROUNDS=1 BENCH_SECONDS=1 tests/bench headline
+  cargo fmt --check --manifest-path tests/peers/Cargo.toml
+  cargo clippy --locked --manifest-path tests/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}/peers" -- -D warnings
+}
+
 part() {
   case $1 in
     api) tests/api; tests/installed --whole ;;
@@ -81,7 +88,7 @@ part() {
     members) DSYNC_SIM_SEEDS=200 simulate 'test(::members_change_)' ;;
     memory) tests/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
     systemd | kubernetes) "tests/rigs/$1" "${CARGO_TARGET_DIR:-target}/release" ;;
-    properties | releases | losses | containers | soak) "$1" ;;
+    properties | releases | losses | containers | peers | soak) "$1" ;;
   esac
 }
 

@@ -106,7 +106,7 @@ queue_load() {
 queue_round() {
   local store
   redis-cli -p "$queue_peer" flushall >/dev/null
-  [[ -z $peers ]] || keep redis-list "$("$peers" redis-list "127.0.0.1:$queue_peer" --clients "$clients" --seconds "$seconds")"
+  keep redis-list "$("$peers" redis-list "127.0.0.1:$queue_peer" --clients "$clients" --seconds "$seconds")"
   for store in redis raft; do
     queue_load "$store" workers --clients "$clients"
     queue_load "$store" plain --clients "$clients" --connections "$clients" --plain
@@ -130,7 +130,6 @@ section_queue() {
       for peer in redis-list bullmq; do compare "$ours" "$peer"; done
     done
   done
-  [[ -n $peers ]] || return 0
   # Apart from the rest: the Raft groups of its streams are busy while nobody uses them.
   queue_start_jetstream
   rm -f "$work"/queue-*

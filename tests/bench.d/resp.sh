@@ -45,12 +45,14 @@ resp_cpu() {
   for pid in "$@"; do usage "$pid" | sed -n 1p; done | awk -v hz="$(getconf CLK_TCK)" '{ sum += $1 } END { printf "%.0f\n", sum * 1e6 / hz }'
 }
 
-# One turn of one server: printed, and its rate, p50 and CPU time kept. Usage: resp_turn NAME REQUESTS OPTION…
+# One turn of one server: printed, and its rate, p50 and CPU time kept. Usage: resp_turn NAME REQUESTS|SECONDSs OPTION…
 resp_turn() {
   local name=$1 count=$2 before measured working
+  # redis-benchmark has no duration.
+  if [[ $count == *s ]]; then count=$(resp_load "${ports[$name]}" 20000 "${@:3}" | awk -v s="${count%s}" '{ printf "%.0f", $1 * s * 1.1 }'); fi
   read -ra working <<<"${processes[$name]}"
   before=$(resp_cpu "${working[@]}")
-  measured=$(resp_load "${ports[$name]}" "${@:2}")
+  measured=$(resp_load "${ports[$name]}" "$count" "${@:3}")
   echo "$measured $(($(resp_cpu "${working[@]}") - before))" | awk -v n="$count" '{ print $1, $2, $3 / n }' | tee -a "$work/turns-$name" |
     awk -v what="round $round  $name ${*:3}" '{ printf "%s ops/s=%.0f p50=%.3fms cpu=%.2fus\n", what, $1, $2, $3 }'
 }
@@ -108,12 +110,25 @@ resp_spread() {
   done
 }
 
-section_resp() {
+resp_hits() {
+  local requests=${BENCH_REQUESTS:-500000}
+  resp_compare node "$requests" -t get -r "$resp_keys" -c 64
+  resp_compare node $((requests * 8)) -t get -r "$resp_keys" -c 64 -P 16
+  # redis-benchmark counts latency in steps of 8 us. With one connection the rate is the finer measure.
+  resp_compare node $((requests / 5)) -t get -r "$resp_keys" -c 1
+  resp_spread "$requests" -P 1
+  resp_spread $((requests * 8)) -P 16
+}
+
+section_resp() { resp_with resp_hits; }
+
+# Measures hits by this command, and then what needs the store.
+resp_with() {
   need redis-server redis-server
   need redis-benchmark redis-tools
   # start_cache sees these, so that the nodes of the section `cache` keep their own files and their own Redis.
-  local work=$work/resp peer_port=$peer_port cache_raft cache_redis
-  local requests=${BENCH_REQUESTS:-500000} earlier=${#pids[@]} first raft_nodes kinds
+  local work=$work/resp-$1 peer_port=$peer_port cache_raft cache_redis
+  local earlier=${#pids[@]} first raft_nodes kinds
   local -A ports processes
   mkdir "$work"
   first=$(resp_ports)
@@ -128,12 +143,7 @@ section_resp() {
   resp_fill "$first"
   resp_fill "${ports[node]}"
   resp_all_hit $(seq "$first" $((first + 3)))
-  resp_compare node "$requests" -t get -r "$resp_keys" -c 64
-  resp_compare node $((requests * 8)) -t get -r "$resp_keys" -c 64 -P 16
-  # redis-benchmark counts latency in steps of 8 us. With one connection the rate is the finer measure.
-  resp_compare node $((requests / 5)) -t get -r "$resp_keys" -c 1
-  resp_spread "$requests" -P 1
-  resp_spread $((requests * 8)) -P 16
+  "$@"
   resp_all_hit $(seq "$first" $((first + 3)))
 
   first=$(resp_ports)
@@ -141,7 +151,9 @@ section_resp() {
   resp_start_redis "$peer_port"
   start_cache redis $((first / 10))
   ports[on-redis]=$((first + 1)) processes[on-redis]=${pids[*]: -4}
-  resp_compare 'on-raft on-redis' $((requests / 2)) -t set -r 100000 -c 64
+  resp_compare 'on-raft on-redis' "${seconds}s" -t set -r 100000 -c 64
+  resp_compare 'on-raft on-redis' "${seconds}s" -t incr -c 64
+  resp_compare 'on-raft on-redis' "${seconds}s" -r 1000000000 -c 64 get absent:__rand_int__
   kinds=("${pids[@]:earlier}")
   stop_kinds
   pids=("${pids[@]:0:earlier}")
