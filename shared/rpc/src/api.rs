@@ -28,6 +28,8 @@ pub use cache::{
 pub use lock::{LockReply, LockRequest};
 pub use logs::{LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage};
 pub use node_environment::NodeEnvironment;
+#[doc(hidden)]
+pub use queue::{ACK_AND_POP_WAIT, AckAndPop};
 pub use queue::{
     ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
 };

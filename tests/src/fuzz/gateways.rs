@@ -84,9 +84,10 @@ impl NodeHandler for Machines {
                 let seen = queues.query(*index, &query);
                 Ok(QueueReply::Seen { seen, owner: None, store: "raft".to_owned() })
             }
-            QueueRequest::Ring { .. } | QueueRequest::Schedule { .. } | QueueRequest::Clock => {
-                refusal()
-            }
+            QueueRequest::Ring { .. }
+            | QueueRequest::Schedule { .. }
+            | QueueRequest::Clock
+            | QueueRequest::AckAndPop(_) => refusal(),
         })
     }
 

@@ -78,5 +78,6 @@ suite! {
     weights: queues_are_served_by_their_weights an_idle_consumer_leases_only_what_it_gets;
     workers: pushes_of_many_tasks_keep_their_own_answers acks_of_many_tasks_keep_their_own_answers
         each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone
+        an_ack_that_travels_with_a_pop_counts_whatever_becomes_of_that
         jobs_that_were_fetched_ahead_go_back_in_order;
 }

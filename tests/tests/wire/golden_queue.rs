@@ -214,6 +214,15 @@ fn requests_and_replies() {
         QueueRequest::Ring { queue: Some(name("q")) },
         QueueRequest::Schedule { queue: name("q"), request: ScheduleRequest::List { after: None } },
         QueueRequest::Clock,
+        QueueRequest::AckAndPop(Box::new(AckAndPop {
+            queue: name("q"),
+            done: vec![Receipt { id: id(), token: 300 }],
+            request: 300,
+            max: 2,
+            lease_ms: 400,
+            consumer: name("c"),
+            wait_ms: 20,
+        })),
     ];
     let member =
         RingMember { node: "n".into(), address: "a:1".into(), partitions: 256, live: true };
@@ -233,6 +242,7 @@ fn requests_and_replies() {
         QueueReply::Ring(ring),
         QueueReply::Schedule(ScheduleReply::Page { items: Vec::new(), more: false }),
         QueueReply::Clock { wall_ms: 300 },
+        QueueReply::AckedAndPopped(vec![Settled::Stale], Popped::default()),
     ];
     let head = RequestHeader { request_id: 300, hops: 1, target: None };
     let request = NodeRequest::Queue { head, request: requests[2].clone() };
@@ -244,8 +254,11 @@ fn requests_and_replies() {
     ];
     insta::assert_snapshot!(
         [
-            golden(&requests, variants!(QueueRequest: Do Read Ring Schedule Clock)),
-            golden(&replies, variants!(QueueReply: Outcome Seen Ring Schedule Clock)),
+            golden(&requests, variants!(QueueRequest: Do Read Ring Schedule Clock AckAndPop)),
+            golden(
+                &replies,
+                variants!(QueueReply: Outcome Seen Ring Schedule Clock AckedAndPopped)
+            ),
             services.join("\n"),
         ]
         .concat()

@@ -71,6 +71,7 @@ pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
         QueueRequest::Do { queue, .. } | QueueRequest::Schedule { queue, .. } => {
             NameScope::Names(vec![queue.as_str()])
         }
+        QueueRequest::AckAndPop(both) => NameScope::Names(vec![both.queue.as_str()]),
         QueueRequest::Read(Query::Queues { prefix, .. }) => NameScope::Visible(prefix),
         QueueRequest::Read(query) => {
             query.queue().map_or(NameScope::All(""), |queue| NameScope::Names(vec![queue.as_str()]))

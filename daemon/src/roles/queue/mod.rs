@@ -12,7 +12,7 @@ mod waiting;
 use std::time::Duration;
 
 use dsync::api::{
-    ACK_WAIT, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
+    ACK_WAIT, AckAndPop, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
     ServiceRequest as _,
 };
 use dsync_core::error::Fault;
@@ -20,6 +20,7 @@ use dsync_core::queue::{Batch, Command, Outcome, check};
 use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
+use futures::future::join;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -60,6 +61,38 @@ impl QueueRole {
     /// A command that reached the store may still be executed. The jobs of a dropped pop return
     /// to the queue.
     pub async fn call(
+        &self,
+        head: &RequestHeader,
+        request: QueueRequest,
+        within: Duration,
+    ) -> NodeAnswer<QueueReply> {
+        if let QueueRequest::AckAndPop(both) = request {
+            return Box::pin(self.ack_and_pop(head, *both, within)).await;
+        }
+        self.execute(head, request, within).await
+    }
+
+    /// Submits both in one turn, so that they share a log entry or a call of the script; the acknowledgement first,
+    /// which may let further jobs through a limit.
+    async fn ack_and_pop(
+        &self,
+        head: &RequestHeader,
+        both: AckAndPop,
+        within: Duration,
+    ) -> NodeAnswer<QueueReply> {
+        let pop = both.pop();
+        let (acked, mut answer) =
+            join(self.ask(head, both.into_ack(), within), self.execute(head, pop, within)).await;
+        if let Ok(QueueReply::Outcome { outcome: Outcome::Settled(settled), .. }) = acked.result
+            && let Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) =
+                &mut answer.result
+        {
+            answer.result = Ok(QueueReply::AckedAndPopped(settled, std::mem::take(popped)));
+        }
+        answer
+    }
+
+    async fn execute(
         &self,
         head: &RequestHeader,
         request: QueueRequest,
@@ -229,6 +262,7 @@ const fn wait_of(request: &QueueRequest) -> Option<Duration> {
         | QueueRequest::Read(_)
         | QueueRequest::Ring { .. }
         | QueueRequest::Schedule { .. }
+        | QueueRequest::AckAndPop(_)
         | QueueRequest::Clock => None,
     }
 }
@@ -253,6 +287,11 @@ fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
         &answer.result,
         Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) if popped.jobs.is_empty()
     )
+}
+
+/// The fault for a request that [`QueueRole::call`] takes apart before a store gets it.
+fn not_split() -> Fault {
+    Fault::new(Code::Internal, "the request was not split into its commands")
 }
 
 /// The fault for a step that leaves the queues as they are in any case.

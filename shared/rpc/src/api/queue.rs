@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsync_core::name::Name;
 use dsync_core::queue;
+use dsync_core::record::Record;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,64 @@ pub enum QueueRequest {
     },
     /// Reads the wall clock of one queue node. Since format 3.
     Clock,
+    /// Acknowledges jobs, and pops the next ones. Since format 4: earlier nodes get only the pop, and reply to that.
+    AckAndPop(Box<AckAndPop>),
+}
+
+/// The longest wait of a pop that carries acknowledgements, whose confirmation waits with it.
+#[doc(hidden)]
+pub const ACK_AND_POP_WAIT: Duration = Duration::from_millis(20);
+
+/// An acknowledgement and a pop. The first counts, whatever becomes of the second.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+#[doc(hidden)]
+pub struct AckAndPop {
+    /// The queue.
+    pub queue: Name,
+    /// The jobs that are done.
+    pub done: Vec<queue::Receipt>,
+    /// Id of the pop.
+    pub request: u128,
+    /// Maximum number of jobs.
+    pub max: u32,
+    /// Their lease; 0: that of the queue.
+    pub lease_ms: u64,
+    /// Who gets them.
+    pub consumer: Name,
+    /// How long the pop waits if there is no job.
+    pub wait_ms: u64,
+}
+
+impl AckAndPop {
+    /// The request for these commands; `None` unless the second is a pop that leases its jobs.
+    pub fn request(
+        queue: &Name,
+        done: Vec<queue::Receipt>,
+        pop: &queue::Command,
+        wait: Duration,
+    ) -> Option<QueueRequest> {
+        let queue::Command::Pop { request, max, lease_ms, ack: false, consumer } = pop.clone()
+        else {
+            return None;
+        };
+        let (queue, wait_ms) = (queue.clone(), crate::dial::millis(wait.min(ACK_AND_POP_WAIT)));
+        let both = Self { queue, done, request, max, lease_ms, consumer, wait_ms };
+        Some(QueueRequest::AckAndPop(Box::new(both)))
+    }
+
+    /// The pop by itself.
+    pub fn pop(&self) -> QueueRequest {
+        let Self { request, max, lease_ms, wait_ms, .. } = *self;
+        let consumer = self.consumer.clone();
+        let command = queue::Command::Pop { request, max, lease_ms, ack: false, consumer };
+        QueueRequest::Do { queue: self.queue.clone(), command, wait_ms, durability: None }
+    }
+
+    /// The acknowledgement by itself.
+    pub fn into_ack(self) -> QueueRequest {
+        let command = queue::Command::ack(self.done);
+        QueueRequest::Do { queue: self.queue, command, wait_ms: 0, durability: None }
+    }
 }
 
 impl QueueRequest {
@@ -52,6 +111,7 @@ impl QueueRequest {
     #[doc(hidden)]
     pub const fn changed_queue(&self) -> Option<&Name> {
         match self {
+            Self::AckAndPop(both) => Some(&both.queue),
             Self::Do { queue, .. }
             | Self::Schedule { queue, request: ScheduleRequest::Change { .. } } => Some(queue),
             Self::Read(_) | Self::Ring { .. } | Self::Schedule { .. } | Self::Clock => None,
@@ -128,6 +188,27 @@ pub enum QueueReply {
         /// Milliseconds since 1970.
         wall_ms: u64,
     },
+    /// Reply to `AckAndPop`. If only the pop has succeeded, the reply is its `Outcome`.
+    AckedAndPopped(Vec<queue::Settled>, queue::Popped),
+}
+
+impl QueueReply {
+    /// The parts of a reply to `AckAndPop`: the result for each of so many receipts if they are confirmed, and the
+    /// outcome of the pop.
+    #[doc(hidden)]
+    pub fn into_acks_and_pop(
+        self,
+        receipts: usize,
+    ) -> Option<(Option<Vec<queue::Settled>>, queue::Outcome)> {
+        match self {
+            Self::AckedAndPopped(settled, popped) => Some((
+                (settled.len() == receipts).then_some(settled),
+                queue::Outcome::Popped(popped),
+            )),
+            Self::Outcome { outcome, .. } => Some((None, outcome)),
+            Self::Seen { .. } | Self::Ring(_) | Self::Schedule(_) | Self::Clock { .. } => None,
+        }
+    }
 }
 
 /// Which node is in charge of which queues.

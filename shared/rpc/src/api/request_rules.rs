@@ -10,6 +10,7 @@ use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::op::Action;
 use dsync_core::format::Format;
 use dsync_core::raft::change::MemberRequest;
+use dsync_core::record::WITH_RECORDS;
 use dsync_core::schedule::ScheduleRequest;
 use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
 use dsync_core::spec::{RequestKind as Kind, Spec};
@@ -243,10 +244,14 @@ impl ServiceRequest for QueueRequest {
             Self::Ring { .. } => read("queue ring", Kind::Look, FIRST),
             Self::Schedule { request, .. } => request.spec(),
             Self::Clock => read("queue clock", Kind::Admin, queue::WITH_OPTIONS),
+            Self::AckAndPop(both) => Spec { since: WITH_RECORDS, ..both.pop().spec() },
         }
     }
 
     fn for_earlier_version(&self) -> Option<Self> {
+        if let Self::AckAndPop(both) = self {
+            return Some(both.pop());
+        }
         let Self::Do { queue, command, wait_ms, durability } = self else { return None };
         let (queue, command) = (queue.clone(), command.earlier()?);
         Some(Self::Do { queue, command, wait_ms: *wait_ms, durability: *durability })
@@ -261,6 +266,9 @@ impl ServiceRequest for QueueRequest {
     }
 
     fn wait(&self) -> Duration {
+        if let Self::AckAndPop(both) = self {
+            return Duration::from_millis(both.wait_ms);
+        }
         let Self::Do { command: queue::Command::Pop { .. }, wait_ms, .. } = self else {
             return Duration::ZERO;
         };
@@ -285,6 +293,7 @@ impl ServiceRequest for QueueRequest {
             Self::Do { queue, .. } | Self::Schedule { queue, .. } => queue,
             Self::Read(query) => query.queue()?,
             Self::Ring { queue } => queue.as_ref()?,
+            Self::AckAndPop(both) => &both.queue,
             Self::Clock => return None,
         };
         Some(Affinity::Queues(queue::partition_of(queue)))

@@ -35,15 +35,25 @@ pub(super) async fn ask(
     let wait_ms = millis(opts.wait);
     let request =
         QueueRequest::Do { queue: queue.clone(), command, wait_ms, durability: opts.durability };
-    let timeout = opts.timeout.unwrap_or(client.call_timeout()) + opts.wait;
-    let options = CallOptions { timeout, request_id: opts.request_id, target: None };
-    match client.queue(request, options).await?.result? {
+    match send(client, request, opts).await? {
         QueueReply::Outcome { outcome, durability } => Ok((outcome, durability)),
         other @ (QueueReply::Seen { .. }
         | QueueReply::Ring(_)
         | QueueReply::Schedule(_)
-        | QueueReply::Clock { .. }) => Err(unexpected(&other)),
+        | QueueReply::Clock { .. }
+        | QueueReply::AckedAndPopped(..)) => Err(unexpected(&other)),
     }
+}
+
+/// Sends a request, and retries it within its timeout if this is safe.
+pub(super) async fn send(
+    client: &Client,
+    request: QueueRequest,
+    opts: CommandOptions,
+) -> Result<QueueReply, QueueError> {
+    let timeout = opts.timeout.unwrap_or(client.call_timeout()) + opts.wait;
+    let options = CallOptions { timeout, request_id: opts.request_id, target: None };
+    Ok(client.queue(request, options).await?.result?)
 }
 
 /// Sends a query.

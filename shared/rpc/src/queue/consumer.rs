@@ -129,7 +129,8 @@ impl Consumer {
             let (consumer, unheard) = (Name::parse("consumer", &options.name)?, unheard.clone());
             let (client, lease) = (client.clone(), options.lease);
             let acks = Gatherer::new(Acks { client: client.clone(), queue: queue.clone() });
-            sources.push(Source { client, queue, consumer, acks, lease, unheard });
+            let acks_go_alone = false.into();
+            sources.push(Source { client, queue, consumer, acks, acks_go_alone, lease, unheard });
         }
         Ok(Self {
             client: client.clone(),

@@ -10,6 +10,7 @@ use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX};
 use dsync_core::{Code, Effect, Fault};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::error::QueueError;
@@ -23,6 +24,8 @@ const PATIENCE: Duration = Duration::from_millis(20);
 pub(super) trait ListCall: Send + Sync + 'static {
     type Item: Clone + Send + Sync;
     type Answer: Send;
+    /// Another request may [take the items along](Gatherer::riders).
+    const CAN_RIDE: bool = false;
 
     /// The bytes of an item in a request, or more.
     fn size(item: &Self::Item) -> usize;
@@ -67,20 +70,33 @@ impl<C: ListCall> Gatherer<C> {
     /// An item that still waits is not sent. A call goes on while somebody waits for its answer.
     pub(super) async fn ask(self: &Arc<Self>, item: C::Item) -> Result<C::Answer, QueueError> {
         let (reply, answer) = oneshot::channel();
-        let is_first = {
-            let mut waiting = self.waiting.lock();
-            waiting.push((item, reply));
-            waiting.len() == 1
-        };
-        if is_first {
-            // A task of its own, because this caller may give up while the others still wait.
-            drop(tokio::spawn(Departure { of: Arc::clone(self), has_left: false }.run()));
-        }
+        self.put([(item, reply)], &Handle::current());
         answer.await.unwrap_or_else(|_| Err(Fault::unknown("the call was abandoned").into()))
     }
 
-    /// Returns when the items that wait now are being sent, so that a request can follow them in
-    /// the same write.
+    fn put(self: &Arc<Self>, requests: impl IntoIterator<Item = Request<C>>, runtime: &Handle) {
+        let is_first = {
+            let mut waiting = self.waiting.lock();
+            let was_empty = waiting.is_empty();
+            waiting.extend(requests);
+            was_empty && !waiting.is_empty()
+        };
+        if is_first {
+            // A task of its own, because this caller may give up while the others still wait.
+            drop(runtime.spawn(Departure { of: Arc::clone(self), has_left: false }.run()));
+        }
+    }
+
+    /// Takes the items that wait, for a request that leaves now; `None`: there are none, or more than fit into it.
+    pub(super) fn riders(self: &Arc<Self>) -> Option<Riders<C>> {
+        let mut waiting = self.waiting.lock();
+        waiting.retain(|(_, reply)| !reply.is_closed());
+        let requests =
+            (1..=BATCH_MAX).contains(&waiting.len()).then(|| std::mem::take(&mut *waiting))?;
+        Some(Riders { of: Arc::clone(self), requests, runtime: Handle::current() })
+    }
+
+    /// Returns when the items that wait now are being sent, so that a request can follow them.
     pub(super) async fn departure(&self) {
         let left = self.left.notified();
         if !self.waiting.lock().is_empty() {
@@ -135,6 +151,32 @@ impl<C: ListCall> Gatherer<C> {
     }
 }
 
+/// Items that travel with another request. Unless that brings their answers, they are sent again by themselves.
+pub(super) struct Riders<C: ListCall> {
+    of: Arc<Gatherer<C>>,
+    requests: Vec<Request<C>>,
+    /// Where they left: they may be dropped in a thread without a runtime.
+    runtime: Handle,
+}
+
+impl<C: ListCall> Riders<C> {
+    pub(super) fn items(&self) -> Vec<C::Item> {
+        self.requests.iter().map(|(item, _)| item.clone()).collect()
+    }
+
+    pub(super) fn answer(mut self, answers: Vec<C::Answer>) {
+        for ((_, reply), answer) in self.requests.drain(..).zip(answers) {
+            drop(reply.send(Ok(answer)));
+        }
+    }
+}
+
+impl<C: ListCall> Drop for Riders<C> {
+    fn drop(&mut self) {
+        self.of.put(std::mem::take(&mut self.requests), &self.runtime);
+    }
+}
+
 /// The duty to send what waits.
 struct Departure<C: ListCall> {
     of: Arc<Gatherer<C>>,
@@ -144,6 +186,10 @@ struct Departure<C: ListCall> {
 impl<C: ListCall> Departure<C> {
     async fn run(mut self) {
         let of = Arc::clone(&self.of);
+        if C::CAN_RIDE {
+            // The task that sends the other request may be ready as well.
+            tokio::task::yield_now().await;
+        }
         let _turn = tokio::time::timeout(PATIENCE, of.turns.acquire()).await;
         join_all(parts::<C>(self.take()).into_iter().map(|part| of.send(part))).await;
     }
@@ -259,6 +305,24 @@ mod tests {
         assert!(gatherer.ask(1).now_or_never().is_none());
         assert_eq!(gatherer.ask(2).await, Ok(4));
         assert_eq!(*gatherer.call.0.lock(), [[2]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn riders_are_sent_by_themselves_only_if_their_ride_brings_no_answer() {
+        let gatherer = Gatherer::new(Double::default());
+        for (item, answer, calls) in [(1, Some(7), 0), (2, None, 1)] {
+            let mut asking = gatherer.ask(item).boxed();
+            assert!(futures::poll!(&mut asking).is_pending());
+            let riders = gatherer.riders().unwrap();
+            assert_eq!(riders.items(), [item]);
+            sleep(PATIENCE).await;
+            match answer {
+                Some(answer) => riders.answer(vec![answer]),
+                None => drop(riders),
+            }
+            assert_eq!(asking.await, Ok(answer.unwrap_or(4)));
+            assert_eq!(gatherer.call.0.lock().len(), calls);
+        }
     }
 
     #[tokio::test(start_paused = true)]

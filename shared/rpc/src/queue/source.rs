@@ -1,6 +1,7 @@
 //! Pops from one of the queues of a consumer.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::name::Name;
@@ -11,10 +12,11 @@ use tokio::time::Instant;
 
 use super::abandoned::{Returned, give_back};
 use super::acks::Acks;
-use super::call::{CommandOptions, ask};
+use super::call::{CommandOptions, ask, send, unexpected};
 use super::error::QueueError;
-use super::gather::Gatherer;
+use super::gather::{Gatherer, Riders};
 use super::guard::JobGuard;
+use crate::api::{ACK_AND_POP_WAIT, AckAndPop};
 use crate::client::Client;
 use crate::dial::millis;
 
@@ -34,6 +36,8 @@ pub(super) struct Source {
     pub(super) queue: Name,
     pub(super) consumer: Name,
     pub(super) acks: Arc<Gatherer<Acks>>,
+    /// A pop has succeeded without the acknowledgements that it carried, as at a node of an earlier version.
+    pub(super) acks_go_alone: AtomicBool,
     /// Zero: that of the queue.
     pub(super) lease: Duration,
     /// Number of the consumer's abandoned pops that may have leased jobs.
@@ -66,10 +70,27 @@ impl Source {
 
     /// Pops once.
     pub(super) async fn take(&self, max: u32, wait: Duration) -> Result<Taken, QueueError> {
+        let riders = (!self.acks_go_alone.load(Ordering::Relaxed)).then(|| self.acks.riders());
+        let Some(riders) = riders.flatten() else { return self.take_with(None, max, wait).await };
+        let begun = Instant::now();
+        let taken = self.take_with(Some(riders), max, wait.min(ACK_AND_POP_WAIT)).await?;
+        let left = wait.saturating_sub(begun.elapsed());
+        if !taken.jobs.is_empty() || left.is_zero() {
+            return Ok(taken);
+        }
+        self.take_with(None, max, left).await
+    }
+
+    async fn take_with(
+        &self,
+        riders: Option<Riders<Acks>>,
+        max: u32,
+        wait: Duration,
+    ) -> Result<Taken, QueueError> {
         // Behind the acknowledgements, which may let further jobs through a limit.
         self.acks.departure().await;
         let sent = self.client.net().boot_time();
-        let (popped, mut unheard) = self.pop(max, wait).await?;
+        let (popped, mut unheard) = self.pop(riders, max, wait).await?;
         let jobs = self.still_held(popped.jobs, sent).await?;
         unheard.armed = false;
         Ok(Taken { jobs, next: popped.next_ms.map(Duration::from_millis) })
@@ -112,7 +133,12 @@ impl Source {
 
     /// Sends one pop with its own request id, which only its repetitions share. Its jobs are
     /// returned unless the caller receives them.
-    async fn pop(&self, max: u32, wait: Duration) -> Result<(Popped, PendingPop<'_>), QueueError> {
+    async fn pop(
+        &self,
+        riders: Option<Riders<Acks>>,
+        max: u32,
+        wait: Duration,
+    ) -> Result<(Popped, PendingPop<'_>), QueueError> {
         let request: u128 = rand::random();
         let command = Command::Pop {
             request,
@@ -124,14 +150,37 @@ impl Source {
         let opts = CommandOptions { wait, request_id: request, ..CommandOptions::default() };
         let runtime = Handle::current();
         let mut unheard = PendingPop { source: self, request, runtime, armed: true };
-        let answer = ask(&self.client, &self.queue, command, opts).await;
+        let answer = match riders {
+            Some(riders) => self.ack_and_pop(riders, &command, opts).await,
+            None => ask(&self.client, &self.queue, command, opts).await.map(|(outcome, _)| outcome),
+        };
         // Without an answer, it may have taken jobs.
         unheard.armed = answer.as_ref().is_err_and(QueueError::is_in_doubt);
-        let (outcome, _) = answer?;
+        let outcome = answer?;
         unheard.armed = false;
         let Outcome::Popped(popped) = outcome else { return Err(QueueError::of(outcome)) };
         unheard.armed = !popped.jobs.is_empty();
         Ok((popped, unheard))
+    }
+
+    async fn ack_and_pop(
+        &self,
+        riders: Riders<Acks>,
+        pop: &Command,
+        opts: CommandOptions,
+    ) -> Result<Outcome, QueueError> {
+        dsync_core::queue::check(pop)?;
+        let done = riders.items();
+        let receipts = done.len();
+        let request = AckAndPop::request(&self.queue, done, pop, opts.wait);
+        let reply = send(&self.client, request.ok_or_else(|| unexpected(pop))?, opts).await?;
+        let (settled, outcome) =
+            reply.into_acks_and_pop(receipts).ok_or_else(|| unexpected(&"to a pop"))?;
+        match settled {
+            Some(settled) => riders.answer(settled),
+            None => self.acks_go_alone.store(true, Ordering::Relaxed),
+        }
+        Ok(outcome)
     }
 
     /// Returns the jobs of an abandoned pop.

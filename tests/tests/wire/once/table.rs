@@ -82,6 +82,7 @@ pub(super) async fn ask(client: &Client, queue: &Name, command: Command, id: u12
         other @ (QueueReply::Seen { .. }
         | QueueReply::Ring(_)
         | QueueReply::Schedule(_)
+        | QueueReply::AckedAndPopped(..)
         | QueueReply::Clock { .. }) => panic!("{other:?}"),
     }
 }

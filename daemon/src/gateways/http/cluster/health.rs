@@ -202,6 +202,7 @@ async fn queues(backend: &NodeBackend) -> Option<QueuesObservation> {
             QueueReply::Outcome { .. }
             | QueueReply::Ring(_)
             | QueueReply::Schedule(_)
+            | QueueReply::AckedAndPopped(..)
             | QueueReply::Clock { .. } => None,
         }
     };

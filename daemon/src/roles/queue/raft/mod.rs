@@ -135,6 +135,7 @@ impl RaftQueues {
                 Box::pin(schedules::answer(self, queue, (request, id), until)).await
             }
             QueueRequest::Clock => Ok(self.clock()),
+            QueueRequest::AckAndPop(_) => Err(super::not_split()),
         }
     }
 
@@ -252,6 +253,7 @@ impl LeaderCall for QueueCall<'_> {
             QueueRequest::Read(_)
             | QueueRequest::Ring { .. }
             | QueueRequest::Schedule { .. }
+            | QueueRequest::AckAndPop(_)
             | QueueRequest::Clock => self.request.rules().known_for(),
         }
     }

@@ -242,6 +242,7 @@ impl RedisQueues {
             QueueRequest::Schedule { queue, request } => {
                 Box::pin(self.schedule(head, (queue, request), until)).await
             }
+            QueueRequest::AckAndPop(_) => self.forwarder.answer(Err(super::not_split())),
             QueueRequest::Clock => {
                 self.forwarder.answer(Ok(QueueReply::Clock { wall_ms: self.forwarder.wall_ms() }))
             }
