@@ -191,6 +191,18 @@ impl<M: Batched> Proposer<M> {
         item: M::Item,
         deadline: Option<Instant>,
     ) -> Result<M::Outcome, NotProposed> {
+        self.enqueue(item, deadline)?.await
+    }
+
+    /// Submits a request at once, and returns the future of its outcome.
+    ///
+    /// # Errors
+    /// [`NotProposed::QueueFull`].
+    pub fn enqueue(
+        &self,
+        item: M::Item,
+        deadline: Option<Instant>,
+    ) -> Result<impl Future<Output = Result<M::Outcome, NotProposed>> + use<M>, NotProposed> {
         let (reply, answer) = oneshot::channel();
         let (size, place) = (M::size(&item), M::place(&item));
         let permits = u32::try_from(size.max(COUNTED_MIN)).unwrap_or(u32::MAX);
@@ -198,7 +210,7 @@ impl<M: Batched> Proposer<M> {
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
         let job = Job { item, size, place, reply, submitted: Instant::now(), deadline, memory };
         self.jobs.try_send(job).map_err(|_| NotProposed::QueueFull)?;
-        answer.await.map_err(|_| ProposeError::NotLeader(None))?
+        Ok(async { answer.await.map_err(|_| ProposeError::NotLeader(None))? })
     }
 }
 

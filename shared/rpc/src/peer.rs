@@ -21,7 +21,7 @@ use crate::api::TokenNews;
 
 mod cache;
 
-pub use cache::{CacheAnswer, CacheCall, CacheSender};
+pub use cache::{CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall};
 
 /// Requests between nodes.
 #[tarpc::service]

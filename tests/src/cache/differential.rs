@@ -3,7 +3,7 @@
 use dsync_core::cache::command::{CommandResult, Query, QueryResult, StoreReply, StoreRequest};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::redis::{COMMANDS, READS, decode, encode};
+use dsync_core::cache::redis::{COMMANDS, Gathered, READS, decode, encode, gathered_replies};
 use dsync_core::cache::view::HeartbeatReply;
 use dsync_core::raft::LogPosition;
 use redis::{Connection, Value};
@@ -90,6 +90,26 @@ impl Differential {
         decode(request, "r", reply(value.map_err(|error| format!("{request:?}: {error}"))?))
     }
 
+    /// What both say to several writes, or reads, which the scripts get in one call.
+    ///
+    /// # Errors
+    /// They do not say the same.
+    pub fn ask_together(&mut self, requests: &[StoreRequest]) -> Result<Vec<StoreReply>, String> {
+        let mut call = Gathered::default();
+        for request in requests {
+            call.push(encode(request, 0));
+        }
+        let is_read = matches!(requests.first(), Some(StoreRequest::Look(_)));
+        let sha = if is_read { &self.reads } else { &self.commands };
+        let value: Result<Value, _> = evalsha(sha, &call.into_call()).query(&mut self.connection);
+        let replies = reply(value.map_err(|error| format!("{requests:?}: {error}"))?);
+        let compared = |(request, &theirs): (_, Option<_>)| {
+            let theirs = decode(request, "r", theirs.ok_or("a request was not executed")?)?;
+            self.compare(request, &theirs)
+        };
+        requests.iter().zip(gathered_replies(replies, requests.len())).map(compared).collect()
+    }
+
     /// What the machine says.
     pub fn machine(&mut self, request: &StoreRequest) -> StoreReply {
         match request {
@@ -115,7 +135,16 @@ impl Differential {
     /// # Errors
     /// They do not say the same.
     pub fn ask(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
-        let (ours, theirs) = (self.machine(request), self.redis(request)?);
+        let theirs = self.redis(request)?;
+        self.compare(request, &theirs)
+    }
+
+    fn compare(
+        &mut self,
+        request: &StoreRequest,
+        theirs: &StoreReply,
+    ) -> Result<StoreReply, String> {
+        let ours = self.machine(request);
         if comparable(ours.clone()) == comparable(theirs.clone()) {
             return Ok(ours);
         }

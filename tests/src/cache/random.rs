@@ -9,6 +9,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::{Expiry, Session};
+use dsync_core::cache::merge::{Merged, can_merge};
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Value, tags_of};
 use dsync_core::cache::view::{Member, View, partition_of};
 use rand::rngs::StdRng;
@@ -162,7 +163,13 @@ impl Random {
         let fence = self.chance(40).then(|| self.one(&[9, 10, u64::MAX - 1, u64::MAX]));
         let action = Edit { kind, condition, expiry: self.one(&expiries), fence }.into();
         let (by, id) = (self.by(now.serving), self.id());
-        Command::Write { key, by, id, write: WritePayload::Apply(Op { request: id, action }) }
+        let earlier = if can_merge(&action) { self.one(&[0, 3]) } else { 0 };
+        Command::Write {
+            key,
+            by,
+            id,
+            write: Merged { op: Op { request: id, action }, earlier }.into(),
+        }
     }
 
     fn selector(&mut self) -> Selector {

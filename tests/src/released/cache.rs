@@ -16,7 +16,8 @@ variants! {
     Command { Write Fence Replace TakeOver, since_3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence }
     CommandResult { Written Fenced Full Is, since_3: NoRoom Evicted Claimed }
     Writer { Holder Home }
-    WritePayload { Apply Put }
+    // No log of format 4 is recorded before its release.
+    WritePayload { Apply Put; never: Merged }
     Action { Set Delete Increment, since_3: Edit }
     Condition { Always Absent Present Version }
     // `Full` and `NoRoom` are what a node makes of a `CommandResult`.

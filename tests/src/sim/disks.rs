@@ -21,8 +21,8 @@ pub(super) fn damage(disk: &SimFs, copy: Option<&Image>, seed: u64) {
         3 => newest("/snapshots/snap-").into_iter().for_each(|file| cut(disk, &file, &mut random)),
         4 => newest("/log/log-").into_iter().for_each(|file| remove(disk, &file)),
         _ => {
-            let file = files.get(random.random_range(0..files.len().max(1)));
-            file.into_iter().for_each(|file| flip(disk, file, &mut random));
+            let Some(file) = files.get(random.random_range(0..files.len().max(1))) else { return };
+            flip(disk, file, &mut random);
         }
     }
 }

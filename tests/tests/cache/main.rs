@@ -2,6 +2,7 @@
 #![recursion_limit = "256"]
 
 mod backlog;
+mod batches;
 mod capacity;
 mod chaos;
 mod errors;

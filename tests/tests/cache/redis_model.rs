@@ -54,6 +54,10 @@ fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Re
         })?;
         random.hear(&req, &answer);
         note(&req, &answer, result);
+        if asked % 40 == 19 {
+            ask_together(both, &mut random, is_later)
+                .map_err(|why| format!("seed {seed}: {why}"))?;
+        }
         if asked % 20 == 19 {
             let all = Query::Keys { of: Selector::Prefix(String::new()), after: None, limit: 100 };
             both.ask(&StoreRequest::Look(all))?;
@@ -61,6 +65,30 @@ fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Re
         }
     }
     if is_later { nothing_stays_counted(both) } else { Ok(()) }
+}
+
+/// Writes in one call, which has few keys many times; then reads.
+fn ask_together(
+    both: &mut Differential,
+    random: &mut Random,
+    is_later: bool,
+) -> Result<(), String> {
+    let draw = |at: usize| {
+        let version = |key: &_| both.version(key);
+        if is_later && at % 2 == 1 {
+            random.ask_later(both.now(), version)
+        } else {
+            random.ask(both.now(), version)
+        }
+    };
+    let is_write = |it: &StoreRequest| matches!(it, StoreRequest::Do(Command::Write { .. }));
+    let writes: Vec<_> = (0..).map(draw).filter(is_write).take(16).collect();
+    both.ask_together(&writes)?;
+    both.ask_together(&[(); 4].map(|()| StoreRequest::Look(Query::Get(random.key()))))?;
+    if is_later {
+        both.ask(&StoreRequest::Look(Query::Sample(vec![(0, 9)])))?;
+    }
+    Ok(())
 }
 
 /// Once all keys and marks are gone, Redis counts no byte.
@@ -168,7 +196,7 @@ async fn random_questions_are_answered_alike() {
 }
 
 /// A fault, put into the script on purpose: a line of it, and what stands there instead.
-const FAULTS: [(&str, &str, &str); 20] = [
+const FAULTS: [(&str, &str, &str); 23] = [
     ("a smaller token passes", "and edit.fence < mark.fence", "and false"),
     ("a change ends no load", "elseif edit.kind ~= 'T' then", "elseif false then"),
     ("an invalidation ends no load", "if is_invalidated(edit.number, key, edit.tags)", "if false"),
@@ -178,9 +206,16 @@ const FAULTS: [(&str, &str, &str); 20] = [
     ("a repetition is done again", "if last == id then", "if false then"),
     (
         "a repeated delete is not known",
-        "call('SET', gone, id .. 'D1', 'PX', GONE_MS)\n  sweep",
-        "sweep",
+        "call('SET', base .. 'g:' .. key, id .. 'D1', 'PX', GONE_MS)",
+        "",
     ),
+    ("a mark of the same call is not seen", "    has_marks = true\n", ""),
+    (
+        "a key of the same call stays listed",
+        "  if #keys == 0 then return end\n  flush()",
+        "if #keys == 0 then return end",
+    ),
+    ("merged changes have one version", " + (skip or 0)", ""),
     (
         "a condition that does not hold hides the change before it",
         "if not holds(edit.condition) then return",

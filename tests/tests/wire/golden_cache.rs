@@ -5,17 +5,20 @@
 use std::sync::Arc;
 
 use dsync::api::*;
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender, PeerRequest, PeerResponse};
+use dsync::peer::{
+    CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, PeerRequest, PeerResponse,
+};
 use dsync_core::cache::command::*;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::{Candidate, Policy, Usage};
 use dsync_core::cache::item::{Expiry, GrantId, Item, RevokeKind, Right, Session};
 use dsync_core::cache::line_events::Revocation;
+use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Action, Condition, Op, Outcome, Value};
 use dsync_core::cache::view::{HeartbeatReply, Member, MemberHeartbeat, View};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
-use dsync_core::{Code, Fault};
+use dsync_core::{Code, Effect, Fault};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
 
@@ -298,7 +301,11 @@ fn replies() {
 #[test]
 fn what_the_memory_is_asked() {
     let by = [Writer::Holder(name("n"), session()), Writer::Home(300)];
-    let written = [WritePayload::Apply(op()), WritePayload::Put { value: value(), version: 300 }];
+    let written = [
+        WritePayload::Apply(op()),
+        WritePayload::Put { value: value(), version: 300 },
+        WritePayload::Merged(Merged { op: op(), earlier: 300 }),
+    ];
     let holder = Writer::Holder(name("n"), session());
     let write = WritePayload::Apply(Op { request: 300, action: set(Condition::Absent) });
     let commands = [
@@ -329,7 +336,7 @@ fn what_the_memory_is_asked() {
     ];
     let text = [
         golden(&by, variants!(Writer: Holder Home)),
-        golden(&written, variants!(WritePayload: Apply Put)),
+        golden(&written, variants!(WritePayload: Apply Put Merged)),
         golden(
             &commands,
             variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence),
@@ -395,6 +402,9 @@ fn calls_between_nodes() {
         CacheCall::PassOn(StoreRequest::Look(Query::Size)),
         CacheCall::Reads(vec![key()]),
         CacheCall::Evict { epoch: 3, keys: vec![(key(), 300)] },
+        CacheCall::Batch { epoch: 3, calls: vec![HomeCall::Line(key(), session(), Right::Shared)] },
+        CacheCall::Rest(300),
+        CacheCall::MemoryBatch(vec![StoreRequest::Look(Query::Get(key()))]),
     ];
     let answers = [
         CacheAnswer::Memory(StoreReply::Done(CommandResult::Fenced)),
@@ -418,16 +428,41 @@ fn calls_between_nodes() {
         CacheAnswer::Directory("shared".into(), vec![name("n")], 1),
         CacheAnswer::Reads(vec![15]),
         CacheAnswer::Evicted,
+        CacheAnswer::Answers { answers: vec![(2, HomeAnswer::Unknown)], rest: Some(300) },
+        CacheAnswer::MemoryBatch(vec![
+            Ok(StoreReply::Done(CommandResult::Fenced)),
+            Err(Effect::Unknown),
+        ]),
     ];
     let text = [
         golden(
             &calls,
-            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict),
+            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch),
         ),
         golden(
             &answers,
-            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted),
+            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch),
         ),
+    ];
+    insta::assert_snapshot!(text.concat());
+}
+
+#[test]
+fn parts_of_batches() {
+    let calls = [
+        HomeCall::Line(key(), session(), Right::Exclusive),
+        HomeCall::Execute(key(), Merged { op: op(), earlier: 300 }),
+    ];
+    let (right, item, gid) = (Right::Shared, item(), gid());
+    let answers = [
+        HomeAnswer::NotNow("w".into()),
+        HomeAnswer::Granted { right, item, gid, ttl_ms: Some(400), after: 300 },
+        HomeAnswer::Executed(Outcome::Number(-2), 300),
+        HomeAnswer::Unknown,
+    ];
+    let text = [
+        golden(&calls, variants!(HomeCall: Line Execute)),
+        golden(&answers, variants!(HomeAnswer: NotNow Granted Executed Unknown)),
     ];
     insta::assert_snapshot!(text.concat());
 }

@@ -15,7 +15,6 @@ mod common;
 mod connection;
 mod flush;
 mod listing;
-mod overwrites;
 mod sentinel;
 mod session;
 mod store;

@@ -111,16 +111,7 @@ impl Store<'_> {
     async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
         let begun = Instant::now();
-        let changed = if plan::overwrites(&edit) {
-            let is_made =
-                |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
-            self.common.overwrites.set(key, Box::pin(self.change(key, edit)), is_made).await
-        } else {
-            Some(Box::pin(self.change(key, edit)).await)
-        };
-        let Some(Changed { outcome, mut version }) = changed.transpose()? else {
-            return plan.replies(Some(Outcome::Set));
-        };
+        let Changed { outcome, mut version } = Box::pin(self.change(key, edit)).await?;
         if let (Outcome::Set, Some(moment)) = (outcome, plan.moment) {
             if begun.elapsed() > LATE {
                 version = Box::pin(self.expire_at(key, version, moment)).await.unwrap_or(version);
@@ -226,6 +217,13 @@ impl Store<'_> {
             if is_long {
                 tokio::task::coop::consume_budget().await;
             }
+        }
+        // Most commands have one key, and need no scheduler.
+        if let [_] = work[..]
+            && let Some((key, steps)) = work.pop()
+        {
+            enter(self.on_key(key, steps, is_atomic, &down).await);
+            return pending.results(results);
         }
         let mut work = futures::stream::iter(work)
             .map(|(key, steps)| self.on_key(key, steps, is_atomic, &down))

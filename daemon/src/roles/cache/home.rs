@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dsync::peer::CacheAnswer;
+use dsync::peer::{CacheAnswer, HomeAnswer};
 use dsync_core::cache::directory::{Entry, HomeEffect, HomeRequest, Request, Sequences};
 use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line_events::Revocation;
-use dsync_core::cache::op::{Key, Op, Value};
+use dsync_core::cache::merge::Merged;
+use dsync_core::cache::op::{Key, Value};
 use dsync_core::cache::session::{HomeSessions, OpenResult};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
@@ -36,8 +37,8 @@ static ENTRIES_MAX: TunableLimit = TunableLimit::new("cache: entries of a home",
 /// What a request waits for.
 #[derive(Debug)]
 enum Awaited {
-    Line(oneshot::Sender<CacheAnswer>),
-    Execute(oneshot::Sender<CacheAnswer>),
+    Line(oneshot::Sender<HomeAnswer>),
+    Execute(oneshot::Sender<HomeAnswer>),
     Clear,
 }
 
@@ -77,7 +78,7 @@ struct Keys {
     told: HashMap<Key, (Option<u64>, u64)>,
     /// Changes of earlier epochs, by epoch and request, that the backing store has not answered
     /// yet.
-    late: HashMap<(u64, u64), oneshot::Sender<CacheAnswer>>,
+    late: HashMap<(u64, u64), oneshot::Sender<HomeAnswer>>,
 }
 
 impl Keys {
@@ -140,7 +141,7 @@ impl Home {
                 if executing.contains(&id) {
                     keys.late.insert((before.epoch, id), to);
                 } else {
-                    drop(to.send(CacheAnswer::NotNow("the cache view has changed".to_owned())));
+                    drop(to.send(HomeAnswer::NotNow("the cache view has changed".to_owned())));
                 }
             }
         }
@@ -261,7 +262,7 @@ impl Home {
         node: &Name,
         session: Session,
         (key, right): (&Key, Right),
-    ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
+    ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
         let by = Some((node.clone(), session));
         self.request(session.epoch, key, (by, HomeRequest::Line(right)), Awaited::Line)
     }
@@ -271,9 +272,14 @@ impl Home {
         &self,
         epoch: u64,
         key: &Key,
-        op: Op,
-    ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
-        self.request(epoch, key, (None, HomeRequest::Execute(Task::Change(op))), Awaited::Execute)
+        change: Merged,
+    ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
+        self.request(
+            epoch,
+            key,
+            (None, HomeRequest::Execute(Task::Change(change))),
+            Awaited::Execute,
+        )
     }
 
     /// Evicts a key that has this version, in this epoch only.
@@ -282,7 +288,7 @@ impl Home {
         epoch: u64,
         key: &Key,
         version: u64,
-    ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
+    ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
         self.request(
             epoch,
             key,
@@ -296,14 +302,14 @@ impl Home {
         epoch: u64,
         key: &Key,
         (by, want): (Option<(Name, Session)>, HomeRequest<Task>),
-        asked: impl FnOnce(oneshot::Sender<CacheAnswer>) -> Awaited,
-    ) -> (oneshot::Receiver<CacheAnswer>, Vec<HomeWork>) {
+        asked: impl FnOnce(oneshot::Sender<HomeAnswer>) -> Awaited,
+    ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
         let (sender, answer) = oneshot::channel();
         let mut keys = self.shard(key).lock();
         if keys.epoch != epoch {
             // The epoch was checked before this lock was taken, so it may have changed.
             let why = "the cache view has changed";
-            drop(sender.send(CacheAnswer::NotNow(why.to_owned())));
+            drop(sender.send(HomeAnswer::NotNow(why.to_owned())));
             return (answer, Vec::new());
         }
         keys.requests += 1;
@@ -373,9 +379,9 @@ impl Home {
         (request, executed): (u64, Executed),
     ) -> Vec<HomeWork> {
         let answer = match executed {
-            Executed::Done(outcome, version) => CacheAnswer::Executed { outcome, version },
-            Executed::Not(why) => CacheAnswer::NotNow(why),
-            Executed::Unknown => CacheAnswer::Unknown,
+            Executed::Done(outcome, version) => HomeAnswer::Executed(outcome, version),
+            Executed::Not(why) => HomeAnswer::NotNow(why),
+            Executed::Unknown => HomeAnswer::Unknown,
         };
         let mut keys = self.shard(key).lock();
         if keys.epoch != epoch {
@@ -434,7 +440,7 @@ impl Home {
                 }
                 HomeEffect::Grant { request, right, item, gid } => {
                     let (ttl_ms, after) = keys.told.get(key).copied().unwrap_or_default();
-                    let granted = CacheAnswer::Granted { right, item, gid, ttl_ms, after };
+                    let granted = HomeAnswer::Granted { right, item, gid, ttl_ms, after };
                     if let Some(Awaited::Line(to)) = keys.asked.remove(&request) {
                         drop(to.send(granted));
                     }
@@ -442,7 +448,7 @@ impl Home {
                 HomeEffect::Refuse { request } => {
                     let why = "the session has expired, or the backing store did not answer";
                     if let Some(Awaited::Line(to)) = keys.asked.remove(&request) {
-                        drop(to.send(CacheAnswer::NotNow(why.to_owned())));
+                        drop(to.send(HomeAnswer::NotNow(why.to_owned())));
                     }
                 }
                 HomeEffect::Cleared { request } => drop(keys.asked.remove(&request)),

@@ -14,22 +14,22 @@
 use std::time::Duration;
 
 use dsync::api::{Changed, GetResult, Source};
-use dsync::peer::{CacheAnswer, CacheCall};
+use dsync::peer::{CacheAnswer, HomeCall};
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::item::Item;
 use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
+use dsync_core::cache::merge::{Merged, WITH_BATCHES, can_merge};
 use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
 use dsync_core::error::Fault;
 use dsync_core::{Code, Effect};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count};
 use super::table::{KeyLine, ReadResult, WaiterReply, Waiting};
+use super::to_homes::VIEW_CHANGED;
 use crate::roles::leader::stopping;
 
-/// How long the home node of an earlier view has to report the result of a change: it may have just
-/// asked the backing store, and waits a second for it.
-const OLD_HOME_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Pauses between attempts: the first and the longest one.
 const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -40,7 +40,8 @@ const PAST: Duration = Duration::from_millis(500);
 const CONTENDED: &str = "other nodes keep taking the key";
 
 /// The result of an attempt.
-enum Attempt<T> {
+#[derive(Debug, Clone)]
+pub(super) enum Attempt<T> {
     Done(T),
     /// Nothing was done, for this reason.
     Again(String),
@@ -224,13 +225,12 @@ impl Cache {
         self.will_write(key, &op);
         let (mut pause, mut is_contended) = (PAUSE, false);
         loop {
-            let table = &self.shared.table;
-            let has = self.with(false, |ctx| (table.right(key, ctx), Vec::new())).is_some();
-            let here = has || self.shared.config.write == WritePolicy::Back;
-            let attempt = if here && !is_contended {
-                self.change_here(key, op.clone(), until).await
+            let attempt = if is_contended {
+                self.change_at_home(key, op.clone().into(), until).await
+            } else if can_merge(&op.action) && self.shared.backing.format() >= WITH_BATCHES {
+                self.attempt_with_others(key, &op, until).await
             } else {
-                self.change_at_home(key, op.clone(), until).await
+                self.attempt(key, op.clone().into(), until).await
             };
             let why = match attempt {
                 Attempt::Done(Changed { outcome: Outcome::NoRoom(bytes), .. }) => {
@@ -260,7 +260,22 @@ impl Cache {
         }
     }
 
-    async fn change_here(&self, key: &Key, op: Op, until: Instant) -> Attempt<Changed> {
+    /// Tries a change once.
+    pub(super) fn attempt<'a>(
+        &'a self,
+        key: &'a Key,
+        change: Merged,
+        until: Instant,
+    ) -> BoxFuture<'a, Attempt<Changed>> {
+        let has = self.with(false, |ctx| (self.shared.table.right(key, ctx), Vec::new())).is_some();
+        if has || self.shared.config.write == WritePolicy::Back {
+            Box::pin(self.change_here(key, change, until))
+        } else {
+            Box::pin(self.change_at_home(key, change, until))
+        }
+    }
+
+    async fn change_here(&self, key: &Key, op: Merged, until: Instant) -> Attempt<Changed> {
         let table = &self.shared.table;
         let mut waiting = self.with(false, |ctx| table.change(key, op, ctx));
         match tokio::time::timeout_at(until, waiting.told()).await {
@@ -285,38 +300,35 @@ impl Cache {
         }
     }
 
-    async fn change_at_home(&self, key: &Key, op: Op, until: Instant) -> Attempt<Changed> {
+    async fn change_at_home(&self, key: &Key, change: Merged, until: Instant) -> Attempt<Changed> {
         let shared = &*self.shared;
-        let Some((home, epoch)) = self.home_of(key, None) else {
+        let Some((home, epoch)) = self.home_of(key) else {
             return Attempt::Again("this node does not know the other cache nodes yet".to_owned());
         };
         let answer = if home == shared.me {
-            let executing = self.execute_here(epoch, key, op);
+            let executing =
+                self.answer_one(&home.node, epoch, HomeCall::Execute(key.clone(), change));
             let late = Ok(CacheAnswer::Unknown);
             tokio::time::timeout_at(until, executing).await.map_or(late, Ok)
         } else {
             // Nothing is sent before there is a connection, so the change cannot have been executed
             // yet.
             tokio::select! {
+                biased;
                 reached = shared.peers.reach(&home.address, until) => {
                     if let Err(fault) = reached {
                         return Attempt::Again(fault.message);
                     }
                 }
                 () = self.epoch_over(epoch) => {
-                    return Attempt::Again("the cache view has changed".to_owned());
+                    return Attempt::Again(VIEW_CHANGED.to_owned());
                 }
             }
-            let call = CacheCall::Execute { epoch, key: key.clone(), op };
-            tokio::select! {
-                answer = shared.peers.call(&home.address, home.incarnation, call, until) => answer,
-                // The change may have been executed. A node that is no longer the home node reports
-                // that, unless it is down.
-                () = async {
-                    self.epoch_over(epoch).await;
-                    tokio::time::sleep(OLD_HOME_TIMEOUT).await;
-                } => return Attempt::Unknown(format!("its home {} did not answer", home.node)),
-            }
+            let told = self.send_change(epoch, (key.clone(), change), until);
+            let Ok(Ok(answer)) = tokio::time::timeout_at(until, told).await else {
+                return Attempt::Unknown(format!("its home {} did not answer", home.node));
+            };
+            answer
         };
         match answer {
             Ok(CacheAnswer::Executed { outcome, version }) => {
@@ -324,7 +336,7 @@ impl Cache {
             }
             Ok(CacheAnswer::View(view)) => {
                 shared.notifier.view(view);
-                Attempt::Again("the cache view has changed".to_owned())
+                Attempt::Again(VIEW_CHANGED.to_owned())
             }
             Ok(CacheAnswer::NotNow(why)) => Attempt::Again(why),
             Ok(CacheAnswer::Unknown) => Attempt::Unknown(format!(

@@ -7,7 +7,8 @@ use dsync_core::cache::cost;
 use dsync_core::cache::item::GrantId;
 use dsync_core::cache::line::Env;
 use dsync_core::cache::line_events::{Effect, LineState, Waiter};
-use dsync_core::cache::op::{Key, Op, Value};
+use dsync_core::cache::merge::Merged;
+use dsync_core::cache::op::{Key, Value};
 use dsync_core::cache::store::{Config, Proposed, Shard, Verdict};
 use dsync_core::tunable_limit::TunableLimit;
 use tokio::sync::{Notify, oneshot};
@@ -91,7 +92,7 @@ impl Lines {
         &mut self,
         key: &Key,
         ctx: Ctx<'_>,
-        step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<Value, Op>>,
+        step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<Value, Merged>>,
     ) -> Vec<Work> {
         let known = self.store.peek(key).is_some();
         if !known {
@@ -123,7 +124,7 @@ impl Lines {
         let line = self.store.peek(key);
         let (dirty, after) =
             line.map_or((false, 0), |line| (line.is_dirty(), number_of(line.state())));
-        let lost = |effect: &Effect<Value, Op>| matches!(effect, Effect::Lost { .. });
+        let lost = |effect: &Effect<Value, Merged>| matches!(effect, Effect::Lost { .. });
         if owed && !line.is_some_and(KeyLine::owes) && !effects.iter().any(lost) {
             self.journal.clean(key);
         }
@@ -207,7 +208,7 @@ impl Lines {
         }
     }
 
-    fn settle(&mut self, key: &Key, effects: Vec<Effect<Value, Op>>, work: &mut Vec<Work>) {
+    fn settle(&mut self, key: &Key, effects: Vec<Effect<Value, Merged>>, work: &mut Vec<Work>) {
         for effect in effects {
             match effect {
                 Effect::Ask { request, right, session } => {

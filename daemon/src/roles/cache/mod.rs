@@ -5,7 +5,8 @@
 //! - `table`, `lines`: the cache lines of this node, and the requests that wait for them;
 //! - `home`: the directory of the keys that this node is the home of, and the sessions of other
 //!   nodes;
-//! - `remote_calls`, `store_calls`, `revocation`: requests to other nodes and to the backing store;
+//! - `to_homes`, `at_home`, `to_store`: batches of reads and changes, from an `outbox`; `merging`: those of one key;
+//! - `remote_calls`, `store_calls`, `revocation`: single requests to other nodes and to the backing store;
 //! - `members`: heartbeats and the view; `sessions`: leases of nodes with home nodes;
 //! - `requests`: what clients ask; `keys`: reads and changes, with retries; `loads`: get-or-load;
 //! - `room`: when keys are evicted; `evictions`: how their home does it;
@@ -15,6 +16,7 @@
 //! - `backing`: the backing store.
 
 mod active_view;
+mod at_home;
 mod backing;
 mod evictions;
 mod fences;
@@ -26,6 +28,8 @@ mod lines;
 mod loads;
 mod lost_writes;
 mod members;
+mod merging;
+mod outbox;
 mod peer_requests;
 mod peers;
 mod remote_calls;
@@ -37,6 +41,8 @@ mod session_end;
 mod sessions;
 mod store_calls;
 mod table;
+mod to_homes;
+mod to_store;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -138,6 +144,10 @@ impl CacheRole {
             home: Home::new(&me, seed.rotate_left(17)),
             backing,
             peers,
+            writing: merging::Writing::default(),
+            to_homes: outbox::Outbox::default(),
+            to_store: outbox::Outbox::default(),
+            rests: at_home::Rests::default(),
             notifier,
             stop,
             store_mismatch,

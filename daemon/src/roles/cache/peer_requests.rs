@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, HomeCall};
 use dsync_core::Code;
 use dsync_core::cache::view::View;
 use dsync_core::error::Fault;
@@ -47,25 +47,25 @@ impl Cache {
             CacheCall::PassOn(ask) => {
                 CacheAnswer::Memory(self.own_memory()?.pass_on(&ask, until).await?)
             }
+            CacheCall::MemoryBatch(requests) => {
+                CacheAnswer::MemoryBatch(self.own_memory()?.serve_batch(&requests, until).await?)
+            }
             CacheCall::Prepare(view) => CacheAnswer::View(self.prepared(view).await),
             CacheCall::Open { epoch, number } => {
                 self.open_here(node, (from.incarnation, number), epoch)
             }
             CacheCall::Renew { session, evicted } => self.renew_here(node, session, &evicted),
             CacheCall::Line { session, key, right } => {
-                self.line_here(node, session, &key, right).await
+                self.answer_one(node, session.epoch, HomeCall::Line(key, session, right)).await
             }
             CacheCall::Execute { epoch, key, op } => {
-                let view = View::clone(&shared.active.read().view);
-                if view.epoch < epoch {
-                    shared.notifier.look();
-                }
-                if view.epoch > epoch {
-                    CacheAnswer::View(view)
-                } else {
-                    self.execute_here(epoch, &key, op).await
-                }
+                self.answer_one(node, epoch, HomeCall::Execute(key, op.into())).await
             }
+            CacheCall::Batch { epoch, calls } => match self.begin_batch(node, epoch, calls) {
+                Ok(pending) => shared.rests.reply(pending).await,
+                Err(refusal) => *refusal,
+            },
+            CacheCall::Rest(number) => shared.rests.reply(shared.rests.take(number)?).await,
             CacheCall::Revoke { key, revocation } => self.give_back(&key, revocation).await,
             CacheCall::Reads(keys) => CacheAnswer::Reads(shared.table.reads(&keys)),
             CacheCall::Evict { epoch, keys } => self.evict_here(epoch, keys).await,

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dsync::peer::{CacheAnswer, CacheCall};
+use dsync::peer::CacheAnswer;
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, WritePayload as Put,
     Writer,
 };
-use dsync_core::cache::item::{Item, Right, Session};
-use dsync_core::cache::line_events::{Change, Grant, Revocation, WriteResult};
-use dsync_core::cache::op::{Key, Op, Outcome, Value};
+use dsync_core::cache::item::{Item, Session};
+use dsync_core::cache::line_events::{Change, Revocation, WriteResult};
+use dsync_core::cache::merge::{Merged, overwrites};
+use dsync_core::cache::op::{Key, Outcome, Value};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::active_view::ActiveView;
+use super::at_home::Rests;
 use super::backing::BackingStore;
 use super::evictions::Evictions;
 use super::fences::Fenced;
@@ -35,14 +37,18 @@ use super::invalidate::Invalidation;
 use super::journal::Journal;
 use super::loads::Watchers;
 use super::members::ViewNotifier;
+use super::merging::Writing;
+use super::outbox::Outbox;
 use super::peers::Peers;
 use super::room::Room;
-use super::store_calls::Answered;
+use super::store_calls::{Answered, Tried};
 use super::table::{Ctx, Table, Work};
+use super::to_homes::{Letter, VIEW_CHANGED};
+use super::to_store::Errand;
 use crate::task::spawn;
 
 /// Maximum time for one answer of the backing store, before the request is repeated.
-const ANSWER: Duration = Duration::from_secs(1);
+pub(super) const ANSWER: Duration = Duration::from_secs(1);
 /// How long a home node tries to read a key before the request fails.
 const READ: Duration = Duration::from_secs(2);
 /// Pauses between attempts: the first and the longest one.
@@ -65,6 +71,10 @@ pub(super) struct Shared {
     pub(super) home: Home,
     pub(super) backing: BackingStore,
     pub(super) peers: Peers,
+    pub(super) writing: Writing,
+    pub(super) to_homes: Outbox<Letter>,
+    pub(super) to_store: Outbox<(Key, Errand)>,
+    pub(super) rests: Rests,
     /// Notifies the membership task.
     pub(super) notifier: ViewNotifier,
     pub(super) stop: CancellationToken,
@@ -151,69 +161,21 @@ impl Cache {
     /// Executes what cache lines request.
     pub(super) fn perform(&self, work: Vec<Work>) {
         for work in work {
-            let cache = self.clone();
             match work {
                 Work::Ask { key, request, right, session } => {
-                    let asking = async move { cache.ask_home(key, request, right, session).await };
-                    spawn(asking);
+                    self.ask_home(key, request, right, session);
+                }
+                Work::Write { key, id, change: Change::Apply(change), session }
+                    if overwrites(&change.op.action) =>
+                {
+                    self.send_to_store(key, Errand::Overwrite { id, change, session });
                 }
                 Work::Write { key, id, change, session } => {
-                    let writing = async move { cache.write(key, id, change, session).await };
-                    spawn(writing);
+                    let (cache, tried) = (self.clone(), Tried::never());
+                    spawn(async move { cache.write((key, id, session), change, tried).await });
                 }
                 Work::Lost { key, version, certain } => self.lose(&key, version, certain),
             }
-        }
-    }
-
-    async fn ask_home(&self, key: Key, request: u64, right: Right, session: Session) {
-        let sent = self.now();
-        let answer = self.home_answers(&key, right, session).await;
-        let granted = match answer {
-            Ok(CacheAnswer::Granted { right, item, gid, ttl_ms, after }) => {
-                let until = ttl_ms.map(|ttl| sent + ttl);
-                Some(Grant { request, right, item, gid, session, until, after })
-            }
-            Ok(other) => {
-                self.apply_hints(&key, session, other);
-                None
-            }
-            Err(fault) => {
-                tracing::debug!(%key, %fault, "the home node did not grant access");
-                None
-            }
-        };
-        self.with(false, |ctx| {
-            let step = self.shared.table.step(&key, ctx, |line, env| match granted {
-                Some(grant) => line.granted(env, grant),
-                None => line.refused(env, request),
-            });
-            ((), step)
-        });
-    }
-
-    async fn home_answers(
-        &self,
-        key: &Key,
-        right: Right,
-        session: Session,
-    ) -> Result<CacheAnswer, Fault> {
-        let shared = &*self.shared;
-        let Some((home, _)) = self.home_of(key, Some(session.epoch)) else {
-            return Err(Fault::unavailable("the cache view has changed"));
-        };
-        if home == shared.me {
-            return Ok(self.line_here(&shared.me.node, session, key, right).await);
-        }
-        // A home node waits at most for one lease to expire, and for the requests before this one.
-        let patience = Duration::from_millis(3 * home.lease_ms) + ANSWER;
-        let call = CacheCall::Line { session, key: key.clone(), right };
-        let until = Instant::now() + patience;
-        tokio::select! {
-            answer = shared.peers.call(&home.address, home.incarnation, call, until) => answer,
-            // A node that was paused answers that it is no longer the home node.
-            () = self.epoch_over(session.epoch) => Err(Fault::unavailable(
-                "the cache view has changed")),
         }
     }
 
@@ -235,38 +197,6 @@ impl Cache {
         }
     }
 
-    /// Answers a request for a cache line.
-    pub(super) async fn line_here(
-        &self,
-        node: &Name,
-        session: Session,
-        key: &Key,
-        right: Right,
-    ) -> CacheAnswer {
-        let shared = &*self.shared;
-        if self.serves() != Some(session.epoch) {
-            return CacheAnswer::NotNow(format!("{} does not serve at the moment", shared.me.node));
-        }
-        let (answer, work) = shared.home.line(node, session, (key, right));
-        self.perform_at_home(work);
-        answer
-            .await
-            .unwrap_or_else(|_| CacheAnswer::NotNow("the cache view has changed".to_owned()))
-    }
-
-    /// Executes a change as the home node.
-    pub(super) async fn execute_here(&self, epoch: u64, key: &Key, op: Op) -> CacheAnswer {
-        let shared = &*self.shared;
-        if self.serves() != Some(epoch) {
-            return CacheAnswer::NotNow(format!("{} does not serve at the moment", shared.me.node));
-        }
-        count(&shared.counters.executed);
-        let (answer, work) = shared.home.execute(epoch, key, op);
-        self.perform_at_home(work);
-        // It may have been sent to the backing store.
-        answer.await.unwrap_or(CacheAnswer::Unknown)
-    }
-
     /// Handles the information in an answer that grants nothing.
     pub(super) fn apply_hints(&self, key: &Key, session: Session, answer: CacheAnswer) {
         if let CacheAnswer::View(view) = answer {
@@ -279,12 +209,10 @@ impl Cache {
         }
     }
 
-    /// The home node of a key in this epoch, or in the current one, and the epoch.
-    pub(super) fn home_of(&self, key: &Key, epoch: Option<u64>) -> Option<(Member, u64)> {
+    /// The home node of a key, and the epoch.
+    pub(super) fn home_of(&self, key: &Key) -> Option<(Member, u64)> {
         let active = self.shared.active.read();
-        let now = active.view.epoch;
-        let member = active.home(key).map(|(_, member)| member.clone())?;
-        epoch.is_none_or(|epoch| epoch == now).then_some((member, now))
+        active.home(key).map(|(_, member)| (member.clone(), active.view.epoch))
     }
 
     /// The epoch in which this node serves as a home node now.
@@ -295,12 +223,17 @@ impl Cache {
     }
 
     /// Writes the change of a cache line until the backing store has answered.
-    async fn write(&self, key: Key, id: u64, change: Change<Value, Op>, session: Session) {
+    pub(super) async fn write(
+        &self,
+        (key, id, session): (Key, u64, Session),
+        change: Change<Value, Merged>,
+        tried: Tried,
+    ) {
         let shared = &*self.shared;
         let by = Writer::Holder(shared.me.node.clone(), session);
         let flush = matches!(change, Change::Put(_));
         let (write_id, write) = match change {
-            Change::Apply(op) => (op.request, Put::Apply(op)),
+            Change::Apply(change) => (change.op.request, change.into()),
             Change::Put(Item { version, value }) => {
                 let value = value.unwrap_or_default();
                 // The numbers of other nodes' requests and writes must not match: two nodes may
@@ -312,7 +245,7 @@ impl Cache {
         };
         let command = Command::Write { key: key.clone(), by, id: write_id, write };
         let wanted = || shared.table.awaits_write(&key, id);
-        let (sent, written, repeated) = self.command(command, wanted).await;
+        let (sent, written, repeated) = self.command_after(tried, command, wanted).await;
         if repeated {
             Box::pin(self.save_dirty_keys(flush)).await;
             // An earlier copy may still be in transit, and would take effect after later changes.
@@ -345,8 +278,13 @@ impl Cache {
             Answered::Done(_) | Answered::NotDone(_) => WriteResult::Fenced,
             Answered::Unknown => WriteResult::Unknown,
         };
+        self.written(&key, id, written);
+    }
+
+    /// Tells a cache line the result of its write.
+    pub(super) fn written(&self, key: &Key, id: u64, written: WriteResult<Value, Outcome>) {
         self.with(false, |ctx| {
-            let step = shared.table.step(&key, ctx, |line, env| line.written(env, id, written));
+            let step = self.shared.table.step(key, ctx, |line, env| line.written(env, id, written));
             ((), step)
         });
     }
@@ -370,8 +308,8 @@ impl Cache {
         }
     }
 
-    pub(super) async fn read_for_home(&self, epoch: u64, key: Key) -> Vec<HomeWork> {
-        let until = Instant::now() + READ;
+    pub(super) async fn read_for_home(&self, epoch: u64, key: Key, tried: Tried) -> Vec<HomeWork> {
+        let until = tried.begun + READ;
         let found = self.read_memory(&key, until).await.ok();
         self.shared.home.read(epoch, &key, found)
     }
@@ -402,42 +340,35 @@ impl Cache {
 
     pub(super) async fn execute(
         &self,
-        epoch: u64,
-        key: Key,
-        request: u64,
-        op: Op,
+        (epoch, key, request): (u64, Key, u64),
+        change: Merged,
+        mut tried: Tried,
     ) -> Vec<HomeWork> {
         let shared = &*self.shared;
         let node = shared.home.executor();
         let executed = loop {
             let session = shared.home.executing(epoch);
-            let (by, id) = (Writer::Holder(node.clone(), session), op.request);
-            let write = Put::Apply(op.clone());
-            let command = Command::Write { key: key.clone(), by, id, write };
-            let (_, done, repeated) = self.command(command, || self.is_home_in(epoch)).await;
+            let (by, id) = (Writer::Holder(node.clone(), session), change.op.request);
+            let command = Command::Write { key: key.clone(), by, id, write: change.clone().into() };
+            let is_home = || self.is_home_in(epoch);
+            let (_, done, repeated) = self.command_after(tried, command, is_home).await;
             if repeated {
                 // An earlier copy may still be in transit. It is fenced off before the key is used
-                // again.
+                // again, also if it was sent in an earlier session.
                 shared.home.execute_anew(session);
                 self.fence_off(partition_of(&key), &node, session, 0).await;
             }
             break match done {
-                Answered::Done(CommandResult::Written { item, outcome: Some(outcome), .. }) => {
-                    Executed::Done(outcome, item.version)
-                }
-                Answered::Done(CommandResult::Full { used, limit }) => {
-                    Executed::Done(Outcome::Full { used, limit }, 0)
-                }
-                Answered::Done(CommandResult::NoRoom(bytes)) => {
-                    Executed::Done(Outcome::NoRoom(bytes), 0)
-                }
                 // It was fenced off because of another key in the partition: nothing was done.
                 Answered::Done(CommandResult::Fenced)
                     if shared.home.executing(epoch) != session =>
                 {
+                    tried = Tried::never();
                     continue;
                 }
-                Answered::Done(_) => Executed::Not("the cache view has changed".to_owned()),
+                Answered::Done(done) => {
+                    Executed::of(&done).unwrap_or_else(|| Executed::Not(VIEW_CHANGED.to_owned()))
+                }
                 Answered::NotDone(why) => Executed::Not(why.message),
                 Answered::Unknown => Executed::Unknown,
             };

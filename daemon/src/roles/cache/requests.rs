@@ -138,6 +138,18 @@ impl CacheRole {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<CacheReply, Fault> {
+        if let [only] = keys {
+            return Ok(CacheReply::Read(vec![self.cache.get(only, max_stale_ms, until).await?]));
+        }
+        Box::pin(self.read_many(keys, max_stale_ms, until)).await
+    }
+
+    async fn read_many(
+        &self,
+        keys: &[Key],
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<CacheReply, Fault> {
         let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
         // Values beyond the reply's size limit are fetched for nothing: start with few, and add
         // more while they fit.
@@ -196,6 +208,16 @@ impl CacheRole {
     ) -> Vec<Result<Changed, Fault>> {
         // Nodes of the first format do not derive ids, and may get a repetition with this one.
         let named = self.cache.shared.backing.format() > Format::FIRST;
+        let op = |request, action| {
+            if named { Op::named(request, action) } else { Op { request, action } }
+        };
+        // Most requests have one key, and need no scheduler.
+        let changes = match <[_; 1]>::try_from(changes) {
+            Ok([(key, action)]) => {
+                return vec![self.cache.change(&key, op(request, action), until).await];
+            }
+            Err(several) => several,
+        };
         let mut of_keys: BTreeMap<Key, Vec<(u128, Action)>> = BTreeMap::new();
         for ((key, action), place) in changes.into_iter().zip(0..) {
             of_keys.entry(key).or_default().push((place, action));
@@ -203,8 +225,7 @@ impl CacheRole {
         let made = of_keys.into_iter().map(|(key, changes)| async move {
             let mut made = Vec::with_capacity(changes.len());
             for (place, action) in changes {
-                let request = request.wrapping_add(place);
-                let op = if named { Op::named(request, action) } else { Op { request, action } };
+                let op = op(request.wrapping_add(place), action);
                 made.push((place, self.cache.change(&key, op, until).await));
             }
             made

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::evictions::Revoked;
 use super::home::{HomeWork, Task, WorkKind};
 use super::remote_calls::{Cache, PAUSE, PAUSE_MAX};
+use super::to_store::Errand;
 use crate::task::spawn;
 
 impl Cache {
@@ -18,26 +19,28 @@ impl Cache {
     pub(super) fn perform_at_home(&self, work: Vec<HomeWork>) {
         let mut revoked = Vec::new();
         for HomeWork { epoch, key, what } in work {
-            if let WorkKind::Execute { request, task: Task::Evict(version) } = what {
-                revoked.push(Revoked { epoch, key, request, version });
-                continue;
+            match what {
+                WorkKind::Read => self.send_to_store(key, Errand::Read { epoch }),
+                WorkKind::Execute { request, task: Task::Change(change) } => {
+                    self.send_to_store(key, Errand::Execute { epoch, request, change });
+                }
+                WorkKind::Execute { request, task: Task::Evict(version) } => {
+                    revoked.push(Revoked { epoch, key, request, version });
+                }
+                WorkKind::Revoke { from, revocation } => {
+                    let cache = self.clone();
+                    spawn(async move {
+                        let more = cache.send_revocation(epoch, key, from, revocation).await;
+                        cache.perform_at_home(more);
+                    });
+                }
+                WorkKind::Fence { node, session } => {
+                    let cache = self.clone();
+                    spawn(
+                        async move { cache.perform_at_home(cache.fence(key, node, session).await) },
+                    );
+                }
             }
-            let cache = self.clone();
-            let doing = async move {
-                let more = match what {
-                    WorkKind::Revoke { from, revocation } => {
-                        cache.send_revocation(epoch, key, from, revocation).await
-                    }
-                    WorkKind::Fence { node, session } => cache.fence(key, node, session).await,
-                    WorkKind::Read => cache.read_for_home(epoch, key).await,
-                    WorkKind::Execute { request, task: Task::Change(op) } => {
-                        cache.execute(epoch, key, request, op).await
-                    }
-                    WorkKind::Execute { task: Task::Evict(_), .. } => Vec::new(),
-                };
-                cache.perform_at_home(more);
-            };
-            spawn(doing);
         }
         if !revoked.is_empty() {
             self.remove_revoked(revoked);

@@ -184,7 +184,7 @@ impl Cache {
     async fn evict(&self, victims: Vec<Candidate>) {
         let mut of_homes: BTreeMap<(Member, u64), Vec<(Key, u64)>> = BTreeMap::new();
         for Candidate { key, version, .. } in victims {
-            if let Some(home) = self.home_of(&key, None) {
+            if let Some(home) = self.home_of(&key) {
                 of_homes.entry(home).or_default().push((key, version));
             }
         }

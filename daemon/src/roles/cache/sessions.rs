@@ -78,7 +78,7 @@ impl Cache {
     /// Why there is none, as text.
     pub(super) async fn open_session(&self, key: &Key) -> Result<(), String> {
         let shared = &*self.shared;
-        let Some((home, epoch)) = self.home_of(key, None) else {
+        let Some((home, epoch)) = self.home_of(key) else {
             return Err("this node does not know the other cache nodes yet".to_owned());
         };
         let gate = Arc::clone(shared.opening.lock().entry(home.node.clone()).or_default());

@@ -27,6 +27,21 @@ pub(super) enum Answered {
     Unknown,
 }
 
+/// What came before an attempt.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tried {
+    /// When the first one began.
+    pub(super) begun: Instant,
+    /// An earlier copy may have been executed, or may still be.
+    pub(super) is_uncertain: bool,
+}
+
+impl Tried {
+    pub(super) fn never() -> Self {
+        Self { begun: Instant::now(), is_uncertain: false }
+    }
+}
+
 impl Cache {
     /// Asks the backing store once.
     pub(super) async fn look(&self, query: Query, until: Instant) -> Result<QueryResult, Fault> {
@@ -41,10 +56,20 @@ impl Cache {
         command: Command,
         wanted: impl Fn() -> bool,
     ) -> (u64, Answered, bool) {
+        self.command_after(Tried::never(), command, wanted).await
+    }
+
+    /// The same for a command that may have been part of a batch.
+    pub(super) async fn command_after(
+        &self,
+        Tried { begun, is_uncertain }: Tried,
+        command: Command,
+        wanted: impl Fn() -> bool,
+    ) -> (u64, Answered, bool) {
         let req = StoreRequest::Do(command);
         let leaves_doubt =
             |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
-        let (begun, mut pause, mut attempts) = (Instant::now(), PAUSE, Attempts::default());
+        let (mut pause, mut attempts) = (PAUSE, Attempts { is_uncertain, ..Attempts::default() });
         loop {
             let sent = self.now();
             let until = Instant::now() + Duration::from_millis(attempts.patience_ms);

@@ -7,7 +7,8 @@ use dsync_core::cache::line::{Env, Line};
 use dsync_core::cache::line_events::{
     Change, Effect, LineState, Revocation, WaitError, Waiter, WritePolicy,
 };
-use dsync_core::cache::op::{Key, Op, Outcome, Value};
+use dsync_core::cache::merge::Merged;
+use dsync_core::cache::op::{Key, Outcome, Value};
 use dsync_core::cache::store::{Config, Counters, Limits, hash_of};
 use dsync_core::config::CacheConfig;
 use parking_lot::Mutex;
@@ -18,7 +19,7 @@ use super::journal::Journal;
 use super::lines::{Lines, States, Transitions};
 
 /// The cache line of a key at this node.
-pub(super) type KeyLine = Line<Value, Op>;
+pub(super) type KeyLine = Line<Value, Merged>;
 
 /// Size of a shard, which has room for several of the largest values.
 const SHARD_BYTES: u64 = 16 * 1024 * 1024;
@@ -42,7 +43,7 @@ pub(super) enum Work {
     /// Request a cache line from the home node.
     Ask { key: Key, request: u64, right: Right, session: Session },
     /// Write to the backing store.
-    Write { key: Key, id: u64, change: Change<Value, Op>, session: Session },
+    Write { key: Key, id: u64, change: Change<Value, Merged>, session: Session },
     /// Report a lost change.
     Lost { key: Key, version: u64, certain: bool },
 }
@@ -216,7 +217,7 @@ impl Table {
     }
 
     /// Changes a key here, as soon as the node has write access.
-    pub(super) fn change(&self, key: &Key, op: Op, ctx: Ctx<'_>) -> (Waiting, Vec<Work>) {
+    pub(super) fn change(&self, key: &Key, op: Merged, ctx: Ctx<'_>) -> (Waiting, Vec<Work>) {
         let mut shard = self.shard(key).lock();
         self.wait(&mut shard, key, ctx, |line, env, waiter| line.change(env, waiter, op))
     }
@@ -226,7 +227,7 @@ impl Table {
         shard: &mut Lines,
         key: &Key,
         ctx: Ctx<'_>,
-        step: impl FnOnce(&mut KeyLine, &mut Env<'_>, Waiter) -> Vec<Effect<Value, Op>>,
+        step: impl FnOnce(&mut KeyLine, &mut Env<'_>, Waiter) -> Vec<Effect<Value, Merged>>,
     ) -> (Waiting, Vec<Work>) {
         shard.ids += 1;
         let waiter = shard.ids;
@@ -257,7 +258,7 @@ impl Table {
         &self,
         key: &Key,
         ctx: Ctx<'_>,
-        step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<Value, Op>>,
+        step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<Value, Merged>>,
     ) -> Vec<Work> {
         self.shard(key).lock().step(key, ctx, step)
     }

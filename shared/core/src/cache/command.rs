@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::eviction::{Candidate, Policy, Run, Usage};
 use super::item::{Item, Session};
+use super::merge::Merged;
 use super::op::{Key, Op, Outcome, Tag, Value};
 use super::view::{HeartbeatReply, Member, View};
+use crate::Effect;
 use crate::lanes::{OrderKey, Priority};
 use crate::name::Name;
 
@@ -36,6 +38,15 @@ pub enum WritePayload {
         /// Its version.
         version: u64,
     },
+    /// Like `Apply`, for several changes. Since format 4.
+    Merged(Merged),
+}
+
+/// Uses the variant of the first format if it can.
+impl From<Merged> for WritePayload {
+    fn from(change: Merged) -> Self {
+        if change.earlier == 0 { Self::Apply(change.op) } else { Self::Merged(change) }
+    }
 }
 
 /// Commands that change the backing store. Append only: the variant's number is stored on disk.
@@ -119,11 +130,11 @@ impl Command {
     /// Its place among commands that wait.
     pub fn place(&self) -> (Priority, OrderKey) {
         let (priority, key) = match self {
-            Self::Write { key, write: WritePayload::Apply(op), .. } => (op.action.priority(), key),
-            Self::RenewLoad { key, .. } => (Priority::Renewal, key),
-            Self::Write { key, .. } | Self::Claim { key, .. } | Self::ClearFence(key) => {
-                (Priority::Work, key)
+            Self::Write { key, write, .. } => {
+                (write.op().map_or(Priority::Work, |op| op.action.priority()), key)
             }
+            Self::RenewLoad { key, .. } => (Priority::Renewal, key),
+            Self::Claim { key, .. } | Self::ClearFence(key) => (Priority::Work, key),
             Self::Fence { .. }
             | Self::Replace { .. }
             | Self::TakeOver { .. }
@@ -172,13 +183,17 @@ pub enum CommandResult {
 }
 
 impl Command {
+    /// The change, if it is a write that the store evaluates.
+    pub const fn op(&self) -> Option<&Op> {
+        if let Self::Write { write, .. } = self { write.op() } else { None }
+    }
+
     /// Whether this result is no proof that an earlier copy of the command, which was not answered, had no effect. That
     /// one may have been executed, and forgotten when its key expired; or it may arrive when there is room for it.
     pub const fn leaves_doubt(&self, result: &CommandResult) -> bool {
-        let is_change = matches!(self, Self::Write { write: WritePayload::Apply(_), .. });
         match result {
             CommandResult::Fenced => true,
-            CommandResult::Full { .. } | CommandResult::NoRoom(_) => is_change,
+            CommandResult::Full { .. } | CommandResult::NoRoom(_) => self.op().is_some(),
             CommandResult::Written { outcome: Some(outcome), .. } => {
                 !matches!(outcome, Outcome::Set | Outcome::Deleted(_) | Outcome::Number(_))
             }
@@ -337,7 +352,22 @@ pub enum StoreReply {
     Seen(HeartbeatReply),
 }
 
+/// The reply to one request of a batch; or whether it had an effect, if it must be repeated by itself.
+pub type BatchReply = Result<StoreReply, Effect>;
+
 impl WritePayload {
+    const fn op(&self) -> Option<&Op> {
+        match self {
+            Self::Apply(op) | Self::Merged(Merged { op, .. }) => Some(op),
+            Self::Put { .. } => None,
+        }
+    }
+
+    /// How many versions it passes over if it changes the key.
+    pub(super) fn skip(&self) -> u64 {
+        if let Self::Merged(merged) = self { merged.earlier.into() } else { 0 }
+    }
+
     /// The value.
     pub fn bytes(&self) -> &[u8] {
         self.value().map(|value| value.bytes.as_slice()).unwrap_or_default()
@@ -346,7 +376,7 @@ impl WritePayload {
     /// The value.
     fn value(&self) -> Option<&Value> {
         match self {
-            Self::Apply(op) => op.action.value(),
+            Self::Apply(op) | Self::Merged(Merged { op, .. }) => op.action.value(),
             Self::Put { value, .. } => Some(value),
         }
     }

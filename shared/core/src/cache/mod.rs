@@ -12,7 +12,7 @@
 //! - [`store`]: the local store of a node, with its eviction policy.
 //! - [`backing`]: fences, versions and repeated writes; [`command`]: commands and queries of the
 //!   backing store.
-//! - [`edit`]: changes of a value; [`marks`]: fences and loads; [`eviction`]: which keys leave a full
+//! - [`edit`]: changes of a value; [`merge`]: several in one write; [`marks`]: fences and loads; [`eviction`]: which keys leave a full
 //!   backing store; [`cost`]: the memory that they take.
 //! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis; [`pacing`]: how fast commands
 //!   go to a slow one.
@@ -33,6 +33,7 @@ pub mod losses;
 pub mod machine;
 pub mod marks;
 pub mod membership;
+pub mod merge;
 pub mod op;
 pub mod pacing;
 mod records;

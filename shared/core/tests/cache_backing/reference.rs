@@ -121,6 +121,7 @@ impl Reference {
         let (item, ttl) = self.item(now, key);
         let (value, version, until, outcome) = match write {
             WritePayload::Put { value, version } => (Some(value.clone()), *version, None, None),
+            WritePayload::Merged(_) => panic!("it is compared with single writes instead"),
             WritePayload::Apply(op) => {
                 let (changed, outcome) = op.apply(&item);
                 let kept = ttl.map(|ms| now + ms);

@@ -1,8 +1,9 @@
 //! Requests between cache nodes. Append only.
 
-use dsync_core::cache::command::{StoreReply, StoreRequest};
+use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
 use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line_events::Revocation;
+use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::view::View;
 use dsync_core::name::Name;
@@ -85,6 +86,63 @@ pub enum CacheCall {
         /// The keys, each only if it still has this version.
         keys: Vec<(Key, u64)>,
     },
+    /// To a home node: several requests. It answers as soon as it has some answers. Since format 4, like all that follow.
+    Batch {
+        /// Epoch of the sender's view.
+        epoch: u64,
+        /// The requests.
+        calls: Vec<HomeCall>,
+    },
+    /// To a home node: asks for more answers to a batch.
+    Rest(u64),
+    /// To the leader: several writes, or reads of keys. The replies to writes have no values.
+    MemoryBatch(Vec<StoreRequest>),
+}
+
+/// One request of a batch for a home node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HomeCall {
+    /// As [`CacheCall::Line`].
+    Line(Key, Session, Right),
+    /// As [`CacheCall::Execute`].
+    Execute(Key, Merged),
+}
+
+/// The answer to it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HomeAnswer {
+    /// Not possible at the moment; nothing was done.
+    NotNow(String),
+    /// Reply to `Line`.
+    Granted {
+        /// The granted access.
+        right: Right,
+        /// The value and version of the key.
+        item: Item<Value>,
+        /// Number of the grant.
+        gid: GrantId,
+        /// Time until the key expires.
+        ttl_ms: Option<u64>,
+        /// The versions that the node writes must be larger than this one.
+        after: u64,
+    },
+    /// Reply to `Execute`: the outcome, and the version of the key after the change.
+    Executed(Outcome, u64),
+    /// Reply to `Execute`: the change may have been executed.
+    Unknown,
+}
+
+impl From<HomeAnswer> for CacheAnswer {
+    fn from(answer: HomeAnswer) -> Self {
+        match answer {
+            HomeAnswer::NotNow(why) => Self::NotNow(why),
+            HomeAnswer::Granted { right, item, gid, ttl_ms, after } => {
+                Self::Granted { right, item, gid, ttl_ms, after }
+            }
+            HomeAnswer::Executed(outcome, version) => Self::Executed { outcome, version },
+            HomeAnswer::Unknown => Self::Unknown,
+        }
+    }
 }
 
 /// The reply of a cache node.
@@ -140,4 +198,13 @@ pub enum CacheAnswer {
     Reads(Vec<u8>),
     /// Reply to `Evict`: most of the keys are dealt with.
     Evicted,
+    /// Reply to `Batch` and `Rest`.
+    Answers {
+        /// Each with the place of its request in the batch.
+        answers: Vec<(u32, HomeAnswer)>,
+        /// The number for `Rest`, if some are missing.
+        rest: Option<u64>,
+    },
+    /// Reply to `MemoryBatch`, for each request.
+    MemoryBatch(Vec<BatchReply>),
 }

@@ -23,7 +23,7 @@ use crate::task::spawn;
 const WORTH_A_CALL: usize = 32;
 
 /// The reply to a write and the run of the server that gave it; `None`: it was not executed, and must be sent by itself.
-type Told = Option<Result<(Reply, String), Fault>>;
+pub(super) type Told = Option<Result<(Reply, String), Fault>>;
 
 #[derive(Debug)]
 struct Write {
@@ -56,17 +56,14 @@ impl Waiting {
 pub(super) struct Writes(Arc<Mutex<Waiting>>);
 
 impl Writes {
-    /// Sends a write with others.
-    ///
-    /// # Cancel safety
-    /// A write that has not been sent yet never is.
-    pub(super) async fn send(
+    /// Sends a write with others. If the future is dropped before that, it is never sent.
+    pub(super) fn send(
         &self,
         backing: &RedisBacking,
         run: &str,
         (priority, key): (Priority, OrderKey),
         call: Call,
-    ) -> Told {
+    ) -> impl Future<Output = Told> + use<> {
         let (told, answer) = oneshot::channel();
         {
             let mut waiting = self.0.lock();
@@ -78,7 +75,7 @@ impl Writes {
                 spawn(self.clone().send_all(backing.clone()));
             }
         }
-        answer.await.unwrap_or_else(|_| Some(Err(Fault::unknown("the node stops"))))
+        async { answer.await.unwrap_or_else(|_| Some(Err(Fault::unknown("the node stops")))) }
     }
 
     async fn send_all(self, backing: RedisBacking) {

@@ -9,10 +9,11 @@
 mod gather;
 mod heartbeats;
 mod raft;
+mod raft_batch;
 mod redis;
 mod state;
 
-use dsync_core::cache::command::{StoreReply, StoreRequest};
+use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
 use dsync_core::config::Store as StoreKind;
 use dsync_core::doctor::Problem;
 use dsync_core::error::{Cause, Fault};
@@ -49,6 +50,17 @@ impl BackingStore {
         match self {
             Self::Raft(backing) => Box::pin(backing.ask(request, until)).await,
             Self::Redis(backing) => Box::pin(backing.ask(request, until)).await,
+        }
+    }
+
+    /// Sends several writes, or several `Get`s, once. A reply to a write may lack the value.
+    ///
+    /// # Cancel safety
+    /// Like [`ask`](Self::ask).
+    pub async fn ask_together(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
+        match self {
+            Self::Raft(backing) => Box::pin(backing.ask_together(requests, until)).await,
+            Self::Redis(backing) => Box::pin(backing.ask_together(requests, until)).await,
         }
     }
 

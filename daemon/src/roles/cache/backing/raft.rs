@@ -8,7 +8,6 @@ use dsync::api::NodeAnswer;
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
-    WritePayload,
 };
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::snapshot::RAFT_RUN;
@@ -30,9 +29,9 @@ use crate::telemetry::Metrics;
 /// The backing store that the nodes replicate. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct RaftBacking {
-    to_leader: LeaderClient<BackingState>,
-    proposer: Proposer<BackingState>,
-    peers: Peers,
+    pub(super) to_leader: LeaderClient<BackingState>,
+    pub(super) proposer: Proposer<BackingState>,
+    pub(super) peers: Peers,
     beats: Arc<Mutex<Heartbeats>>,
     limit: KeyLimit,
 }
@@ -82,7 +81,7 @@ impl RaftBacking {
     }
 
     /// Whether this address belongs to a node that forwards requests, and not to the leader.
-    fn passes_on(&self, address: &str) -> bool {
+    pub(super) fn passes_on(&self, address: &str) -> bool {
         let leader = self.engine().leader();
         let around = leader.and_then(|(id, _)| self.engine().transport().relay_route_address(id));
         around.as_deref() == Some(address) && self.engine().format() > Format::FIRST
@@ -113,15 +112,23 @@ impl RaftBacking {
         }
     }
 
+    /// The result of a command that [`adds`], while the disks or the memory are full.
+    pub(super) fn refusal(&self) -> Option<CommandResult> {
+        self.engine().check_room().err()?;
+        // For the caller the result is the same: there is no room for another value.
+        let used = self.engine().peek(|state| state.machine.used());
+        Some(CommandResult::Full { used, limit: used })
+    }
+
     async fn execute_command(
         &self,
         command: &Command,
         until: Instant,
     ) -> Result<StoreReply, Fault> {
-        if adds(command) && self.engine().check_room().is_err() {
-            // For the caller the result is the same: there is no room for another value.
-            let used = self.engine().peek(|state| state.machine.used());
-            return Ok(StoreReply::Done(CommandResult::Full { used, limit: used }));
+        if adds(command)
+            && let Some(full) = self.refusal()
+        {
+            return Ok(StoreReply::Done(full));
         }
         let proposed = self.proposer.submit(command.clone());
         match tokio::time::timeout_at(until, proposed).await {
@@ -154,7 +161,6 @@ impl RaftBacking {
         }
     }
 
-    /// What is found, and whether by the log alone there would be a value; or what to ask next.
     async fn look_now(
         &self,
         query: &Query,
@@ -162,12 +168,7 @@ impl RaftBacking {
     ) -> Result<Result<(QueryResult, bool), Query>, Fault> {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
-        let look = |state: &BackingState| {
-            let found = state.machine.look_at_some(now, query)?;
-            let over = is_absent(&found) && !is_absent(&state.machine.look(0, query));
-            Ok((found, over))
-        };
-        self.engine().read(within, look).await.map_err(read_fault)
+        self.engine().read(within, |state| look_at(state, now, query)).await.map_err(read_fault)
     }
 
     async fn live(
@@ -190,11 +191,22 @@ impl RaftBacking {
 }
 
 /// Whether the command sets a value. Other commands are not refused when the store is full.
-fn adds(command: &Command) -> bool {
-    let Command::Write { write: WritePayload::Apply(op), .. } = command else {
+pub(super) fn adds(command: &Command) -> bool {
+    let Some(op) = command.op() else {
         return matches!(command, Command::Claim { .. });
     };
     !matches!(op.action.edit().kind, EditKind::Delete | EditKind::Touch)
+}
+
+/// What is found, and whether by the log alone there would be a value; or what to ask next.
+pub(super) fn look_at(
+    state: &BackingState,
+    now: u64,
+    query: &Query,
+) -> Result<(QueryResult, bool), Query> {
+    let found = state.machine.look_at_some(now, query)?;
+    let over = is_absent(&found) && !is_absent(&state.machine.look(0, query));
+    Ok((found, over))
 }
 
 fn is_absent(found: &QueryResult) -> bool {
@@ -233,24 +245,10 @@ impl LeaderCall for StoreCall<'_> {
         let ask = self.ask.clone();
         let passes_on = !self.handed_on && self.backing.passes_on(address);
         let call = if passes_on { CacheCall::PassOn(ask) } else { CacheCall::Memory(ask) };
-        match self.backing.peers.call(address, 0, call, until).await? {
-            CacheAnswer::Memory(reply) => Ok(self.backing.to_leader.forwarder().answer(Ok(reply))),
-            CacheAnswer::View(_)
-            | CacheAnswer::Opened(..)
-            | CacheAnswer::Wait(_)
-            | CacheAnswer::Renewed
-            | CacheAnswer::Over
-            | CacheAnswer::NotNow(_)
-            | CacheAnswer::Granted { .. }
-            | CacheAnswer::Executed { .. }
-            | CacheAnswer::Full(..)
-            | CacheAnswer::Unknown
-            | CacheAnswer::Acknowledged { .. }
-            | CacheAnswer::Reads(_)
-            | CacheAnswer::Evicted
-            | CacheAnswer::Directory(..) => {
-                Err(Fault::unknown(format!("{address} sent an unexpected reply")))
-            }
-        }
+        let CacheAnswer::Memory(reply) = self.backing.peers.call(address, 0, call, until).await?
+        else {
+            return Err(Fault::unknown(format!("{address} sent an unexpected reply")));
+        };
+        Ok(self.backing.to_leader.forwarder().answer(Ok(reply)))
     }
 }

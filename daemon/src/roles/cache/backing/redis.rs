@@ -11,11 +11,13 @@
 use std::sync::Arc;
 
 use dsync_core::cache::command::{
-    Command, CommandResult, QueryResult, StoreReply, StoreRequest, WritePayload, Writer,
+    BatchReply, Command, CommandResult, QueryResult, StoreReply, StoreRequest, Writer,
 };
 use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::eviction::Policy;
-use dsync_core::cache::redis::{COMMANDS, READS, ROLLBACK, decode, encode, go_on};
+use dsync_core::cache::redis::{
+    COMMANDS, Gathered, READS, ROLLBACK, decode, encode, gathered_replies, go_on,
+};
 use dsync_core::cache::view::View;
 use dsync_core::error::{Cause, Fault};
 use dsync_core::format::Format;
@@ -26,7 +28,7 @@ use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::gather::Writes;
+use super::gather::{Told, Writes};
 use crate::store::redis::{RedisLink, Script};
 
 /// The backing store in Redis. Cheap to clone.
@@ -163,6 +165,49 @@ impl RedisBacking {
         result.map(|(result, _)| result)
     }
 
+    /// See [`BackingStore::ask_together`](super::BackingStore::ask_together).
+    pub(super) async fn ask_together(
+        &self,
+        requests: &[StoreRequest],
+        until: Instant,
+    ) -> Vec<BatchReply> {
+        let Ok(run) = self.wanted(true) else { return vec![Err(Effect::None); requests.len()] };
+        let mut told = Vec::with_capacity(requests.len());
+        drop(tokio::time::timeout_at(until, self.send_all(&run, requests, &mut told)).await);
+        let told = told.into_iter().chain(std::iter::repeat_with(|| Some(Err(self.late()))));
+        let reply = |(request, told): (_, Told)| {
+            let result = told.ok_or(Effect::None)?.and_then(|told| self.decoded(request, told));
+            self.note(request, &result);
+            result.map(|(reply, _)| reply).map_err(|fault| fault.effect)
+        };
+        requests.iter().zip(told).map(reply).collect()
+    }
+
+    /// Adds the reply to each request to `told`, as it comes.
+    async fn send_all(&self, run: &str, requests: &[StoreRequest], told: &mut Vec<Told>) {
+        let (mut writes, mut reads) = (Vec::new(), Gathered::default());
+        for request in requests {
+            let call = encode(self.fenced(request).as_ref().unwrap_or(request), self.limit);
+            if let StoreRequest::Do(write) = request {
+                writes.push(self.writes.send(self, run, write.place(), call));
+            } else {
+                reads.push(call);
+            }
+        }
+        if writes.is_empty() {
+            match self.link.run_at(Some(run), &self.reads, &reads.into_call()).await {
+                Ok((reply, run)) => {
+                    let replies = gathered_replies(reply, requests.len()).into_iter();
+                    told.extend(replies.map(|reply| Some(Ok((reply?, run.clone())))));
+                }
+                Err(fault) => told.resize(requests.len(), Some(Err(fault))),
+            }
+        }
+        for write in writes {
+            told.push(write.await);
+        }
+    }
+
     /// Gives a policy to a store without a view: the one that it has lost, or that of a new cluster.
     async fn begin(&self, until: Instant) -> Result<(), Fault> {
         let is_new = self.link.auto_upgrades() || self.link.format() >= WITH_EDITS;
@@ -192,11 +237,10 @@ impl RedisBacking {
     /// still sent, because the store may recognise its id. A dirty line has its version already,
     /// and is written.
     fn fenced(&self, request: &StoreRequest) -> Option<StoreRequest> {
-        let StoreRequest::Do(Command::Write { key, by, id, write: write @ WritePayload::Apply(_) }) =
-            request
-        else {
+        let StoreRequest::Do(command @ Command::Write { key, by, id, write }) = request else {
             return None;
         };
+        command.op()?;
         let epoch = match by {
             Writer::Holder(_, session) => session.epoch,
             Writer::Home(epoch) => *epoch,
@@ -232,12 +276,20 @@ impl RedisBacking {
         request: &StoreRequest,
         until: Instant,
     ) -> Result<(StoreReply, String), Fault> {
-        let late = || {
-            let fault = self.link.silent(Fault::unknown, "did not answer in time");
-            Fault { code: Code::Unavailable, ..fault }
-        };
         let asked = tokio::time::timeout_at(until, self.send(wanted, request));
-        let (reply, run) = asked.await.map_err(|_| late())??;
+        self.decoded(request, asked.await.map_err(|_| self.late())??)
+    }
+
+    fn late(&self) -> Fault {
+        let fault = self.link.silent(Fault::unknown, "did not answer in time");
+        Fault { code: Code::Unavailable, ..fault }
+    }
+
+    fn decoded(
+        &self,
+        request: &StoreRequest,
+        (reply, run): (Reply, String),
+    ) -> Result<(StoreReply, String), Fault> {
         let result = decode(request, &run, reply).map_err(|why| {
             let text = format!("{}: {why}", self.link.name());
             Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }

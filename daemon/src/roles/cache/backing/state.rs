@@ -2,7 +2,7 @@
 
 use std::io;
 
-use dsync_core::cache::command::{Command, CommandResult, WritePayload};
+use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::format::Format;
@@ -144,7 +144,7 @@ impl Batched for BackingState {
     }
 
     fn is_new_work(command: &Command) -> bool {
-        matches!(command, Command::Write { write: WritePayload::Apply(_), .. })
+        command.op().is_some()
     }
 
     fn entry(commands: Vec<Command>, limit: &KeyLimit, _: Format) -> Batch {

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
-use dsync_core::cache::op::{Action, Outcome};
+use dsync_core::cache::op::{Action, Op, Outcome};
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
     home.begin(1);
     let op = || Op { request: 5, action: Action::Increment { by: 1 } };
     let execute = || {
-        let (answer, work) = home.execute(1, &key, op());
+        let (answer, work) = home.execute(1, &key, op().into());
         let request = work.iter().find_map(|work| match work.what {
             WorkKind::Execute { request, .. } => Some(request),
             WorkKind::Revoke { .. } | WorkKind::Fence { .. } | WorkKind::Read => None,
@@ -32,14 +32,11 @@ fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
     assert_eq!(waits, None, "one change of a key is in the memory's hands at a time");
     home.begin(2);
     home.begin(3);
-    assert!(matches!(second.try_recv(), Ok(CacheAnswer::NotNow(_))), "nothing was done");
+    assert!(matches!(second.try_recv(), Ok(HomeAnswer::NotNow(_))), "nothing was done");
     assert!(first.try_recv().is_err(), "the memory has not answered");
     let done = Executed::Done(Outcome::Number(1), 9);
     assert!(home.executed(1, &key, (asked.unwrap(), done)).is_empty());
-    assert_eq!(
-        first.try_recv(),
-        Ok(CacheAnswer::Executed { outcome: Outcome::Number(1), version: 9 })
-    );
+    assert_eq!(first.try_recv(), Ok(HomeAnswer::Executed(Outcome::Number(1), 9)));
 }
 
 /// A node that stops has written what it had, though its session may run out before the next view comes.
@@ -127,7 +124,7 @@ fn the_newest_keys_stay_when_there_are_too_many() {
             }
         }
         home.read(1, &key, Some((Item { version: 4, value: Some(Value::default()) }, None, 4)));
-        assert!(matches!(answer.try_recv(), Ok(CacheAnswer::Granted { .. })), "{key}");
+        assert!(matches!(answer.try_recv(), Ok(HomeAnswer::Granted { .. })), "{key}");
         assert!(home.entries() <= SHARDS * ENTRIES_MAX.get(), "{} after {key}", home.entries());
     }
     assert_eq!(home.look(&name("k1999")).1, [node]);

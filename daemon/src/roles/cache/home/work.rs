@@ -1,15 +1,17 @@
 //! What the directory of a home asks its node to do.
 
+use dsync_core::cache::command::CommandResult;
 use dsync_core::cache::item::Session;
 use dsync_core::cache::line_events::Revocation;
-use dsync_core::cache::op::{Key, Op, Outcome};
+use dsync_core::cache::merge::Merged;
+use dsync_core::cache::op::{Key, Outcome};
 use dsync_core::name::Name;
 
 /// What a home does in the backing store once no node has a copy of the key.
 #[derive(Debug, Clone)]
 pub(in crate::roles::cache) enum Task {
     /// A change.
-    Change(Op),
+    Change(Merged),
     /// Evicts the key if it has this version.
     Evict(u64),
 }
@@ -44,4 +46,23 @@ pub(in crate::roles::cache) enum Executed {
     Not(String),
     /// It may have been executed, or may still be.
     Unknown,
+}
+
+impl Executed {
+    /// The outcome in the result of a write; `None`: the writer was fenced off.
+    pub(in crate::roles::cache) fn of(done: &CommandResult) -> Option<Self> {
+        match done {
+            CommandResult::Written { item, outcome, .. } => {
+                Some(Self::Done((*outcome)?, item.version))
+            }
+            &CommandResult::Full { used, limit } => {
+                Some(Self::Done(Outcome::Full { used, limit }, 0))
+            }
+            &CommandResult::NoRoom(bytes) => Some(Self::Done(Outcome::NoRoom(bytes), 0)),
+            CommandResult::Fenced
+            | CommandResult::Is(_)
+            | CommandResult::Evicted(_)
+            | CommandResult::Claimed(_) => None,
+        }
+    }
 }

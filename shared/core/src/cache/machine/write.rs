@@ -8,6 +8,7 @@ use crate::cache::eviction::Policy;
 use crate::cache::item::Item;
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
+use crate::cache::merge::Merged;
 use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::view::partition_of;
@@ -27,7 +28,9 @@ impl BackingMachine {
         }
         let known = self.records.known(now, self.gate.versions(), key);
         let (change, edit) = match write {
-            WritePayload::Apply(op) => (Change::Apply(op.clone()), op.action.edit()),
+            WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => {
+                (Change::Apply(op.clone()), op.action.edit())
+            }
             WritePayload::Put { value, version } => (
                 Change::Put(Item { version: *version, value: Some(value.clone()) }),
                 Edit::new(EditKind::Set(value.clone())),
@@ -37,7 +40,10 @@ impl BackingMachine {
         let outcome = match decision {
             WriteDecision::Fenced => return CommandResult::Fenced,
             WriteDecision::Repeated(outcome) => outcome,
-            WriteDecision::Take { changed, outcome } => {
+            WriteDecision::Take { mut changed, outcome } => {
+                if let Some(item) = &mut changed {
+                    item.version = item.version.saturating_add(write.skip());
+                }
                 match self.take(key, &edit, changed, (id, outcome)) {
                     Ok(outcome) => outcome,
                     Err(full) => return full,

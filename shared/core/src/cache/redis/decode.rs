@@ -8,6 +8,7 @@ use crate::cache::command::{
 use crate::cache::edit::EditKind;
 use crate::cache::eviction::{Candidate, Policy, Usage};
 use crate::cache::item::Item;
+use crate::cache::merge::Merged;
 use crate::cache::op::{Key, Value};
 use crate::cache::view::{HeartbeatReply, MemberHeartbeat};
 use crate::redis::reply::{Read, Reply};
@@ -107,7 +108,7 @@ pub fn go_on(request: &StoreRequest, reply: &Reply) -> Option<StoreRequest> {
 fn sent(write: &WritePayload) -> Value {
     let kind = match write {
         WritePayload::Put { value, .. } => return value.clone(),
-        WritePayload::Apply(op) => op.action.edit().kind,
+        WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => op.action.edit().kind,
     };
     match kind {
         EditKind::Set(value) | EditKind::Store(value) | EditKind::Fill { value, .. } => value,

@@ -8,6 +8,7 @@ use crate::cache::command::{
 };
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
+use crate::cache::merge::Merged;
 use crate::cache::op::{Condition, Key};
 use crate::cache::view::{View, partition_of};
 use crate::name::Name;
@@ -99,17 +100,19 @@ fn writer(by: &Writer, partition: u16) -> [Vec<u8>; 3] {
 
 fn encode_write((key, by, id): (&Key, &Writer, WriteId), write: &WritePayload, limit: u64) -> Args {
     let (edit, put) = match write {
-        WritePayload::Apply(op) => (op.action.edit(), None),
+        WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => {
+            (op.action.edit(), None)
+        }
         WritePayload::Put { value, version } => {
             (Edit::new(EditKind::Set(value.clone())), Some(*version))
         }
     };
     let (kind, own_number, stale_ms) = match (&edit.kind, put) {
         (_, Some(version)) => (b'P', version, 0),
-        (EditKind::Set(_), None) => (b'S', 0, 0),
+        (EditKind::Set(_), None) => (b'S', write.skip(), 0),
         (EditKind::Store(_), None) => (b'O', 0, 0),
         (EditKind::Delete, None) => (b'D', 0, 0),
-        (EditKind::Increment(_), None) => (b'I', 0, 0),
+        (EditKind::Increment(_), None) => (b'I', write.skip(), 0),
         (EditKind::Touch, None) => (b'T', 0, 0),
         (EditKind::Fill { ticket, stale_ms, .. }, None) => (b'L', *ticket, *stale_ms),
     };

@@ -1,4 +1,4 @@
-//! Several writes in one call of the script. Each is executed by itself, in their order.
+//! Several writes, or reads of keys, in one call of a script. Each is executed by itself, in their order.
 
 use super::KEY;
 use crate::redis::{Call, Reply};
@@ -8,7 +8,7 @@ const WRITES_MAX: usize = 64;
 /// A call takes no further write when it has this size.
 const BYTES_MAX: usize = 128 * 1024;
 
-/// Writes for one call.
+/// Writes for one call, or reads.
 #[derive(Debug, Default)]
 pub struct Gathered {
     args: Vec<Vec<u8>>,
@@ -22,7 +22,7 @@ impl Gathered {
         self.writes < WRITES_MAX && self.bytes < BYTES_MAX
     }
 
-    /// Adds the call that [`encode`](super::encode) has made of a write.
+    /// Adds the call that [`encode`](super::encode) has made of a write, or of a `Get`.
     pub fn push(&mut self, write: Call) {
         self.writes += 1;
         self.bytes += write.args.iter().map(Vec::len).sum::<usize>();

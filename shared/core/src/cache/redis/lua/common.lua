@@ -31,7 +31,7 @@
 -- L superseded load.
 -- TRAITS: the bytes that it counts for; L if it may be a lock; +<ms> if it is kept so long after it has expired.
 
-local call, pcall, unpack = redis.call, redis.pcall, unpack
+local try, call, pcall, unpack = pcall, redis.call, redis.pcall, unpack
 local sub, find, match, gmatch = string.sub, string.find, string.match, string.gmatch
 
 local base = slot
@@ -56,6 +56,8 @@ end
 -- Bytes, whether it is a lock, and for how long it is kept; nothing if it is not counted.
 local function traits(z)
   if not z then return end
+  local plain = tonumber(z)
+  if plain then return plain, false end
   local bytes, lock, stale = match(z, '^(%d+)(L?)%+?(%d*)$')
   return tonumber(bytes), lock ~= '', tonumber(stale)
 end
@@ -67,9 +69,12 @@ local function ttl_of(record, z)
   return ttl > stale and ttl - stale, stale - ttl
 end
 
+-- False if a call of several writes knows that no key has a mark.
+local has_marks = fenced
+
 -- What is left of the mark of a key. A fence has 20 digits, so that fences compare as texts.
 local function mark_of(name)
-  local text = fenced and call('HGET', M, name)
+  local text = has_marks and call('HGET', M, name)
   if not text then return {} end
   local mark = { stored = true }
   local fence, fence_end, ticket, load_end, holder = match(text, '^(%d*) (%d*) (%d*) (%d*) (.*)$')

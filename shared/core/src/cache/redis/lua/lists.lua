@@ -16,17 +16,29 @@ local function account(bytes, is_pinned)
   if is_pinned then pinned = pinned + bytes end
 end
 
-local function settle(done)
-  if grown ~= 0 then call('HINCRBY', S, 'bytes', integer(grown)) end
-  if pinned ~= 0 then call('HINCRBY', S, 'pinned', integer(pinned)) end
-  return done
+-- Entries that wait for `flush`, by list: one command adds those of all writes. Whatever reads a list, or removes from
+-- it, flushes first.
+local added
+
+local function add(list, one, other)
+  added = added or {}
+  local all = added[list] or {}
+  local count = #all
+  added[list], all[count + 1], all[count + 2] = all, one, other
+end
+
+local function flush()
+  if not added then return end
+  local all = added
+  added = nil
+  for list, entries in pairs(all) do call(list == Y and 'HSET' or 'ZADD', list, unpack(entries)) end
 end
 
 -- What an allocator takes for so many bytes: it has four sizes between two powers of two.
 local function allocated(bytes)
-  local _, bits = math.frexp(bytes)
-  local step = math.max(2 ^ (bits - 3), 16)
-  return math.ceil(bytes / step) * step
+  local step = 16
+  while step * 8 <= bytes do step = step * 2 end
+  return bytes + -bytes % step
 end
 
 -- The memory of a key in Redis 7; later versions need less. Numbers count with their largest size, so that an increment
@@ -34,17 +46,26 @@ end
 local function cost(name, length, tags, expires)
   local count = tags == '' and 0 or select(2, string.gsub(tags, '[^\n]+', ''))
   local key = allocated(#name + 8)
-  local bytes = 400 + 3 * key + allocated(math.max(length, 20) + 8) + 2 * #tags + count * (110 + key)
+  local bytes = 400 + 3 * key + allocated(length > 20 and length + 8 or 28) + 2 * #tags + count * (110 + key)
   if length > 64 or #tags > 64 then bytes = bytes + 340 end
   if expires then bytes = bytes + 200 + 2 * key + #tags end
   return bytes
 end
 
--- Counts a key that has a record, and gives its traits.
-local function enter(name, version, bytes, is_lock, stale)
+-- Sizes as text: the writes of a call mostly have the same.
+local sizes_as_text = {}
+
+local function traits_as_text(bytes, is_lock, stale)
+  local text = sizes_as_text[bytes] or integer(bytes)
+  sizes_as_text[bytes] = text
+  if not (is_lock or stale) then return text end
+  return text .. (is_lock and 'L' or '') .. (stale and '+' .. stale or '')
+end
+
+-- Counts a key that has a record.
+local function enter(name, version, bytes, is_lock)
   account(bytes, is_lock)
-  if not is_lock then call('ZADD', E, version, name) end
-  return integer(bytes) .. (is_lock and 'L' or '') .. (stale and '+' .. stale or '')
+  if not is_lock then add(E, version, name) end
 end
 
 -- The entry of a key in `y`, as `unlist` takes it.
@@ -58,6 +79,7 @@ end
 -- them out of a list.
 local function unlist(keys)
   if #keys == 0 then return end
+  flush()
   local names, tagged = {}, {}
   for at, key in ipairs(keys) do
     names[at] = key[1]
@@ -79,6 +101,7 @@ end
 local is_swept
 local function sweep(most)
   if is_swept then return end
+  flush()
   local over = call('ZRANGEBYSCORE', X, '-inf', '(' .. integer(now), 'LIMIT', 0, math.ceil(most / LISTS))
   is_swept = #over == 0
   local keys = {}
@@ -123,12 +146,25 @@ local function known()
   return state
 end
 
-local function next_version()
-  return integer(known().version + 1)
+-- The next version, after so many that are passed over.
+local function next_version(skip)
+  return integer(known().version + 1 + (skip or 0))
 end
 
 local function set_version(version)
-  call('HSET', S, 'version', version)
-  known().version = version
+  known().version, state.is_changed = version, true
+end
+
+-- Entries of lists that `settle` removes.
+local to_sweep = 0
+
+-- Ends a call: writes what its commands have in common.
+local function settle(done)
+  if state and state.is_changed then call('HSET', S, 'version', state.version) end
+  flush()
+  if to_sweep > 0 then sweep(math.min(to_sweep, SWEEP_MANY)) end
+  if grown ~= 0 then call('HINCRBY', S, 'bytes', integer(grown)) end
+  if pinned ~= 0 then call('HINCRBY', S, 'pinned', integer(pinned)) end
+  return done
 end
 

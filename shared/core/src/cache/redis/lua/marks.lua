@@ -23,6 +23,7 @@ local function save(name, mark)
     local fence_end = mark.fence and mark.fence_end and integer(mark.fence_end) or ''
     local load = mark.ticket and mark.ticket .. ' ' .. integer(mark.load_end) .. ' ' .. mark.holder or '  '
     if before > 0 then small() end
+    has_marks = true
     local done = pcall('HSET', M, name, (mark.fence or '') .. ' ' .. fence_end .. ' ' .. load)
     if is_error(done) then return refused(done) end
     if mark.fence and not mark.fence_end then

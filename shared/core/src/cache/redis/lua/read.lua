@@ -3,20 +3,33 @@
 local CHUNK = 256
 -- Names that one call looks at: behind some there is nothing, for their time is over.
 local LOOKS = 1024
+-- Size of values after which a call reads no further key.
+local GETS_BYTES = 1048576
 
 local function length(tags)
   local plain = string.gsub(tags, '\n', '')
   return #plain
 end
 
--- G, key
-local function get()
-  local record = base .. 'k:' .. ARGV[2]
+local function get(name, version)
+  local record = base .. 'k:' .. name
   local held = call('HMGET', record, 'n', 'v', 't', 'z')
-  local version = call('HGET', S, 'version') or '0'
   local ttl = held[1] and ttl_of(record, held[4])
   if not ttl then return { version } end
   return { version, held[1], held[2], held[3], ttl }
+end
+
+-- G, key; once or several times. Of several, it gives a list of the first answers.
+local function gets()
+  local version = call('HGET', S, 'version') or '0'
+  if #ARGV == 2 then return get(ARGV[2], version) end
+  local answers, bytes = {}, 0
+  for at = 2, #ARGV, 2 do
+    local answer = get(ARGV[at], version)
+    answers[#answers + 1], bytes = answer, bytes + #(answer[3] or '')
+    if bytes >= GETS_BYTES then break end
+  end
+  return answers
 end
 
 -- L, key
@@ -79,7 +92,7 @@ local function sample()
   return found
 end
 
-if ARGV[1] == 'G' then return get() end
+if ARGV[1] == 'G' then return gets() end
 if ARGV[1] == 'K' then return keys() end
 if ARGV[1] == 'L' then return loading() end
 if ARGV[1] == 'S' then return sample() end

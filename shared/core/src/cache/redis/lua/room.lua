@@ -8,7 +8,7 @@ local function evict()
   if not takes(ARGV[2], ARGV[3], ARGV[4]) then return { 'x' } end
   local keys = {}
   if fenced and call('HGET', S, 'policy') == 'evict' then
-    local has_marks = call('EXISTS', M) == 1
+    has_marks = call('EXISTS', M) == 1
     for at = 5, #ARGV, 2 do
       local name = ARGV[at]
       local held = call('HMGET', base .. 'k:' .. name, 'n', 'z', 't')
@@ -50,7 +50,9 @@ local function count_earlier()
     local held = call('HMGET', at, 'n', 'z', 't')
     if held[1] and not held[2] then
       local length, expires = call('HSTRLEN', at, 'v'), call('PTTL', at) >= 0
-      local now_z = enter(name, held[1], cost(name, length, held[3], expires), expires and length <= LOCK_BYTES_MAX)
+      local bytes, is_lock = cost(name, length, held[3], expires), expires and length <= LOCK_BYTES_MAX
+      local now_z = traits_as_text(bytes, is_lock)
+      enter(name, held[1], bytes, is_lock)
       call('HSET', at, 'z', now_z)
       if expires then call('HSET', Y, name, now_z .. '\t' .. held[3]) end
     end

@@ -1,0 +1,137 @@
+//! Batches for the backing store in Raft: writes share a call to the leader, and reads its check that it still leads.
+
+use std::time::Duration;
+
+use dsync::api::NodeAnswer;
+use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::cache::command::{
+    BatchReply, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
+};
+use dsync_core::cache::merge::WITH_BATCHES;
+use dsync_core::error::Fault;
+use dsync_core::node::Role;
+use dsync_core::{Code, Effect};
+use tokio::time::Instant;
+
+use super::raft::{RaftBacking, adds, look_at};
+use super::state::BackingState;
+use crate::roles::leader::{LeaderCall, no_leader, read_fault};
+
+/// Reads beyond so many bytes of values are left to their own requests.
+const REPLY_BYTES: usize = 1024 * 1024;
+
+fn has_writes(requests: &[StoreRequest]) -> bool {
+    matches!(requests.first(), Some(StoreRequest::Do(_)))
+}
+
+impl RaftBacking {
+    /// See [`BackingStore::ask_together`](super::BackingStore::ask_together).
+    pub(super) async fn ask_together(
+        &self,
+        requests: &[StoreRequest],
+        until: Instant,
+    ) -> Vec<BatchReply> {
+        if self.engine().format() < WITH_BATCHES {
+            return vec![Err(Effect::None); requests.len()];
+        }
+        let answer = self.to_leader.call(&BatchCall { backing: self, requests }, until).await;
+        answer.result.unwrap_or_else(|fault| vec![Err(fault.effect); requests.len()])
+    }
+
+    /// Answers a batch, if this node is the leader.
+    ///
+    /// # Errors
+    /// `Unavailable`: nothing was done.
+    pub(in crate::roles::cache) async fn serve_batch(
+        &self,
+        requests: &[StoreRequest],
+        until: Instant,
+    ) -> Result<Vec<BatchReply>, Fault> {
+        let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader(Role::Cache))?;
+        if has_writes(requests) {
+            return Ok(self.write_all(requests, until).await);
+        }
+        let within = until.saturating_duration_since(Instant::now());
+        self.engine().read(within, |state| read_all(state, now, requests)).await.map_err(read_fault)
+    }
+
+    async fn write_all(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
+        let (full, mut proposed) = (self.refusal(), Vec::new());
+        let mut replies = vec![Err(Effect::None); requests.len()];
+        for (request, reply) in requests.iter().zip(&mut replies) {
+            let StoreRequest::Do(command) = request else { continue };
+            if let Some(full) = full.as_ref().filter(|_| adds(command)) {
+                *reply = Ok(StoreReply::Done(full.clone()));
+            } else if let Ok(outcome) = self.proposer.enqueue(command.clone(), None) {
+                *reply = Err(Effect::Unknown);
+                proposed.push((outcome, reply));
+            }
+        }
+        let all = async {
+            for (outcome, reply) in proposed {
+                let mut outcome = outcome.await.map_err(|error| Fault::from(error).effect);
+                if let Ok(CommandResult::Written { item, .. }) = &mut outcome {
+                    item.value = None;
+                }
+                *reply = outcome.map(StoreReply::Done);
+            }
+        };
+        drop(tokio::time::timeout_at(until, all).await);
+        replies
+    }
+}
+
+/// A value whose end the log does not know yet needs an entry first, which a single read makes.
+fn read_all(state: &BackingState, now: u64, requests: &[StoreRequest]) -> Vec<BatchReply> {
+    let mut bytes = 0;
+    let read = |request: &StoreRequest| {
+        let (StoreRequest::Look(query @ Query::Get(_)), ..REPLY_BYTES) = (request, bytes) else {
+            return Err(Effect::None);
+        };
+        let Ok((found, false)) = look_at(state, now, query) else { return Err(Effect::None) };
+        if let QueryResult::Item { item, .. } = &found {
+            bytes += item.value.as_ref().map_or(0, |value| value.bytes.as_slice().len());
+        }
+        Ok(StoreReply::Found(found))
+    };
+    requests.iter().map(read).collect()
+}
+
+/// A batch in progress.
+struct BatchCall<'a> {
+    backing: &'a RaftBacking,
+    requests: &'a [StoreRequest],
+}
+
+impl LeaderCall for BatchCall<'_> {
+    type Reply = Vec<BatchReply>;
+
+    fn is_long_poll(&self) -> bool {
+        false
+    }
+
+    fn was_handed_on(&self) -> bool {
+        false
+    }
+
+    /// Callers of a write must know that an earlier copy of it may still arrive.
+    fn known_for(&self) -> Duration {
+        if has_writes(self.requests) { Duration::ZERO } else { Duration::MAX }
+    }
+
+    async fn here(&self, until: Instant) -> Result<Self::Reply, Fault> {
+        self.backing.serve_batch(self.requests, until).await
+    }
+
+    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<Self::Reply>, Fault> {
+        if self.backing.passes_on(address) {
+            return Err(Fault::new(Code::Incompatible, "only single requests are passed on"));
+        }
+        let call = CacheCall::MemoryBatch(self.requests.to_vec());
+        let answer = self.backing.peers.call(address, 0, call, until).await?;
+        let CacheAnswer::MemoryBatch(replies) = answer else {
+            return Err(Fault::unknown(format!("{address} sent an unexpected reply")));
+        };
+        Ok(self.backing.to_leader.forwarder().answer(Ok(replies)))
+    }
+}

@@ -1,0 +1,87 @@
+//! Changes and misses that travel together keep their own outcomes, on both stores.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::pin::pin;
+
+use dsync_core::cache::op::{Action, Condition, Outcome, VALUE_MAX};
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::cache::test_client::set_if;
+use futures::future::join_all;
+use rustix::process::Signal;
+
+/// First at its home, then at the node that has the key alone.
+async fn each_increment_has_its_own_sum_and_version(nodes: &Nodes) {
+    let hands = [0, 1, 2].map(|at| nodes.at(at));
+    let mut all = Vec::new();
+    for spread in [3, 1] {
+        let add = |at: usize| hands[at % spread].act("n", Action::Increment { by: 1 });
+        all.extend(join_all((0..120).map(add)).await.into_iter().map(Result::unwrap));
+        assert_eq!(hands[0].get("n").await.unwrap(), Some(all.len().to_string()));
+    }
+    all.sort_by_key(|changed| changed.version);
+    all.dedup_by_key(|changed| changed.version);
+    let sums: Vec<_> = all.iter().map(|changed| changed.outcome).collect();
+    assert_eq!(sums, (1..=240).map(Outcome::Number).collect::<Vec<_>>());
+
+    hands[0].set("n", &(i64::MAX - 10).to_string()).await.unwrap();
+    let add = |_| hands[1].act("n", Action::Increment { by: 1 });
+    let all = join_all((0..30).map(add)).await.into_iter().map(Result::unwrap);
+    assert_eq!(all.filter(|changed| changed.outcome == Outcome::Overflow).count(), 20);
+}
+
+async fn each_key_has_its_own_outcome_whatever_its_size(nodes: &Nodes) {
+    let (writer, reader) = (nodes.at(0), nodes.at(1));
+    let names: Vec<_> = (0..40).map(|at| format!("k{at}")).collect();
+    let large = |name: &str| name.to_owned() + &"x".repeat(VALUE_MAX - name.len());
+    for name in names.iter().step_by(2) {
+        writer.set(name, &large(name)).await.unwrap();
+    }
+    let add = names.iter().map(|name| writer.act(name, set_if("new", Condition::Absent)));
+    let added = join_all(add).await;
+    let read = join_all(names.iter().map(|name| reader.get(name))).await;
+    for (at, (added, read)) in added.into_iter().zip(read).enumerate() {
+        let is_new = at % 2 == 1;
+        assert_eq!(added.unwrap().outcome == Outcome::Set, is_new, "k{at}");
+        let wanted = if is_new { "new".to_owned() } else { large(&names[at]) };
+        assert!(read.unwrap() == Some(wanted), "k{at}");
+    }
+}
+
+#[tokio::test]
+async fn outcomes_on_raft() {
+    let nodes = Nodes::start(false, false, "").await;
+    each_increment_has_its_own_sum_and_version(&nodes).await;
+    each_key_has_its_own_outcome_whatever_its_size(&nodes).await;
+}
+
+#[tokio::test]
+async fn outcomes_on_redis() {
+    let nodes = Nodes::start(true, false, "").await;
+    each_increment_has_its_own_sum_and_version(&nodes).await;
+    each_key_has_its_own_outcome_whatever_its_size(&nodes).await;
+}
+
+/// The lease is so long that the first key waits until the node with its copy goes on.
+#[tokio::test]
+async fn a_key_that_waits_for_a_revocation_holds_up_no_other_on_redis() {
+    let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
+    let home = nodes.home_of("held").await;
+    let (writer, sharer) = (nodes.at((home + 1) % 3), (home + 2) % 3);
+    let mut others = Vec::new();
+    for name in (0..30).map(|at| format!("k{at}")) {
+        if nodes.home_of(&name).await == home {
+            others.push(name);
+        }
+    }
+    assert_eq!(nodes.at(sharer).get("held").await.unwrap(), None);
+    nodes.cluster.nodes[sharer].signal(Signal::STOP);
+    let mut held = pin!(writer.set("held", "x"));
+    let done = tokio::select! {
+        biased;
+        _ = &mut held => Vec::new(),
+        done = join_all(others.iter().map(|name| writer.set(name, "x"))) => done,
+    };
+    assert!(!done.is_empty() && done.iter().all(Result::is_ok), "{done:?}");
+    nodes.cluster.nodes[sharer].signal(Signal::CONT);
+    held.await.unwrap();
+}
