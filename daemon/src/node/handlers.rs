@@ -9,7 +9,8 @@ use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role};
 use dsync_core::spec::RequestKind;
-use dsync_core::{Code, Effect};
+use dsync_core::{Code, Effect, queue};
+use futures::future::join;
 use tokio::time::Instant;
 
 use super::hidden::{Listing as _, reserved, without_probes};
@@ -20,6 +21,29 @@ use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
 impl NodeService {
+    async fn one_for_queue(
+        &self,
+        call: &Call,
+        head: &RequestHeader,
+        request: QueueRequest,
+    ) -> NodeAnswer<QueueReply> {
+        let begun = Instant::now();
+        let kind = request.spec().kind;
+        let answer = if let (Some(queue), 0) = (request.changed_queue(), head.hops)
+            && let Some(fault) = reserved(std::iter::once(queue))
+        {
+            self.parts.forwarder.answer(Err(fault))
+        } else if request.is_listing() {
+            let ask = |request| self.serve_queue(head, request, call.deadline);
+            Box::pin(without_probes(request, ask)).await
+        } else {
+            Box::pin(self.serve_queue(head, request, call.deadline)).await
+        };
+        warn_of_unknown(head, call, &answer);
+        self.account(head, kind, begun, &answer);
+        answer
+    }
+
     /// Forwarded requests are counted by the node that received them from the client.
     fn account<T: Reply>(
         &self,
@@ -64,20 +88,20 @@ impl NodeHandler for NodeService {
         head: RequestHeader,
         request: QueueRequest,
     ) -> NodeAnswer<QueueReply> {
-        let begun = Instant::now();
-        let kind = request.spec().kind;
-        let answer = if let (Some(queue), 0) = (request.changed_queue(), head.hops)
-            && let Some(fault) = reserved(std::iter::once(queue))
-        {
-            self.parts.forwarder.answer(Err(fault))
-        } else if request.is_listing() {
-            let ask = |request| self.serve_queue(&head, request, call.deadline);
-            Box::pin(without_probes(request, ask)).await
-        } else {
-            Box::pin(self.serve_queue(&head, request, call.deadline)).await
+        let QueueRequest::AckAndPop(both) = request else {
+            return self.one_for_queue(&call, &head, request).await;
         };
-        warn_of_unknown(&head, &call, &answer);
-        self.account(&head, kind, begun, &answer);
+        // In one turn, so that they share a log entry or a call of the script. The ack goes first, because it may let
+        // further jobs through a limit. Each keeps its priority and its metrics, and earlier nodes can read it.
+        let (pop, one) = (both.pop(), |request| self.one_for_queue(&call, &head, request));
+        let (acked, mut answer) = Box::pin(join(one(both.into_ack()), one(pop))).await;
+        if let Ok(QueueReply::Outcome { outcome: queue::Outcome::Settled(settled), .. }) =
+            acked.result
+            && let Ok(QueueReply::Outcome { outcome: queue::Outcome::Popped(popped), .. }) =
+                &mut answer.result
+        {
+            answer.result = Ok(QueueReply::AckedAndPopped(settled, std::mem::take(popped)));
+        }
         answer
     }
 

@@ -4,7 +4,6 @@ use dsync::api::{AdminReply, CacheReply, LockReply, QueueReply};
 use dsync_core::Code;
 use dsync_core::cache::op as cache;
 use dsync_core::lock::{Lookup, Outcome};
-use dsync_core::queue::Settled;
 
 /// A reply to a request.
 pub(super) trait Reply {
@@ -43,9 +42,6 @@ impl Reply for LockReply {
 
 impl Reply for QueueReply {
     fn refusal(&self) -> Option<Code> {
-        if let Self::AckedAndPopped(settled, _) = self {
-            return settled.contains(&Settled::Stale).then_some(Code::Conflict);
-        }
         let Self::Outcome { outcome, .. } = self else { return None };
         outcome.refusal()
     }
@@ -80,7 +76,7 @@ impl Reply for AdminReply {
 #[cfg(test)]
 mod tests {
     use dsync_core::lock::Token;
-    use dsync_core::queue::{self, Pushed};
+    use dsync_core::queue::{self, Pushed, Settled};
 
     use super::*;
 

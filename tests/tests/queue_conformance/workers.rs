@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use dsync::queue::{ConsumerOptions, Job, JobGuard, QueueError, State, Status};
 use dsync_core::Code;
-use dsync_tests::process::web::ask;
 use futures::future::join_all;
-use serde_json::json;
 use tokio::sync::{Notify, mpsc};
 
 use crate::cluster::{Deployment, LONG, SOON};
@@ -65,22 +63,6 @@ pub(crate) async fn an_ack_that_travels_with_a_pop_counts_whatever_becomes_of_th
         next = it.consumer.next(LONG) => panic!("{next:?}"),
     }
     assert_eq!(place.at(0).counts().await, [0, 0, 0, 0]);
-    the_same_by_http(place, &it).await;
-}
-
-async fn the_same_by_http(place: &Deployment, it: &Library) {
-    let (node, pop) =
-        (&place.cluster.nodes[1].listen, format!("POST /v1/queue/pop/{}", place.queue));
-    for (options, status) in
-        [(json!({"wait": "100ms"}), 200), (json!({"wait": "1h"}), 400), (json!({}), 200)]
-    {
-        it.push(job(&format!("d{}", options.to_string().len()), "")).await;
-        let mut body = options;
-        body["done"] = json!([place.at(0).take(LONG, SOON).await.receipt.to_string()]);
-        let answer = ask(node, &pop, body.to_string().as_bytes()).await.expect(status);
-        assert_eq!(answer["done"][0]["result"] == "done", status == 200, "{answer}");
-        assert_eq!(place.at(0).counts().await, [0, 0, 0, 0], "{body}");
-    }
 }
 
 pub(crate) async fn each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone(place: &Deployment) {

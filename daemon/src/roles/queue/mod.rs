@@ -12,7 +12,7 @@ mod waiting;
 use std::time::Duration;
 
 use dsync::api::{
-    ACK_WAIT, AckAndPop, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
+    ACK_WAIT, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
     ServiceRequest as _,
 };
 use dsync_core::error::Fault;
@@ -20,7 +20,6 @@ use dsync_core::queue::{Batch, Command, Outcome, check};
 use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
-use futures::future::join;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -61,38 +60,6 @@ impl QueueRole {
     /// A command that reached the store may still be executed. The jobs of a dropped pop return
     /// to the queue.
     pub async fn call(
-        &self,
-        head: &RequestHeader,
-        request: QueueRequest,
-        within: Duration,
-    ) -> NodeAnswer<QueueReply> {
-        if let QueueRequest::AckAndPop(both) = request {
-            return Box::pin(self.ack_and_pop(head, *both, within)).await;
-        }
-        self.execute(head, request, within).await
-    }
-
-    /// Submits both in one turn, so that they share a log entry or a call of the script; the acknowledgement first,
-    /// which may let further jobs through a limit.
-    async fn ack_and_pop(
-        &self,
-        head: &RequestHeader,
-        both: AckAndPop,
-        within: Duration,
-    ) -> NodeAnswer<QueueReply> {
-        let pop = both.pop();
-        let (acked, mut answer) =
-            join(self.ask(head, both.into_ack(), within), self.execute(head, pop, within)).await;
-        if let Ok(QueueReply::Outcome { outcome: Outcome::Settled(settled), .. }) = acked.result
-            && let Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) =
-                &mut answer.result
-        {
-            answer.result = Ok(QueueReply::AckedAndPopped(settled, std::mem::take(popped)));
-        }
-        answer
-    }
-
-    async fn execute(
         &self,
         head: &RequestHeader,
         request: QueueRequest,
@@ -289,7 +256,7 @@ fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
     )
 }
 
-/// The fault for a request that [`QueueRole::call`] takes apart before a store gets it.
+/// The fault for a request that the node takes apart before a role gets it.
 fn not_split() -> Fault {
     Fault::new(Code::Internal, "the request was not split into its commands")
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use dsync::api::{ACK_AND_POP_WAIT, AckAndPop, POP_WAIT_MAX_MS};
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, Delivery, Outcome, Popped, Receipt, check};
+use dsync_core::queue::{BATCH_MAX, Command, Delivery, Outcome, Popped, Receipt};
 use futures::future::join;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -84,60 +83,13 @@ impl Operation for Pop {
         if self.results.len() > RESULTS_MAX {
             return Err(Error::usage(format!("results has more than {RESULTS_MAX} jobs")));
         }
-        let queue = &self.queue;
-        let (done, popped) = if self.done.is_empty() || !self.results.is_empty() {
-            let acks = acknowledge(backend, queue, self.done, self.results);
-            join(acks, pop(backend, queue, command, call)).await
-        } else {
-            Box::pin(ack_and_pop(backend, queue, (self.done, command), call)).await
-        };
-        let popped = popped?;
-        repetition::check_pop(queue, self.max, self.ack, &popped)?;
-        Ok(QueueJobList { done, ..QueueJobList::of(queue, &popped) })
+        let acks = acknowledge(backend, &self.queue, self.done, self.results);
+        let (done, reply) = join(acks, execute_as(backend, &self.queue, command, call, None)).await;
+        let reply = reply?;
+        let Outcome::Popped(popped) = &reply.outcome else { return Err(reply.unexpected()) };
+        repetition::check_pop(&self.queue, self.max, self.ack, popped)?;
+        Ok(QueueJobList { done, ..QueueJobList::of(&self.queue, popped) })
     }
-}
-
-async fn pop(backend: &dyn Backend, queue: &Name, command: Command, call: Call) -> Result<Popped> {
-    let reply = execute_as(backend, queue, command, call, None).await?;
-    if let Outcome::Popped(popped) = reply.outcome { Ok(popped) } else { Err(reply.unexpected()) }
-}
-
-/// Sends both in one request, which hardly waits. What that leaves open follows by itself.
-async fn ack_and_pop(
-    backend: &dyn Backend,
-    queue: &Name,
-    (done, command): (Vec<Receipt>, Command),
-    call: Call,
-) -> (Option<Vec<QueueReceipt>>, Result<Popped>) {
-    let first = Call { wait: call.wait.min(ACK_AND_POP_WAIT), ..call };
-    let request = AckAndPop::request(queue, done.clone(), &command, first.wait);
-    let is_valid = check(&command).is_ok() && human::millis(call.wait) <= POP_WAIT_MAX_MS;
-    let mut parts = None;
-    if let Some(request) = request.filter(|_| is_valid) {
-        match backend.queue(request, first).await {
-            Ok(served) => parts = served.reply.into_acks_and_pop(done.len()),
-            Err(error) => return (acknowledge(backend, queue, done, Vec::new()).await, Err(error)),
-        }
-    }
-    let (settled, outcome) = parts.unzip();
-    let acks = async {
-        let Some(settled) = settled.flatten() else {
-            return acknowledge(backend, queue, done, Vec::new()).await;
-        };
-        Some(done.iter().zip(settled).map(|(receipt, it)| QueueReceipt::of(receipt, it)).collect())
-    };
-    let popped = async {
-        let Some(Outcome::Popped(popped)) = outcome else {
-            return pop(backend, queue, command, call).await;
-        };
-        if !popped.jobs.is_empty() || call.wait == first.wait {
-            return Ok(popped);
-        }
-        // An empty answer is not kept, so the rest of the wait can have the same id.
-        pop(backend, queue, command, Call { wait: call.wait.saturating_sub(first.wait), ..call })
-            .await
-    };
-    join(acks, popped).await
 }
 
 /// The jobs that were popped; none if there was none within the wait.

@@ -278,21 +278,17 @@ pub struct QueueReceipt {
     result: &'static str,
 }
 
-impl QueueReceipt {
-    pub(super) fn of(receipt: &Receipt, settled: Settled) -> Self {
-        let result = match settled {
-            Settled::Done => "done",
-            Settled::Dead => "dead",
-            Settled::Stale => "stale",
-        };
-        Self { id: receipt.id.to_string(), receipt: receipt.to_string(), result }
-    }
-}
-
 impl QueueReceiptList {
     /// The document of these results.
     pub fn of(queue: &Name, verb: &'static str, results: &[(&Receipt, Settled)]) -> Self {
-        let item = |(receipt, settled): &(&Receipt, Settled)| QueueReceipt::of(receipt, *settled);
+        let item = |(receipt, settled): &(&Receipt, Settled)| {
+            let result = match settled {
+                Settled::Done => "done",
+                Settled::Dead => "dead",
+                Settled::Stale => "stale",
+            };
+            QueueReceipt { id: receipt.id.to_string(), receipt: receipt.to_string(), result }
+        };
         let failed = results.iter().filter(|(_, settled)| *settled == Settled::Stale).count();
         Self { items: results.iter().map(item).collect(), queue: queue.to_string(), verb, failed }
     }

@@ -21,6 +21,7 @@ use super::error::QueueError;
 use super::gather::Gatherer;
 use super::heartbeat::{self, Heartbeat};
 use super::stop::{StopReason, TimeLimit};
+use crate::api::ACK_AND_POP_WAIT;
 use crate::client::Client;
 use crate::dial::millis;
 
@@ -345,7 +346,9 @@ impl JobGuard {
     }
 
     async fn say_once(&self, command: &Command) -> Result<Settled, QueueError> {
-        if !matches!(command, Command::Finish(ack) if ack.result.is_none()) {
+        // With a pop, the confirmation may wait. A renewal meanwhile would find the job gone, and count it as lost.
+        let is_due = self.job.0.lease().renew_at() < self.job.0.now() + ACK_AND_POP_WAIT * 2;
+        if is_due || !matches!(command, Command::Finish(ack) if ack.result.is_none()) {
             // Boxed, so that the future of an ack stays small.
             return Box::pin(self.job.0.settle(command.clone(), CommandOptions::default())).await;
         }
