@@ -103,7 +103,7 @@ impl Differential {
         let sha = if is_read { &self.reads } else { &self.commands };
         let value: Result<Value, _> = evalsha(sha, &call.into_call()).query(&mut self.connection);
         let replies = reply(value.map_err(|error| format!("{requests:?}: {error}"))?);
-        let compared = |(request, &theirs): (_, Option<_>)| {
+        let compared = |(request, theirs): (_, Option<_>)| {
             let theirs = decode(request, "r", theirs.ok_or("a request was not executed")?)?;
             self.compare(request, &theirs)
         };

@@ -1,11 +1,19 @@
 //! Changes and misses that travel together keep their own outcomes, on both stores.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
 
 use std::pin::pin;
 
+use dsync::CallOptions;
+use dsync::api::{CacheReply, CacheRequest};
 use dsync_core::cache::op::{Action, Condition, Outcome, VALUE_MAX};
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::set_if;
+use dsync_tests::cache::test_client::{key, set_if};
+use dsync_tests::process::cluster::client_of;
 use futures::future::join_all;
 use rustix::process::Signal;
 
@@ -27,6 +35,19 @@ async fn each_increment_has_its_own_sum_and_version(nodes: &Nodes) {
     let add = |_| hands[1].act("n", Action::Increment { by: 1 });
     let all = join_all((0..30).map(add)).await.into_iter().map(Result::unwrap);
     assert_eq!(all.filter(|changed| changed.outcome == Outcome::Overflow).count(), 20);
+}
+
+async fn the_last_of_concurrent_changes_can_be_repeated(nodes: &Nodes) {
+    let client = client_of(vec![nodes.cluster.nodes[0].listen.clone()], "repeater");
+    let add = async |request_id| {
+        let changes = vec![(key("repeated"), Action::Increment { by: 1 })];
+        let options = CallOptions { request_id, ..CallOptions::default() };
+        let answer = client.cache(CacheRequest::Do { changes }, options).await.unwrap();
+        let Ok(CacheReply::Done(mut all)) = answer.result else { panic!("{answer:?}") };
+        (all.remove(0).unwrap().outcome, request_id)
+    };
+    let last = join_all((1..=20).map(add)).await.into_iter().max().unwrap();
+    assert_eq!(add(last.1).await, last);
 }
 
 async fn each_key_has_its_own_outcome_whatever_its_size(nodes: &Nodes) {
@@ -51,6 +72,7 @@ async fn each_key_has_its_own_outcome_whatever_its_size(nodes: &Nodes) {
 async fn outcomes_on_raft() {
     let nodes = Nodes::start(false, false, "").await;
     each_increment_has_its_own_sum_and_version(&nodes).await;
+    the_last_of_concurrent_changes_can_be_repeated(&nodes).await;
     each_key_has_its_own_outcome_whatever_its_size(&nodes).await;
 }
 
@@ -58,6 +80,7 @@ async fn outcomes_on_raft() {
 async fn outcomes_on_redis() {
     let nodes = Nodes::start(true, false, "").await;
     each_increment_has_its_own_sum_and_version(&nodes).await;
+    the_last_of_concurrent_changes_can_be_repeated(&nodes).await;
     each_key_has_its_own_outcome_whatever_its_size(&nodes).await;
 }
 

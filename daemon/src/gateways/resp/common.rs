@@ -14,6 +14,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::overwrites::Overwrites;
+
 /// Memory for what waits at all connections: pipelines that are read ahead, and transactions.
 const BACKLOG_BYTES: usize = 128 * 1024 * 1024;
 /// The part of it that one connection may have for each of the two.
@@ -28,6 +30,7 @@ const TURNS: usize = 256;
 /// The shared state.
 #[derive(Debug)]
 pub(crate) struct Common {
+    pub(super) overwrites: Overwrites,
     backlog: Arc<Semaphore>,
     scripts: Mutex<BTreeMap<String, Script>>,
     /// Each with its time, and the last key that it has passed; the oldest first.
@@ -42,6 +45,7 @@ impl Default for Common {
     fn default() -> Self {
         Self {
             backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
+            overwrites: Overwrites::default(),
             scripts: Mutex::default(),
             cursors: Mutex::default(),
             moments: Mutex::default(),

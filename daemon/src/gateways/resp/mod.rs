@@ -15,6 +15,7 @@ mod common;
 mod connection;
 mod flush;
 mod listing;
+mod overwrites;
 mod sentinel;
 mod session;
 mod store;

@@ -111,7 +111,16 @@ impl Store<'_> {
     async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
         let begun = Instant::now();
-        let Changed { outcome, mut version } = Box::pin(self.change(key, edit)).await?;
+        let changed = if plan::overwrites(&edit) {
+            let is_made =
+                |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
+            self.common.overwrites.set(key, Box::pin(self.change(key, edit)), is_made).await
+        } else {
+            Some(Box::pin(self.change(key, edit)).await)
+        };
+        let Some(Changed { outcome, mut version }) = changed.transpose()? else {
+            return plan.replies(Some(Outcome::Set));
+        };
         if let (Outcome::Set, Some(moment)) = (outcome, plan.moment) {
             if begun.elapsed() > LATE {
                 version = Box::pin(self.expire_at(key, version, moment)).await.unwrap_or(version);

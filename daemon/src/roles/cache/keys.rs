@@ -227,7 +227,7 @@ impl Cache {
         loop {
             let attempt = if is_contended {
                 self.change_at_home(key, op.clone().into(), until).await
-            } else if can_merge(&op.action) && self.shared.backing.format() >= WITH_BATCHES {
+            } else if can_merge(&op.action) && self.merges() {
                 self.attempt_with_others(key, &op, until).await
             } else {
                 self.attempt(key, op.clone().into(), until).await
@@ -258,6 +258,12 @@ impl Cache {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// With write-back, a node answers single changes by itself, and would have to send merged ones to the store.
+    fn merges(&self) -> bool {
+        let shared = &*self.shared;
+        shared.config.write == WritePolicy::Through && shared.backing.format() >= WITH_BATCHES
     }
 
     /// Tries a change once.

@@ -20,6 +20,7 @@ use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
 use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
+use dsync_core::format::Format;
 use dsync_core::name::Name;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -166,7 +167,8 @@ impl Cache {
                     self.ask_home(key, request, right, session);
                 }
                 Work::Write { key, id, change: Change::Apply(change), session }
-                    if overwrites(&change.op.action) =>
+                    // In the first format, an id may be that of a write with another value.
+                    if overwrites(&change.op.action) && self.shared.backing.format() > Format::FIRST =>
                 {
                     self.send_to_store(key, Errand::Overwrite { id, change, session });
                 }

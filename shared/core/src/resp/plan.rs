@@ -108,6 +108,12 @@ pub(super) fn replaces(step: &Step) -> bool {
     matches!(step, Step::Set(_, When::Always, end, SetReply::Status) if *end != End::Kept)
 }
 
+/// Whether a change leaves nothing of what the key had.
+pub fn overwrites(edit: &Edit) -> bool {
+    let is_new_end = matches!(edit.expiry, Expiry::Never | Expiry::After(_));
+    matches!(edit.kind, EditKind::Set(_)) && edit.condition == Condition::Always && is_new_end
+}
+
 /// The plan for steps that need no read. `now_ms`: the time since 1970.
 pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
     match steps {

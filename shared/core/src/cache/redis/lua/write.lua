@@ -167,7 +167,11 @@ local function increment()
   end
   local version, outcome = next_version(edit.number), 'N' .. call('HGET', record, 'v')
   done = store(version, outcome)
-  if is_error(done) then return done end
+  if is_error(done) then
+    -- Without its id, a repetition would add again.
+    pcall('HINCRBY', record, 'v', match(edit.value, '^%-(.*)') or '-' .. edit.value)
+    return done
+  end
   return changed(version, outcome)
 end
 
