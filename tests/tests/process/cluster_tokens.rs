@@ -211,8 +211,10 @@ async fn a_node_that_cannot_store_says_so_and_revokes_all_the_same() {
     let tokens =
         [("a", create(&endpoints, "a", &[]).await), ("b", create(&endpoints, "b", &[]).await)];
     let file = node.data_dir.join("stored-tokens");
-    fs::remove_file(&file).unwrap();
-    fs::create_dir(&file).unwrap();
+    // The node may just be storing the second token.
+    while fs::create_dir(&file).is_err() {
+        fs::remove_file(&file).unwrap();
+    }
     for (name, token) in &tokens {
         cluster.dsctl(&["token", "revoke", name]).await.expect(70);
         assert_eq!(accepts(node, token).await, Some(false), "{name}");

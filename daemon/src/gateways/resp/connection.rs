@@ -327,16 +327,9 @@ async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>)
         }
         Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client has given up"))
     };
-    let rest = async {
-        if !is_out {
-            // It has just been polled, and will wake this task.
-            futures::pending!();
-        }
-        work.await
-    };
     tokio::select! {
         biased;
         abandoned = abandoned => abandoned,
-        done = rest => Ok(done),
+        done = work => Ok(done),
     }
 }

@@ -47,6 +47,7 @@ pub enum QueueRequest {
     /// Reads the wall clock of one queue node. Since format 3.
     Clock,
     /// Acknowledges jobs, and pops the next ones. Since format 4: earlier nodes get only the pop, and reply to that.
+    #[doc(hidden)]
     AckAndPop(Box<AckAndPop>),
 }
 
@@ -189,6 +190,7 @@ pub enum QueueReply {
         wall_ms: u64,
     },
     /// Reply to `AckAndPop`. If only the pop has succeeded, the reply is its `Outcome`.
+    #[doc(hidden)]
     AckedAndPopped(Vec<queue::Settled>, queue::Popped),
 }
 
