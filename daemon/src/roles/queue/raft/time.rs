@@ -57,8 +57,10 @@ impl RaftQueues {
 impl OtherClocks for RaftQueues {
     fn other_clocks(&self) -> Vec<Reading<'_>> {
         let forwarder = self.to_leader.forwarder();
+        // A node that replaces its lost disk is a member twice for a while, but has one clock.
+        let mut names = std::collections::BTreeSet::from([forwarder.node().to_owned()]);
         let members = self.engine().members().into_iter();
-        let others = members.filter(|(member, _)| member.node != forwarder.node());
+        let others = members.filter(|(member, _)| names.insert(member.node.clone()));
         others.map(|(member, _)| clock_of_node(forwarder, forwarder.address_of(&member))).collect()
     }
 }
