@@ -8,7 +8,7 @@ use dsync_tests::sim::{QueueRun, run_queue};
 use super::{WITH_MEMBERS, assert_members_changed, check_apart, founding, logs, report, seeds};
 
 /// Kinds of faults.
-const FAULTS: usize = 12;
+const FAULTS: usize = 13;
 
 fn check_many(kind: &str, wanted: u64) -> QueueRun {
     let folder = tempfile::TempDir::new().unwrap();
