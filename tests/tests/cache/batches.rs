@@ -9,7 +9,7 @@
 use std::pin::pin;
 
 use dsync::CallOptions;
-use dsync::api::{CacheReply, CacheRequest};
+use dsync::api::{CacheReply, CacheRequest, Source};
 use dsync_core::cache::op::{Action, Condition, Outcome, VALUE_MAX};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if};
@@ -82,6 +82,19 @@ async fn outcomes_on_redis() {
     each_increment_has_its_own_sum_and_version(&nodes).await;
     the_last_of_concurrent_changes_can_be_repeated(&nodes).await;
     each_key_has_its_own_outcome_whatever_its_size(&nodes).await;
+}
+
+#[tokio::test]
+async fn with_write_back_concurrent_increments_stay_at_their_node() {
+    let nodes = Nodes::start(false, false, "WRITE_POLICY=back\nCACHE_MAX_DIRTY_MS=1000\n").await;
+    let hand = nodes.at(0);
+    hand.set("n", "100000").await.unwrap();
+    // A round may meet the periodic write to the store.
+    let stays_dirty = async || {
+        join_all((0..40).map(|_| hand.act("n", Action::Increment { by: 1 }))).await;
+        (hand.got("n", None).await.unwrap().from == Source::Modified).then_some(())
+    };
+    nodes.cluster.wait_until("increments that the store has not seen", stays_dirty).await;
 }
 
 /// The lease is so long that the first key waits until the node with its copy goes on.

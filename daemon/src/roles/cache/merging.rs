@@ -56,11 +56,7 @@ impl Writing {
         let mut keys = self.0.lock();
         let waiting = keys.get_mut(key)?;
         let (mut next, mut callers) = (None::<(Group, Instant)>, Vec::new());
-        waiting.retain(|(held, _)| held.strong_count() > 0);
-        // A caller may repeat a change until its key is changed again, and the store knows none of the ids in a merged
-        // write. So the last one that waits stays out of it, and changes the key again.
-        while let Some((held, _)) = waiting.front().filter(|_| next.is_none() || waiting.len() > 1)
-        {
+        while let Some((held, _)) = waiting.front() {
             let held = held.upgrade();
             if let Some(held) = &held {
                 match &mut next {

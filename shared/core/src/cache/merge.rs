@@ -78,6 +78,11 @@ pub fn can_merge(action: &Action) -> bool {
     kind(action).is_some()
 }
 
+/// Whether the write with this id is a merged one whose last change has the id `change`. Its outcome is that change's.
+pub(super) const fn ends_with(write: u128, change: u128) -> bool {
+    write >> 64 == change << 64 >> 64
+}
+
 /// Changes that share a write, in their order.
 #[derive(Debug, Clone)]
 pub struct Group {
@@ -122,7 +127,8 @@ impl Group {
         true
     }
 
-    /// Their write. Its id is none of theirs: if one of them was executed before, the others still are.
+    /// Their write. Its id is none of theirs: if one of them was executed before, the others still are. But it begins
+    /// with half of the last one's, whose caller may repeat it until the key changes again.
     pub fn merged(&self) -> Merged {
         let earlier = u16::try_from(self.parts.len() - 1).unwrap_or(u16::MAX);
         if earlier == 0 {
@@ -135,7 +141,8 @@ impl Group {
             Some(Kind::Overwrite) | None => self.last.action.clone(),
         };
         let ids: Vec<u8> = self.parts.iter().flat_map(|(id, _)| id.to_be_bytes()).collect();
-        Merged { op: Op { request: xxhash_rust::xxh3::xxh3_128(&ids), action }, earlier }
+        let request = self.last.request << 64 | u128::from(xxhash_rust::xxh3::xxh3_64(&ids));
+        Merged { op: Op { request, action }, earlier }
     }
 
     /// The outcome and the version of each, from those of their write. `None`: it was refused, perhaps for the sake of
@@ -241,5 +248,13 @@ mod tests {
         let mut group = Group::new(add(2, 10));
         assert!(!group.join(&add(2, 10)) && group.join(&add(1, 0)));
         assert_eq!(write(&mut store, group.merged()), (Outcome::Number(11), 3));
+    }
+
+    #[test]
+    fn the_last_change_of_a_merged_write_can_be_repeated_alone() {
+        let (mut store, mut group) = (store(), Group::new(add(1, 1)));
+        assert!(group.join(&add(2, 10)));
+        assert_eq!(write(&mut store, group.merged()), (Outcome::Number(11), 2));
+        assert_eq!(write(&mut store, add(2, 10).into()), (Outcome::Number(11), 2));
     }
 }

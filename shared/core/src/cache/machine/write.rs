@@ -8,7 +8,7 @@ use crate::cache::eviction::Policy;
 use crate::cache::item::Item;
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
-use crate::cache::merge::Merged;
+use crate::cache::merge::{Merged, WITH_BATCHES, ends_with};
 use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::view::partition_of;
@@ -35,6 +35,10 @@ impl BackingMachine {
                 Change::Put(Item { version: *version, value: Some(value.clone()) }),
                 Edit::new(EditKind::Set(value.clone())),
             ),
+        };
+        let id = match known.last {
+            Some((last, _)) if self.format >= WITH_BATCHES && ends_with(last, id) => last,
+            Some(_) | None => id,
         };
         let decision = self.gate.decide_write((&partition_of(key), by), &known, &id, &change);
         let outcome = match decision {

@@ -234,7 +234,8 @@ local function write(at)
     local kept = call('GET', base .. 'g:' .. key)
     if kept then last, last_outcome = sub(kept, 1, 16), sub(kept, 17) end
   end
-  if last == id then return answer(last_outcome) end
+  -- The id of a merged write begins with the second half of that of its last change.
+  if last == id or (last and format >= 4 and sub(last, 1, 8) == sub(id, 9)) then return answer(last_outcome) end
   if not takes(argv[at + 3], argv[at + 4], argv[at + 5]) then return { 'x' } end
   edit.kind, edit.condition, edit.value, edit.tags, edit.expiry, edit.fence, edit.number, edit.stale, edit.limit =
     unpack(argv, at + 7, at + WRITE_ARGUMENTS)
