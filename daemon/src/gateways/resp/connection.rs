@@ -216,7 +216,8 @@ impl Connection {
             return Ok(());
         }
         let is_out = self.session.is_out_of_cache();
-        let replies = attend(&mut self.wire, is_out, self.session.execute(request)).await?;
+        let replies =
+            attend(&mut self.wire, is_out, Box::pin(self.session.execute(request))).await?;
         self.reply(&replies).await
     }
 
@@ -227,7 +228,8 @@ impl Connection {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         let is_out = self.session.is_out_of_cache();
-        let replies = attend(&mut self.wire, is_out, self.session.run(batch)).await?;
+        // Boxed, or each command would copy room for it three times.
+        let replies = attend(&mut self.wire, is_out, Box::pin(self.session.run(batch))).await?;
         self.reply(&replies).await?;
         self.batch_memory.shrink_to(0);
         Ok(())

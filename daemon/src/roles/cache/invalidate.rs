@@ -58,7 +58,7 @@ impl CacheRole {
         until: Instant,
     ) -> Option<NodeAnswer<CacheReply>> {
         let shared = &*self.cache.shared;
-        if !matches!(request, CacheRequest::Invalidate { .. }) || head.hops > 0 {
+        if head.hops > 0 {
             return None;
         }
         let member: Member = {

@@ -145,7 +145,7 @@ impl Cache {
     async fn failed<T>(&self, key: &Key, why: WaitError) -> Attempt<T> {
         match why {
             WaitError::NoLease => {
-                let opened = self.open_session(key).await;
+                let opened = Box::pin(self.open_session(key)).await;
                 Attempt::Again(
                     opened.err().unwrap_or_else(|| "this node has just opened a lease".to_owned()),
                 )
@@ -226,7 +226,7 @@ impl Cache {
         let (mut pause, mut is_contended) = (PAUSE, false);
         loop {
             let attempt = if is_contended {
-                self.change_at_home(key, op.clone().into(), until).await
+                Box::pin(self.change_at_home(key, op.clone().into(), until)).await
             } else if can_merge(&op.action) && self.merges() {
                 self.attempt_with_others(key, &op, until).await
             } else {

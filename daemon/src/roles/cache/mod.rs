@@ -312,7 +312,7 @@ impl CacheRole {
             {
                 let strict = KeyRequest::Get { keys: keys.clone(), max_stale_ms: None }.into();
                 let soon = until.min(Instant::now() + CURRENT);
-                let current = self.elsewhere(head, &strict, soon).await;
+                let current = Box::pin(self.elsewhere(head, &strict, soon)).await;
                 if let Some(answer) = current.filter(|answer| answer.result.is_ok()) {
                     return answer;
                 }
@@ -322,10 +322,15 @@ impl CacheRole {
                 }
             }
         }
-        if let Some(answer) = self.elsewhere(head, &request, until).await {
+        // What is rare is boxed: each request copies this future.
+        if (!self.has_lease() || self.cache.is_leaving())
+            && let Some(answer) = Box::pin(self.elsewhere(head, &request, until)).await
+        {
             return answer;
         }
-        if let Some(answer) = self.where_it_is_known(head, &request, until).await {
+        if matches!(request, CacheRequest::Invalidate { .. })
+            && let Some(answer) = Box::pin(self.where_it_is_known(head, &request, until)).await
+        {
             return answer;
         }
         let result = self.here(head, request, until).await;

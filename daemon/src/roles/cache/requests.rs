@@ -60,7 +60,9 @@ impl CacheRole {
             CacheRequest::Keys { of, after, limit } => {
                 self.short_keys(of, after.map(Into::into), limit, until).await
             }
-            CacheRequest::Stats => Ok(CacheReply::Stats(Box::new(self.stats(until).await))),
+            CacheRequest::Stats => {
+                Ok(CacheReply::Stats(Box::new(Box::pin(self.stats(until)).await)))
+            }
             CacheRequest::Lost { from } => {
                 let from = usize::try_from(from).unwrap_or(usize::MAX);
                 let (items, more) = self.cache.shared.journal.page(from, REPLY_BYTES / 2);
@@ -68,7 +70,7 @@ impl CacheRole {
             }
             CacheRequest::View => Ok(CacheReply::View(self.view())),
             CacheRequest::Usage => self.cache.usage(until).await.map(CacheReply::Usage),
-            CacheRequest::SetPolicy(policy) => self.set_policy(policy, until).await,
+            CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
             CacheRequest::Get { .. }
             | CacheRequest::Do { .. }
             | CacheRequest::Inspect { .. }
@@ -100,7 +102,7 @@ impl CacheRole {
                 return Ok(CacheReply::Done(made.collect()));
             }
             KeyRequest::Inspect { key } => {
-                return self.inspect(&key, until).await.map(CacheReply::Inspected);
+                return Box::pin(self.inspect(&key, until)).await.map(CacheReply::Inspected);
             }
             KeyRequest::Line { key } => return Ok(CacheReply::Line(self.line(&key))),
             KeyRequest::Keys { of, after, limit } => {

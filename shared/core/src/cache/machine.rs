@@ -218,9 +218,10 @@ impl BackingMachine {
     }
 
     fn item(&self, now: u64, key: &Key) -> (Item<Value>, Option<u64>) {
-        let known = self.records.known(now, self.gate.versions(), key);
-        let ttl_ms = self.records.get(now, key).and_then(|record| record.ttl_ms(now));
-        (known.item, ttl_ms)
+        let Some(record) = self.records.get(now, key) else {
+            return (Item { version: self.gate.versions(), value: None }, None);
+        };
+        (Item { version: record.version, value: Some(record.value.clone()) }, record.ttl_ms(now))
     }
 
     fn execute_command(&mut self, command: &Command) -> CommandResult {

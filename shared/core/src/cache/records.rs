@@ -123,7 +123,7 @@ impl Records {
         for (key, record) in by_key {
             let stored = |all: &Tree<Key, Traits>| all.get(&key).copied().unwrap_or_default();
             let traits = traits.map_or_else(|| Traits::unknown(&record), stored);
-            all.put(key, record, traits);
+            all.put(key, &record, traits);
         }
         all
     }
@@ -213,8 +213,12 @@ impl Records {
     }
 
     /// Stores an existing key.
-    pub(super) fn put(&mut self, key: Key, record: Record, traits: Traits) {
-        self.remove(&key);
+    pub(super) fn put(&mut self, key: Key, record: &Record, traits: Traits) {
+        // The record is replaced in place, and the indexes share the text of the key that the tree has.
+        let key = self.by_key.get_key_value(&key).map_or(key, |(known, _)| known.clone());
+        if let Some(before) = self.by_key.insert(key.clone(), record.clone()) {
+            self.unlist(&key, &before);
+        }
         self.forget(&key);
         let cost = record.cost(&key);
         self.bytes = self.bytes.saturating_add(record.size(&key));
@@ -231,14 +235,19 @@ impl Records {
             self.evictable.insert((record.version, key.clone()), ());
         }
         if traits != Traits::default() {
-            self.traits.insert(key.clone(), traits);
+            self.traits.insert(key, traits);
         }
-        self.by_key.insert(key, record);
     }
 
     /// Records that a key was deleted.
     pub(super) fn remove(&mut self, key: &Key) {
-        let Some(record) = self.by_key.remove(key) else { return };
+        if let Some(record) = self.by_key.remove(key) {
+            self.unlist(key, &record);
+        }
+    }
+
+    /// Takes a record out of the indexes and the counts.
+    fn unlist(&mut self, key: &Key, record: &Record) {
         let (traits, cost) = (self.traits.remove(key).unwrap_or_default(), record.cost(key));
         self.bytes = self.bytes.saturating_sub(record.size(key));
         self.cost -= cost;

@@ -278,7 +278,7 @@ mod tests {
             let key = Key::parse("key", &format!("k{n}")).unwrap();
             let record =
                 Record { value: Value::default(), version: 1, until: None, last: (0, None) };
-            machine.records.put(key.clone(), record, Traits::default());
+            machine.records.put(key.clone(), &record, Traits::default());
             machine.records.remember(0, &key, (0, None));
         }
         assert!(machine.frozen().head.gone.is_shared_with(&machine.records.gone));

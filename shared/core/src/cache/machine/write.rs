@@ -23,7 +23,9 @@ impl BackingMachine {
         write: &WritePayload,
     ) -> CommandResult {
         let now = self.now_ms;
-        if self.records.expired(now, key).is_none() {
+        if self.records.next_due().is_some_and(|due| due <= now)
+            && self.records.expired(now, key).is_none()
+        {
             self.records.drop_if_over(now, key);
         }
         let known = self.records.known(now, self.gate.versions(), key);
@@ -103,7 +105,7 @@ impl BackingMachine {
                     return Err(full);
                 }
                 let traits = self.traits(key, edit, &record);
-                self.records.put(key.clone(), record, traits);
+                self.records.put(key.clone(), &record, traits);
                 self.gate.took(version);
             }
         }
