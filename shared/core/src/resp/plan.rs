@@ -6,7 +6,9 @@
 
 use std::sync::Arc;
 
+use super::number::whole;
 use super::reply::{Failure, Reply};
+use super::script::Increment;
 use super::step::{End, SetReply, Slot, Step, When, Written};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
@@ -53,8 +55,10 @@ enum Replies {
     Known(Vec<Reply>),
     /// The outcome of the change is the reply to the only step.
     OfOutcome(SetReply),
-    /// Those of `INCRBY` and `EXPIRE`, if the key holds a number.
-    OfCounter,
+    /// The sum of `INCRBY`, if the key holds a number, and this reply to the step after it.
+    OfCounter(i64),
+    /// That of a script which counts.
+    OfScript(Increment),
     /// None: the steps are refused.
     TooLarge,
 }
@@ -75,11 +79,12 @@ impl Plan {
             (Replies::Known(all), None | Some(Outcome::Set | Outcome::Deleted(_))) => {
                 return Ok(Some(all));
             }
-            (Replies::OfCounter, Some(Outcome::Number(sum))) => {
-                return Ok(Some(vec![Reply::Integer(sum), Reply::Integer(1)]));
+            (Replies::OfScript(increment), Some(Outcome::Number(sum))) => increment.reply(sum),
+            (Replies::OfCounter(second), Some(Outcome::Number(sum))) => {
+                return Ok(Some(vec![Reply::Integer(sum), Reply::Integer(second)]));
             }
             (Replies::Known(_), Some(Outcome::Unmet(_)))
-            | (Replies::OfCounter, Some(Outcome::NotANumber | Outcome::Overflow)) => {
+            | (Replies::OfCounter(_), Some(Outcome::NotANumber | Outcome::Overflow)) => {
                 return Ok(None);
             }
             (Replies::TooLarge, _) => {
@@ -95,7 +100,10 @@ impl Plan {
             (_, Some(Outcome::Overflow)) => Reply::overflow(),
             (_, Some(Outcome::Full { .. } | Outcome::NoRoom(_))) => return Err(Failure::Full),
             (_, None | Some(Outcome::StaleFence(_) | Outcome::Superseded))
-            | (Replies::OfCounter, Some(Outcome::Set | Outcome::Unmet(_))) => {
+            | (
+                Replies::OfCounter(_) | Replies::OfScript(_),
+                Some(Outcome::Set | Outcome::Unmet(_)),
+            ) => {
                 return Err(Failure::Unknown(format!("the cache has answered {outcome:?}")));
             }
         };
@@ -124,7 +132,10 @@ pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
         [Step::Add(by), expire @ Step::Expire(..)] => {
             let plan = native(expire, now_ms).filter(|plan| plan.moment.is_none())?;
             let edit = plan.edit.map(|edit| Edit { kind: EditKind::Increment(*by), ..edit });
-            Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfCounter })
+            Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfCounter(1) })
+        }
+        [Step::Script(call)] => {
+            Increment::of(call, now_ms).filter(|it| !it.needs_read()).map(counting)
         }
         [only] => native(only, now_ms),
         _ => None,
@@ -167,6 +178,37 @@ fn native(step: &Step, now_ms: i64) -> Option<Plan> {
 pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     let condition = held.unchanged();
     evaluate(steps, held, (condition, now_ms))
+}
+
+/// The same if no `WATCH` depends on the version. A counter then takes only its time to live from the read, and adds
+/// without a condition: it loses no race.
+pub fn after_reading_unwatched(steps: &[Step], held: Held, now_ms: i64) -> Plan {
+    counter(steps, &held, now_ms).unwrap_or_else(|| after_reading(steps, held, now_ms))
+}
+
+fn counter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
+    let number = || held.value.as_ref().map_or(Some(0), |value| whole(value.bytes.as_slice()));
+    match steps {
+        [Step::Script(call)] => {
+            let mut increment = Increment::of(call, now_ms)?;
+            if held.value.is_some() {
+                // Scripts differ in what they do to a key without a time to live: that needs their exact form.
+                increment.seen = Some((number()?, held.ttl_ms?));
+            }
+            Some(counting(increment))
+        }
+        // What rate-limiter-flexible sends for a limit without a window.
+        [add @ Step::Add(by), Step::TimeLeft(_)] if held.ttl_ms.is_none() => {
+            number()?.checked_add(*by)?;
+            Some(Plan { replies: Replies::OfCounter(-1), ..native(add, now_ms)? })
+        }
+        _ => None,
+    }
+}
+
+fn counting(increment: Increment) -> Plan {
+    let edit = Edit { expiry: increment.expiry, ..Edit::new(EditKind::Increment(increment.by)) };
+    Plan { edit: Some(edit), moment: None, computed: 0, replies: Replies::OfScript(increment) }
 }
 
 fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -> Plan {

@@ -1,9 +1,14 @@
-//! The scripts of well-known locks and caches. No Lua is run: a script is recognised, and what it says is done to
-//! its key in one atomic change. Any other script is refused.
+//! The scripts of well-known locks, caches and rate limiters. No Lua is run: a script is recognised, and what it says
+//! is done to its key in one atomic change. Any other script is refused.
 
+mod counter;
 mod known;
+#[cfg(test)]
+mod tests;
 mod words;
 
+pub use self::counter::Counter;
+pub(super) use self::counter::Increment;
 pub use self::known::{by_digest, recognise};
 use super::key_commands::step;
 use super::number::{count, integer};
@@ -51,6 +56,18 @@ pub enum Meaning {
     Swap,
     /// `INCRBY`. True: nil if the key is missing.
     Increment(bool),
+    /// Adds to the time to live of an owned key.
+    Prolong,
+    /// `PTTL` of an owned key; otherwise this number.
+    TimeLeftOr(i64),
+    /// Takes a missing key for so many milliseconds; `OK` or nil.
+    TakeWithStatus,
+    /// Sets an owned key again, or takes a missing one if the third argument is `yes`; `OK` or nil.
+    TakeOrSetAgain,
+    /// `GET` and `PTTL`.
+    ValueAndTime,
+    /// Counts for a rate limiter.
+    Count(Counter),
 }
 
 /// A known script, with its arguments.
@@ -74,25 +91,27 @@ impl ScriptCall {
 
 impl<'a> Run<'a> {
     fn run(mut self, meaning: Meaning) -> Result<Reply, Reply> {
-        let (zero, one) = (Reply::Integer(0), Reply::Integer(1));
-        let first = self.argument(1)?;
+        let needs_first = !matches!(meaning, Meaning::Count(_) | Meaning::ValueAndTime);
+        let first = if needs_first { self.argument(1)? } else { &[] };
         let is_missing = self.slot.value.is_none();
-        let is_owned = !is_missing && self.slot.bytes() == first;
+        if !is_missing
+            && self.slot.bytes() == first
+            && let Some(reply) = self.run_as_owner(meaning)?
+        {
+            return Ok(reply);
+        }
         Ok(match meaning {
-            Meaning::IfOwned(name) if is_owned => self.with_time(name)?,
-            Meaning::StatusIfOwned(name) if is_owned => self.with_time(name).and(Ok(Reply::OK))?,
-            Meaning::ReleaseOrMissing if is_owned => self.call("del", &[])?,
             Meaning::ReleaseOrMissing if is_missing => Reply::Integer(-1),
-            Meaning::RenewIfPositive if is_owned && !self.has_time()? => one,
-            Meaning::RenewIfPositive | Meaning::RenewOrTake if is_owned => {
-                self.with_time("pexpire")?
-            }
-            Meaning::RenewOrPersist if is_owned && self.has_time()? => self.with_time("expire")?,
-            Meaning::RenewOrPersist if is_owned => self.call("persist", &[]).and(Ok(one))?,
-            Meaning::SetAgain if is_owned => self.take(first)?,
             Meaning::RenewOrTake | Meaning::Take if is_missing => self.take(first)?,
-            Meaning::Extend(if_positive) if is_owned => self.extend(if_positive)?,
-            Meaning::TimeLeft(_) if is_owned => Reply::count(self.slot.ttl_ms.unwrap_or(0)),
+            Meaning::TakeOrSetAgain if !self.has(3, b"yes") => Reply::Nil,
+            Meaning::TakeOrSetAgain | Meaning::TakeWithStatus if is_missing => {
+                self.take(first).and(Ok(Reply::OK))?
+            }
+            Meaning::TimeLeftOr(number) => Reply::Integer(number),
+            Meaning::ValueAndTime => {
+                Reply::Array(vec![self.call("get", &[])?, self.call("pttl", &[])?])
+            }
+            Meaning::Count(counter) => self.count(counter)?,
             Meaning::TakeOrReenter => self.take_or_reenter(first)?,
             Meaning::Add(unit) if is_missing => {
                 self.call("set", &[first, unit.as_bytes(), self.argument(2)?])?
@@ -107,24 +126,61 @@ impl<'a> Run<'a> {
             }
             Meaning::Increment(true) if is_missing => Reply::Nil,
             Meaning::Increment(_) => self.call("incrby", &[first])?,
-            Meaning::StatusIfOwned(_) | Meaning::TimeLeft(true) | Meaning::Add(_) => Reply::Nil,
+            Meaning::StatusIfOwned(_)
+            | Meaning::TimeLeft(true)
+            | Meaning::Add(_)
+            | Meaning::TakeOrSetAgain
+            | Meaning::TakeWithStatus => Reply::Nil,
             Meaning::IfOwned(_)
             | Meaning::ReleaseOrMissing
             | Meaning::RenewIfPositive
             | Meaning::RenewOrPersist
             | Meaning::RenewOrTake
             | Meaning::Extend(_)
+            | Meaning::Prolong
             | Meaning::TimeLeft(false)
             | Meaning::SetAgain
             | Meaning::Take
-            | Meaning::Swap => zero,
+            | Meaning::Swap => Reply::Integer(0),
         })
+    }
+
+    /// `None`: the script treats an owned key like any other.
+    fn run_as_owner(&mut self, meaning: Meaning) -> Result<Option<Reply>, Reply> {
+        let one = Reply::Integer(1);
+        Ok(Some(match meaning {
+            Meaning::IfOwned(name) => self.with_time(name)?,
+            Meaning::StatusIfOwned(name) => self.with_time(name).and(Ok(Reply::OK))?,
+            Meaning::ReleaseOrMissing => self.call("del", &[])?,
+            Meaning::RenewIfPositive if !self.has_time()? => one,
+            Meaning::RenewIfPositive | Meaning::RenewOrTake => self.with_time("pexpire")?,
+            Meaning::RenewOrPersist if self.has_time()? => self.with_time("expire")?,
+            Meaning::RenewOrPersist => self.call("persist", &[]).and(Ok(one))?,
+            Meaning::SetAgain => self.set_again()?,
+            Meaning::TakeOrSetAgain => self.set_again().and(Ok(Reply::OK))?,
+            Meaning::Extend(if_positive) => self.extend(self.has(3, b"0"), if_positive)?,
+            Meaning::Prolong => self.extend(true, false)?,
+            Meaning::TimeLeft(_) => Reply::count(self.slot.ttl_ms.unwrap_or(0)),
+            Meaning::TimeLeftOr(_) => self.call("pttl", &[])?,
+            Meaning::Take
+            | Meaning::TakeWithStatus
+            | Meaning::TakeOrReenter
+            | Meaning::Add(_)
+            | Meaning::Swap
+            | Meaning::Increment(_)
+            | Meaning::ValueAndTime
+            | Meaning::Count(_) => return Ok(None),
+        }))
     }
 
     /// Arguments count from 1, as in the script.
     fn argument(&self, number: usize) -> Result<&'a [u8], Reply> {
         let missing = || Reply::error(format!("the script needs ARGV[{number}]"));
         self.arguments.get(number - 1).map(Bytes::as_slice).ok_or_else(missing)
+    }
+
+    fn has(&self, number: usize, word: &[u8]) -> bool {
+        self.argument(number).is_ok_and(|argument| argument == word)
     }
 
     fn has_time(&self) -> Result<bool, Reply> {
@@ -148,9 +204,14 @@ impl<'a> Run<'a> {
         Ok(Reply::Integer(1))
     }
 
-    fn extend(&mut self, if_positive: bool) -> Result<Reply, Reply> {
+    /// The value stays the same, so the cache is told of a renewal. The time is checked as `SET` does.
+    fn set_again(&mut self) -> Result<Reply, Reply> {
+        step("set", &[b"", b"px", self.argument(2)?], self.slot.now_ms)?;
+        self.with_time("pexpire")
+    }
+
+    fn extend(&mut self, adds: bool, if_positive: bool) -> Result<Reply, Reply> {
         let Some(left) = self.slot.ttl_ms else { return Ok(Reply::Integer(0)) };
-        let adds = self.argument(3).is_ok_and(|replaces| replaces == b"0");
         let ms = integer(self.argument(2)?)?.saturating_add(if adds { count(left) } else { 0 });
         if if_positive && ms <= 0 {
             return Ok(Reply::Integer(1));

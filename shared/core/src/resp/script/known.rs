@@ -2,13 +2,14 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::counter::{self, Counter, Start};
 use super::{Meaning, Script, words};
 
 /// No known script is longer, with all its comments.
 const SCRIPT_MAX: usize = 8 * 1024;
 
 /// The scripts of libraries, by the XXH3 of their words.
-const OF_LIBRARIES: [(u64, Meaning); 22] = [
+const OF_LIBRARIES: [(u64, Meaning); 31] = [
     (0xd90a_f8bd_7b52_5ba9, Meaning::IfOwned("del")), // redis-py, and so django-redis and dogpile: release
     (0x9219_0d51_ba23_64a0, Meaning::IfOwned("pexpire")), // redis-py 5: reacquire
     (0x7c6c_6e7e_c383_a8a2, Meaning::Extend(false)),  // redis-py 5: extend
@@ -31,13 +32,32 @@ const OF_LIBRARIES: [(u64, Meaning); 22] = [
     (0x2a40_0681_3dce_9f0e, Meaning::TimeLeft(true)), // bsm/redislock: TTL
     (0x07f7_ba18_e020_a2f8, Meaning::StatusIfOwned("pexpire")), // bsm/redislock: Refresh
     (0xbca1_9a50_d93e_7db6, Meaning::StatusIfOwned("del")), // bsm/redislock: Release
+    (0x81a3_7bed_8ddd_ce63, Meaning::TakeOrReenter),  // bsm/redislock 0.9.4: Obtain
+    (0xe83a_de98_f217_db20, Meaning::TimeLeftOr(-3)), // bsm/redislock before 0.10: TTL
+    (0xbe2b_ede5_5c76_e11d, Meaning::TakeWithStatus), // node-redlock 2.1 to 3: lock
+    (0x62fb_3023_c1b7_e183, Meaning::Take),           // node-redlock 4.0: lock
+    (0xaddc_aef1_b7ec_27cd, Meaning::SetAgain),       // node-redlock 4.0: extend
+    (0xc721_2478_6dda_dca9, Meaning::Prolong),        // redis-py before 3.5: extend
+    (0x8dae_fb3d_a1fd_74cc, Meaning::TakeOrSetAgain), // redlock-rb: lock
+    (0xaf9b_f910_1021_cd2b, Meaning::ValueAndTime),   // redlock-rb: the remaining time
+    (0xbb20_bedb_ac04_de22, Meaning::ValueAndTime),   // rate-limit-redis: get
+];
+/// Likewise, the counters of rate limiters.
+const COUNTERS: [(u64, Counter); 7] = [
+    (0x1299_1db6_6f58_96e7, Counter::LIMITS), // limits since 2.3; before, it had that of the manual
+    (0x9676_f75c_17e3_57ab, Counter::CASHEWS), // cashews
+    (0x7f07_8ba0_1f4d_91cc, Counter::flexible(Start::IfEndless)), // `RateLimiterRedis`
+    (0x042f_6c27_6918_41c2, Counter::flexible(Start::IfMissing)), // `RateLimiterValkey`
+    (0x570b_d79a_6c90_f013, Counter::express(Start::IfEndlessOrAsked)), // 3.0 to 4.2.0
+    (0x8631_d91d_2e5f_5902, Counter::express(Start::IfEndlessOrAsked)), // 4.2.1 and 4.2.2
+    (0xa32c_3d92_5dc1_014e, Counter::express(Start::AnewOrAsked)), // since 4.2.3
 ];
 /// Likewise, `clear` of fastapi-cache.
 const CLEAR: u64 = 0x940c_fc5b_5366_b880;
 
-/// The SHA-1s by which redis-py, pottery and redsync call their scripts. They load one if it is missing, but behind a
-/// load balancer perhaps into another node.
-const DIGESTS: [(&str, Meaning); 10] = [
+/// The SHA-1s by which redis-py, pottery, redsync, limits and cashews call their scripts. They load one if it is
+/// missing, but behind a load balancer perhaps into another node.
+const DIGESTS: [(&str, Meaning); 14] = [
     ("c3f8721cbb97f72bc19e972846bd7aaf91901658", Meaning::IfOwned("del")),
     ("1cac51482acf5858da00f6d685d68f886cd6b6b2", Meaning::IfOwned("pexpire")),
     ("a4e8783852e6b949f9ef3a97212805108459a890", Meaning::Extend(false)),
@@ -48,6 +68,10 @@ const DIGESTS: [(&str, Meaning); 10] = [
     ("a4aada0b36710970eedaaaeec4a6b7d8c78c4f80", Meaning::IfOwned("del")),
     ("e950836ed1e694540c503ef9972b8de518044d3b", Meaning::ReleaseOrMissing),
     ("b6b55c439e02c6f52ffb8be7ec8c0d0ac816ea79", Meaning::RenewOrTake),
+    ("d75bb8b5bd13532ddedd17762e772346e39b321e", Meaning::IfOwned("pexpire")),
+    ("4a484ac024e9b025224cd9f8e1d59dbf3c15d00d", Meaning::Prolong),
+    ("628bd136a573a06b346879695681af12ccef300f", Meaning::Count(Counter::LIMITS)),
+    ("0f8a745c1b5efe281bd1299ea0d1b2994c6ae601", Meaning::Count(Counter::CASHEWS)),
 ];
 
 /// The script that Redis' manual suggests is written anew in many programs: the words before and after its command.
@@ -79,7 +103,13 @@ pub fn recognise(script: &[u8]) -> Option<Script> {
         return words.pattern.map(|pattern| Script::Clear(pattern.into_bytes()));
     }
     let of_library = OF_LIBRARIES.iter().find(|(known, _)| *known == hash);
-    of_library.map(|(_, meaning)| *meaning).or_else(|| if_owned(&words.text)).map(Script::OnKey)
+    let meaning = of_library.map(|(_, meaning)| *meaning).or_else(|| if_owned(&words.text));
+    meaning.or_else(|| counting(hash, &words.text)).map(Script::OnKey)
+}
+
+fn counting(hash: u64, words: &str) -> Option<Meaning> {
+    let of_library = COUNTERS.iter().find(|(known, _)| *known == hash).map(|(_, it)| *it);
+    of_library.or_else(|| counter::of_manual(words)).map(Meaning::Count)
 }
 
 fn if_owned(words: &str) -> Option<Meaning> {

@@ -12,6 +12,11 @@ fn is_of_word(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '_'
 }
 
+/// Whether this can be the name of a variable.
+pub(super) fn is_name(word: &str) -> bool {
+    word.chars().all(is_of_word) && word.starts_with(|first: char| !first.is_ascii_digit())
+}
+
 /// `None`: it has a form that no known script has.
 pub(super) fn of(script: &[u8]) -> Option<Words> {
     let (mut rest, mut words) = (std::str::from_utf8(script).ok()?, Words::default());
