@@ -11,7 +11,7 @@ use dsync_tests::source::root;
 use redis::{Commands, Value};
 
 /// Each Python program, after the name under which `tests/servers` has its libraries.
-const PROGRAMS: [(&str, &str); 8] = [
+const PROGRAMS: [(&str, &str); 9] = [
     ("redis-clients", "with_redis_py.py"),
     ("redis-py5", "with_redis_py.py"),
     ("redis-clients", "with_django.py"),
@@ -20,6 +20,7 @@ const PROGRAMS: [(&str, &str); 8] = [
     ("redis-clients", "with_dogpile.py"),
     ("redis-clients", "with_redlocks.py"),
     ("redis-clients", "with_fastapi.py"),
+    ("redis-clients", "with_limiters.py"),
 ];
 
 /// Without the tester's environment, which could name other libraries.
@@ -45,13 +46,36 @@ fn node_js(program: &str) -> Command {
     command
 }
 
+fn require(interpreter: &str, check: [&str; 2], packages: &str) {
+    let is_there =
+        Command::new(interpreter).args(check).output().is_ok_and(|it| it.status.success());
+    assert!(is_there, "{interpreter} or a library is missing: apt-get install {packages}");
+}
+
+fn ruby(program: &str) -> Command {
+    require(
+        "ruby",
+        ["-e", "gem 'activesupport'; gem 'redis'"],
+        "ruby ruby-activesupport ruby-redis",
+    );
+    interpreted(Path::new("ruby"), program)
+}
+
+fn php(program: &str) -> Command {
+    require("php", ["-r", "require 'Predis/autoload.php';"], "php-cli php-nrk-predis");
+    interpreted(Path::new("php"), program)
+}
+
 async fn every_library_works(on_redis: bool) {
     let programs = PROGRAMS.map(|(libraries, program)| python(libraries, program));
-    let programs = programs.into_iter().chain([node_js("with_node_redis.js")]);
+    all_work(programs.into_iter().chain([node_js("with_node_redis.js")]), on_redis).await;
+}
+
+async fn all_work(programs: impl IntoIterator<Item = Command>, on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
     let mut failures = Vec::new();
     // One after the other, as each empties the cache.
-    for (mut program, node) in programs.zip(nodes.cluster.nodes.iter().cycle()) {
+    for (mut program, node) in programs.into_iter().zip(nodes.cluster.nodes.iter().cycle()) {
         let output = program.arg(format!("redis://{}", node.listen)).output().unwrap();
         if !output.status.success() {
             failures.push(format!("{program:?}\n{}", String::from_utf8_lossy(&output.stderr)));
@@ -68,6 +92,35 @@ async fn the_libraries_of_python_and_node_work_on_raft() {
 #[tokio::test]
 async fn the_libraries_of_python_and_node_work_on_redis() {
     every_library_works(true).await;
+}
+
+#[tokio::test]
+async fn rails_and_predis_work_on_raft() {
+    all_work([ruby("with_rails.rb"), php("with_predis.php")], false).await;
+}
+
+#[tokio::test]
+async fn rails_and_predis_work_on_redis() {
+    all_work([ruby("with_rails.rb"), php("with_predis.php")], true).await;
+}
+
+#[tokio::test]
+async fn redis_rb_and_predis_get_past_a_sentinel_that_cannot_serve() {
+    let programs = [("redis-rb", ruby("by_sentinel.rb")), ("predis", php("by_sentinel.php"))];
+    let mut sick = Nodes::start(false, false, "").await;
+    sick.cluster.node(1).kill();
+    sick.cluster.node(2).kill();
+    let healthy = Nodes::start(false, false, "").await;
+    let is_down = async || {
+        super::at(&sick, 0).await.ask("PING").await.starts_with("-MASTERDOWN").then_some(())
+    };
+    sick.cluster.wait_until("the last node to say that it is down", is_down).await;
+    for (name, mut program) in programs {
+        program.args([&sick, &healthy].map(|nodes| &nodes.cluster.nodes[0].listen));
+        // On a busy machine the healthy node may miss a question too. Each try begins at the sick one.
+        assert!((0..3).any(|_| program.status().unwrap().success()), "{name} failed: see above");
+        assert_eq!(super::at(&healthy, 1).await.call(["GET", name]).await, "$7 through");
+    }
 }
 
 #[tokio::test]
