@@ -2,14 +2,22 @@
 //!
 //! In database 0, a key that the cache accepts is itself, unless it begins with `~`. Other such keys are `~DB:KEY`.
 //! All remaining ones are `~DB=` and their bytes in hexadecimal, which keeps their order and their prefixes.
+//! A key whose name would be too long stands for a shorter one: its beginning, `#` and its SHA-256.
 
 use std::fmt::Write as _;
+
+use sha2::{Digest as _, Sha256};
 
 use super::reply::Reply;
 use crate::cache::op::{KEY_MAX, Key};
 
 /// Number of databases.
 pub const DATABASES: u8 = 16;
+/// Maximum length of a Redis key.
+const LONG_KEY_MAX: usize = 64 * 1024;
+/// The part of a long key that stays, if it is text; otherwise half of it.
+const KEPT_BYTES: usize = 880;
+
 /// How the names begin that are not their Redis keys.
 pub const ESCAPE: &str = "~";
 
@@ -45,17 +53,27 @@ fn as_text(key: &[u8]) -> Option<&str> {
 /// # Errors
 /// It is too long.
 pub fn stored(db: u8, key: &[u8]) -> Result<Key, Reply> {
-    let mut buffer = String::new();
-    let (name, each) = if let Some(text) = as_text(key) {
-        (name_of_text(db, text, &mut buffer), 1)
-    } else {
-        buffer = name_of_bytes(db, key);
-        (buffer.as_str(), 2)
-    };
-    Key::parse("key", name).map_err(|_| {
-        let most = (KEY_MAX - (name.len() - each * key.len())) / each;
-        Reply::error(format!("key is {} bytes long: at most {most} are possible", key.len()))
-    })
+    let too_long =
+        || Reply::error(format!("the key is too long: at most {LONG_KEY_MAX} bytes are possible"));
+    if key.len() > LONG_KEY_MAX {
+        return Err(too_long());
+    }
+    name(db, key).or_else(|| name(db, &shortened(key))).ok_or_else(too_long)
+}
+
+fn name(db: u8, key: &[u8]) -> Option<Key> {
+    match as_text(key) {
+        Some(text) => Key::parse("key", name_of_text(db, text, &mut String::new())).ok(),
+        None => Key::parse("key", &name_of_bytes(db, key)).ok(),
+    }
+}
+
+/// Keys are often URLs that strangers choose, so nobody may be able to find two with one hash.
+fn shortened(key: &[u8]) -> Vec<u8> {
+    let kept = as_text(key).map_or(KEPT_BYTES / 2, |text| {
+        (0..=KEPT_BYTES).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0)
+    });
+    [key.get(..kept).unwrap_or(key), format!("#{:x}", Sha256::digest(key)).as_bytes()].concat()
 }
 
 /// The database and the Redis key that a key of the cache stands for; `None`: another client has chosen a name with
