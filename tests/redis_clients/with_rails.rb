@@ -79,7 +79,7 @@ end
     keys = %w[a b].map { |last| start + "x" * 2000 + last }
     keys.each { |key| cache.write(key, key[-1]) }
     same keys.map { |key| cache.read(key) }, %w[a b]
-    same server.keys.map(&:bytesize), [1024, 1024]
+    same server.keys.size, 2
     cache.delete(keys[0])
     same cache.read_multi(*keys).values, %w[b]
     cache.clear

@@ -12,7 +12,7 @@ use dsync_core::node::Role;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::roles::cache::Hit;
+use crate::roles::cache::{CacheState, Hit};
 use crate::security::Admission;
 
 /// The other side of a connection, as far as it identified itself.
@@ -83,8 +83,8 @@ pub(crate) trait NodeAccess: Send + Sync {
     /// See `NodeHandler::count_refusal`.
     fn count_refusal(&self);
 
-    /// See `NodeHandler::is_out_of_cache`.
-    fn is_out_of_cache(&self) -> bool;
+    /// See `NodeHandler::cache_state`.
+    fn cache_state(&self) -> Option<CacheState>;
 }
 
 /// Lets in the callers on one connection, each by its own token.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::hidden::{Listing as _, reserved, without_probes};
 use super::refused::Reply;
 use super::{NodeService, RunningRole};
-use crate::roles::cache::Hit;
+use crate::roles::cache::{CacheRole, CacheState, Hit};
 use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
@@ -157,8 +157,8 @@ impl NodeHandler for NodeService {
         self.parts.telemetry.metrics.untimed_requests(kind, Outcome(Err(Code::InvalidArgument)), 1);
     }
 
-    fn is_out_of_cache(&self) -> bool {
-        matches!(&self.parts.role, RunningRole::Cache(role) if !role.is_serving())
+    fn cache_state(&self) -> Option<CacheState> {
+        self.parts.role.cache().map(CacheRole::state)
     }
 
     async fn admin(

@@ -87,7 +87,7 @@ impl RunningRole {
     pub fn not_ready_reason(&self) -> Option<&'static str> {
         match self {
             Self::Lock(_) | Self::Queue(_) => None,
-            Self::Cache(role) => role.not_ready_reason(),
+            Self::Cache(role) => role.state().cannot_serve,
         }
     }
 

@@ -56,9 +56,12 @@ impl Reply for CacheReply {
                 cache::Outcome::Unmet(_)
                 | cache::Outcome::StaleFence(_)
                 | cache::Outcome::Superseded
+                | cache::Outcome::BeingRemoved
                 | cache::Outcome::NotANumber
                 | cache::Outcome::Overflow => Some(Code::Conflict),
-                cache::Outcome::Full { .. } | cache::Outcome::NoRoom(_) => Some(Code::LimitReached),
+                cache::Outcome::Full { .. }
+                | cache::Outcome::NoRoom(_)
+                | cache::Outcome::PinsFull => Some(Code::LimitReached),
                 cache::Outcome::Set | cache::Outcome::Deleted(_) | cache::Outcome::Number(_) => {
                     None
                 }

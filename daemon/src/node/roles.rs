@@ -15,7 +15,7 @@ use dsync_core::node::{Hello, Role};
 use tokio::time::Instant;
 
 use super::{NodeService, Parts};
-use crate::roles::cache::Hit;
+use crate::roles::cache::{CacheState, Hit};
 use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::task::join_few;
 
@@ -172,8 +172,8 @@ impl NodeHandler for Roles {
         self.of(Role::Cache).count_refusal();
     }
 
-    fn is_out_of_cache(&self) -> bool {
-        self.of(Role::Cache).is_out_of_cache()
+    fn cache_state(&self) -> Option<CacheState> {
+        self.of(Role::Cache).cache_state()
     }
 }
 

@@ -18,7 +18,7 @@ use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, Scope};
 use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Caller, Counters, Identity, NodeAccess, count};
-use crate::roles::cache::{Hit, TOGETHER};
+use crate::roles::cache::{CacheState, Hit, TOGETHER};
 use crate::security::{Admission, Security};
 
 /// The keys of a request are worked on side by side.
@@ -104,8 +104,8 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         self.handler.count_refusal();
     }
 
-    fn is_out_of_cache(&self) -> bool {
-        self.handler.is_out_of_cache()
+    fn cache_state(&self) -> Option<CacheState> {
+        self.handler.cache_state()
     }
 }
 

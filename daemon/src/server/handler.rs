@@ -20,7 +20,7 @@ use dsync_core::node::Hello;
 use tokio::time::Instant;
 
 use crate::inbound::Caller;
-use crate::roles::cache::Hit;
+use crate::roles::cache::{CacheState, Hit};
 
 /// The context of a request.
 #[derive(Debug, Clone)]
@@ -96,9 +96,9 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     /// Counts a command for the cache that a gateway has refused as invalid.
     fn count_refusal(&self) {}
 
-    /// Whether this is a cache node that has no lease, or stops.
-    fn is_out_of_cache(&self) -> bool {
-        false
+    /// How the cache stands, if this is one of its nodes.
+    fn cache_state(&self) -> Option<CacheState> {
+        None
     }
 }
 

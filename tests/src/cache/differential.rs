@@ -1,6 +1,8 @@
 //! The machine and the scripts, asked the same.
 
-use dsync_core::cache::command::{CommandResult, Query, QueryResult, StoreReply, StoreRequest};
+use dsync_core::cache::command::{
+    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
+};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::Key;
 use dsync_core::cache::redis::{COMMANDS, Gathered, READS, decode, encode, gathered_replies};
@@ -61,6 +63,8 @@ impl Differential {
         let mut set = redis::cmd("SET");
         set.arg("dsync:{dsync-cache}:format").arg(dsync_core::format::Format::LATEST.0);
         set.exec(&mut self.connection).expect("Redis is there");
+        let clock = Command::SetClock(dsd::telemetry::wall_ms() - self.now_ms);
+        self.machine(&StoreRequest::Do(clock));
     }
 
     /// The connection, for commands of Redis itself.
@@ -126,6 +130,12 @@ impl Differential {
                 serving: self.machine.serving(),
                 run: "r".to_owned(),
                 beats: Vec::new(),
+                news: {
+                    let format = redis::cmd("GET")
+                        .arg("dsync:{dsync-cache}:format")
+                        .query::<u16>(&mut self.connection);
+                    format.is_ok_and(|format| format >= 4).then(|| self.machine.news(Vec::new()))
+                },
             }),
         }
     }
@@ -176,7 +186,10 @@ fn comparable(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
             usage.pinned_bytes = usage.pinned_bytes.min(1);
         }
         StoreReply::Found(QueryResult::Sample(all)) => all.iter_mut().for_each(|one| one.bytes = 0),
-        StoreReply::Seen(heartbeat_reply) => heartbeat_reply.beats.clear(),
+        StoreReply::Seen(heartbeat_reply) => {
+            heartbeat_reply.beats.clear();
+            heartbeat_reply.news.iter_mut().for_each(|news| news.stamps.clear());
+        }
         StoreReply::Done(_) | StoreReply::Found(QueryResult::Loading { .. }) => {}
     }
     (result, bytes)

@@ -34,7 +34,8 @@ pub struct Mix {
 }
 
 impl Mix {
-    pub(super) fn name(&self, which: u32) -> String {
+    /// The name of a key; the counters come last.
+    pub fn name(&self, which: u32) -> String {
         if which < self.keys { format!("key-{which}") } else { format!("counter-{which}") }
     }
 }

@@ -11,6 +11,7 @@ use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::{Expiry, Session};
 use dsync_core::cache::merge::{Merged, can_merge};
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Value, tags_of};
+use dsync_core::cache::removal::Scope;
 use dsync_core::cache::view::{Member, View, partition_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -152,6 +153,44 @@ impl Random {
         };
         self.sent.push(command.clone());
         StoreRequest::Do(command)
+    }
+
+    /// A question of format 4. `wall_ms`: the time since 1970.
+    pub fn ask_latest(
+        &mut self,
+        now: Now,
+        wall_ms: u64,
+        version: impl Fn(&Key) -> u64,
+    ) -> StoreRequest {
+        let key = self.key();
+        StoreRequest::Do(match self.below(8) {
+            0 => {
+                let scope =
+                    Scope::new(vec![self.selector()], self.chance(30).then(|| "a".to_owned()));
+                Command::BeginRemoval {
+                    id: u64::MAX - self.below(2),
+                    by: name(self.one(&NODES)),
+                    scope,
+                }
+            }
+            1 | 2 => Command::EndRemoval(u64::MAX - self.below(2)),
+            3 => {
+                let edit =
+                    Edit { expiry: Expiry::At(wall_ms + 7_200_000), ..Edit::new(EditKind::Touch) };
+                let (by, id) = (self.by(now.serving), self.id());
+                Command::Write {
+                    key,
+                    by,
+                    id,
+                    write: WritePayload::Apply(Op { request: id, action: edit.into() }),
+                }
+            }
+            _ => {
+                let up_to = version(&key).saturating_sub(self.below(3));
+                let kind = EditKind::Remove { up_to, if_evictable: self.chance(50) };
+                self.edit(key, kind, now)
+            }
+        })
     }
 
     fn edit(&mut self, key: Key, kind: EditKind, now: Now) -> Command {

@@ -24,31 +24,33 @@ impl LoadedScripts for NoScripts {
 
 /// The commands and the refusals in a stream that arrives in pieces of this length.
 fn commands(stream: &[u8], piece: usize) -> Vec<Result<Vec<Vec<u8>>, Reply>> {
-    let (mut decoder, mut arrived, mut found) = (Decoder::default(), 0, Vec::new());
-    let (mut pieces, mut begin) = (stream.chunks(piece), 0);
+    let (mut decoder, mut input, mut found) = (Decoder::default(), Vec::new(), Vec::new());
+    let mut pieces = stream.chunks(piece);
     loop {
-        let input = stream.get(begin..arrived).unwrap_or_default();
-        let used = match decoder.decode(input) {
+        let used = match decoder.decode(&input) {
             Err(error) => return found.into_iter().chain([Err(error.reply())]).collect(),
             Ok(Frame::Partial(length)) => {
                 assert!(input.len() < length && length <= COMMAND_MAX + 64, "it asks for {length}");
                 let Some(piece) = pieces.next() else { return found };
-                arrived += piece.len();
+                input.extend_from_slice(piece);
                 continue;
             }
-            Ok(Frame::Command(length)) => {
-                let words = decoder.arguments(input).to_vec();
+            Ok(frame @ (Frame::Command(length) | Frame::Part(length))) => {
+                let words = decoder.arguments(&input).to_vec();
                 found.push(Ok(words.into_iter().map(<[u8]>::to_vec).collect()));
-                length
+                if frame == Frame::Part(length) {
+                    continue;
+                }
+                0..length
             }
             Ok(Frame::TooLong(length, refusal)) => {
                 found.push(Err(refusal));
-                length
+                0..length
             }
-            Ok(Frame::Skip(length)) => length,
+            Ok(Frame::Skip(length)) => 0..length,
+            Ok(Frame::Cut(bytes)) => bytes,
         };
-        assert!(used > 0, "it makes no progress");
-        begin += used;
+        assert!(input.drain(used).len() > 0, "it makes no progress");
     }
 }
 
@@ -76,10 +78,12 @@ fn carry_out(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
     let last = words.last().copied().unwrap_or_default();
     for word in words.iter().take(8) {
         let Ok(name) = keys::stored(db, word) else { continue };
-        assert_eq!(keys::original(name.as_str()), Some((db, word.to_vec())));
+        let (its_db, listed) = keys::original(name.as_str()).expect("a scan can name it");
+        assert_eq!(keys::stored(its_db, &listed).as_ref(), Ok(&name));
+        assert!(its_db == db && (listed == *word || word.len() > 500));
         let prefixes = keys::prefixes(db, &glob::literal_prefix(last));
         let is_listed = prefixes.iter().any(|prefix| name.as_str().starts_with(prefix));
-        assert!(is_listed || !glob::matches(last, word), "a scan would miss {name}");
+        assert!(is_listed || !glob::matches(last, &listed), "a scan would miss {name}");
     }
     let context = Context { db, now_us: 1 << 50, scripts: &NoScripts };
     let request = parse(table::called(&words)?, words.get(1..).unwrap_or_default(), &context);

@@ -13,7 +13,7 @@ use crate::cache::Random;
 use crate::cache::random::Now;
 
 variants! {
-    Command { Write Fence Replace TakeOver, since_3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence }
+    Command { Write Fence Replace TakeOver, since_3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence; never: BeginRemoval EndRemoval SetClock }
     CommandResult { Written Fenced Full Is, since_3: NoRoom Evicted Claimed }
     Writer { Holder Home }
     // No log of format 4 is recorded before its release.
@@ -21,7 +21,7 @@ variants! {
     Action { Set Delete Increment, since_3: Edit }
     Condition { Always Absent Present Version }
     // `Full` and `NoRoom` are what a node makes of a `CommandResult`.
-    Outcome { Set Deleted Number Unmet NotANumber Overflow, since_3: StaleFence Superseded; never: Full NoRoom }
+    Outcome { Set Deleted Number Unmet NotANumber Overflow, since_3: StaleFence Superseded; never: Full NoRoom BeingRemoved PinsFull }
 }
 
 /// What they ask, and what came of it.

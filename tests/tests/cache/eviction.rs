@@ -88,7 +88,7 @@ async fn no_copy_outlives_its_key(nodes: &Nodes) {
     }
 }
 
-async fn only_locks_are_left(nodes: &Nodes) {
+async fn locks_get_half_of_the_store(nodes: &Nodes) {
     let (cache, lock) = (nodes.client(0), Set::new(vec![0; 128]).if_absent().ttl(HOUR));
     let mut taken = 0;
     let refusal = loop {
@@ -102,12 +102,31 @@ async fn only_locks_are_left(nodes: &Nodes) {
     let CacheError::NoRoom(fault) = refusal else { panic!("{refusal:?}") };
     assert!(fault.message.contains("possible locks"), "{fault}");
     assert_eq!(cache.expire("lock/0", HOUR).await.unwrap().map(drop), Some(()), "a renewal fits");
-    let load = dsync::cache::Load::new();
-    let loaded = cache.get_or_load("k", &load, async || Ok::<_, ()>(vec![1; 999])).await.unwrap();
-    assert_eq!(loaded.as_bytes(), [1; 999], "a full cache keeps nobody from his data");
+    assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 2) < 2_000);
+    let fenced = cache.clone().fenced(Token(1)).set("new fence", "x").await;
+    assert!(matches!(fenced, Err(CacheError::NoRoom(_))), "{fenced:?}");
+    flood(&cache).await;
+    cache.invalidate_prefix("flood").await.unwrap();
+    let (load, large) = (dsync::cache::Load::new(), vec![1; 512 * 1024]);
+    let loaded = cache.get_or_load("k", &load, async || Ok::<_, ()>(large.clone())).await.unwrap();
+    assert!(loaded.as_bytes() == large, "a full cache keeps nobody from his data");
     let Loaded::Fresh { stored: Err(why), .. } = loaded else { panic!("{loaded:?}") };
     assert!(why.to_string().contains("full"), "{why}");
     assert_eq!(cache.invalidate_prefix("lock/").await, Ok(u64::try_from(taken).unwrap()));
+}
+
+/// Django creates a session as a lock is taken, and then saves it.
+async fn sessions_are_ordinary_values(nodes: &Nodes) {
+    let (cache, session) = (nodes.client(0), Set::new("lang=en").ttl(HOUR));
+    let (pinned, users) = (cache.usage().await.unwrap().pinned_bytes, names("user", 20));
+    set_all(&cache, &users, &Set::new(vec![0; 300]).ttl(HOUR)).await;
+    for visitors in names("visitor", 3_000).chunks(100) {
+        set_all(&cache, visitors, &session.clone().if_absent()).await;
+        set_all(&cache, visitors, &session).await;
+        assert_eq!(present(&cache, &users).await, 20);
+    }
+    assert_eq!(cache.usage().await.unwrap().pinned_bytes, pinned);
+    cache.invalidate_prefix("").await.unwrap();
 }
 
 async fn refusing_is_a_choice(nodes: &mut Nodes) {
@@ -135,7 +154,8 @@ async fn a_full_store(on_redis: bool) {
     the_fence_has_stayed(&nodes).await;
     metrics_show_it(&nodes).await;
     no_copy_outlives_its_key(&nodes).await;
-    only_locks_are_left(&nodes).await;
+    sessions_are_ordinary_values(&nodes).await;
+    locks_get_half_of_the_store(&nodes).await;
     refusing_is_a_choice(&mut nodes).await;
 }
 

@@ -24,7 +24,7 @@ type OutcomeCounts = BTreeMap<String, u64>;
 
 fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Result<(), String> {
     both.begin();
-    // Every other history has what format 3 adds.
+    // Every other history has what formats 3 and 4 add.
     let is_later = seed % 2 == 1;
     if is_later {
         both.upgrade();
@@ -41,7 +41,9 @@ fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Re
         both.ask(&StoreRequest::Do(Command::TakeOver { epoch: epoch + 1, skip: 0 }))?;
     }
     for asked in 0..ASKED {
-        let req = if is_later && random.chance(60) {
+        let req = if is_later && random.chance(12) {
+            random.ask_latest(both.now(), dsd::telemetry::wall_ms(), |key| both.version(key))
+        } else if is_later && random.chance(60) {
             random.ask_later(both.now(), |key| both.version(key))
         } else {
             random.ask(both.now(), |key| both.version(key))
@@ -94,6 +96,9 @@ fn ask_together(
 /// Once all keys and marks are gone, Redis counts no byte.
 fn nothing_stays_counted(both: &mut Differential) -> Result<(), String> {
     let (mut random, serving) = (Random::new(0), both.now().serving);
+    for id in [u64::MAX - 1, u64::MAX] {
+        both.ask(&StoreRequest::Do(Command::EndRemoval(id)))?;
+    }
     for id in (0..100).filter(|_| serving > 0) {
         let (key, action) = (random.key(), Action::Delete { condition: Condition::Always });
         let (by, write) = (Writer::Home(serving), WritePayload::Apply(Op { request: id, action }));
@@ -200,7 +205,7 @@ const FAULTS: [(&str, &str, &str); 23] = [
     ("a smaller token passes", "and edit.fence < mark.fence", "and false"),
     ("a change ends no load", "elseif edit.kind ~= 'T' then", "elseif false then"),
     ("an invalidation ends no load", "if is_invalidated(edit.number, key, edit.tags)", "if false"),
-    ("a renewal makes a lock evictable", "(is_taken or was_lock)", "is_taken"),
+    ("a renewal makes a lock evictable", "(is_taken or is_renewed)", "is_taken"),
     ("a lock is evicted", "and bytes and not is_lock then", "and bytes then"),
     ("an old value stays counted", "if bytes then account(-bytes, was_lock) end", ""),
     ("a repetition is done again", "if last == id then", "if false then"),

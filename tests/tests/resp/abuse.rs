@@ -37,9 +37,9 @@ async fn long_commands_are_refused_and_the_connection_goes_on(nodes: &Nodes) {
     }
     let value = "x".repeat(500_000);
     let mset = |pairs| ["MSET"].into_iter().chain(["long", &value].repeat(pairs));
-    assert!(client.call(mset(20)).await.starts_with("-ERR the command is too long"));
+    assert!(client.call(mset(20).chain(["odd"])).await.starts_with("-ERR the command is too long"));
     client.expect(&[("EXISTS long posted", ":0")]).await;
-    assert_eq!(client.call(mset(10)).await, "+OK");
+    assert_eq!(client.call(mset(20)).await, "+OK");
 }
 
 /// Far more than the buffers of the sockets hold, in both directions.

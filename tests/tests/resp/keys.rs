@@ -21,7 +21,8 @@ async fn a_scan_skips_no_key_while_keys_are_deleted() {
     let pairs = all.iter().flat_map(|key| [key.as_str(), "v"]);
     assert_eq!(client.call(["MSET", "other", "v"].into_iter().chain(pairs)).await, "+OK");
     assert_eq!(client.ask("DBSIZE").await, format!(":{}", KEYS + 1));
-    let first = client.ask("SCAN 0 MATCH k* COUNT 10").await;
+    assert!(client.ask("SCAN 0 MATCH k* COUNT 10").await.contains(" *1000 "));
+    let first = client.ask("SCAN 0 MATCH k*").await;
     let cursor = first.split(' ').nth(2).unwrap();
     let keys =
         |reply: &str| reply.split(' ').skip(5).step_by(2).map(str::to_owned).collect::<Vec<_>>();
@@ -56,9 +57,9 @@ async fn keys_are_those_of_the_other_clients() {
         .expect(&[("FLUSHDB", "+OK"), ("DBSIZE", ":0"), ("SELECT 0", "+OK"), ("DBSIZE", ":2")])
         .await;
 
-    let long = "k".repeat(1_025);
+    let long = "k".repeat(65_537);
     assert_eq!(client.call(["SET", &long[1..], "v"]).await, "+OK");
-    let refusal = "-ERR key is 1025 bytes long: at most 1024 are possible";
+    let refusal = "-ERR the key is too long: at most 65536 bytes are possible";
     assert_eq!(client.call(["MSET", "first", "v", &long, "v"]).await, refusal);
     assert!(client.ask("SET dsync:doctor/x v").await.contains("reserved"));
     let moment = [("SET m v PXAT 99999999999123", "+OK"), ("PEXPIRETIME m", ":99999999999123")];

@@ -1,6 +1,7 @@
 //! Each node names itself as the master, for as long as it can serve.
 
 use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::node::http_get;
 
 use super::at;
 
@@ -16,6 +17,8 @@ async fn a_node_names_itself_while_it_can_serve() {
     client.expect(&[("SENTINEL sentinels dsync", "*0"), ("SENTINEL replicas dsync", "*0")]).await;
     assert!(client.ask("SENTINEL MASTERS").await.contains("flags $6 master "));
     assert!(client.ask("SUBSCRIBE news").await.starts_with("-ERR dsync has no pub/sub"));
+    assert!(client.ask("PSUBSCRIBE *expired*").await.starts_with("-ERR dsync has no pub/sub"));
+    assert!(at(&nodes, 0).await.ask("PSUBSCRIBE *").await.ends_with(":1"));
     let subscribed = "*3 $9 subscribe $14 +switch-master :1";
     listener.expect(&[("SUBSCRIBE +switch-master", subscribed), ("PING", "*2 $4 pong $0 ")]).await;
 
@@ -25,10 +28,16 @@ async fn a_node_names_itself_while_it_can_serve() {
     assert!(message.ends_with(&format!(" 127.0.0.1 {port}")), "{message}");
 
     nodes.cluster.node(2).kill();
-    let is_down =
-        async || at(&nodes, 0).await.ask(ADDRESS).await.starts_with("-MASTERDOWN").then_some(());
+    let is_down = async || at(&nodes, 0).await.ask(ADDRESS).await.is_empty().then_some(());
     nodes.cluster.wait_until("the node to say that it is down", is_down).await;
-    assert!(client.ask("SENTINEL MASTERS").await.contains("s_down"));
+    assert_eq!(at(&nodes, 0).await.ask("SENTINEL MASTERS").await, "");
+    for check in ["PING", "ROLE", "INFO replication"] {
+        assert!(at(&nodes, 0).await.ask(check).await.starts_with("-MASTERDOWN"), "{check}");
+    }
+    let is_unready = async || {
+        http_get(&nodes.cluster.nodes[0].metrics, "/readyz").await.contains("503").then_some(())
+    };
+    nodes.cluster.wait_until("the probe to fail", is_unready).await;
     assert!(client.ask("GET k").await.starts_with("-MASTERDOWN"));
     assert_eq!(client.reply().await, "", "so that the client looks for another node");
 }

@@ -15,12 +15,17 @@ use dsync_core::cache::item::{Expiry, GrantId, Item, RevokeKind, Right, Session}
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Action, Condition, Op, Outcome, Value};
-use dsync_core::cache::view::{HeartbeatReply, Member, MemberHeartbeat, View};
+use dsync_core::cache::removal::{Removal, Scope};
+use dsync_core::cache::view::{HeartbeatReply, Member, MemberHeartbeat, News, View};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
+
+use self::reports::{inspected, line, report, stats};
+
+mod reports;
 
 fn name<T: TryFrom<String, Error = Fault>>(text: &str) -> T {
     text.to_owned().try_into().unwrap()
@@ -82,6 +87,15 @@ fn key_view<K: TryFrom<String, Error = Fault>>() -> KeyView<K> {
     KeyView { key: key(), version: 300, bytes: 2, ttl_ms: Some(400), tags }
 }
 
+fn scope() -> Scope {
+    Scope::new(vec![prefix()], Some("~".into()))
+}
+
+fn news() -> News {
+    let removals = vec![Removal { id: 300, by: name("n"), scope: scope(), up_to: 400 }];
+    News { versions: 500, removals, stamps: vec![(name("n"), 7)], expiring: 1, expired: 2 }
+}
+
 fn size() -> Size {
     Size { keys: 1, bytes: 300, limit: 400 }
 }
@@ -108,6 +122,7 @@ fn key_requests() -> Vec<KeyRequest> {
         KeyRequest::RenewLoad { key: key(), ticket: 300, lease_ms: 400 },
         KeyRequest::ClearFence { key: key() },
         KeyRequest::InvalidateExcept { prefix: "~".to_owned() },
+        KeyRequest::Flush { prefixes: vec!["p".into()], outside: Some("~".into()), is_async: true },
     ]
 }
 
@@ -120,17 +135,24 @@ fn what_format_3_adds() {
         EditKind::Touch,
         EditKind::Fill { value: value(), ticket: 300, stale_ms: 400 },
         EditKind::Store(value()),
+        EditKind::Remove { up_to: 300, if_evictable: true },
     ];
-    let expiries = [Expiry::Kept, Expiry::Never, Expiry::After(300), Expiry::AfterIfNone(300)];
+    let expiries = [
+        Expiry::Kept,
+        Expiry::Never,
+        Expiry::After(300),
+        Expiry::AfterIfNone(300),
+        Expiry::At(300),
+    ];
     let turns = [LoadTurn::Value(got()), LoadTurn::Yours(300), LoadTurn::Busy];
     let text = [
-        golden(&kinds, variants!(EditKind: Set Delete Increment Touch Fill Store)),
-        golden(&expiries, variants!(Expiry: Kept Never After AfterIfNone)),
+        golden(&kinds, variants!(EditKind: Set Delete Increment Touch Fill Store Remove)),
+        golden(&expiries, variants!(Expiry: Kept Never After AfterIfNone At)),
         golden(&Policy::ALL, variants!(Policy: Legacy Evict Refuse)),
         golden(&turns, variants!(LoadTurn: Value Yours Busy)),
         golden(
             &key_requests(),
-            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept),
+            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept Flush),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -153,6 +175,8 @@ fn actions_and_outcomes() {
         Outcome::StaleFence(300),
         Outcome::Superseded,
         Outcome::NoRoom(300),
+        Outcome::BeingRemoved,
+        Outcome::PinsFull,
     ];
     insta::assert_snapshot!(
         [
@@ -160,7 +184,7 @@ fn actions_and_outcomes() {
             golden(&actions, variants!(Action: Set Delete Increment Edit)),
             golden(
                 &outcomes,
-                variants!(Outcome: Set Deleted Number Unmet NotANumber Overflow Full StaleFence Superseded NoRoom)
+                variants!(Outcome: Set Deleted Number Unmet NotANumber Overflow Full StaleFence Superseded NoRoom BeingRemoved PinsFull)
             ),
         ]
         .concat()
@@ -196,69 +220,6 @@ fn requests() {
 
 fn got() -> GetResult {
     GetResult { value: Some(value()), version: 300, from: Source::Shared, ttl_ms: Some(400) }
-}
-
-fn line() -> LineView {
-    LineView { state: "S".into(), version: Some(300), lease_ms: Some(400), lapsed: true }
-}
-
-fn inspected() -> Inspected {
-    Inspected {
-        partition: 1_023,
-        epoch: 3,
-        home: Some("n".into()),
-        directory: "shared".into(),
-        holders: vec!["n".into()],
-        waiting: 1,
-        memory: Some((300, 2)),
-        ttl_ms: Some(400),
-        tags: vec!["t".into()],
-        lines: vec![("n".into(), Ok(line())), ("m".into(), Err("down".into()))],
-    }
-}
-
-fn stats() -> CacheStats {
-    CacheStats {
-        node: "n".into(),
-        states: vec![("S".into(), 1)],
-        entries: 2,
-        bytes: 3,
-        bytes_max: 4,
-        entries_max: 5,
-        policy: "lru".into(),
-        hits: 6,
-        misses: 7,
-        stale: 8,
-        writes: 9,
-        executed: 10,
-        evictions: 11,
-        rejections: 12,
-        revoked: 13,
-        directory: 14,
-        partitions: 15,
-        dirty: 16,
-        lost: 17,
-        memory: Some(size()),
-        store: "raft".into(),
-    }
-}
-
-fn report() -> ViewReport {
-    let member = ViewMember {
-        node: "n".into(),
-        address: "a:1".into(),
-        incarnation: 7,
-        partitions: 512,
-        live: true,
-    };
-    ViewReport {
-        epoch: 3,
-        members: vec![member],
-        silent: vec!["m".into()],
-        store: "redis".into(),
-        serving: true,
-        lease_ms: Some(400),
-    }
 }
 
 #[test]
@@ -319,6 +280,9 @@ fn what_the_memory_is_asked() {
         Command::RenewLoad { key: key(), ticket: 300, lease_ms: 400 },
         Command::Invalidating(prefix()),
         Command::ClearFence(key()),
+        Command::BeginRemoval { id: 300, by: name("n"), scope: scope() },
+        Command::EndRemoval(300),
+        Command::SetClock(300),
     ];
     let queries = [
         Query::Get(key()),
@@ -339,7 +303,7 @@ fn what_the_memory_is_asked() {
         golden(&written, variants!(WritePayload: Apply Put Merged)),
         golden(
             &commands,
-            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence),
+            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock),
         ),
         golden(&queries, variants!(Query: Get Keys Size Usage Sample Loading KeysAndExpired)),
         golden(&asks, variants!(StoreRequest: Do Look Live)),
@@ -371,6 +335,7 @@ fn what_the_memory_tells() {
         serving: 3,
         run: "r".into(),
         beats: vec![MemberHeartbeat { member: member(), count: 300 }],
+        news: None,
     };
     let reply = [
         StoreReply::Done(CommandResult::Fenced),
@@ -405,6 +370,7 @@ fn calls_between_nodes() {
         CacheCall::Batch { epoch: 3, calls: vec![HomeCall::Line(key(), session(), Right::Shared)] },
         CacheCall::Rest(300),
         CacheCall::MemoryBatch(vec![StoreRequest::Look(Query::Get(key()))]),
+        CacheCall::Refresh,
     ];
     let answers = [
         CacheAnswer::Memory(StoreReply::Done(CommandResult::Fenced)),
@@ -433,15 +399,16 @@ fn calls_between_nodes() {
             Ok(StoreReply::Done(CommandResult::Fenced)),
             Err(Effect::Unknown),
         ]),
+        CacheAnswer::Heartbeat(Box::new((HeartbeatReply::default(), news()))),
     ];
     let text = [
         golden(
             &calls,
-            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch),
+            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch Refresh),
         ),
         golden(
             &answers,
-            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch),
+            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch Heartbeat),
         ),
     ];
     insta::assert_snapshot!(text.concat());

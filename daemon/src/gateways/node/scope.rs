@@ -110,9 +110,12 @@ fn of_keys(request: &KeyRequest) -> NameScope<'_> {
             NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
         KeyRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
-        KeyRequest::Keys { of: Selector::Tag(_), .. } | KeyRequest::InvalidateExcept { .. } => {
-            NameScope::All("")
+        KeyRequest::Flush { prefixes, outside: None, .. } => {
+            NameScope::Names(prefixes.iter().map(String::as_str).collect())
         }
+        KeyRequest::Keys { of: Selector::Tag(_), .. }
+        | KeyRequest::Flush { .. }
+        | KeyRequest::InvalidateExcept { .. } => NameScope::All(""),
         KeyRequest::Inspect { key }
         | KeyRequest::Line { key }
         | KeyRequest::Load { key, .. }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
@@ -27,15 +28,38 @@ const CURSOR_LIFE: Duration = Duration::from_secs(600);
 /// Number of locks that contended keys share.
 const TURNS: usize = 256;
 
+/// Two counters for `INFO`.
+#[derive(Debug, Default)]
+pub(super) struct Pair([AtomicU64; 2]);
+
+impl Pair {
+    pub(super) fn add(&self, counts: [impl TryInto<u64>; 2]) {
+        for (counter, count) in self.0.iter().zip(counts) {
+            if let Ok(count @ 1..) = count.try_into() {
+                counter.fetch_add(count, Ordering::Relaxed);
+            }
+        }
+    }
+
+    pub(super) fn get(&self) -> [u64; 2] {
+        self.0.each_ref().map(|counter| counter.load(Ordering::Relaxed))
+    }
+}
+
 /// The shared state.
 #[derive(Debug)]
 pub(crate) struct Common {
     pub(super) overwrites: Overwrites,
+    pub(super) started: Instant,
+    /// Reads that found a value, and those that found none.
+    pub(super) lookups: Pair,
+    /// The bytes that were received, and sent.
+    pub(super) traffic: Pair,
     backlog: Arc<Semaphore>,
     scripts: Mutex<BTreeMap<String, Script>>,
     /// Each with its time, and the last key that it has passed; the oldest first.
     cursors: Mutex<VecDeque<(u64, Instant, Key)>>,
-    /// By the version of a key, the moment at which a client wants it to expire. The cache knows only the time that is
+    /// By the version of a key, the moment at which a client wants it to expire. A read tells only the time that is
     /// left, from which that moment would come back some milliseconds off.
     moments: Mutex<BTreeMap<u64, (Key, i64)>>,
     turns: [tokio::sync::Mutex<()>; TURNS],
@@ -46,6 +70,9 @@ impl Default for Common {
         Self {
             backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
             overwrites: Overwrites::default(),
+            started: Instant::now(),
+            lookups: Pair::default(),
+            traffic: Pair::default(),
             scripts: Mutex::default(),
             cursors: Mutex::default(),
             moments: Mutex::default(),

@@ -51,8 +51,11 @@ struct Connection {
     batch_memory: Share,
     /// When the command that is arriving must be complete.
     due: Option<Instant>,
-    /// Hits that were not counted yet.
+    /// Hits that were not counted yet, and how many of them found that their key is missing.
     hits: u64,
+    absent: u64,
+    /// The reply to the parts of a command so far.
+    parts: Option<Reply>,
 }
 
 /// Serves the commands on a connection until it ends; `head` was already read. When the node stops, the commands in
@@ -65,15 +68,18 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
     let stop = state.stop.clone();
     let (from, (caller, callers)) = (state.from, watch::channel(None));
     let is_open = state.authenticator.is_open();
+    let gone = wire.gone.clone();
     let mut connection = Connection {
         wire,
         decoder: Decoder::default(),
         batch_memory: state.memory.requests.share(),
-        session: Session::new(state, caller),
+        session: Session::new(state, caller, gone),
         batch: Batch::default(),
         batch_bytes: 0,
         due: None,
         hits: 0,
+        absent: 0,
+        parts: None,
     };
     let stopped = pin!(stop.cancelled());
     let ended = tokio::select! {
@@ -112,7 +118,7 @@ impl Connection {
                 Ok(frame) => frame,
                 Err(error) => return Box::pin(self.refuse(error)).await,
             };
-            if !matches!(frame, Frame::Partial(_)) {
+            if !matches!(frame, Frame::Partial(_) | Frame::Cut(_)) {
                 self.due = None;
             }
             match frame {
@@ -122,7 +128,13 @@ impl Connection {
                     }
                 }
                 // Boxed, so that the loop of hits stays small.
-                Frame::Command(length) => fairly(Box::pin(self.command(length)).as_mut()).await?,
+                Frame::Command(length) => {
+                    fairly(Box::pin(self.command(length, true)).as_mut()).await?
+                }
+                Frame::Part(length) => {
+                    fairly(Box::pin(self.command(length, false)).as_mut()).await?
+                }
+                Frame::Cut(bytes) => self.wire.cut(bytes),
                 Frame::Skip(length) => self.wire.consume(length),
                 Frame::TooLong(length, refusal) => {
                     self.wire.consume(length);
@@ -143,6 +155,7 @@ impl Connection {
         else {
             return false;
         };
+        self.absent += u64::from(hit.0.is_none());
         Reply::value(hit.0).write(self.session.client.version, &mut self.wire.output);
         self.wire.consume(length);
         self.hits += 1;
@@ -166,19 +179,51 @@ impl Connection {
 
     fn count_hits(&mut self) {
         if let (Some(node), 1..) = (&self.session.node, self.hits) {
+            self.session
+                .state
+                .common
+                .lookups
+                .add([self.hits - self.absent, std::mem::take(&mut self.absent)]);
             node.access.count_hits(std::mem::take(&mut self.hits));
         }
     }
 
-    async fn command(&mut self, length: usize) -> io::Result<()> {
+    async fn command(&mut self, length: usize, is_last_part: bool) -> io::Result<()> {
+        let (request, memory) = self.read(length).await?;
+        if is_last_part {
+            self.wire.consume(length);
+            if self.parts.is_none() {
+                return self.request(request, length, memory).await;
+            }
+        }
+        Box::pin(self.part(request, is_last_part)).await
+    }
+
+    async fn part(&mut self, request: Request, is_last: bool) -> io::Result<()> {
+        self.run_batch().await?;
+        let is_out = self.session.is_out_of_cache();
+        let replies = attend(&mut self.wire, is_out, self.session.execute(request)).await?;
+        self.parts = self.parts.take().into_iter().chain(replies).reduce(Reply::and_part);
+        self.session.transaction.is_within_command = !is_last;
+        let whole = self.parts.take_if(|_| is_last).map(|reply| {
+            // Its own code may say that nothing was done.
+            if let Reply::Error(why) = reply {
+                Failure::Unknown(why).in_part().reply()
+            } else {
+                reply
+            }
+        });
+        self.reply(whole.as_slice()).await
+    }
+
+    /// What the command in the input asks for, and its memory.
+    async fn read(&mut self, length: usize) -> io::Result<(Request, Option<Share>)> {
         let bytes = self.decoder.arguments(&self.wire.input).count() * WORD_BYTES + 2 * length;
         let memory = (bytes > UNCOUNTED).then(|| self.batch_memory.account().share());
         if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
             self.run_batch().await?;
             if !memory.grow(bytes, usize::MAX, PATIENCE).await {
-                self.wire.consume(length);
-                let request = self.session.refuse(Failure::Crowded.reply());
-                return self.request(request, 0, None).await;
+                return Ok((self.session.refuse(Failure::Crowded.reply()), None));
             }
         }
         let words = self.decoder.arguments(&self.wire.input).to_vec();
@@ -188,9 +233,7 @@ impl Connection {
         if words.first().is_some_and(|name| is_web(name)) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "it sends HTTP"));
         }
-        let request = self.session.read(&words, length);
-        self.wire.consume(length);
-        self.request(request, length, memory).await
+        Ok((self.session.read(&words, length, self.decoder.cut()), memory))
     }
 
     async fn request(
@@ -316,7 +359,8 @@ impl Connection {
 
 /// Does work for a client. One that gives up closes its connection, and goes on at another node: if its change were
 /// made when this node has recovered, that would undo later ones. But scripts close their side as soon as they have
-/// sent all, so what needs no waiting is still done. `is_out`: the node cannot serve now, and may just have been paused.
+/// sent all, so what needs no waiting is still done. After that, the work goes on only to hand over its removals.
+/// `is_out`: the node cannot serve now, and may just have been paused, so it does nothing.
 async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
     let (mut work, begun) = (pin!(work), Instant::now());
     if !is_out && let Poll::Ready(done) = futures::poll!(work.as_mut()) {
@@ -326,6 +370,8 @@ async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>)
         wire.closed().await?;
         if !is_out {
             sleep_until(begun + UNATTENDED).await;
+            wire.gone.cancel();
+            std::future::pending::<()>().await;
         }
         Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client has given up"))
     };

@@ -10,7 +10,7 @@ use dsync_core::resp::{glob, keys};
 use tokio::time::{Instant, sleep};
 
 use super::listing::Walk;
-use super::store::Store;
+use super::store::{Caller, Store};
 use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::narrowed;
 
@@ -21,53 +21,78 @@ const CHECK: Duration = Duration::from_secs(1);
 
 impl Store<'_> {
     /// Deletes the keys of a database, or of all.
-    pub(super) async fn flush(self, db: Option<u8>) -> Result<(), Failure> {
-        match db {
-            None => self.invalidate(&[String::new()]).await,
-            Some(0) => self.flush_first_database().await,
-            Some(db) => self.invalidate(&keys::escaped(db)).await,
+    pub(super) async fn flush(self, db: Option<u8>, is_async: bool) -> Result<(), Failure> {
+        let mut prefixes = db.map_or_else(|| vec![String::new()], |db| keys::escaped(db).to_vec());
+        // The keys of the first database have no common prefix.
+        let mut outside = (db == Some(0)).then_some(keys::ESCAPE);
+        if let Some(own) = self.node.prefixes()
+            && let Some(escape) = outside.take()
+        {
+            prefixes.extend(own.iter().filter(|own| !own.starts_with(escape)).cloned());
         }
-    }
-
-    /// Its keys have no common prefix.
-    async fn flush_first_database(self) -> Result<(), Failure> {
-        let mut prefixes = keys::escaped(0).to_vec();
-        if let Some(own) = self.node.prefixes() {
-            prefixes.extend(own.iter().filter(|own| !own.starts_with(keys::ESCAPE)).cloned());
-            return self.invalidate(&prefixes).await;
-        }
-        let request = KeyRequest::InvalidateExcept { prefix: keys::ESCAPE.to_owned() };
-        match self.ask_while_serving(request.into()).await {
-            Ok(_) => self.invalidate(&prefixes).await.map_err(Failure::in_part),
-            // Until an upgrade is finished, nodes do not know that request, and there are no loads.
-            Err(Failure::Refused(_)) => Walk::new(self, 0, b"*", None).delete().await,
-            Err(failure) => Err(failure),
-        }
+        self.invalidate(&prefixes, outside, is_async).await
     }
 
     /// Deletes the keys that match a pattern.
     pub(super) async fn clear(self, db: u8, pattern: &[u8]) -> Result<(), Failure> {
         let begin = glob::literal_prefix(pattern);
         if pattern == b"*" {
-            return self.flush(Some(db)).await;
+            return self.flush(Some(db), false).await;
         }
         if pattern.strip_suffix(b"*") == Some(&begin) {
-            return self.invalidate(&keys::prefixes(db, &begin)).await;
+            return self.invalidate(&keys::prefixes(db, &begin), None, false).await;
         }
-        Walk::new(self, db, pattern, None).delete().await
+        Walk::new(Self { caller: Caller::Ignored, ..self }, db, pattern, None).delete().await
     }
 
-    /// Deletes the keys with these prefixes, as far as the token is for them.
-    async fn invalidate(self, prefixes: &[String]) -> Result<(), Failure> {
-        let mut is_begun = false;
-        for wanted in prefixes {
-            for prefix in
-                self.node.prefixes().map_or_else(|| vec![&**wanted], |own| narrowed(wanted, own))
-            {
-                let request = CacheRequest::Invalidate { of: Selector::Prefix(prefix.to_owned()) };
-                let done = self.ask_while_serving(request).await;
-                done.map_err(|failure| if is_begun { failure.in_part() } else { failure })?;
-                is_begun = true;
+    /// Deletes the keys with these prefixes, as far as the token is for them, and all that lack the prefix `outside`.
+    async fn invalidate(
+        self,
+        wanted: &[String],
+        outside: Option<&str>,
+        is_async: bool,
+    ) -> Result<(), Failure> {
+        let prefixes = self.node.prefixes().map_or_else(
+            || wanted.to_vec(),
+            |own| {
+                wanted.iter().flat_map(|wanted| narrowed(wanted, own)).map(str::to_owned).collect()
+            },
+        );
+        let (is_gone, to_the_end) =
+            (self.caller.is_gone(), Self { caller: Caller::Ignored, ..self });
+        let request = KeyRequest::Flush {
+            prefixes: prefixes.clone(),
+            outside: outside.map(str::to_owned),
+            is_async: is_async || is_gone,
+        };
+        match if is_gone { to_the_end } else { self }.ask_while_serving(request.into()).await {
+            Err(Failure::Refused(_)) => {
+                Box::pin(to_the_end.invalidate_in_steps(prefixes, outside)).await
+            }
+            done => done.map(drop),
+        }
+    }
+
+    /// The same until an upgrade is finished.
+    async fn invalidate_in_steps(
+        self,
+        prefixes: Vec<String>,
+        outside: Option<&str>,
+    ) -> Result<(), Failure> {
+        let except =
+            outside.map(|prefix| KeyRequest::InvalidateExcept { prefix: prefix.to_owned() }.into());
+        let of_prefix = |prefix| CacheRequest::Invalidate { of: Selector::Prefix(prefix) };
+        for (done, request) in
+            except.into_iter().chain(prefixes.into_iter().map(of_prefix)).enumerate()
+        {
+            match self.ask_while_serving(request).await {
+                Ok(_) => {}
+                Err(failure) if done > 0 => return Err(failure.in_part()),
+                // Before format 3, nodes do not know that request, and there are no loads.
+                Err(Failure::Refused(_)) if outside.is_some() => {
+                    return Walk::new(self, 0, b"*", None).delete().await;
+                }
+                Err(failure) => return Err(failure),
             }
         }
         Ok(())
@@ -79,7 +104,7 @@ impl Store<'_> {
             let mut served = Instant::now();
             while served.elapsed() < ANSWER_TIMEOUT {
                 sleep(CHECK).await;
-                if self.members().await.is_some() {
+                if self.members().await.is_ok() {
                     served = Instant::now();
                 }
             }

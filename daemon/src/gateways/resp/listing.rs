@@ -15,9 +15,7 @@ use super::store::{Store, unexpected};
 use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::NameScope;
 
-/// `SCAN` answers when it has found so many keys. Most scans end with their first answer, and need no cursor.
-const SCAN_KEYS: usize = 10_000;
-/// Or when it has read so many pages.
+/// `SCAN` answers when it has read so many pages.
 const SCAN_PAGES: usize = 50;
 /// Matching may take the length of the pattern times that of the key. After so much, other tasks get their turn.
 const WORK_AT_ONCE: usize = 1 << 18;
@@ -123,7 +121,7 @@ impl Store<'_> {
             Listing::Keys(pattern) => {
                 Reply::Array(walk(pattern).collect(usize::MAX, usize::MAX).await?)
             }
-            Listing::Scan(cursor, pattern) => self.scan(db, *cursor, pattern).await?,
+            Listing::Scan(cursor, pattern, keys) => self.scan(db, *cursor, pattern, *keys).await?,
             Listing::Random => {
                 let mut first = walk(b"*").collect(1, usize::MAX).await?;
                 if first.is_empty() {
@@ -134,19 +132,26 @@ impl Store<'_> {
             }
             Listing::Count => Reply::count(walk(b"*").count().await?),
             Listing::Clear(pattern) => self.clear(db, pattern).await.and(Ok(Reply::Nil))?,
-            Listing::Flush => self.flush(Some(db)).await.and(Ok(Reply::OK))?,
-            Listing::FlushAll => self.flush(None).await.and(Ok(Reply::OK))?,
+            Listing::Flush { is_all, is_async } => {
+                self.flush((!is_all).then_some(db), *is_async).await.and(Ok(Reply::OK))?
+            }
         })
     }
 
     /// A cursor stands for a name and not for a place, so deleting keys during a scan makes it skip none.
-    async fn scan(self, db: u8, cursor: u64, pattern: &[u8]) -> Result<Reply, Failure> {
+    async fn scan(
+        self,
+        db: u8,
+        cursor: u64,
+        pattern: &[u8],
+        keys: usize,
+    ) -> Result<Reply, Failure> {
         let after = self.common.cursor(cursor);
         if cursor != 0 && after.is_none() {
             return Ok(Reply::error("invalid cursor"));
         }
         let mut walk = Walk::new(self, db, pattern, after);
-        let found = walk.collect(SCAN_KEYS, SCAN_PAGES).await?;
+        let found = walk.collect(keys, SCAN_PAGES).await?;
         let after = walk.after.filter(|_| !walk.prefixes.is_empty());
         Ok(scanned(after.map_or(0, |after| self.common.new_cursor(after)), found))
     }

@@ -4,7 +4,7 @@
 //! - A `GET` that a copy at this node answers is parsed, looked up and written in the connection's own loop.
 //! - All else passes [`super::node`], like the requests of HTTP: rights, prefixes, retries, metrics.
 //! - Commands are answered in their order. [`dsync_core::resp::batch`] says which run side by side.
-//! - A client that has gone does not have its waiting commands carried out later.
+//! - A client that has gone does not have its waiting commands carried out later, but for deletes and flushes.
 //!
 //! ```text
 //! wire ──▶ connection ──┬─ hit ─────────────────────────────────▶ wire

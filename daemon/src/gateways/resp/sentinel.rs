@@ -5,7 +5,6 @@ use dsync_core::resp::reply::Reply;
 use dsync_core::resp::sentinel::{Master, Question, Subscriptions, is_neighbour};
 
 use super::RespState;
-use super::store::Store;
 
 /// What a connection has asked of the Sentinel.
 #[derive(Default)]
@@ -39,9 +38,8 @@ fn me(state: &RespState) -> Master {
 }
 
 impl Sentinel {
-    pub(super) async fn answer(state: &RespState, store: Store<'_>, question: Question) -> Reply {
-        let members = store.members().await;
-        me(state).answer(question, members.as_ref().map(Vec::len))
+    pub(super) fn answer(state: &RespState, question: Question, nodes: usize) -> Reply {
+        me(state).answer(question, nodes)
     }
 
     /// The messages for these cache nodes; `None`: this node cannot serve. It does not know which node the client uses,

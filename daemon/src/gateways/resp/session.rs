@@ -12,9 +12,10 @@ use dsync_core::resp::reply::{Failure, Reply, Version};
 use dsync_core::resp::request::{self, Control, Request};
 use dsync_core::resp::table::{self, Command, Kind};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::sentinel::Sentinel;
-use super::store::Store;
+use super::store::{Caller, Store};
 use super::transaction::Transaction;
 use super::{RespState, now_us};
 use crate::gateways::node::Node;
@@ -42,6 +43,7 @@ pub(super) struct Session {
     pub(super) kept: Share,
     /// Tells the connection whose token it must end with.
     caller: watch::Sender<Option<Node>>,
+    gone: CancellationToken,
     sentinel: Sentinel,
     /// For the name of a key in the cache.
     name: String,
@@ -52,7 +54,11 @@ fn not_authenticated() -> Reply {
 }
 
 impl Session {
-    pub(super) fn new(state: RespState, caller: watch::Sender<Option<Node>>) -> Self {
+    pub(super) fn new(
+        state: RespState,
+        caller: watch::Sender<Option<Node>>,
+        gone: CancellationToken,
+    ) -> Self {
         let mut session = Self {
             client: Client::default(),
             kept: state.memory.replies.share(),
@@ -61,6 +67,7 @@ impl Session {
             ends: false,
             transaction: Transaction::default(),
             caller,
+            gone,
             sentinel: Sentinel::default(),
             name: String::new(),
         };
@@ -87,7 +94,7 @@ impl Session {
     }
 
     pub(super) fn is_out_of_cache(&self) -> bool {
-        self.node.as_ref().is_some_and(|node| node.access.is_out_of_cache())
+        self.node.as_ref().and_then(|node| node.access.cache_state()?.cannot_serve).is_some()
     }
 
     /// Reads a key, if that needs nothing but a copy at this node.
@@ -102,7 +109,8 @@ impl Session {
     }
 
     /// What a command of this length asks for. Within a transaction, that is the reply that it was queued.
-    pub(super) fn read(&mut self, words: &[&[u8]], length: usize) -> Request {
+    /// `cut`: the length of an argument that was too long to be kept.
+    pub(super) fn read(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
         let allowed = table::called(words).and_then(|command| self.allow(command).and(Ok(command)));
         let command = match allowed {
             Ok(command) => command,
@@ -111,6 +119,7 @@ impl Session {
         let db = self.transaction.db().unwrap_or(self.client.db);
         let context = request::Context { db, now_us: now_us(), scripts: &*self.state.common };
         let request = request::parse(command, words.get(1..).unwrap_or_default(), &context);
+        let request = if let Some(length) = cut { request.with_cut(length) } else { request };
         if let Err(refusal) = self.permit(&request) {
             return self.refuse(refusal);
         }
@@ -188,7 +197,7 @@ impl Session {
     pub(super) fn store(&self) -> Result<Store<'_>, Failure> {
         let node = self.node.as_ref().ok_or_else(|| Failure::Refused("no token".to_owned()))?;
         let (common, together) = (&*self.state.common, self.state.limits.in_flight_client);
-        Ok(Store { node, common, kept: &self.kept, together })
+        Ok(Store { node, common, kept: &self.kept, together, caller: Caller::Waits(&self.gone) })
     }
 
     /// Carries out commands on keys.
@@ -201,15 +210,29 @@ impl Session {
     /// Libraries look for another node only when their connection ends. So it does, if this one has failed them.
     pub(super) fn reply_for(&mut self, result: Result<Reply, Failure>) -> Reply {
         result.unwrap_or_else(|failure| {
-            let is_cache = self.state.node.role == dsync_core::node::Role::Cache;
-            self.ends |= failure.is_outage() && (!is_cache || self.is_out_of_cache());
+            let is_cache =
+                self.node.as_ref().is_some_and(|node| node.access.cache_state().is_some());
+            self.ends |= failure.is_outage()
+                && !self.gone.is_cancelled()
+                && (!is_cache || self.is_out_of_cache());
             self.transaction.is_crowded |= failure == Failure::Crowded;
             failure.reply()
         })
     }
 
-    /// Carries out any other command. Most have one reply.
+    /// Carries out a command by itself. Most have one reply.
     pub(super) async fn execute(&mut self, request: Request) -> Vec<Reply> {
+        if let Request::Keys(command) = request {
+            let mut batch = Batch::default();
+            batch.push(command);
+            return Box::pin(self.run(batch)).await;
+        }
+        if matches!(request, Request::Sentinel(_)) {
+            let reply = Box::pin(self.ask(request)).await.ok();
+            // Some libraries raise any error, and nil too. All ask the next Sentinel if this one seems dead.
+            self.ends |= reply.is_none();
+            return Vec::from_iter(reply);
+        }
         let Request::Control(control) = request else { return vec![self.answer(request).await] };
         vec![match control {
             Control::Subscribe(_) if self.transaction.is_open() => {
@@ -250,9 +273,13 @@ impl Session {
             Request::Ping(message) if self.is_subscribed_in_resp2() => {
                 Reply::Array(vec![Reply::bulk("pong"), message.unwrap_or_else(|| Reply::bulk(""))])
             }
-            Request::Ping(message) => message.unwrap_or(Reply::Status("PONG")),
             Request::Unwatch => self.transaction.unwatch(),
-            Request::Listing(..) | Request::Info(_) | Request::Config(_) | Request::Sentinel(_) => {
+            Request::Ping(_)
+            | Request::Role
+            | Request::Listing(..)
+            | Request::Info(_)
+            | Request::Config(_)
+            | Request::Sentinel(_) => {
                 let result = Box::pin(self.ask(request)).await;
                 self.reply_for(result)
             }
@@ -266,11 +293,18 @@ impl Session {
             return store.list(db, listing).await;
         }
         if let Request::Sentinel(question) = request {
-            return Ok(Sentinel::answer(&self.state, store, question).await);
+            return Ok(Sentinel::answer(&self.state, question, store.members().await?.len()));
         }
         if let Request::Config(patterns) = &request {
             let usage = store.usage(info::config_needs_usage(patterns)).await;
             return Ok(info::config(usage.as_ref(), patterns));
+        }
+        let state = store.check().await?;
+        if let Request::Ping(message) = request {
+            return Ok(message.unwrap_or(Reply::Status("PONG")));
+        }
+        if request == Request::Role {
+            return Ok(info::role());
         }
         let sections = if let Request::Info(sections) = request { sections } else { Vec::new() };
         let usage = store.usage(info::needs_usage(&sections)).await;
@@ -281,6 +315,11 @@ impl Session {
             clients: counted.clients,
             connections: counted.accepted,
             requests: counted.requests,
+            uptime: store.common.started.elapsed().as_secs(),
+            lookups: store.common.lookups.get(),
+            traffic: store.common.traffic.get(),
+            expiring: state.map_or(0, |state| state.expiring),
+            expired: state.map_or(0, |state| state.expired),
             usage: usage.as_ref(),
         };
         Ok(info::info(about, &sections))
@@ -289,7 +328,7 @@ impl Session {
     /// The messages for a client that has subscribed to the events of a Sentinel.
     pub(super) async fn events(&mut self) -> Vec<Reply> {
         let Ok(store) = self.store() else { return Vec::new() };
-        let members = store.members().await;
+        let members = store.members().await.ok();
         self.sentinel.events(&self.state, members)
     }
 

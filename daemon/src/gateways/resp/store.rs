@@ -13,11 +13,13 @@ use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::step::Step;
 use futures::StreamExt as _;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::common::Common;
 use super::now_us;
 use crate::gateways::node::{ANSWER_TIMEOUT, Node};
 use crate::inbound::memory::{PATIENCE, REPLIES_MAX, Share};
+use crate::roles::cache::CacheState;
 
 /// How often a key is read and changed, while others are faster.
 const ATTEMPTS_MAX: u64 = 64;
@@ -30,6 +32,27 @@ const LONG_BATCH: usize = 1_024;
 /// A smaller reply to a key is part of the memory of its command.
 const UNCOUNTED: usize = 128;
 
+/// Whether anybody waits for the results.
+#[derive(Clone, Copy)]
+pub(super) enum Caller<'a> {
+    /// The client, until this is cancelled.
+    Waits(&'a CancellationToken),
+    /// Nobody: deletes are handed to the cache, which finishes them, and all else fails.
+    Gone,
+    /// It makes no difference.
+    Ignored,
+}
+
+impl Caller<'_> {
+    pub(super) fn is_gone(self) -> bool {
+        match self {
+            Self::Waits(gone) => gone.is_cancelled(),
+            Self::Gone => true,
+            Self::Ignored => false,
+        }
+    }
+}
+
 /// The cache, with the rights of one client.
 #[derive(Clone, Copy)]
 pub(super) struct Store<'a> {
@@ -39,6 +62,7 @@ pub(super) struct Store<'a> {
     pub(super) kept: &'a Share,
     /// Maximum number of keys in progress.
     pub(super) together: usize,
+    pub(super) caller: Caller<'a>,
 }
 
 pub(super) fn unexpected() -> Failure {
@@ -71,7 +95,17 @@ impl Store<'_> {
         within: Duration,
     ) -> Result<CacheReply, Failure> {
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
-        Ok(self.node.ask(request.into(), &head, Instant::now() + within).await?.reply)
+        let asking = std::pin::pin!(self.node.ask(request.into(), &head, Instant::now() + within));
+        let answer = match self.caller {
+            Caller::Waits(gone) => tokio::select! {
+                biased;
+                () = gone.cancelled() => None,
+                answer = asking => Some(answer),
+            },
+            Caller::Gone => None,
+            Caller::Ignored => Some(asking.await),
+        };
+        Ok(answer.ok_or_else(|| Failure::Unknown("it was given up".to_owned()))??.reply)
     }
 
     /// How full the backing store is, if that is `wanted` and it answers at once.
@@ -80,14 +114,33 @@ impl Store<'_> {
         if let Ok(CacheReply::Usage(usage)) = reply { Some(usage) } else { None }
     }
 
-    /// The addresses of the cache nodes, each with the number of its run; `None`: this node cannot serve keys.
-    pub(super) async fn members(self) -> Option<Vec<(String, u64)>> {
-        let Ok(CacheReply::View(view)) = self.ask(CacheRequest::View, GLANCE).await else {
-            return None;
-        };
-        let is_serving = view.lease_ms.is_some() && !self.node.access.is_out_of_cache();
-        let members = view.members.into_iter().map(|member| (member.address, member.incarnation));
-        is_serving.then(|| members.collect())
+    /// The addresses of the cache nodes, each with the number of its run. Fails if this node cannot serve.
+    pub(super) async fn members(self) -> Result<Vec<(String, u64)>, Failure> {
+        let reply = self.ask(CacheRequest::View, GLANCE).await.map_err(Failure::of_read)?;
+        let CacheReply::View(view) = reply else { return Err(unexpected()) };
+        if self.own_state()?.is_none() && view.lease_ms.is_none() {
+            return Err(Failure::Unavailable(
+                "the cache node that this one asks has no lease".to_owned(),
+            ));
+        }
+        Ok(view.members.into_iter().map(|member| (member.address, member.incarnation)).collect())
+    }
+
+    fn own_state(self) -> Result<Option<CacheState>, Failure> {
+        let state = self.node.access.cache_state();
+        let why = state.and_then(|state| state.cannot_serve);
+        why.map_or(Ok(state), |why| Err(Failure::Unavailable(why.to_owned())))
+    }
+
+    /// For health checks: fails if this node cannot serve. A cluster without a cache has no outage.
+    pub(super) async fn check(self) -> Result<Option<CacheState>, Failure> {
+        let state = self.own_state()?;
+        if state.is_none()
+            && let Err(failure @ Failure::Unavailable(_)) = self.members().await
+        {
+            return Err(failure);
+        }
+        Ok(state)
     }
 
     pub(super) async fn read(self, key: &Key) -> Result<Held, Failure> {
@@ -99,9 +152,15 @@ impl Store<'_> {
         Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment })
     }
 
-    pub(super) async fn change(self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
+    pub(super) async fn change(mut self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
+        let mut within = ANSWER_TIMEOUT;
+        if edit.deletes() && self.caller.is_gone() {
+            // Only the way to a cache node takes time.
+            within = if self.node.access.cache_state().is_some() { Duration::ZERO } else { GLANCE };
+            self.caller = Caller::Ignored;
+        }
         let request = KeyRequest::Do { changes: vec![(key.clone(), edit.into())] };
-        let CacheReply::Done(mut all) = self.ask(request, ANSWER_TIMEOUT).await? else {
+        let CacheReply::Done(mut all) = self.ask(request, within).await? else {
             return Err(unexpected());
         };
         Ok(all.pop().ok_or_else(unexpected)??)
@@ -110,24 +169,38 @@ impl Store<'_> {
     /// The replies to the steps of a plan; `None`: nothing was done, and the key must be read.
     async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
-        let begun = Instant::now();
-        let changed = if plan::overwrites(&edit) {
+        let changed = if let Some(moment) = plan.moment {
+            Some(Box::pin(self.change_until(key, edit, moment)).await)
+        } else if plan::overwrites(&edit) {
             let is_made =
                 |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
             self.common.overwrites.set(key, Box::pin(self.change(key, edit)), is_made).await
         } else {
             Some(Box::pin(self.change(key, edit)).await)
         };
-        let Some(Changed { outcome, mut version }) = changed.transpose()? else {
-            return plan.replies(Some(Outcome::Set));
-        };
-        if let (Outcome::Set, Some(moment)) = (outcome, plan.moment) {
-            if begun.elapsed() > LATE {
-                version = Box::pin(self.expire_at(key, version, moment)).await.unwrap_or(version);
+        plan.replies(Some(changed.transpose()?.map_or(Outcome::Set, |changed| changed.outcome)))
+    }
+
+    /// Makes a change after which the key expires at this moment.
+    async fn change_until(self, key: &Key, edit: Edit, moment: i64) -> Result<Changed, Failure> {
+        let begun = Instant::now();
+        let exact = plan::with_moment(&edit, moment);
+        let is_exact = exact.is_some();
+        let changed = match self.change(key, exact.unwrap_or_else(|| edit.clone())).await {
+            // Until an upgrade is finished, the cache has only times to live.
+            Err(Failure::Refused(_)) if is_exact => {
+                let Changed { outcome, mut version } = self.change(key, edit).await?;
+                if outcome == Outcome::Set && begun.elapsed() > LATE {
+                    version = self.expire_at(key, version, moment).await.unwrap_or(version);
+                }
+                Changed { outcome, version }
             }
-            self.common.note_moment(key, version, moment);
+            changed => changed?,
+        };
+        if changed.outcome == Outcome::Set {
+            self.common.note_moment(key, changed.version, moment);
         }
-        plan.replies(Some(outcome))
+        Ok(changed)
     }
 
     /// A time to live counts from the write. If that had to wait, this takes the wait off; returns the new version.
@@ -145,10 +218,29 @@ impl Store<'_> {
         watched: Condition,
     ) -> Result<Option<Vec<Reply>>, Failure> {
         let room = self.kept.account().share();
-        let replies = self.plan_and_change(key, (steps, watched), &room).await?;
+        let replies = self.plan_and_change(key, (steps, watched), &room).await;
+        if let Some(edit) = plan::eviction(steps, matches!(replies, Err(Failure::Full)))
+            && !matches!(replies, Ok(None))
+        {
+            // The client gets the refusal of its write, whatever becomes of this.
+            drop(Box::pin(self.change(key, edit)).await);
+        }
+        let replies = replies?;
+        steps
+            .iter()
+            .zip(replies.iter().flatten())
+            .for_each(|(step, reply)| self.count(step, reply));
         room.shrink_to(Reply::bytes_of(replies.as_deref().unwrap_or_default()));
         self.kept.join(&room);
         Ok(replies)
+    }
+
+    fn count(self, step: &Step, reply: &Reply) {
+        if matches!(step, Step::Get | Step::GetAndExpire(_) | Step::Take) {
+            self.common.lookups.add([*reply != Reply::Nil, *reply == Reply::Nil]);
+        } else if matches!(step, Step::TooLong(_)) {
+            self.node.access.count_refusal();
+        }
     }
 
     /// Reads a key, and makes a plan for which `room` has the memory. While it waits for that, it keeps no value.
@@ -163,7 +255,12 @@ impl Store<'_> {
             if watched != Condition::Always && held.unchanged() != watched {
                 return Ok(None);
             }
-            let plan = plan::after_reading(steps, held, now_us() / 1_000);
+            let planner = if watched == Condition::Always {
+                plan::after_reading_unwatched
+            } else {
+                plan::after_reading
+            };
+            let plan = planner(steps, held, now_us() / 1_000);
             let bytes = plan.bytes();
             if try_grow(room, bytes.saturating_sub(room.bytes())) {
                 return Ok(Some(plan));
@@ -251,6 +348,7 @@ impl Store<'_> {
         let reply = Reply::value(self.node.access.hit(key.as_str())?.0);
         try_grow(self.kept, reply.bytes()).then_some(())?;
         self.node.access.count_hits(1);
+        self.count(&Step::Get, &reply);
         Some(of_key.places.iter().map(|place| (*place, Ok(reply.clone()))).collect())
     }
 
@@ -265,11 +363,14 @@ impl Store<'_> {
         let each = if is_atomic || of_key.are_better_together() { of_key.steps.len() } else { 1 };
         let mut results = Vec::with_capacity(of_key.steps.len());
         for steps in of_key.steps.chunks(each.max(1)) {
-            let done = if let Some(failure) = down.get() {
-                Err(failure.clone())
-            } else {
-                self.atomically(&key, steps, Condition::Always).await
+            let store = match down.get() {
+                None => Ok(self),
+                Some(_) if steps.iter().any(Step::removes) => {
+                    Ok(Self { caller: Caller::Gone, ..self })
+                }
+                Some(failure) => Err(failure.clone()),
             };
+            let done = async { store?.atomically(&key, steps, Condition::Always).await }.await;
             match done.and_then(|replies| replies.ok_or_else(unexpected)) {
                 Ok(replies) => results.extend(replies.into_iter().map(Ok)),
                 Err(failure) => {

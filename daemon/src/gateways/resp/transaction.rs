@@ -6,18 +6,22 @@
 use std::collections::BTreeSet;
 
 use dsync_core::cache::op::{Condition, Key};
-use dsync_core::resp::batch::Batch;
+use dsync_core::resp::batch::{Batch, Gather, KeyCommand};
 use dsync_core::resp::client::ClientCommand;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::Request;
+use dsync_core::resp::step::Step;
 
 use super::common::{BACKLOG_EACH, Backlog, Common};
 use super::session::Session;
+use super::store::{Caller, Store};
 use super::wire::OWN_BYTES;
 use crate::inbound::memory::PATIENCE;
 
 /// Memory of a queued command for each of its keys, besides its bytes.
 const STEP_BYTES: usize = 256;
+/// The same for a key alone.
+const KEY_BYTES: usize = 48;
 /// A transaction with more commands is a bulk load: in its order, it would outlast the timeouts of clients.
 const IN_ORDER_MAX: usize = 100;
 const TOO_LONG: &str = "not carried out: the replies are too long";
@@ -33,6 +37,8 @@ pub(super) struct Transaction {
     watch: Watch,
     /// A command has found no memory for its reply since `EXEC`.
     pub(super) is_crowded: bool,
+    /// The next request is a further part of the last command.
+    pub(super) is_within_command: bool,
 }
 
 #[derive(Default)]
@@ -53,6 +59,25 @@ struct Queue {
     is_spoiled: bool,
     bytes: usize,
     backlog: Backlog,
+    /// If it was too long: the keys whose values it would have replaced. `EXEC` evicts them.
+    outdated: Option<Vec<Key>>,
+}
+
+impl Queue {
+    fn grow(&mut self, bytes: usize, common: &Common) -> bool {
+        self.bytes += bytes;
+        self.backlog
+            .grow_to(self.bytes.saturating_sub(OWN_BYTES).next_multiple_of(OWN_BYTES), common)
+    }
+
+    fn note_outdated(&mut self, request: Request, common: &Common) {
+        let Request::Keys(command) = request else { return };
+        for (key, _) in command.steps.into_iter().filter(|(_, step)| step.supersedes()) {
+            if self.outdated.is_some() && self.grow(KEY_BYTES + key.as_str().len(), common) {
+                self.outdated.get_or_insert_default().push(key);
+            }
+        }
+    }
 }
 
 impl Transaction {
@@ -91,23 +116,32 @@ impl Transaction {
 
     /// Queues a command of this length.
     pub(super) fn queue(&mut self, request: Request, length: usize, common: &Common) -> Reply {
-        let Some(queue) = self.queue.as_mut().filter(|queue| !queue.is_spoiled) else {
+        let Some(queue) = &mut self.queue else { return Reply::Status("QUEUED") };
+        if let Request::Client(ClientCommand::Select(db)) = request {
+            queue.db = db;
+        }
+        if queue.is_spoiled {
+            queue.note_outdated(request, common);
             return Reply::Status("QUEUED");
-        };
+        }
         let steps = if let Request::Keys(command) = &request { command.steps.len() } else { 1 };
         let answer = if let Request::Answer(reply) = &request { reply.bytes() } else { 0 };
-        queue.bytes += length + steps * STEP_BYTES + answer;
-        let shared = queue.bytes.saturating_sub(OWN_BYTES).next_multiple_of(OWN_BYTES);
-        if !queue.backlog.grow_to(shared, common) {
-            self.spoil();
+        if !queue.grow(length + steps * STEP_BYTES + answer, common) {
+            (queue.is_spoiled, queue.bytes, queue.outdated) = (true, 0, Some(Vec::new()));
+            queue.backlog = Backlog::default();
+            for request in std::mem::take(&mut queue.requests).into_iter().chain([request]) {
+                queue.note_outdated(request, common);
+            }
             return Reply::error(format!(
                 "the node has no room for this transaction: one takes at most {BACKLOG_EACH} bytes"
             ));
         }
-        if let Request::Client(ClientCommand::Select(db)) = request {
-            queue.db = db;
+        match (queue.requests.last_mut().filter(|_| self.is_within_command), request) {
+            (None, request) => queue.requests.push(request),
+            (Some(Request::Keys(command)), Request::Keys(part)) => command.steps.extend(part.steps),
+            (Some(Request::Answer(_)), _) => {}
+            (Some(command), refusal) => *command = refusal,
         }
-        queue.requests.push(request);
         Reply::Status("QUEUED")
     }
 }
@@ -150,6 +184,7 @@ impl Session {
             Watch::Nothing if !queue.is_spoiled => (None, Condition::Always),
             Watch::Key(key, unchanged) if !queue.is_spoiled => (Some(key), unchanged),
             Watch::Nothing | Watch::Key(..) | Watch::Failed => {
+                self.evict(queue.outdated.as_deref().unwrap_or_default()).await;
                 let text = "EXECABORT Transaction discarded because of previous errors.";
                 return Reply::Error(text.to_owned());
             }
@@ -166,6 +201,17 @@ impl Session {
             Some(key) => self.exec_on_key(&key, unchanged, queue.requests).await,
             None if key.is_some() => Reply::Error(OTHER_THAN_WATCHED.to_owned()),
             None => self.exec_in_order(queue.requests).await,
+        }
+    }
+
+    async fn evict(&self, keys: &[Key]) {
+        let Ok(store) = self.store() else { return };
+        for keys in keys.chunks(store.together) {
+            let steps = keys.iter().map(|key| (key.clone(), Step::TooLong(0))).collect();
+            let mut batch = Batch::default();
+            batch.push(KeyCommand { steps, gather: Gather::Status });
+            store.run(batch, true).await;
+            self.kept.shrink_to(0);
         }
     }
 
@@ -226,7 +272,8 @@ impl Session {
         let mut all = all.into_iter().peekable();
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
-            if is_down && matches!(request, Request::Keys(_) | Request::Listing(..)) {
+            let removes = matches!(&request, Request::Keys(it) if it.steps.iter().any(|(_, step)| step.removes()));
+            if is_down && !removes && matches!(request, Request::Keys(_) | Request::Listing(..)) {
                 replies.push(Reply::error("not carried out: an earlier command has failed"));
                 continue;
             }
@@ -250,10 +297,13 @@ impl Session {
                 batch.push(next);
             }
             let results = match self.store() {
+                Ok(store) if is_down => {
+                    Store { caller: Caller::Gone, ..store }.run(batch, true).await
+                }
                 Ok(store) => store.run(batch, true).await,
                 Err(failure) => return failure.reply(),
             };
-            is_down = results.iter().any(|result| result.as_ref().is_err_and(Failure::is_outage));
+            is_down |= results.iter().any(|result| result.as_ref().is_err_and(Failure::is_outage));
             replies.extend(results.into_iter().map(|result| self.reply_for(result)));
         }
         Reply::Array(replies)

@@ -5,6 +5,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -17,6 +18,7 @@ use dsync_core::resp::reply::{Reply, Version};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::common::{Backlog, Common};
 
@@ -37,6 +39,8 @@ pub(super) struct Wire {
     pub(super) input: BytesMut,
     /// The client has closed its side: nothing follows the input.
     pub(super) is_closed: bool,
+    /// Cancelled when the client has given up. The rest of the input is still read, for its deletes.
+    pub(super) gone: CancellationToken,
     /// Replies that wait for [`send`](Self::send).
     pub(super) output: Vec<u8>,
     /// How much of the output was written.
@@ -55,7 +59,19 @@ impl Wire {
     ) -> Self {
         let (output, backlog) = (Vec::new(), Backlog::default());
         let (is_closed, sent, arriving) = (false, 0, None);
-        Self { stream, common, input, is_closed, output, sent, arriving, backlog, write_stall }
+        let gone = CancellationToken::new();
+        Self {
+            stream,
+            common,
+            input,
+            is_closed,
+            gone,
+            output,
+            sent,
+            arriving,
+            backlog,
+            write_stall,
+        }
     }
 
     /// Removes a command from the input, and frees the memory that it needed.
@@ -65,6 +81,12 @@ impl Wire {
             self.input = BytesMut::from(&self.input[..]);
             (self.arriving, self.backlog) = (None, Backlog::default());
         }
+    }
+
+    /// Removes bytes from within a command.
+    pub(super) fn cut(&mut self, bytes: Range<usize>) {
+        self.input.copy_within(bytes.end.., bytes.start);
+        self.input.truncate(self.input.len() - bytes.len());
     }
 
     /// How much input it may have.
@@ -93,8 +115,21 @@ impl Wire {
         }
         let most = self.allowance().saturating_sub(self.input.len()).max(1);
         let mut room = (&mut self.input).limit(most);
-        self.is_closed = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx))? == 0;
+        let read = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx));
+        let read = read.or_else(|error| self.bear(error).and(Ok(0)))?;
+        self.common.traffic.add([read, 0]);
+        self.is_closed = read == 0;
         Poll::Ready(Ok(()))
+    }
+
+    /// Takes note of an error that only says that the client has gone, and returns any other.
+    fn bear(&self, error: io::Error) -> io::Result<()> {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        if ![BrokenPipe, ConnectionReset, UnexpectedEof].contains(&error.kind()) {
+            return Err(error);
+        }
+        self.gone.cancel();
+        Ok(())
     }
 
     /// Reads what has arrived, up to this length of the input, as far as there is room.
@@ -162,15 +197,21 @@ impl Wire {
         .await
     }
 
-    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest @ [_, ..]) = self.output.get(self.sent..) {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.sent += written,
             }
         }
-        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
-        self.sent = 0;
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !(self.is_closed && self.gone.is_cancelled()) {
+            ready!(self.poll_write(cx)).or_else(|error| self.bear(error))?;
+        }
+        self.common.traffic.add([0, std::mem::take(&mut self.sent)]);
         self.output.clear();
         self.output.shrink_to(2 * OWN_BYTES);
         Poll::Ready(Ok(()))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::session::NodeLease;
-use dsync_core::cache::view::{Homes, Member, View, partition_of, partition_of_text};
+use dsync_core::cache::view::{Homes, Member, News, View, partition_of, partition_of_text};
 use dsync_core::name::Name;
 
 /// Maximum number of ended sessions that are remembered for reads that accept stale copies.
@@ -26,6 +26,10 @@ pub(super) struct ActiveView {
     pub(super) closing: bool,
     /// It gives up its cache lines because the node stops.
     pub(super) leaving: bool,
+    /// Like `until` once the node has served, and across changes of the view: those only make requests wait.
+    up_until: u64,
+    /// From the last heartbeat.
+    pub(super) news: Arc<News>,
     /// The sessions with the members, in the same order.
     leases: Vec<Option<NodeLease>>,
     past: VecDeque<(Session, Name, u64)>,
@@ -42,6 +46,30 @@ impl ActiveView {
         self.leases = vec![None; view.members.len()];
         self.view = Arc::new(view);
         (self.until, self.serving, self.closing) = (0, false, self.leaving);
+    }
+
+    /// Takes the node's own lease in this view, and whether it is a home.
+    pub(super) fn renew(&mut self, until: u64, serving: bool, now: u64) {
+        (self.until, self.serving) = (until, serving);
+        if serving || now < self.up_until {
+            self.up_until = self.up_until.max(until);
+        }
+    }
+
+    /// Why clients should use another node.
+    pub(super) fn cannot_serve(&self, now: u64) -> Option<&'static str> {
+        if self.leaving {
+            Some("this node is stopping")
+        } else if now < self.up_until {
+            None
+        } else if now >= self.until {
+            Some("this node has no lease, so it serves no keys")
+        } else {
+            Some(
+                "the cache nodes wait until all leases from before their start, and those of failed \
+                 nodes, have expired",
+            )
+        }
     }
 
     /// Number and record of a key's home node.
@@ -143,6 +171,18 @@ impl ActiveView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_can_serve_from_its_first_takeover_until_it_has_no_lease() {
+        let mut active = ActiveView::default();
+        active.renew(1_000, false, 0);
+        assert!(active.cannot_serve(10).is_some());
+        active.renew(1_300, true, 300);
+        active.adopt(View { epoch: 2, ..View::default() }, 400);
+        assert_eq!(active.cannot_serve(400), None);
+        active.renew(1_400, false, 410);
+        assert_eq!([1_399, 1_400].map(|now| active.cannot_serve(now).is_some()), [false, true]);
+    }
 
     #[test]
     fn a_session_that_was_given_up_is_not_renewed() {

@@ -11,14 +11,16 @@ use dsync::api::{CacheReply, CacheRequest, INVALIDATION_KNOWN, NodeAnswer, Reque
 use dsync_core::Effect;
 use dsync_core::cache::command::{Command, KeyView, PAGE_MAX, Query, Selector};
 use dsync_core::cache::edit::WITH_EDITS;
-use dsync_core::cache::op::{Action, Condition, KEY_MAX, Key, Op, Outcome};
+use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
+use dsync_core::cache::removal::Scope;
 use dsync_core::cache::view::Member;
 use dsync_core::config::Store;
 use dsync_core::error::{Cause, Fault};
 use futures::StreamExt as _;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::remote_calls::Cache;
 use super::{BUDGET, CacheRole, INVALIDATE, may_ask_another};
 use crate::task::spawn;
 
@@ -91,7 +93,7 @@ impl CacheRole {
         of: Selector,
         until: Instant,
     ) -> Result<u64, Fault> {
-        let (mut told, deleted) = self.begin_or_join(request, of, until);
+        let (mut told, deleted) = self.begin_or_join(request, of);
         let late = || unfinished(&deleted, Fault::unknown("the time ran out"));
         let done = tokio::time::timeout_at(until, told.wait_for(Option::is_some)).await;
         let done = done.map_err(|_| late())?.map_err(|_| late())?;
@@ -104,7 +106,6 @@ impl CacheRole {
         &self,
         request: u128,
         of: Selector,
-        until: Instant,
     ) -> (watch::Receiver<InvalidationResult>, Arc<AtomicU64>) {
         let mut known = self.cache.shared.invalidations.lock();
         let is_over = |told: &InvalidationResult| {
@@ -122,7 +123,8 @@ impl CacheRole {
                 let (role, of, deleted_now) = (self.clone(), of.clone(), Arc::clone(&deleted));
                 // It continues even if nobody waits any more.
                 let deleting = async move {
-                    let result = role.invalidate((of, None), &deleted_now, until).await;
+                    let scope = Scope::new(vec![of], None);
+                    let result = role.cache.invalidate((request, &scope), &deleted_now, None).await;
                     sender.send_replace(Some((Instant::now(), result)));
                 };
                 spawn(deleting);
@@ -137,53 +139,91 @@ impl CacheRole {
         both
     }
 
-    /// Deletes all keys that do not have this prefix.
-    pub(super) async fn invalidate_except(
+    /// Deletes keys for a request that is never repeated. `is_async`: returns 0 as soon as no node serves them.
+    pub(super) async fn flush(
         &self,
-        prefix: &str,
+        scope: Scope,
+        is_async: bool,
         until: Instant,
     ) -> Result<u64, Fault> {
-        let all = Selector::Prefix(String::new());
-        Box::pin(self.invalidate((all, Some(prefix)), &AtomicU64::new(0), until)).await
+        let (cache, (tell, recorded)) = (self.cache.clone(), oneshot::channel());
+        let deleting = spawn(async move {
+            cache.invalidate((rand::random(), &scope), &AtomicU64::new(0), Some(tell)).await
+        });
+        let hidden = async {
+            recorded.await.ok()?;
+            self.cache.announce_removals().await;
+            Some(0)
+        };
+        tokio::select! {
+        Ok(result) = deleting => result,
+        Some(none) = hidden, if is_async => Ok(none),
+        () = tokio::time::sleep_until(until) => Err(Fault::unknown("the time ran out")),
+        }
+    }
+}
+
+impl Cache {
+    /// A node learns the format of Redis late, and its scripts follow the store.
+    fn has_loads(&self) -> bool {
+        self.shared.backing.format() >= WITH_EDITS || self.shared.backing.store() == Store::Redis
     }
 
+    /// `recorded` is told if the store has taken it as a [removal](super::removals).
     async fn invalidate(
         &self,
-        (of, except): (Selector, Option<&str>),
+        (request, scope): (u128, &Scope),
         deleted: &AtomicU64,
-        until: Instant,
+        recorded: Option<oneshot::Sender<()>>,
     ) -> Result<u64, Fault> {
-        let backing = &self.cache.shared.backing;
-        // A node learns the format of Redis late, and its scripts follow the store.
-        let has_loads = backing.format() >= WITH_EDITS || backing.store() == Store::Redis;
-        if matches!(&of, Selector::Prefix(prefix) if prefix.len() > KEY_MAX) {
-            return Ok(0);
+        if let Some(running) = self.begin_removal(request, scope).await? {
+            recorded.and_then(|tell| tell.send(()).ok());
+            running.finish(deleted).await?;
+            return Ok(deleted.load(Ordering::Relaxed));
         }
-        if has_loads {
+        let listings = scope.listings();
+        if self.has_loads() {
             // First, so that a value is either refused or listed, whenever its load ends.
-            self.cache.run(Command::Invalidating(of.clone()), until).await?;
+            for of in &listings {
+                self.run(Command::Invalidating(of.clone()), Instant::now() + BUDGET).await?;
+            }
         }
+        for of in &listings {
+            let delete = |view: KeyView, until| async move {
+                Ok(scope.has(view.key.as_str(), &view.tags) && self.delete(of, view, until).await?)
+            };
+            self.walk(of, deleted, delete).await?;
+        }
+        Ok(deleted.load(Ordering::Relaxed))
+    }
+
+    /// Passes each key of a listing to `delete`, and counts those that it has deleted.
+    pub(super) async fn walk<F: Future<Output = Result<bool, Fault>>>(
+        &self,
+        of: &Selector,
+        deleted: &AtomicU64,
+        delete: impl Fn(KeyView, Instant) -> F,
+    ) -> Result<(), Fault> {
         let (mut after, end) = (None, Instant::now() + INVALIDATE);
         loop {
             // Not the caller's time: deletions that it cuts short would take effect, and not be counted.
             let until = end.min(Instant::now() + BUDGET);
-            let query = if has_loads {
+            let query = if self.has_loads() {
                 Query::KeysAndExpired { of: of.clone(), after }
             } else {
                 Query::Keys { of: of.clone(), after, limit: PAGE_MAX }
             };
             let listed = self.page(query, until).await;
-            let (mut page, more) = listed.map_err(|fault| unfinished(deleted, fault))?;
+            let (page, more) = listed.map_err(|fault| unfinished(deleted, fault))?;
             after = page.last().map(|view| view.key.clone());
-            page.retain(|view| except.is_none_or(|prefix| !view.key.as_str().starts_with(prefix)));
-            let deletions = page.into_iter().map(|view| self.delete(&of, view, until));
+            let deletions = page.into_iter().map(|view| delete(view, until));
             let mut deletions = futures::stream::iter(deletions).buffer_unordered(TOGETHER);
             while let Some(done) = deletions.next().await {
                 let done = done.map_err(|fault| unfinished(deleted, fault))?;
                 deleted.fetch_add(u64::from(done), Ordering::Relaxed);
             }
             if !more || after.is_none() {
-                return Ok(deleted.load(Ordering::Relaxed));
+                return Ok(());
             }
         }
     }
@@ -198,7 +238,7 @@ impl CacheRole {
                 if !matches!(outcome, Outcome::Unmet(Some(_))) {
                     return Ok(outcome == Outcome::Deleted(true));
                 }
-                let now = self.cache.get(&key, None, until).await?;
+                let now = self.get(&key, None, until).await?;
                 if !now.value.is_some_and(|value| value.tags.contains(tag)) {
                     return Ok(false);
                 }
@@ -210,13 +250,13 @@ impl CacheRole {
         Ok(outcome == Outcome::Deleted(true))
     }
 
-    async fn delete_if(
+    pub(super) async fn delete_if(
         &self,
         key: &Key,
         condition: Condition,
         until: Instant,
     ) -> Result<Outcome, Fault> {
         let op = Op { request: rand::random(), action: Action::Delete { condition } };
-        self.cache.change(key, op, until).await.map(|changed| changed.outcome)
+        self.change(key, op, until).await.map(|changed| changed.outcome)
     }
 }

@@ -20,12 +20,15 @@ use dsync_core::cache::item::Item;
 use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
 use dsync_core::cache::merge::{Merged, WITH_BATCHES, can_merge};
 use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
+use dsync_core::cache::view::News;
 use dsync_core::error::Fault;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count};
+use super::removals::is_removed;
+use super::room::pins_full;
 use super::table::{KeyLine, ReadResult, WaiterReply, Waiting};
 use super::to_homes::VIEW_CHANGED;
 use crate::roles::leader::stopping;
@@ -78,6 +81,26 @@ impl Cache {
     /// # Cancel safety
     /// Cancel safe.
     pub(super) async fn get(
+        &self,
+        key: &Key,
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<GetResult, Fault> {
+        // A node that has had no lease learns of removals only while it waits.
+        let before = self.news();
+        loop {
+            let got = self.get_any(key, max_stale_ms, until).await?;
+            let takes =
+                |news: &News| is_removed(news, key.as_str(), got.value.as_ref(), got.version);
+            if matches!(got.from, Source::Stale(_)) || !(takes(&before) || takes(&self.news())) {
+                return Ok(got);
+            }
+            self.remove_first(key, got.version, until).await?;
+        }
+    }
+
+    /// The same, also if a removal covers the value.
+    async fn get_any(
         &self,
         key: &Key,
         max_stale_ms: Option<u64>,
@@ -240,7 +263,17 @@ impl Cache {
                     }
                     "the cache is full, and other writes took the room that was made".to_owned()
                 }
-                Attempt::Done(changed) => return Ok(changed),
+                Attempt::Done(Changed { outcome: Outcome::PinsFull, .. }) => {
+                    return Err(pins_full());
+                }
+                Attempt::Done(Changed { outcome: Outcome::BeingRemoved, version }) => {
+                    self.remove_first(key, version, until).await?;
+                    continue;
+                }
+                Attempt::Done(changed) => {
+                    self.shared.deletes.saw(changed.version);
+                    return Ok(changed);
+                }
                 Attempt::Contended if Instant::now() + PAUSE_MAX < until => {
                     is_contended = true;
                     continue;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count, unexpected};
+use super::removals::is_removed;
 use crate::roles::leader::stopping;
 
 /// Pauses between two looks at a load: the first and the longest one.
@@ -102,12 +103,17 @@ impl Cache {
             if got.value.is_some() {
                 return Ok(Some(LoadTurn::Value(got)));
             }
+            let news = self.news();
             let loading = self.look(Query::Loading(key.clone()), until).await?;
             let QueryResult::Loading { is_claimed, expired } = loading else {
                 return Err(unexpected());
             };
             if is_claimed {
-                let expired = expired.filter(|(_, age)| *stale_ms > 0 && age <= stale_ms);
+                let expired = expired.filter(|(item, age)| {
+                    *stale_ms > 0
+                        && age <= stale_ms
+                        && !is_removed(&news, key.as_str(), item.value.as_ref(), item.version)
+                });
                 return Ok(expired.map(|(item, age)| {
                     count(&self.shared.counters.stale);
                     let (value, version, from) = (item.value, item.version, Source::Stale(age));

@@ -24,8 +24,10 @@ use tokio::time::Instant;
 
 use super::backing::BackingStore;
 use super::remote_calls::Cache;
-use crate::task::{join_few, spawn};
+use crate::task::spawn;
 use crate::telemetry::wall_ms;
+
+mod leave;
 
 /// The part of a node's lease that is left when it stops writing dirty keys. The others wait until
 /// the lease ends.
@@ -34,11 +36,6 @@ const LAST_OF_LEASE: u64 = 50;
 const SOON: Duration = Duration::from_millis(20);
 /// Maximum number of waiting events.
 const EVENTS: usize = 1_024;
-/// How long a node that has left still forwards requests. Busy clients move to the node that answers, and so have no
-/// change on the way when this one closes its connections. Write-through only.
-const HAND_OVER: Duration = Duration::from_millis(200);
-/// How often a stopping node tries to leave the view.
-const LEAVE_TRIES: usize = 5;
 /// Maximum number of evicted cache lines that one renewal reports.
 static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines told", 1, 1_000);
 
@@ -163,6 +160,7 @@ impl Members {
             };
             self.perform(actions).await;
             self.install();
+            self.cache.resume_removals();
         }
     }
 
@@ -183,7 +181,7 @@ impl Members {
             return Vec::new();
         }
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
-        let sent = self.cache.now();
+        let (sent, begun) = (self.cache.now(), Instant::now());
         let patience = Duration::from_millis(shared.config.lease_ms / 2);
         let request = StoreRequest::Live(heartbeat);
         let reply = self.cache.ask_memory(&request, Instant::now() + patience).await;
@@ -192,6 +190,7 @@ impl Members {
             reply.as_ref().err().and_then(|fault| fault.cause.clone());
         match reply {
             Ok(StoreReply::Seen(seen)) => {
+                self.cache.hear_news(begun, &seen);
                 let now = self.cache.now();
                 let mut standing = self.standing.lock();
                 let actions = standing.on_store_read(sent, now, &seen);
@@ -227,7 +226,7 @@ impl Members {
         let serving = standing.serves(now).is_some();
         let mut active = self.cache.shared.active.write();
         if active.view.epoch == standing.view().epoch {
-            (active.until, active.serving) = (until, serving);
+            active.renew(until, serving, now);
         }
     }
 
@@ -431,62 +430,6 @@ impl Members {
                 };
                 spawn(renewing);
             }
-        }
-    }
-}
-
-impl Members {
-    /// Stops the node: writes its dirty keys, gives up its cache lines, and leaves the view, so
-    /// that the others need not wait for it.
-    pub(super) async fn leave(&self) {
-        self.cache.shared.active.write().leaving = true;
-        self.give_up().await;
-        let shared = &*self.cache.shared;
-        shared.active.write().until = 0;
-        // Remove the heartbeat first: nodes that see the next view must not count this one as live.
-        self.sign(u64::MAX).await;
-        for _ in 0..LEAVE_TRIES {
-            let next = self.standing.lock().leave(self.cache.now());
-            let Some((epoch, view)) = next else { break };
-            if self.done(Command::Replace { epoch, view: view.clone() }).await == Some(true) {
-                return self.part_from(&view).await;
-            }
-            // Other nodes may be leaving too: try without them.
-            self.sign(u64::MAX).await;
-        }
-    }
-
-    /// Waits until the others use the view without this node: what they send here after that would
-    /// have no answer.
-    async fn part_from(&self, view: &View) {
-        let shared = &*self.cache.shared;
-        let asking = view.members.iter().map(|member| async move {
-            loop {
-                let call = CacheCall::Prepare(view.clone());
-                let until = Instant::now() + self.third();
-                let answer = shared.peers.call(&member.address, member.incarnation, call, until);
-                if matches!(answer.await, Ok(CacheAnswer::View(now)) if now.epoch >= view.epoch) {
-                    return;
-                }
-                tokio::time::sleep(SOON).await;
-            }
-        });
-        drop(tokio::time::timeout(self.third(), join_few(asking)).await);
-        if !view.members.is_empty() && shared.config.write == WritePolicy::Through {
-            tokio::time::sleep(HAND_OVER).await;
-        }
-    }
-
-    /// Removes the heartbeat of this node, and reads the view. If that fails, the others notice by
-    /// themselves.
-    async fn sign(&self, count: u64) {
-        let shared = &*self.cache.shared;
-        let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: true };
-        let (sent, until) = (self.cache.now(), Instant::now() + self.third());
-        if let Ok(StoreReply::Seen(seen)) =
-            self.cache.ask_memory(&StoreRequest::Live(heartbeat), until).await
-        {
-            self.standing.lock().on_store_read(sent, self.cache.now(), &seen);
         }
     }
 }

@@ -10,7 +10,8 @@
 //! - `members`: heartbeats and the view; `sessions`: leases of nodes with home nodes;
 //! - `requests`: what clients ask; `keys`: reads and changes, with retries; `loads`: get-or-load;
 //! - `room`: when keys are evicted; `evictions`: how their home does it;
-//! - `invalidate`: many keys at once; `peer_requests`: requests of other nodes;
+//! - `invalidate`: many keys at once; `removals`, `deletes`: how they outlive their callers;
+//! - `peer_requests`: requests of other nodes;
 //! - `report`: information for people;
 //! - `journal`, `lost_writes`: lost changes, and the file of dirty keys;
 //! - `backing`: the backing store.
@@ -18,6 +19,7 @@
 mod active_view;
 mod at_home;
 mod backing;
+mod deletes;
 mod evictions;
 mod fences;
 mod home;
@@ -33,6 +35,7 @@ mod outbox;
 mod peer_requests;
 mod peers;
 mod remote_calls;
+mod removals;
 mod report;
 mod requests;
 mod revocation;
@@ -104,6 +107,17 @@ pub struct CacheRole {
 #[derive(Debug)]
 pub struct Hit(pub Option<Bytes>);
 
+/// How the cache stands at one of its nodes.
+#[derive(Debug, Clone, Copy)]
+pub struct CacheState {
+    /// Why clients should use another node. All health checks say what this says.
+    pub cannot_serve: Option<&'static str>,
+    /// Number of keys that will expire.
+    pub expiring: u64,
+    /// Number of keys that have expired so far.
+    pub expired: u64,
+}
+
 /// What the role needs.
 #[derive(Debug)]
 pub struct Parts {
@@ -160,6 +174,8 @@ impl CacheRole {
             fenced: fences::Fenced::default(),
             invalidations: Mutex::default(),
             journal,
+            removals: removals::Removals::default(),
+            deletes: deletes::Deletes::default(),
             room: room::Room::default(),
             evictions: evictions::Evictions::default(),
             watchers: loads::Watchers::default(),
@@ -191,33 +207,26 @@ impl CacheRole {
         self.cache.now() < self.cache.shared.active.read().until
     }
 
-    /// Whether the node has a lease, and does not stop.
-    pub fn is_serving(&self) -> bool {
-        self.has_lease() && !self.cache.is_leaving()
-    }
-
     /// The value of a key, or that it has none, if this node can tell alone.
     pub fn hit(&self, key: &str) -> Option<Hit> {
         self.cache.hit_with(key, |item, _| Hit(item.value.as_ref().map(|it| it.bytes.clone())))
     }
 
-    /// Why this node serves no keys at the moment, although the backing store answers.
-    pub fn not_ready_reason(&self) -> Option<&'static str> {
+    /// How the cache stands at this node.
+    pub fn state(&self) -> CacheState {
         let (now, active) = (self.cache.now(), self.cache.shared.active.read());
-        if now >= active.until {
-            return Some("this node has no lease, so it serves no keys");
-        }
-        let waits = "the cache nodes wait until all leases from before their start, and those of failed \
-             nodes, have expired";
-        (!active.serving).then_some(waits)
+        let (expiring, expired) = (active.news.expiring, active.news.expired);
+        CacheState { cannot_serve: active.cannot_serve(now), expiring, expired }
     }
 
-    /// Writes the dirty keys, and from now on writes through. The node still serves, and renews its
+    /// Writes the dirty keys and finishes deletes, and from now on writes through. The node still serves, and renews its
     /// leases: once it leaves, it has only the rest of them.
     pub async fn write_back(&self) {
         let (cache, shared) = (&self.cache, &*self.cache.shared);
         shared.journal.close();
-        while shared.table.dirty() > 0 && cache.now() < shared.active.read().until {
+        while (shared.table.dirty() > 0 && self.has_lease())
+            || (shared.deletes.are_unfinished() && self.state().cannot_serve.is_none())
+        {
             cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -263,6 +272,14 @@ impl CacheRole {
             return answer;
         }
         let request = request.widened();
+        if removes_many(&request) && self.state().cannot_serve.is_none() {
+            // In a task, because it may have to wait for another node before it has begun.
+            let (role, head) = (self.clone(), head.clone());
+            let done =
+                spawn(async move { Box::pin(role.work_on(&head, request, within)).await }).await;
+            return done
+                .unwrap_or_else(|_| self.forwarder.answer(Err(Fault::unknown("the node stops"))));
+        }
         // This is large, and less frequent than a hit. The box keeps hits fast.
         let working: BoxFuture<'_, _> = Box::pin(self.work_on(head, request, within));
         working.await
@@ -290,12 +307,8 @@ impl CacheRole {
         request: CacheRequest,
         within: Duration,
     ) -> NodeAnswer<CacheReply> {
-        let many = matches!(
-            request,
-            CacheRequest::Invalidate { .. }
-                | CacheRequest::Key(KeyRequest::InvalidateExcept { .. })
-        );
-        let budget = if many { INVALIDATE } else { BUDGET + request.wait().min(WAIT_MAX) };
+        let budget =
+            if removes_many(&request) { INVALIDATE } else { BUDGET + request.wait().min(WAIT_MAX) };
         let until = answer_by(Instant::now() + within.min(budget));
         if let Err(fault) = admit(&request) {
             return self.forwarder.answer(Err(fault));
@@ -383,6 +396,14 @@ impl CacheRole {
         }
         None
     }
+}
+
+const fn removes_many(request: &CacheRequest) -> bool {
+    matches!(
+        request,
+        CacheRequest::Invalidate { .. }
+            | CacheRequest::Key(KeyRequest::InvalidateExcept { .. } | KeyRequest::Flush { .. })
+    )
 }
 
 fn may_ask_another(fault: Option<&Fault>) -> bool {

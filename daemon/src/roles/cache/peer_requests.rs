@@ -41,14 +41,15 @@ impl Cache {
         }
         let node = &from.node;
         Ok(match call {
-            CacheCall::Memory(ask) => {
-                CacheAnswer::Memory(self.own_memory()?.serve(ask, until).await?)
-            }
-            CacheCall::PassOn(ask) => {
-                CacheAnswer::Memory(self.own_memory()?.pass_on(&ask, until).await?)
-            }
+            CacheCall::Memory(ask) => self.own_memory()?.serve(ask, until).await?.into(),
+            CacheCall::PassOn(ask) => self.own_memory()?.pass_on(&ask, until).await?.into(),
             CacheCall::MemoryBatch(requests) => {
                 CacheAnswer::MemoryBatch(self.own_memory()?.serve_batch(&requests, until).await?)
+            }
+            CacheCall::Refresh => {
+                let refreshed = tokio::time::timeout_at(until, self.refresh()).await;
+                refreshed.map_err(|_| self.unavailable("no heartbeat was answered"))?;
+                CacheAnswer::Renewed
             }
             CacheCall::Prepare(view) => CacheAnswer::View(self.prepared(view).await),
             CacheCall::Open { epoch, number } => {

@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use super::active_view::ActiveView;
 use super::at_home::Rests;
 use super::backing::BackingStore;
+use super::deletes::Deletes;
 use super::evictions::Evictions;
 use super::fences::Fenced;
 use super::home::{Executed, Home, HomeWork};
@@ -41,6 +42,7 @@ use super::members::ViewNotifier;
 use super::merging::Writing;
 use super::outbox::Outbox;
 use super::peers::Peers;
+use super::removals::Removals;
 use super::room::Room;
 use super::store_calls::{Answered, Tried};
 use super::table::{Ctx, Table, Work};
@@ -97,6 +99,8 @@ pub(super) struct Shared {
     pub(super) journal: Arc<Journal>,
     /// Results of the last requests to delete many keys.
     pub(super) invalidations: Mutex<VecDeque<Invalidation>>,
+    pub(super) removals: Removals,
+    pub(super) deletes: Deletes,
     pub(super) room: Room,
     pub(super) evictions: Evictions,
     pub(super) watchers: Watchers,

@@ -14,6 +14,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
+use dsync_core::cache::removal::{Scope, covers};
 use dsync_core::error::Fault;
 use dsync_core::format::Format;
 use futures::StreamExt as _;
@@ -21,7 +22,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::loads::LoadRequest;
-use super::remote_calls::unexpected;
+use super::remote_calls::{Cache, unexpected};
 use super::{CacheRole, may_ask_another};
 use crate::roles::leader::stopping;
 
@@ -44,13 +45,13 @@ impl CacheRole {
         request: CacheRequest,
         until: Instant,
     ) -> Result<CacheReply, Fault> {
-        let needs_edits = if let CacheRequest::Key(request) = &request {
-            request.needs_edits()
+        let format = if let CacheRequest::Key(request) = &request {
+            request.store_format()
         } else {
-            request.spec().since > Format::FIRST
+            request.spec().since
         };
-        if needs_edits {
-            self.cache.require_edits(until).await?;
+        if format > Format::FIRST {
+            self.cache.require(format, until).await?;
         }
         match request {
             CacheRequest::Key(request) => self.about_keys(head.request_id, request, until).await,
@@ -106,8 +107,8 @@ impl CacheRole {
             }
             KeyRequest::Line { key } => return Ok(CacheReply::Line(self.line(&key))),
             KeyRequest::Keys { of, after, limit } => {
-                let query = Query::Keys { of, after, limit: limit.clamp(1, PAGE_MAX) };
-                let (items, more) = self.page(query, until).await?;
+                let (items, more) =
+                    self.visible_page(&of, after, limit.clamp(1, PAGE_MAX), until).await?;
                 return Ok(CacheReply::LongKeys { items, more });
             }
             KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
@@ -121,7 +122,15 @@ impl CacheRole {
                 Command::RenewLoad { key, ticket, lease_ms }
             }
             KeyRequest::InvalidateExcept { prefix } => {
-                return self.invalidate_except(&prefix, until).await.map(CacheReply::Invalidated);
+                let flushing = self.flush(Scope::new(Vec::new(), Some(prefix)), false, until);
+                return Box::pin(flushing).await.map(CacheReply::Invalidated);
+            }
+            KeyRequest::Flush { prefixes, outside, is_async } => {
+                let scope =
+                    Scope::new(prefixes.into_iter().map(Selector::Prefix).collect(), outside);
+                return Box::pin(self.flush(scope, is_async, until))
+                    .await
+                    .map(CacheReply::Invalidated);
             }
             KeyRequest::ClearFence { key } => Command::ClearFence(key),
         };
@@ -216,22 +225,25 @@ impl CacheRole {
         // Most requests have one key, and need no scheduler.
         let changes = match <[_; 1]>::try_from(changes) {
             Ok([(key, action)]) => {
-                return vec![self.cache.change(&key, op(request, action), until).await];
+                return vec![self.cache.accept(key, op(request, action)).run(until).await];
             }
             Err(several) => several,
         };
-        let mut of_keys: BTreeMap<Key, Vec<(u128, Action)>> = BTreeMap::new();
+        let mut of_keys: BTreeMap<Key, Vec<_>> = BTreeMap::new();
         for ((key, action), place) in changes.into_iter().zip(0..) {
-            of_keys.entry(key).or_default().push((place, action));
+            let accepted = self.cache.accept(key.clone(), op(request.wrapping_add(place), action));
+            of_keys.entry(key).or_default().push((place, accepted));
         }
-        let made = of_keys.into_iter().map(|(key, changes)| async move {
-            let mut made = Vec::with_capacity(changes.len());
-            for (place, action) in changes {
-                let op = op(request.wrapping_add(place), action);
-                made.push((place, self.cache.change(&key, op, until).await));
-            }
-            made
-        });
+        let mut made = Vec::with_capacity(of_keys.len());
+        for changes in of_keys.into_values() {
+            made.push(async move {
+                let mut made = Vec::with_capacity(changes.len());
+                for (place, accepted) in changes {
+                    made.push((place, Box::pin(accepted.run(until)).await));
+                }
+                made
+            });
+        }
         let made = futures::stream::iter(made).buffer_unordered(TOGETHER);
         let mut made: Vec<_> = made.collect::<Vec<_>>().await.into_iter().flatten().collect();
         made.sort_unstable_by_key(|(place, _)| *place);
@@ -249,8 +261,7 @@ impl CacheRole {
         let most = limit.clamp(1, PAGE_MAX);
         let mut limit = most;
         loop {
-            let (page, more) =
-                self.page(Query::Keys { of: of.clone(), after, limit }, until).await?;
+            let (page, more) = self.visible_page(&of, after, limit, until).await?;
             after = page.last().map(|view| view.key.clone());
             let short = page.into_iter().filter_map(|view| view.convert(|key| key.as_name()));
             let mut items: Vec<_> = short.collect();
@@ -264,13 +275,38 @@ impl CacheRole {
         }
     }
 
+    /// A page without the keys that are being removed. It is not empty if more follow.
+    async fn visible_page(
+        &self,
+        of: &Selector,
+        mut after: Option<Key>,
+        most: u32,
+        until: Instant,
+    ) -> Result<(Vec<KeyView>, bool), Fault> {
+        let (news, mut limit) = (self.cache.news(), most);
+        loop {
+            let (mut page, more) =
+                self.cache.page(Query::Keys { of: of.clone(), after, limit }, until).await?;
+            after = page.last().map(|view| view.key.clone());
+            page.retain(|it| !covers(&news.removals, it.key.as_str(), &it.tags, it.version));
+            if !page.is_empty() || !more || after.is_none() {
+                let rest =
+                    page.split_off(page.len().min(usize::try_from(most).unwrap_or(usize::MAX)));
+                return Ok((page, more || !rest.is_empty()));
+            }
+            limit = PAGE_MAX;
+        }
+    }
+}
+
+impl Cache {
     /// A page of keys, and whether more follow.
     pub(super) async fn page(
         &self,
         query: Query,
         until: Instant,
     ) -> Result<(Vec<KeyView>, bool), Fault> {
-        let QueryResult::Keys { keys, more } = self.cache.look(query, until).await? else {
+        let QueryResult::Keys { keys, more } = self.look(query, until).await? else {
             return Err(unexpected());
         };
         Ok((keys, more))
@@ -291,6 +327,7 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
     let CacheRequest::Key(request) = request else { return Ok(()) };
     let count = match request {
         KeyRequest::Get { keys, .. } => keys.len(),
+        KeyRequest::Flush { prefixes, .. } => prefixes.len().max(1),
         KeyRequest::Do { changes } => {
             changes.iter().try_for_each(|(_, action)| check_stored(action))?;
             changes.len()

@@ -209,23 +209,27 @@ impl Cache {
 /// Why so many bytes do not fit, whatever is evicted.
 fn no_room(usage: &Usage, bytes: u64) -> Fault {
     let (limit, pinned) = (usage.size.limit, usage.pinned_bytes);
-    let (text, hint) = if bytes > limit {
-        (
-            format!("the key needs {bytes} bytes, and the whole cache has {limit}"),
-            "raise CACHE_MEMORY_BYTES on all cache nodes".to_owned(),
-        )
-    } else {
-        (
-            format!(
-                "the cache is full: {pinned} of {limit} bytes are possible locks and fences, which \
-                 are never evicted before their time"
-            ),
-            format!(
-                "raise CACHE_MEMORY_BYTES, or use fewer of them: values of at most {LOCK_BYTES_MAX} \
-                 bytes that were set with NX stay for their time to live, and fences for an hour \
-                 after their key is gone"
-            ),
-        )
-    };
+    if bytes > limit {
+        let text = format!("the key needs {bytes} bytes, and the whole cache has {limit}");
+        let fault = Fault::new(Code::LimitReached, text)
+            .hint("raise CACHE_MEMORY_BYTES on all cache nodes");
+        return Fault { retryable: true, ..fault };
+    }
+    too_many_pins(&format!("the cache is full: {pinned} of {limit} bytes are"))
+}
+
+/// The error for a new lock or fence beyond their share.
+pub(super) fn pins_full() -> Fault {
+    too_many_pins("the cache takes no new lock or fence: half of it is")
+}
+
+fn too_many_pins(how_much: &str) -> Fault {
+    let text =
+        format!("{how_much} possible locks and fences, which are never evicted before their time");
+    let hint = format!(
+        "raise CACHE_MEMORY_BYTES, or use fewer of them: values of at most {LOCK_BYTES_MAX} bytes \
+         that were set with NX stay for their time to live, and fences for an hour after their key \
+         is gone"
+    );
     Fault { retryable: true, ..Fault::new(Code::LimitReached, text).hint(hint) }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
-use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::pacing::{Attempts, Next};
 use dsync_core::error::Fault;
+use dsync_core::format::Format;
 use dsync_core::{Code, Effect};
 use dsync_ops::human::millis;
 use tokio::time::Instant;
@@ -120,28 +120,34 @@ impl Cache {
         until: Instant,
     ) -> Result<CommandResult, Fault> {
         let sending = Box::pin(self.command(command, || Instant::now() < until));
-        match tokio::time::timeout_at(until, sending).await {
-            Ok((_, Answered::Done(done), _)) => Ok(done),
-            Ok((_, Answered::NotDone(why), _)) => {
+        let answered = tokio::time::timeout_at(until, sending).await;
+        self.result_of(answered.map_or(Answered::Unknown, |(_, answered, _)| answered))
+    }
+
+    /// The result of a command, or the error for its caller.
+    pub(super) fn result_of(&self, answered: Answered) -> Result<CommandResult, Fault> {
+        match answered {
+            Answered::Done(done) => Ok(done),
+            Answered::NotDone(why) => {
                 Err(Fault { cause: why.cause, ..self.unavailable(&why.message) })
             }
-            Ok((_, Answered::Unknown, _)) | Err(_) => {
+            Answered::Unknown => {
                 let late = self.unavailable("the backing store did not answer in time");
                 Err(Fault { effect: Effect::Unknown, ..late })
             }
         }
     }
 
-    /// Checks that the backing store has format 3.
+    /// Checks that the backing store has this format.
     ///
     /// # Errors
     /// `Incompatible`: the upgrade is not finished. `Unavailable`: that is unknown.
-    pub(super) async fn require_edits(&self, until: Instant) -> Result<(), Fault> {
+    pub(super) async fn require(&self, format: Format, until: Instant) -> Result<(), Fault> {
         let backing = &self.shared.backing;
         let until = until.min(Instant::now() + FORMING);
-        while backing.format() < WITH_EDITS {
+        while backing.format() < format {
             let is_settled = Box::pin(backing.is_format_settled(until)).await && self.has_view();
-            if backing.format() >= WITH_EDITS {
+            if backing.format() >= format {
                 break;
             }
             if is_settled {

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use super::active_view::ActiveView;
 use super::journal::Journal;
 use super::lines::{Lines, States, Transitions};
+use super::removals::is_removed;
 
 /// The cache line of a key at this node.
 pub(super) type KeyLine = Line<Value, Merged>;
@@ -195,7 +196,8 @@ impl Table {
         let session = active.session(key, now);
         let line = shard.store.hit_if(key, |line| line.readable(now, session).is_some())?;
         let (item, _) = line.readable(now, session)?;
-        Some(take(item, line))
+        (!is_removed(&active.news, key, item.value.as_ref(), item.version))
+            .then(|| take(item, line))
     }
 
     /// Reads a key here, or waits for it.

@@ -8,6 +8,7 @@ use super::eviction::{Candidate, Policy, Run, Usage};
 use super::item::{Item, Session};
 use super::merge::Merged;
 use super::op::{Key, Op, Outcome, Tag, Value};
+use super::removal::Scope;
 use super::view::{HeartbeatReply, Member, View};
 use crate::Effect;
 use crate::lanes::{OrderKey, Priority};
@@ -124,6 +125,20 @@ pub enum Command {
     Invalidating(Selector),
     /// Removes the fence of a key.
     ClearFence(Key),
+    /// Does what `Invalidating` does, and records a [removal](super::removal). The result is `Claimed` with the last
+    /// version that it takes, or false if there are too many. Since format 4, like all that follow.
+    BeginRemoval {
+        /// A repetition has the same.
+        id: u64,
+        /// The node that carries it out.
+        by: Name,
+        /// Its keys.
+        scope: Scope,
+    },
+    /// Forgets the removal with this id, which is done.
+    EndRemoval(u64),
+    /// Sets by how many milliseconds the time since 1970 is ahead of cluster time. Redis has its own clock.
+    SetClock(u64),
 }
 
 impl Command {
@@ -140,6 +155,9 @@ impl Command {
             | Self::TakeOver { .. }
             | Self::Evict { .. }
             | Self::SetPolicy { .. }
+            | Self::BeginRemoval { .. }
+            | Self::EndRemoval(_)
+            | Self::SetClock(_)
             | Self::Invalidating(_) => return (Priority::Work, OrderKey::NONE),
         };
         (priority, OrderKey::of(key.as_str()))
@@ -248,6 +266,22 @@ pub enum Selector {
     Prefix(String),
     /// Keys with this tag.
     Tag(Tag),
+}
+
+impl Selector {
+    pub(super) fn has(&self, key: &str, tags: &[Tag]) -> bool {
+        match self {
+            Self::Prefix(prefix) => key.starts_with(prefix),
+            Self::Tag(tag) => tags.contains(tag),
+        }
+    }
+
+    fn size(&self) -> usize {
+        match self {
+            Self::Prefix(prefix) => prefix.len(),
+            Self::Tag(tag) => tag.as_str().len(),
+        }
+    }
 }
 
 /// The result of a query.
@@ -399,9 +433,13 @@ impl Command {
             Self::Claim { key, .. } | Self::RenewLoad { key, .. } | Self::ClearFence(key) => {
                 key.as_str().len()
             }
-            Self::Invalidating(Selector::Prefix(prefix)) => prefix.len(),
-            Self::Invalidating(Selector::Tag(tag)) => tag.as_str().len(),
-            Self::Fence { .. } | Self::TakeOver { .. } | Self::SetPolicy { .. } => 0,
+            Self::Invalidating(of) => of.size(),
+            Self::BeginRemoval { scope, .. } => scope.any.iter().map(Selector::size).sum(),
+            Self::Fence { .. }
+            | Self::TakeOver { .. }
+            | Self::SetPolicy { .. }
+            | Self::EndRemoval(_)
+            | Self::SetClock(_) => 0,
         };
         most_of_it + 64
     }

@@ -8,6 +8,7 @@ use super::item::{Changed, Expiry, Item};
 use super::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
 };
+use super::removal::WITH_REMOVALS;
 use crate::format::Format;
 use crate::lanes::Priority;
 use crate::{Code, Fault};
@@ -50,6 +51,16 @@ pub enum EditKind {
     },
     /// Sets it. Unlike `Set`, it does not make a lock of a key that must be absent: the condition only guards a read.
     Store(Value),
+    /// Deletes the key, unless it was set anew after this version. So it may be late, or be repeated. Since format 4.
+    #[doc(hidden)]
+    Remove {
+        /// The version. A later increment, touch or conditional write builds on the old value, and does not count.
+        #[doc(hidden)]
+        up_to: u64,
+        /// Only if the policy is `evict`, and the key is neither a lock nor fenced.
+        #[doc(hidden)]
+        if_evictable: bool,
+    },
 }
 
 impl Edit {
@@ -57,12 +68,27 @@ impl Edit {
     pub const fn new(kind: EditKind) -> Self {
         let expiry = match kind {
             EditKind::Set(_) | EditKind::Store(_) | EditKind::Fill { .. } => Expiry::Never,
-            EditKind::Delete | EditKind::Increment(_) | EditKind::Touch => Expiry::Kept,
+            EditKind::Delete
+            | EditKind::Remove { .. }
+            | EditKind::Increment(_)
+            | EditKind::Touch => Expiry::Kept,
         };
         Self { kind, condition: Condition::Always, expiry, fence: None }
     }
 
-    /// The effect on an item, and the outcome. Fences and tickets are checked by the backing store.
+    /// Whether it is a plain write: the new value owes nothing to the one that the key has.
+    pub(super) fn replaces(&self) -> bool {
+        matches!(self.kind, EditKind::Set(_) | EditKind::Store(_))
+            && self.condition == Condition::Always
+    }
+
+    /// Whether it deletes the key.
+    #[doc(hidden)]
+    pub const fn deletes(&self) -> bool {
+        matches!(self.kind, EditKind::Delete | EditKind::Remove { .. })
+    }
+
+    /// The effect on an item, and the outcome. Fences, tickets and the bounds of `Remove` are checked by the backing store.
     pub(super) fn apply(&self, item: &Item<Value>) -> (Changed<Value>, Outcome) {
         if !self.condition.holds(item) {
             return (Changed::Not, Outcome::Unmet(item.value.is_some().then_some(item.version)));
@@ -71,8 +97,12 @@ impl Edit {
             (EditKind::Set(value) | EditKind::Store(value) | EditKind::Fill { value, .. }, _)
             | (EditKind::Touch, Some(value)) => (Changed::To(value.clone()), Outcome::Set),
             (EditKind::Touch, None) => (Changed::Not, Outcome::Unmet(None)),
-            (EditKind::Delete, None) => (Changed::Not, Outcome::Deleted(false)),
-            (EditKind::Delete, Some(_)) => (Changed::Gone, Outcome::Deleted(true)),
+            (EditKind::Delete | EditKind::Remove { .. }, None) => {
+                (Changed::Not, Outcome::Deleted(false))
+            }
+            (EditKind::Delete | EditKind::Remove { .. }, Some(_)) => {
+                (Changed::Gone, Outcome::Deleted(true))
+            }
             (EditKind::Increment(by), value) => add(value.as_ref(), *by),
         }
     }
@@ -96,11 +126,21 @@ impl Action {
         }
     }
 
+    /// The first format that has it.
+    #[doc(hidden)]
+    pub fn since(&self) -> Format {
+        let Self::Edit(edit) = self else { return Format::FIRST };
+        match (&edit.kind, edit.expiry) {
+            (EditKind::Remove { .. }, _) | (_, Expiry::At(_)) => WITH_REMOVALS,
+            _ => WITH_EDITS,
+        }
+    }
+
     /// Clients of Redis renew a lock by a new time to live, and release it by a delete.
     pub(super) fn priority(&self) -> Priority {
         match self {
             Self::Edit(edit) if edit.kind == EditKind::Touch => Priority::Renewal,
-            Self::Edit(edit) if edit.kind == EditKind::Delete => Priority::Release,
+            Self::Edit(edit) if edit.deletes() => Priority::Release,
             Self::Delete { .. } => Priority::Release,
             Self::Set { .. } | Self::Increment { .. } | Self::Edit(_) => Priority::Work,
         }
@@ -116,7 +156,10 @@ impl Action {
                 EditKind::Set(value) | EditKind::Store(value) | EditKind::Fill { value, .. } => {
                     Some(value)
                 }
-                EditKind::Delete | EditKind::Increment(_) | EditKind::Touch => None,
+                EditKind::Delete
+                | EditKind::Remove { .. }
+                | EditKind::Increment(_)
+                | EditKind::Touch => None,
             },
         }
     }
@@ -208,6 +251,16 @@ fn check_within(action: &Action, ttl_max_ms: u64) -> Result<(), Fault> {
             format!("the time to live is {ttl} ms, the limit is {ttl_max_ms} ms"),
             "without one the key stays until it is deleted",
         ),
-        Expiry::Kept | Expiry::Never | Expiry::After(_) | Expiry::AfterIfNone(_) => Ok(()),
+        Expiry::At(moment) if moment > TTL_STORED_MAX_MS => bad(
+            format!(
+                "the key would expire {moment} ms after 1970, the limit is {TTL_STORED_MAX_MS}"
+            ),
+            "without a time the key stays until it is deleted",
+        ),
+        Expiry::At(_)
+        | Expiry::Kept
+        | Expiry::Never
+        | Expiry::After(_)
+        | Expiry::AfterIfNone(_) => Ok(()),
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! # Locks
 //! A small value that was set on condition that the key is missing, with a time to live, may be a lock. It is
-//! never evicted.
+//! never evicted, until a plain write replaces it. That is a guess, so it may claim only [`PINNED_PERCENT`].
 
 use std::fmt;
 
@@ -21,6 +21,8 @@ use super::op::Key;
 
 /// Maximum size of a value that may be a lock.
 pub const LOCK_BYTES_MAX: usize = 128;
+/// Beyond this share of the limit, a cache that evicts takes no new lock or fence.
+pub const PINNED_PERCENT: u64 = 50;
 /// Eviction begins at this share of the limit,
 pub const HIGH_PERCENT: u64 = 95;
 /// and ends at this one.

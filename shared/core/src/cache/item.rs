@@ -85,16 +85,20 @@ pub enum Expiry {
     After(u64),
     /// The same if the key has no time to live; otherwise it is unchanged.
     AfterIfNone(u64),
+    /// The key expires at this time, in milliseconds since 1970. Since format 4.
+    #[doc(hidden)]
+    At(u64),
 }
 
 impl Expiry {
-    /// When a key expires that would have expired at `before`.
+    /// When a key expires that would have expired at `before`. For `At`, both times are since 1970.
     #[doc(hidden)]
     pub fn until(self, now: u64, before: Option<u64>) -> Option<u64> {
         let after = |ms: u64| Some(now.saturating_add(ms.max(1)));
         match self {
             Self::Kept => before,
             Self::Never => None,
+            Self::At(moment) => after(moment.saturating_sub(now)),
             Self::After(ms) => after(ms),
             Self::AfterIfNone(ms) => before.or_else(|| after(ms)),
         }

@@ -14,7 +14,8 @@ use super::item::Item;
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::{Key, Value};
 use super::records::Records;
-use super::view::View;
+use super::removal::{REMOVALS_MAX, Removal, Scope, WITH_REMOVALS};
+use super::view::{News, View};
 use crate::format::Format;
 use crate::name::Name;
 use crate::raft::LogPosition;
@@ -25,6 +26,9 @@ mod write;
 
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
+
+/// By how many milliseconds the store's time of day may differ from the leader's.
+const CLOCK_TOLERANCE_MS: u64 = 10;
 
 /// One log entry of the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -43,6 +47,8 @@ pub struct BackingMachine {
     pub(super) records: Records,
     pub(super) marks: Marks,
     pub(super) invalidations: Invalidations,
+    /// Sorted by id.
+    pub(super) removals: Vec<Removal>,
     /// `None`: the cluster has no origin yet, so it is unknown whether it is new.
     pub(super) policy: Option<Policy>,
     /// Number of keys that were evicted so far.
@@ -98,6 +104,10 @@ impl BackingMachine {
         self.records.cost().0 + self.marks.bytes()
     }
 
+    fn pinned(&self) -> u64 {
+        self.records.cost().1 + self.marks.bytes()
+    }
+
     fn is_legacy(&self) -> bool {
         self.policy.unwrap_or_default() == Policy::Legacy
     }
@@ -127,6 +137,25 @@ impl BackingMachine {
         self.gate.serving()
     }
 
+    /// What a node learns with its heartbeat, given the leader's stamps.
+    pub fn news(&self, stamps: Vec<(Name, u64)>) -> News {
+        News {
+            versions: self.gate.versions(),
+            removals: self.removals.clone(),
+            stamps,
+            expiring: self.records.expiring(),
+            expired: self.records.expired,
+        }
+    }
+
+    /// The command that must come first if cluster time `now` is `wall_ms` since 1970: cluster time stands still without
+    /// a leader, and moments must not. `sets_moment`: a write with one follows.
+    pub fn clock_correction(&self, now: u64, wall_ms: u64, sets_moment: bool) -> Option<Command> {
+        let ahead = wall_ms.saturating_sub(now);
+        let is_off = ahead.abs_diff(self.records.clock) > CLOCK_TOLERANCE_MS;
+        (is_off && (sets_moment || self.records.has_moments())).then_some(Command::SetClock(ahead))
+    }
+
     /// When an empty log entry would remove something. Rounded to seconds, because many keys may
     /// expire one after the other.
     pub fn next_deadline(&self) -> Option<u64> {
@@ -144,7 +173,12 @@ impl BackingMachine {
         while left > 0 && self.marks.sweep_one(self.now_ms) {
             left -= 1;
         }
-        batch.commands.iter().map(|command| self.execute_command(command)).collect()
+        let results = batch.commands.iter().map(|command| self.execute_command(command)).collect();
+        if self.format < WITH_REMOVALS {
+            // Its snapshots lack the count, so replicas would differ.
+            self.records.expired = 0;
+        }
+        results
     }
 
     /// Executes a query at this cluster time or later.
@@ -184,7 +218,7 @@ impl BackingMachine {
                 is_claimed: self.marks.get(now, key).load.is_some(),
                 expired: self.records.expired(now, key).map(|record| {
                     let item = Item { version: record.version, value: Some(record.value.clone()) };
-                    (item, now.saturating_sub(record.until.unwrap_or(now)))
+                    (item, now.saturating_sub(self.records.until(record).unwrap_or(now)))
                 }),
             },
         })
@@ -211,7 +245,7 @@ impl BackingMachine {
             policy: self.policy.unwrap_or_default(),
             size: self.size(now),
             counted_bytes: self.cost(),
-            pinned_bytes: self.records.cost().1 + self.marks.bytes(),
+            pinned_bytes: self.pinned(),
             evictable: self.records.evictable(),
             evicted: self.evicted,
         }
@@ -221,7 +255,10 @@ impl BackingMachine {
         let Some(record) = self.records.get(now, key) else {
             return (Item { version: self.gate.versions(), value: None }, None);
         };
-        (Item { version: record.version, value: Some(record.value.clone()) }, record.ttl_ms(now))
+        (
+            Item { version: record.version, value: Some(record.value.clone()) },
+            self.records.ttl_ms(now, record),
+        )
     }
 
     fn execute_command(&mut self, command: &Command) -> CommandResult {
@@ -266,6 +303,29 @@ impl BackingMachine {
                 self.marks.put(key, Mark { fence: None, ..mark });
                 CommandResult::Is(mark.fence.is_some())
             }
+            Command::BeginRemoval { id, by, scope } => self.begin_removal(*id, by, scope),
+            Command::EndRemoval(id) => {
+                self.removals.retain(|removal| removal.id != *id);
+                CommandResult::Is(true)
+            }
+            Command::SetClock(ahead) => {
+                self.records.clock = *ahead;
+                CommandResult::Is(true)
+            }
         }
+    }
+
+    fn begin_removal(&mut self, id: u64, by: &Name, scope: &Scope) -> CommandResult {
+        if let Some(known) = self.removals.iter().find(|removal| removal.id == id) {
+            return CommandResult::Claimed(known.up_to);
+        }
+        if self.removals.len() >= REMOVALS_MAX {
+            return CommandResult::Is(false);
+        }
+        let up_to = self.gate.versions();
+        scope.listings().iter().for_each(|of| self.invalidations.note(up_to, of));
+        self.removals.push(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
+        self.removals.sort_by_key(|removal| removal.id);
+        CommandResult::Claimed(up_to)
     }
 }

@@ -79,7 +79,11 @@ impl Mark {
             }
             // Readers that extend the life of what they read say nothing about the source.
             EditKind::Touch => {}
-            EditKind::Set(_) | EditKind::Store(_) | EditKind::Delete | EditKind::Increment(_) => {
+            EditKind::Set(_)
+            | EditKind::Store(_)
+            | EditKind::Delete
+            | EditKind::Remove { .. }
+            | EditKind::Increment(_) => {
                 self.load = None;
             }
         }
@@ -197,10 +201,6 @@ impl Invalidations {
     /// Whether one since this ticket may cover the key with this value.
     pub(super) fn cover(&self, ticket: u64, key: &Key, value: &Value) -> bool {
         let mut since = self.latest.iter().rev().take_while(|(version, _)| *version >= ticket);
-        self.floor >= ticket
-            || since.any(|(_, of)| match of {
-                Selector::Prefix(prefix) => key.as_str().starts_with(prefix),
-                Selector::Tag(tag) => value.tags.contains(tag),
-            })
+        self.floor >= ticket || since.any(|(_, of)| of.has(key.as_str(), &value.tags))
     }
 }

@@ -8,8 +8,9 @@
 //! - A node whose heartbeat does not change for a lease plus margin is removed. If this happens by
 //!   mistake, it does no harm. When a node starts, existing heartbeats may be from dead nodes:
 //!   except for members, they count only after they change.
-//! - A home serves in a new epoch once every member has confirmed that it uses the new view, or all
-//!   earlier leases have expired. Then the backing store refuses writes of earlier epochs.
+//! - A home serves in a new epoch once every member has confirmed that it uses the new view and the
+//!   excluded nodes have been [silent](super::silence) for a lease, or all earlier leases have expired.
+//!   Then the backing store refuses writes of earlier epochs.
 //! - If the backing store has lost acknowledged data, it is unknown which leases are still valid.
 //!   Then all known nodes count as silent, and a node that knows nothing also waits for their
 //!   longest lease. So all nodes should have the same lease if the backing store can lose data.
@@ -17,6 +18,7 @@
 use std::collections::BTreeSet;
 
 use super::session::with_margin;
+use super::silence::Silence;
 use super::snapshot::RAFT_RUN;
 use super::view::{HeartbeatReply, Member, View, next_view, view_anew, view_without};
 use crate::name::Name;
@@ -63,6 +65,9 @@ pub struct Membership {
     asked_at: Option<u64>,
     /// Heartbeats of other runs, including those with the name of this node.
     heartbeats: VecMap<Name, (Member, Heartbeat)>,
+    silence: Silence,
+    /// Another member has taken over, so it has found all earlier leases ended.
+    is_served: bool,
     /// How often the backing store was read.
     store_reads: u64,
     /// Since when a new view is needed.
@@ -83,6 +88,8 @@ impl Membership {
             taken_over: false,
             asked_at: None,
             heartbeats: VecMap::new(),
+            silence: Silence::default(),
+            is_served: false,
             store_reads: 0,
             wanted: None,
             leaving: false,
@@ -143,6 +150,9 @@ impl Membership {
             // Another node may have reported the view too early or too late; this read is reliable.
             self.seen_at = now;
         }
+        let news = reply.news.as_ref().filter(|_| self.current);
+        self.silence.observe(now, &self.view, news.map_or(&[], |news| &news.stamps));
+        self.is_served = news.is_some() && reply.serving == self.view.epoch && !self.view.is_anew();
         if self.current && self.is_member() && !self.leaving {
             self.until = self.until.max(sent + self.me.lease_ms);
         }
@@ -183,7 +193,7 @@ impl Membership {
 
     /// When [`tick`](Self::tick) should be called next.
     pub fn next_tick(&self) -> Option<u64> {
-        let due = self.asked_at.map_or(self.all_over(), |at| at + self.pause());
+        let due = self.asked_at.map_or(self.takeover_time(), |at| at + self.pause());
         let waits = self.current && self.is_member() && !self.leaving;
         (waits && !self.taken_over).then_some(due)
     }
@@ -212,6 +222,16 @@ impl Membership {
     /// When all leases of earlier epochs have expired.
     fn all_over(&self) -> u64 {
         self.seen_at + with_margin(self.view.longest_lease())
+    }
+
+    /// When no node uses an earlier view any more, by what is known now.
+    fn takeover_time(&self) -> u64 {
+        if self.is_served {
+            return 0;
+        }
+        let ready = |one: &Member| *one == self.me || self.ready.contains(&one.node);
+        let early = self.silence.over(&self.view).filter(|_| self.view.members.iter().all(ready));
+        early.unwrap_or(u64::MAX).min(self.all_over())
     }
 
     /// A node is alive if its heartbeat changes.
@@ -265,6 +285,7 @@ impl Membership {
                 self.heartbeats.insert(one.node.clone(), (one.clone(), life));
             }
         }
+        self.silence.adopt(&self.view, view);
         self.view = view.clone();
         (self.seen_at, self.until, self.taken_over) = (now, 0, false);
         self.current = false;
@@ -286,10 +307,7 @@ impl Membership {
         if self.taken_over || asked || !self.current || !self.is_member() || self.leaving {
             return;
         }
-        let ready = |one: &Member| *one == self.me || self.ready.contains(&one.node);
-        let heard = self.view.silent.is_empty();
-        let all = heard && self.view.members.iter().all(ready);
-        if all || now >= self.all_over() {
+        if now >= self.takeover_time() {
             self.asked_at = Some(now);
             actions.push(MembershipAction::TakeOver(self.view.epoch));
         }
@@ -320,6 +338,13 @@ impl Membership {
             .collect();
         live.retain(|member| member.node != self.me.node);
         live.insert(self.me.clone());
+        // A new leader of the store cannot vouch for a silence yet. Excluding the node now would stop all homes.
+        for one in &self.view.members {
+            let may_have_lease = self.silence.lease_end(one).is_some_and(|end| sent < end);
+            if may_have_lease && live.iter().all(|other| other.node != one.node) {
+                live.insert(one.clone());
+            }
+        }
         let members: VecSet<Member> = self.view.members.iter().cloned().collect();
         if live == members && !forgotten {
             self.wanted = None;

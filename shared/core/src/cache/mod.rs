@@ -8,7 +8,8 @@
 //!
 //! - [`mod@line`]: a key at a node; [`line_events`]: its inputs and effects.
 //! - [`directory`]: a key at its home.
-//! - [`session`]: leases, on both sides.
+//! - [`session`]: leases, on both sides; [`silence`]: when that of a dead node has ended.
+//! - [`removal`]: flushes and invalidations that the backing store remembers.
 //! - [`store`]: the local store of a node, with its eviction policy.
 //! - [`backing`]: fences, versions and repeated writes; [`command`]: commands and queries of the
 //!   backing store.
@@ -38,8 +39,10 @@ pub mod op;
 pub mod pacing;
 mod records;
 pub mod redis;
+pub mod removal;
 mod sequence;
 pub mod session;
+pub mod silence;
 pub mod snapshot;
 pub mod store;
 pub mod view;

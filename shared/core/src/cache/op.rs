@@ -210,6 +210,12 @@ pub enum Outcome {
     Superseded,
     /// Between nodes only: other keys must be evicted first, to make room for this many bytes.
     NoRoom(u64),
+    /// Between nodes only: a removal covers the value, which must be deleted first.
+    #[doc(hidden)]
+    BeingRemoved,
+    /// Between nodes only: a new lock or fence would exceed the share of the cache that is never evicted.
+    #[doc(hidden)]
+    PinsFull,
 }
 
 /// The message for [`Outcome::Full`].

@@ -30,14 +30,22 @@ pub(super) static GONE_MAX: tunable_limit::TunableLimit =
 pub(super) type LastWrite = (WriteId, Option<Outcome>);
 
 /// Record of an existing key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, crate::record::Record)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, crate::record::Record)]
 #[record(stored)]
 pub(super) struct Record {
     pub(super) value: Value,
     pub(super) version: u64,
-    /// When the key expires, by the clock of the backing store.
+    /// When the key expires: in cluster time, unless it `is_moment`.
     pub(super) until: Option<u64>,
     pub(super) last: LastWrite,
+    /// The version at which it was last set anew, if it was changed since; otherwise 0.
+    #[serde(skip)]
+    #[record(tag = 1, since = 4)]
+    pub(super) set_at: u64,
+    /// `until` is a time since 1970, which goes on while the cluster is down.
+    #[serde(skip)]
+    #[record(tag = 2, since = 4)]
+    pub(super) is_moment: bool,
 }
 
 /// What format 3 adds to the record of a key that expires.
@@ -75,6 +83,12 @@ pub(super) struct Records {
     /// `None` is never stored: it comes before all keys of a tag.
     by_tag: BTreeSet<(Tag, Option<Key>)>,
     due: RankMap<(u64, Key), ()>,
+    /// The same for the keys that end at a moment.
+    due_moments: RankMap<(u64, Key), ()>,
+    /// The time since 1970, less cluster time.
+    pub(super) clock: u64,
+    /// Number of keys that have expired so far.
+    pub(super) expired: u64,
     /// The keys that are no locks, by version.
     evictable: RankMap<(u64, Key), ()>,
     gone_order: BTreeMap<u64, Key>,
@@ -101,17 +115,41 @@ impl Record {
         u64::try_from(bytes).unwrap_or(u64::MAX).saturating_add(OVERHEAD)
     }
 
-    /// Remaining time to live.
-    pub(super) fn ttl_ms(&self, now: u64) -> Option<u64> {
-        self.until.map(|until| until.saturating_sub(now))
-    }
-
-    fn is_over(&self, now: u64) -> bool {
-        self.until.is_some_and(|until| until <= now)
+    /// The version at which it was last set anew.
+    pub(super) fn first_version(&self) -> u64 {
+        if self.set_at == 0 { self.version } else { self.set_at }
     }
 }
 
 impl Records {
+    /// When a record expires, in cluster time.
+    pub(super) fn until(&self, record: &Record) -> Option<u64> {
+        Some(record.until?.saturating_sub(if record.is_moment { self.clock } else { 0 }))
+    }
+
+    /// Remaining time to live.
+    pub(super) fn ttl_ms(&self, now: u64, record: &Record) -> Option<u64> {
+        self.until(record).map(|until| until.saturating_sub(now))
+    }
+
+    fn is_over(&self, now: u64, record: &Record) -> bool {
+        self.until(record).is_some_and(|until| until <= now)
+    }
+
+    fn due_of(&mut self, record: &Record) -> &mut RankMap<(u64, Key), ()> {
+        if record.is_moment { &mut self.due_moments } else { &mut self.due }
+    }
+
+    /// Whether any key ends at a moment.
+    pub(super) fn has_moments(&self) -> bool {
+        self.due_moments.first().is_some()
+    }
+
+    /// Number of keys that have an end.
+    pub(super) fn expiring(&self) -> u64 {
+        u64::try_from(self.due.len() + self.due_moments.len()).unwrap_or(u64::MAX)
+    }
+
     /// Creates the collection from stored keys, with the traits of format 3 if they were stored.
     pub(super) fn rebuild(
         by_key: Tree<Key, Record>,
@@ -132,7 +170,7 @@ impl Records {
     pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
         let (mut by_key, mut gone) =
             (std::mem::take(&mut self.by_key), std::mem::take(&mut self.gone));
-        for record in by_key.values_mut() {
+        for record in by_key.values_mut().filter(|record| !record.is_moment) {
             record.until = record.until.map(&moved);
         }
         for gone in gone.values_mut() {
@@ -174,21 +212,31 @@ impl Records {
 
     /// The record of a key that has expired, if it is kept for readers who wait for a load.
     pub(super) fn expired(&self, now: u64, key: &Key) -> Option<&Record> {
-        self.by_key.get(key).filter(|record| record.is_over(now) && !self.is_due(now, key, record))
+        self.by_key
+            .get(key)
+            .filter(|record| self.is_over(now, record) && !self.is_due(now, key, record))
     }
 
     fn is_due(&self, now: u64, key: &Key, record: &Record) -> bool {
-        record.is_over(now) && record.is_over(now.saturating_sub(self.traits(key).stale_ms))
+        self.is_over(now, record)
+            && self.is_over(now.saturating_sub(self.traits(key).stale_ms), record)
     }
 
     /// When the next record is removed.
     pub(super) fn next_due(&self) -> Option<u64> {
-        self.due.first().map(|((until, _), ())| *until)
+        self.first_due().map(|(until, _)| until)
+    }
+
+    fn first_due(&self) -> Option<(u64, &Key)> {
+        let firsts = [(&self.due, 0), (&self.due_moments, self.clock)].map(|(due, ahead)| {
+            due.first().map(|((until, key), ())| (until.saturating_sub(ahead), key))
+        });
+        firsts.into_iter().flatten().min()
     }
 
     /// The record of an existing key.
     pub(super) fn get(&self, now: u64, key: &Key) -> Option<&Record> {
-        self.by_key.get(key).filter(|record| !record.is_over(now))
+        self.by_key.get(key).filter(|record| !self.is_over(now, record))
     }
 
     /// The state of a key; `versions` is the version of an absent one.
@@ -208,7 +256,8 @@ impl Records {
 
     /// Number of existing keys, and of expired ones that are kept.
     pub(super) fn count(&self, now: u64) -> u64 {
-        let over = self.due.count_while(|(until, _)| *until <= now);
+        let over = self.due.count_while(|(until, _)| *until <= now)
+            + self.due_moments.count_while(|(until, _)| until.saturating_sub(self.clock) <= now);
         u64::try_from(self.by_key.len().saturating_sub(over)).unwrap_or(u64::MAX)
     }
 
@@ -227,7 +276,7 @@ impl Records {
             self.by_tag.insert((tag.clone(), Some(key.clone())));
         }
         if let Some(until) = record.until {
-            self.due.insert((until.saturating_add(traits.stale_ms), key.clone()), ());
+            self.due_of(record).insert((until.saturating_add(traits.stale_ms), key.clone()), ());
         }
         if traits.is_lock {
             self.cost_of_locks += cost;
@@ -255,7 +304,7 @@ impl Records {
             self.by_tag.remove(&(tag.clone(), Some(key.clone())));
         }
         if let Some(until) = record.until {
-            self.due.remove(&(until.saturating_add(traits.stale_ms), key.clone()));
+            self.due_of(record).remove(&(until.saturating_add(traits.stale_ms), key.clone()));
         }
         if traits.is_lock {
             self.cost_of_locks -= cost;
@@ -291,20 +340,17 @@ impl Records {
 
     /// Removes an expired key.
     pub(super) fn drop_if_over(&mut self, now: u64, key: &Key) {
-        if self.by_key.get(key).is_some_and(|record| record.is_over(now)) {
+        if self.by_key.get(key).is_some_and(|record| self.is_over(now, record)) {
             self.remove(key);
+            self.expired = self.expired.saturating_add(1);
         }
     }
 
     /// Removes expired keys and old records of deleted keys, at most this many of each.
     pub(super) fn sweep(&mut self, now: u64, most: usize) {
         for _ in 0..most {
-            let Some(((until, key), ())) = self.due.first() else { break };
-            if *until > now {
-                break;
-            }
-            let key = key.clone();
-            self.remove(&key);
+            let Some((_, key)) = self.first_due().filter(|(until, _)| *until <= now) else { break };
+            self.drop_if_over(now, &key.clone());
         }
         for _ in 0..most {
             let Some((_, key)) = self.gone_order.first_key_value() else { break };
@@ -329,7 +375,7 @@ impl Records {
         limit: u32,
     ) -> Result<(Vec<KeyView>, bool), Key> {
         let is_gone = |key: &Key, record: &Record| {
-            if with_expired { self.is_due(now, key, record) } else { record.is_over(now) }
+            if with_expired { self.is_due(now, key, record) } else { self.is_over(now, record) }
         };
         match of {
             Selector::Prefix(prefix) => {
@@ -341,20 +387,24 @@ impl Records {
                 };
                 let all = self.by_key.range_from::<str>(from);
                 let begin = all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str()));
-                page((now, is_gone), begin, limit)
+                page((self, now, is_gone), begin, limit)
             }
             Selector::Tag(tag) => {
                 let from = Bound::Excluded((tag.clone(), after.cloned()));
                 let all = self.by_tag.range((from, Bound::Unbounded));
                 let keys = all.map_while(|(of, key)| key.as_ref().filter(|_| of == tag));
-                page((now, is_gone), keys.filter_map(|key| self.by_key.get_key_value(key)), limit)
+                page(
+                    (self, now, is_gone),
+                    keys.filter_map(|key| self.by_key.get_key_value(key)),
+                    limit,
+                )
             }
         }
     }
 }
 
 fn page<'a>(
-    (now, is_gone): (u64, impl Fn(&Key, &Record) -> bool),
+    (all, now, is_gone): (&Records, u64, impl Fn(&Key, &Record) -> bool),
     records: impl Iterator<Item = (&'a Key, &'a Record)>,
     limit: u32,
 ) -> Result<(Vec<KeyView>, bool), Key> {
@@ -377,7 +427,7 @@ fn page<'a>(
             key: key.clone(),
             version: record.version,
             bytes: u64::try_from(record.value.bytes.as_slice().len()).unwrap_or(u64::MAX),
-            ttl_ms: record.ttl_ms(now),
+            ttl_ms: all.ttl_ms(now, record),
             tags: record.value.tags.clone(),
         });
     }

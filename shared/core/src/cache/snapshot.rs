@@ -13,6 +13,7 @@ use super::machine::BackingMachine;
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
+use super::removal::Removal;
 use super::view::{Member, View};
 use crate::fault::{Code, Fault};
 use crate::format::Format;
@@ -23,7 +24,7 @@ use crate::tree::Tree;
 use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
 
-/// Latest version of the snapshot format, which ends with the optional fields of the keys.
+/// Latest version of the snapshot format, which has the optional fields of the keys.
 pub const SNAPSHOT_VERSION: u32 = 4;
 /// The version with a [`Tail`]. There is no version 2: that number is what nodes of the first format read, and
 /// refuse, in a snapshot of format 2.
@@ -47,6 +48,15 @@ pub const RAFT_RUN: &str = "raft";
 pub struct Snapshot {
     head: Head,
     tail: Option<Tail>,
+    end: End,
+}
+
+/// What format 4 has after the appendix.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct End {
+    removals: Vec<Removal>,
+    clock: u64,
+    expired: u64,
 }
 
 /// What all versions have.
@@ -83,7 +93,7 @@ impl Serialize for Snapshot {
         }
         if has_appendix {
             let appendix = Appendix::of(self.head.records.values());
-            parts.serialize_element(&appendix.map_err(ser::Error::custom)?)?;
+            parts.serialize_element(&(appendix.map_err(ser::Error::custom)?, &self.end))?;
         }
         parts.end()
     }
@@ -102,11 +112,13 @@ impl<'de> Deserialize<'de> for Snapshot {
                 let mut head: Head = parts.next_element()?.ok_or_else(|| missing(0))?;
                 let has_tail = [TAIL_VERSION, SNAPSHOT_VERSION].contains(&head.version);
                 let tail = if has_tail { parts.next_element()? } else { None };
-                if head.version == SNAPSHOT_VERSION {
-                    let appendix: Appendix = parts.next_element()?.ok_or_else(|| missing(2))?;
-                    appendix.add_to(head.records.values_mut()).map_err(de::Error::custom)?;
+                if head.version != SNAPSHOT_VERSION {
+                    return Ok(Snapshot { head, tail, end: End::default() });
                 }
-                Ok(Snapshot { head, tail })
+                let (appendix, end): (Appendix, End) =
+                    parts.next_element()?.ok_or_else(|| missing(2))?;
+                appendix.add_to(head.records.values_mut()).map_err(de::Error::custom)?;
+                Ok(Snapshot { head, tail, end })
             }
         }
         from.deserialize_tuple(3, Parts)
@@ -133,7 +145,8 @@ impl BackingMachine {
             records: self.records.by_key.clone(),
             gone: self.records.gone.clone(),
         };
-        Snapshot { head, tail }
+        let Records { clock, expired, .. } = self.records;
+        Snapshot { head, tail, end: End { removals: self.removals.clone(), clock, expired } }
     }
 
     /// The version of snapshots in the active format.
@@ -166,7 +179,10 @@ impl BackingMachine {
             );
             return Err(Fault::new(Code::Incompatible, text));
         }
-        let records = Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
+        let mut records =
+            Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
+        let End { removals, clock, expired } = snapshot.end;
+        (records.clock, records.expired) = (clock, expired);
         let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
         let (marks, format) = (Marks::rebuild(marks, |at| at), Format::default());
         Ok(Self {
@@ -175,6 +191,7 @@ impl BackingMachine {
             records,
             marks,
             invalidations,
+            removals,
             policy,
             evicted,
             limit,
@@ -193,6 +210,7 @@ impl BackingMachine {
             records: Records::default(),
             marks: Marks::default(),
             invalidations: Invalidations::default(),
+            removals: Vec::new(),
             ..*self
         }
     }
@@ -269,15 +287,13 @@ impl BackingMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cache::op::Value;
 
     #[test]
     fn nothing_is_copied_to_freeze_a_state() {
         let mut machine = BackingMachine::new();
         for n in 0..500 {
             let key = Key::parse("key", &format!("k{n}")).unwrap();
-            let record =
-                Record { value: Value::default(), version: 1, until: None, last: (0, None) };
+            let record = Record { version: 1, ..Record::default() };
             machine.records.put(key.clone(), &record, Traits::default());
             machine.records.remember(0, &key, (0, None));
         }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backing::{SKIP, SKIP_ANEW};
 use super::op::Key;
+use super::removal::Removal;
 use crate::name::Name;
 use crate::vec_map::VecSet;
 
@@ -193,6 +194,24 @@ pub struct HeartbeatReply {
     pub run: String,
     /// The heartbeats, one per name.
     pub beats: Vec<MemberHeartbeat>,
+    /// What format 4 adds. Between nodes it travels beside the reply, whose bytes are released.
+    #[serde(skip)]
+    pub news: Option<News>,
+}
+
+/// What a node learns with each renewal of its lease.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct News {
+    /// The version of the last change.
+    pub versions: u64,
+    /// The removals that are not done, by id.
+    pub removals: Vec<Removal>,
+    /// The [stamps](super::silence) of the heartbeats.
+    pub stamps: Vec<(Name, u64)>,
+    /// Number of keys that will expire.
+    pub expiring: u64,
+    /// Number of keys that have expired so far.
+    pub expired: u64,
 }
 
 /// Some node in these views, or some live node, uses write-back.

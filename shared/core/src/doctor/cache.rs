@@ -2,7 +2,7 @@
 
 use super::observations::Observations;
 use super::{Check, Subject};
-use crate::cache::eviction::{Policy, Usage};
+use crate::cache::eviction::{PINNED_PERCENT, Policy, Usage};
 use crate::node::Role;
 
 /// Percentage of the limit from which a cache that cannot make room is reported.
@@ -17,11 +17,15 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 
 fn room(observed: &Observations, usage: &Usage) -> Check {
     let (evicts, limit) = (usage.policy == Policy::Evict, usage.size.limit);
-    let fixed = if evicts { usage.pinned_bytes } else { usage.size.bytes };
+    let fixed = if evicts {
+        usage.pinned_bytes.saturating_mul(100) / PINNED_PERCENT
+    } else {
+        usage.size.bytes
+    };
     let warn = |text: &str| Check::warn("DS-WRITE-008", text).because(usage.to_string());
     if limit > 0 && fixed >= limit / 100 * NEAR {
         return if evicts {
-            warn("the cache is nearly full of possible locks and fences, which it cannot evict")
+            warn("possible locks and fences fill their half of the cache: new ones will be refused")
                 .fix(format!(
                     "{RAISE}; or set fewer small values with NX, and fence fewer different keys in an hour"
                 ))
@@ -72,8 +76,8 @@ mod tests {
             all.iter().map(|check| (check.id, check.status)).collect()
         };
         let (passes, warns) = (("DS-WRITE-008", Status::Pass), ("DS-WRITE-008", Status::Warn));
-        assert_eq!(found(Policy::Evict, 990, 899), [passes]);
-        assert_eq!(found(Policy::Evict, 990, 900), [warns]);
+        assert_eq!(found(Policy::Evict, 990, 449), [passes]);
+        assert_eq!(found(Policy::Evict, 990, 450), [warns]);
         assert_eq!(found(Policy::Refuse, 899, 0), [passes]);
         assert_eq!(found(Policy::Refuse, 900, 0), [warns]);
         assert_eq!(found(Policy::Legacy, 0, 0), [passes, ("DS-WRITE-009", Status::Warn)]);

@@ -61,6 +61,7 @@ impl Class {
             | Step::TimeLeft(_)
             | Step::EndTime(_) => Self::Read,
             Step::Set(_, When::Always, _, SetReply::Status)
+            | Step::TooLong(_)
             | Step::Add(_)
             | Step::AddFloat(_)
             | Step::Append(_)
@@ -202,7 +203,9 @@ fn gathered(
         Gather::Only => replies.pop().unwrap_or(Reply::Nil),
         Gather::List => Reply::Array(replies),
         Gather::Sum => Reply::count(ones),
-        Gather::Status => Reply::OK,
+        Gather::Status => {
+            replies.into_iter().find(|reply| *reply != Reply::OK).unwrap_or(Reply::OK)
+        }
         Gather::NoneSet if ones > 0 => Reply::Integer(0),
         Gather::NoneSet => {
             Reply::error("MSETNX of several keys is not possible: dsync changes each key by itself")

@@ -1,9 +1,14 @@
 //! Finds commands in a stream of bytes: arrays of bulk strings, or inline lines.
 //!
 //! The decoder copies nothing but inline commands, and looks at no argument twice, however the bytes are split.
+//!
+//! A write that is too long must not leave an old value, so its keys are still read: a long argument is cut out of its
+//! command, and a long `MSET` or `DEL` comes in parts.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 
+use super::key_commands::is;
 use super::number::whole;
 use super::reply::Reply;
 
@@ -22,11 +27,24 @@ const HEADER_MAX: usize = 32;
 /// Between commands, the decoder keeps room for so many arguments.
 const SPANS_KEPT: usize = 256;
 
+/// A part ends at this length, so that it has room for its last key and value.
+const PART_BYTES: usize = COMMAND_MAX - 3 * ARGUMENT_MAX;
+/// How much of an argument that is cut out may arrive at once.
+const CUT_BYTES: usize = 16 * 1024;
+/// The span of such an argument.
+const CUT_OUT: Range<usize> = usize::MAX..usize::MAX;
+/// What stands for it: too long for a key or a value.
+static STAND_IN: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ARGUMENT_MAX + 1]);
+
 /// What the bytes begin with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
     /// A command of this length: see [`Decoder::arguments`].
     Command(usize),
+    /// The same for a part of a command, which is a command itself. Its bytes stay, and the last part is a `Command`.
+    Part(usize),
+    /// The caller removes these bytes from within a command.
+    Cut(Range<usize>),
     /// So many bytes without a meaning.
     Skip(usize),
     /// So many bytes of a command that is too long, and its answer. The rest of it will be skipped.
@@ -72,7 +90,10 @@ impl<'a> Arguments<'a> {
 
     /// All of them, beginning with the name.
     pub fn to_vec(self) -> Vec<&'a [u8]> {
-        self.spans.iter().filter_map(|span| self.bytes.get(span.clone())).collect()
+        self.spans
+            .iter()
+            .map(|span| self.bytes.get(span.clone()).unwrap_or_else(|| &STAND_IN))
+            .collect()
     }
 }
 
@@ -88,10 +109,16 @@ pub struct Decoder {
     at: usize,
     /// Bytes that remain of an argument of a command that is skipped.
     skipping: Option<usize>,
+    /// Bytes at `at` that are still to be cut out.
+    cutting: usize,
+    /// The length of the first argument that was cut out.
+    cut: Option<usize>,
+    /// The last frame was a part.
+    is_after_part: bool,
 }
 
 impl Decoder {
-    /// Reads on. The caller removes the bytes of each frame but a partial one, and calls again with the rest.
+    /// Reads on. The caller removes the bytes that the frame has used up, and calls again with the rest.
     ///
     /// # Errors
     /// The bytes are no command.
@@ -99,8 +126,17 @@ impl Decoder {
         if let Some(rest) = self.skipping {
             return self.skip(rest, bytes);
         }
-        if self.left == 0 {
+        if std::mem::take(&mut self.is_after_part) {
+            self.spans.truncate(1);
+            self.cut = None;
+            let name_end = self.spans.first().map_or(0, |name| name.end + 2);
+            return Ok(Frame::Cut(name_end..std::mem::replace(&mut self.at, name_end)));
+        }
+        // Its last argument may just have been cut out.
+        let is_open = self.cut.is_some() && self.at > 0;
+        if self.left == 0 && !is_open {
             self.spans.clear();
+            self.cut = None;
             self.spans.shrink_to(SPANS_KEPT);
             self.words = None;
             if !bytes.starts_with(b"*") {
@@ -123,14 +159,56 @@ impl Decoder {
         Arguments { bytes: self.words.as_deref().unwrap_or(bytes), spans: &self.spans }
     }
 
+    /// The length of an argument of that command that was too long to be kept.
+    pub const fn cut(&self) -> Option<usize> {
+        self.cut
+    }
+
+    /// Whether the command changes each of its keys by itself, and its next argument is a key.
+    fn can_end_part(&self, bytes: &[u8]) -> bool {
+        let name = self.spans.first().and_then(|name| bytes.get(name.clone())).unwrap_or_default();
+        let is_between_pairs = self.left.is_multiple_of(2) && self.spans.len() % 2 == 1;
+        is(name, "del") || is(name, "unlink") || (is(name, "mset") && is_between_pairs)
+    }
+
+    fn cut_more(&mut self, bytes: &[u8]) -> Frame {
+        let now = self.cutting.min(bytes.len().saturating_sub(self.at));
+        self.cutting -= now;
+        if now == 0 {
+            return Frame::Partial(self.at + self.cutting.min(CUT_BYTES));
+        }
+        Frame::Cut(self.at..self.at + now)
+    }
+
     fn bulks(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
-        while self.left > 0 {
+        while self.left > 0 || self.cutting > 0 {
+            if self.cutting > 0 {
+                return Ok(self.cut_more(bytes));
+            }
+            if self.spans.len() == 1 && self.left >= ARGUMENTS_MAX && !self.can_end_part(bytes) {
+                let count = self.left + 1;
+                return broken(&format!(
+                    "invalid multibulk length: {count} arguments, at most {ARGUMENTS_MAX} are possible"
+                ));
+            }
+            if (self.spans.len() >= ARGUMENTS_MAX - 1 || self.at > PART_BYTES)
+                && self.can_end_part(bytes)
+            {
+                self.is_after_part = true;
+                return Ok(Frame::Part(self.at));
+            }
             let Some((size, length)) = bulk_header(bytes.get(self.at..).unwrap_or_default())?
             else {
                 return Ok(Frame::Partial(bytes.len() + 1));
             };
             let begin = self.at + length;
             let end = begin + size + 2;
+            if size > ARGUMENT_MAX && !self.spans.is_empty() && begin + CUT_BYTES <= COMMAND_MAX {
+                self.spans.push(CUT_OUT);
+                self.cut.get_or_insert(size);
+                (self.left, self.at, self.cutting) = (self.left - 1, begin, size + 2);
+                continue;
+            }
             if size > ARGUMENT_MAX || end > COMMAND_MAX {
                 (self.left, self.at, self.skipping) = (self.left - 1, 0, Some(size + 2));
                 return Ok(Frame::TooLong(begin, too_long(size)));
@@ -196,12 +274,7 @@ fn argument_count(count: i64) -> Result<usize, ProtocolError> {
     if count > i64::from(i32::MAX) {
         return broken("invalid multibulk length");
     }
-    match usize::try_from(count).unwrap_or(0) {
-        count if count > ARGUMENTS_MAX => broken(&format!(
-            "invalid multibulk length: {count} arguments, at most {ARGUMENTS_MAX} are possible"
-        )),
-        count => Ok(count),
-    }
+    Ok(usize::try_from(count).unwrap_or(0))
 }
 
 fn bulk_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {

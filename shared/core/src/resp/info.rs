@@ -22,6 +22,16 @@ pub struct About<'a> {
     pub connections: u64,
     /// Requests since its start.
     pub requests: u64,
+    /// Seconds since its start.
+    pub uptime: u64,
+    /// Reads of Redis clients that found a value, and those that found none.
+    pub lookups: [u64; 2],
+    /// The bytes that they have sent, and received.
+    pub traffic: [u64; 2],
+    /// Number of keys that will expire.
+    pub expiring: u64,
+    /// Number of keys that have expired so far.
+    pub expired: u64,
     /// The backing store, if it has answered.
     pub usage: Option<&'a Usage>,
 }
@@ -42,15 +52,38 @@ fn is_wanted(section: &str, wanted: &[Vec<u8>]) -> bool {
 
 /// Whether the reply to `INFO` for these sections has figures of the backing store.
 pub fn needs_usage(wanted: &[Vec<u8>]) -> bool {
-    is_wanted("memory", wanted) || is_wanted("keyspace", wanted)
+    ["memory", "stats", "keyspace"].iter().any(|section| is_wanted(section, wanted))
+}
+
+fn stats(about: &About<'_>) -> String {
+    let About {
+        connections,
+        requests,
+        expired,
+        lookups: [hits, misses],
+        traffic: [input, output],
+        ..
+    } = about;
+    let evicted = about.usage.map(|usage| format!("evicted_keys:{}\n", usage.evicted));
+    format!(
+        "total_connections_received:{connections}\ntotal_commands_processed:{requests}\n\
+         total_net_input_bytes:{input}\ntotal_net_output_bytes:{output}\nexpired_keys:{expired}\n\
+         {}keyspace_hits:{hits}\nkeyspace_misses:{misses}\n",
+        evicted.unwrap_or_default()
+    )
+}
+
+/// The reply to `ROLE`.
+pub fn role() -> Reply {
+    Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
 
 /// The reply to `INFO`.
 pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
-    let About { node, version, clients, connections, requests, usage } = about;
+    let About { node, version, clients, uptime, expiring, usage, .. } = about;
     let server = format!(
         "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:dsync\n\
-         dsync_version:{version}\ndsync_node:{node}\n"
+         dsync_version:{version}\ndsync_node:{node}\nuptime_in_seconds:{uptime}\n"
     );
     let memory = usage.map(|usage| {
         let (used, most, policy) = (usage.size.bytes, usage.size.limit, policy(usage));
@@ -62,17 +95,13 @@ pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
         ("Clients", format!("connected_clients:{clients}\nblocked_clients:0\n")),
         ("Memory", memory.unwrap_or_default()),
         ("Persistence", "loading:0\n".to_owned()),
-        (
-            "Stats",
-            format!(
-                "total_connections_received:{connections}\ntotal_commands_processed:{requests}\n"
-            ),
-        ),
+        ("Stats", stats(&about)),
         ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
         (
             "Keyspace",
-            keys.map(|keys| format!("db0:keys={keys},expires=0,avg_ttl=0\n")).unwrap_or_default(),
+            keys.map(|keys| format!("db0:keys={keys},expires={},avg_ttl=0\n", expiring.min(keys)))
+                .unwrap_or_default(),
         ),
     ];
     let sections = sections.iter().filter(|(name, _)| is_wanted(name, wanted));

@@ -20,9 +20,9 @@ pub(super) fn key_command(
         let steps = arguments.iter().map(|key| Ok((stored(db, key)?, step.clone())));
         Ok(KeyCommand { steps: steps.collect::<Result<_, Reply>>()?, gather })
     };
-    let pairs = |step: fn(Bytes) -> Step, gather| {
+    let pairs = |step: fn(&[u8]) -> Result<Step, Reply>, gather| {
         let steps = arguments.chunks(2).map(|pair| match pair {
-            [key, bytes] => Ok((stored(db, key)?, step(value(bytes)?))),
+            [key, bytes] => Ok((stored(db, key)?, step(bytes)?)),
             _ => Err(Reply::arity(name)),
         });
         Ok(KeyCommand { steps: steps.collect::<Result<_, Reply>>()?, gather })
@@ -31,11 +31,12 @@ pub(super) fn key_command(
         ("mget", _) => each(Step::Get, Gather::List),
         ("exists" | "touch", _) => each(Step::Exists, Gather::Sum),
         ("del" | "unlink", _) => each(Step::Delete(When::Always), Gather::Sum),
-        ("mset", _) => pairs(
-            |value| Step::Set(value, When::Always, End::Never, SetReply::Status),
-            Gather::Status,
-        ),
-        ("msetnx", [_, _, _, ..]) => pairs(|_| Step::Exists, Gather::NoneSet),
+        ("mset", _) => {
+            pairs(|bytes| set(bytes, When::Always, End::Never, SetReply::Status), Gather::Status)
+        }
+        ("msetnx", [_, _, _, ..]) => {
+            pairs(|bytes| value(bytes).and(Ok(Step::Exists)), Gather::NoneSet)
+        }
         (_, [key, rest @ ..]) => {
             let step = step(name, rest, now_ms)?;
             Ok(KeyCommand { steps: vec![(stored(db, key)?, step)], gather: Gather::Only })
@@ -47,7 +48,6 @@ pub(super) fn key_command(
 /// A command on one key, from the arguments after the key.
 pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step, Reply> {
     let clock = Clock { name, now_ms };
-    let set = |bytes, when, end, reply| Ok(Step::Set(value(bytes)?, when, end, reply));
     Ok(match (name, arguments) {
         ("get", []) => Step::Get,
         ("set", [bytes, options @ ..]) => return set_with(bytes, options, clock),
@@ -104,6 +104,13 @@ pub(super) fn is(argument: &[u8], word: &str) -> bool {
 
 fn value(bytes: &[u8]) -> Result<Bytes, Reply> {
     if bytes.len() > VALUE_MAX { Err(Reply::value_too_long(bytes.len())) } else { Ok(bytes.into()) }
+}
+
+fn set(bytes: &[u8], when: When, end: End, reply: SetReply) -> Result<Step, Reply> {
+    if bytes.len() > VALUE_MAX && matches!(when, When::Always | When::Present) {
+        return Ok(Step::TooLong(bytes.len()));
+    }
+    Ok(Step::Set(value(bytes)?, when, end, reply))
 }
 
 fn comparison(option: &[u8], bytes: &[u8]) -> Option<When> {
@@ -180,7 +187,7 @@ fn set_with(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Ste
     }
     let without = if keeps { End::Kept } else { End::Never };
     let end = time.map_or(Ok(without), |(option, time)| clock.positive(option, time))?;
-    Ok(Step::Set(value(bytes)?, when, end, reply))
+    set(bytes, when, end, reply)
 }
 
 fn conditions(options: &[&[u8]]) -> Result<Vec<IfTtl>, Reply> {

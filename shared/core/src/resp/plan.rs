@@ -12,7 +12,7 @@ use super::script::Increment;
 use super::step::{End, SetReply, Slot, Step, When, Written};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
-use crate::cache::op::{Condition, Outcome, VALUE_MAX, Value};
+use crate::cache::op::{Condition, Outcome, TTL_STORED_MAX_MS, VALUE_MAX, Value};
 
 /// Maximum size of all values that the steps of one change compute: the node does nothing else meanwhile.
 const COMPUTED_MAX: usize = 16 * 1024 * 1024;
@@ -98,8 +98,13 @@ impl Plan {
             (_, Some(Outcome::Number(sum))) => Reply::Integer(sum),
             (_, Some(Outcome::NotANumber)) => Reply::not_an_integer(),
             (_, Some(Outcome::Overflow)) => Reply::overflow(),
-            (_, Some(Outcome::Full { .. } | Outcome::NoRoom(_))) => return Err(Failure::Full),
-            (_, None | Some(Outcome::StaleFence(_) | Outcome::Superseded))
+            (_, Some(Outcome::Full { .. } | Outcome::NoRoom(_) | Outcome::PinsFull)) => {
+                return Err(Failure::Full);
+            }
+            (
+                _,
+                None | Some(Outcome::StaleFence(_) | Outcome::Superseded | Outcome::BeingRemoved),
+            )
             | (
                 Replies::OfCounter(_) | Replies::OfScript(_),
                 Some(Outcome::Set | Outcome::Unmet(_)),
@@ -125,7 +130,7 @@ pub fn overwrites(edit: &Edit) -> bool {
 /// The plan for steps that need no read. `now_ms`: the time since 1970.
 pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
     match steps {
-        [first, ..] if replaces(first) => {
+        [first, ..] if replaces(first) || matches!(steps, [Step::TooLong(_)]) => {
             Some(evaluate(steps, Held::default(), (Condition::Always, now_ms)))
         }
         // A rate limiter: with a read, its clients would lose races all the time.
@@ -244,6 +249,21 @@ fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -
     };
     let edit = kind.map(|kind| Edit { kind, condition, expiry, fence: None });
     Plan { edit, moment: slot.moment, computed: slot.computed, replies: Replies::Known(replies) }
+}
+
+/// The change that evicts the value which these steps have left out of date, if they have: their last write was too
+/// long, or the cache `is_full`.
+pub fn eviction(steps: &[Step], is_full: bool) -> Option<Edit> {
+    let last = steps.iter().rfind(|step| step.supersedes())?;
+    let kind = EditKind::Remove { up_to: u64::MAX, if_evictable: true };
+    (is_full || matches!(last, Step::TooLong(_))).then(|| Edit::new(kind))
+}
+
+/// The same change with the moment from which its time to live was computed.
+pub fn with_moment(edit: &Edit, moment: i64) -> Option<Edit> {
+    let moment = u64::try_from(moment).ok().filter(|moment| *moment <= TTL_STORED_MAX_MS)?;
+    matches!(edit.expiry, Expiry::After(_))
+        .then(|| Edit { expiry: Expiry::At(moment), ..edit.clone() })
 }
 
 /// The change that makes a key expire at this moment, which may have passed. Both times are since 1970.

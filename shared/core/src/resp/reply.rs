@@ -74,6 +74,18 @@ impl Reply {
         Self::Map(pairs.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
     }
 
+    /// The reply to a command that came in parts, from this one for the earlier parts and that for the next.
+    #[must_use]
+    pub fn and_part(self, next: Self) -> Self {
+        match (self, next) {
+            (Self::Integer(before), Self::Integer(more)) => {
+                Self::Integer(before.saturating_add(more))
+            }
+            (error @ Self::Error(_), _) => error,
+            (_, next) => next,
+        }
+    }
+
     pub(super) fn syntax() -> Self {
         Self::error("syntax error")
     }

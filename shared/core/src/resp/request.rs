@@ -15,6 +15,9 @@ use crate::cache::op::Key;
 
 /// Maximum length of a pattern: matching takes this times the length of a key.
 const PATTERN_MAX: usize = 4_096;
+/// `SCAN` answers when it has found so many keys, so that most scans need no cursor. `COUNT` can bring it down to a
+/// tenth: adapters delete each answer with one command, which must end within their timeout.
+const SCAN_KEYS: usize = 10_000;
 /// Maximum number of patterns of `CONFIG GET`.
 const SETTINGS_MAX: usize = 64;
 
@@ -35,6 +38,8 @@ pub enum Request {
     Hello(Hello),
     /// `PING`, with its message.
     Ping(Option<Reply>),
+    /// `ROLE`.
+    Role,
     /// `INFO`, with its sections.
     Info(Vec<Vec<u8>>),
     /// `CONFIG GET`, with its patterns.
@@ -45,6 +50,22 @@ pub enum Request {
     Unwatch,
     /// A command that is never queued in a transaction.
     Control(Control),
+}
+
+impl Request {
+    /// The request for a command of which an argument of this length was [cut out](super::frame::Decoder::cut).
+    #[must_use]
+    pub fn with_cut(mut self, length: usize) -> Self {
+        let mut is_handled = matches!(self, Self::Control(_));
+        if let Self::Keys(command) = &mut self {
+            for (_, step) in &mut command.steps {
+                if let Step::TooLong(bytes) = step {
+                    (*bytes, is_handled) = (length, true);
+                }
+            }
+        }
+        if is_handled { self } else { Self::Answer(Reply::value_too_long(length)) }
+    }
 }
 
 /// A command that takes effect at once, even after `MULTI`.
@@ -71,16 +92,19 @@ pub enum Control {
 pub enum Listing {
     /// `KEYS`, with its pattern.
     Keys(Vec<u8>),
-    /// `SCAN`, with its cursor and its pattern.
-    Scan(u64, Vec<u8>),
+    /// `SCAN`, with its cursor, its pattern, and the number of keys after which it answers.
+    Scan(u64, Vec<u8>, usize),
     /// `RANDOMKEY`.
     Random,
     /// `DBSIZE`.
     Count,
-    /// `FLUSHDB`.
-    Flush,
-    /// `FLUSHALL`.
-    FlushAll,
+    /// `FLUSHDB` and `FLUSHALL`.
+    Flush {
+        /// Of all databases.
+        is_all: bool,
+        /// `ASYNC`.
+        is_async: bool,
+    },
     /// A script that deletes the keys of a pattern.
     Clear(Vec<u8>),
 }
@@ -89,8 +113,8 @@ impl Listing {
     /// What the audit log says, if it goes through a whole database to delete keys. Only an admin may do that.
     pub fn admin_action(&self, db: u8) -> Option<String> {
         match self {
-            Self::FlushAll => Some("FLUSHALL".to_owned()),
-            Self::Flush => Some(format!("FLUSHDB of database {db}")),
+            Self::Flush { is_all: true, .. } => Some("FLUSHALL".to_owned()),
+            Self::Flush { .. } => Some(format!("FLUSHDB of database {db}")),
             Self::Clear(pattern) if glob::literal_prefix(pattern).is_empty() => {
                 Some(format!("clear {} of database {db}", shown(pattern)))
             }
@@ -147,6 +171,7 @@ fn read<S: LoadedScripts>(
         ("subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe", names) => {
             control(Control::Subscribe(Subscribe { command: name, names: owned(names) }))
         }
+        ("role", _) => Ok(Request::Role),
         ("unwatch", _) => Ok(Request::Unwatch),
         ("keys" | "scan" | "randomkey" | "dbsize" | "flushdb" | "flushall", _) => {
             listing(name, arguments).map(|listing| Request::Listing(db, listing))
@@ -198,9 +223,6 @@ fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
         ("wait", [replicas, time]) => {
             integer(replicas).and(integer(time)).err().unwrap_or(Reply::Integer(0))
         }
-        ("role", _) => {
-            Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())])
-        }
         ("cluster" | "readonly" | "readwrite", _) => {
             Reply::error("This instance has cluster support disabled")
         }
@@ -245,8 +267,10 @@ fn listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
         ("scan", [cursor, options @ ..]) => scan(cursor, options),
         ("randomkey", _) => Ok(Listing::Random),
         ("dbsize", _) => Ok(Listing::Count),
-        ("flushdb", _) if is_flush_mode => Ok(Listing::Flush),
-        ("flushall", _) if is_flush_mode => Ok(Listing::FlushAll),
+        ("flushdb" | "flushall", _) if is_flush_mode => {
+            let is_async = arguments.iter().any(|mode| is(mode, "async"));
+            Ok(Listing::Flush { is_all: name == "flushall", is_async })
+        }
         _ => Err(Reply::syntax()),
     }
 }
@@ -259,16 +283,24 @@ pub fn scanned(cursor: u64, keys: Vec<Reply>) -> Reply {
 /// The error is also the answer if no key can match.
 fn scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
     let cursor = shown(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
-    let (mut wanted, mut is_for_strings) = (b"*".to_vec(), true);
+    let (mut wanted, mut is_for_strings, mut keys) = (b"*".to_vec(), true, SCAN_KEYS);
     for option in options.chunks(2) {
         match option {
             [name, text] if is(name, "match") => wanted = pattern(text)?,
-            [name, count] if is(name, "count") && integer(count)? > 0 => {}
+            [name, count] if is(name, "count") && integer(count)? > 0 => {
+                keys = usize::try_from(integer(count)?)
+                    .unwrap_or(SCAN_KEYS)
+                    .clamp(SCAN_KEYS / 10, SCAN_KEYS);
+            }
             [name, kind] if is(name, "type") => is_for_strings = is(kind, "string"),
             _ => return Err(Reply::syntax()),
         }
     }
-    if is_for_strings { Ok(Listing::Scan(cursor, wanted)) } else { Err(scanned(0, Vec::new())) }
+    if is_for_strings {
+        Ok(Listing::Scan(cursor, wanted, keys))
+    } else {
+        Err(scanned(0, Vec::new()))
+    }
 }
 
 fn load<S: LoadedScripts>(

@@ -13,6 +13,8 @@ use super::reply::{Reply, shown};
 pub const MASTER: &str = "dsync";
 /// The channel on which a Sentinel announces a new master.
 const SWITCH: &str = "+switch-master";
+/// The events that clients follow by a pattern.
+const EVENTS: [&str; 6] = [SWITCH, "+sdown", "+odown", "+slave", "+sentinel", "+failover-end"];
 /// Maximum number of subscriptions of a connection, and maximum length of their names.
 const SUBSCRIPTIONS_MAX: usize = 64;
 
@@ -59,16 +61,16 @@ pub struct Master {
 }
 
 impl Master {
-    /// The answer of a node that sees so many cache nodes; `None`: it cannot serve.
-    pub fn answer(&self, question: Question, nodes: Option<usize>) -> Reply {
+    /// The answer of a node that sees so many cache nodes.
+    pub fn answer(&self, question: Question, nodes: usize) -> Reply {
         let port = self.port.to_string();
-        let others = nodes.unwrap_or(0).saturating_sub(1).to_string();
+        let others = nodes.saturating_sub(1).to_string();
         let state = [
             ("name", MASTER),
             ("ip", &self.host),
             ("port", &port),
             ("runid", ""),
-            ("flags", if nodes.is_some() { "master" } else { "s_down,master" }),
+            ("flags", "master"),
             ("role-reported", "master"),
             ("num-slaves", "0"),
             ("num-other-sentinels", &others),
@@ -76,9 +78,6 @@ impl Master {
         ];
         let state = Reply::map(state.map(|(name, value)| (name, Reply::bulk(value))));
         match question {
-            Question::Address if nodes.is_none() => {
-                Reply::Error("MASTERDOWN this node serves no keys now: ask another one".to_owned())
-            }
             Question::Address => Reply::Array(vec![Reply::bulk(&self.host), Reply::bulk(port)]),
             Question::Master => state,
             Question::Masters => Reply::Array(vec![state]),
@@ -128,8 +127,10 @@ impl Subscriptions {
     pub fn change(&mut self, Subscribe { command, mut names }: Subscribe) -> Vec<Reply> {
         let (is_pattern, ends) = (command.starts_with('p'), command.contains("unsub"));
         let is_event = |name: &Vec<u8>| {
-            let is_signed = matches!(name.first(), Some(b'+' | b'-' | b'[' | b'*'));
-            name.len() <= SUBSCRIPTIONS_MAX && (is_signed || name == b"switch-master")
+            let is_signed = matches!(name.first(), Some(b'+' | b'-'));
+            let matches = |event: &&str| is_pattern && glob::matches(name, event.as_bytes());
+            name.len() <= SUBSCRIPTIONS_MAX
+                && (is_signed || name == b"switch-master" || EVENTS.iter().any(matches))
         };
         if !ends && (!names.iter().all(is_event) || self.0.len() + names.len() > SUBSCRIPTIONS_MAX)
         {

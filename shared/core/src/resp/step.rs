@@ -95,6 +95,8 @@ pub enum Step {
     EndTime(i64),
     /// `SET` and its older forms.
     Set(Bytes, When, End, SetReply),
+    /// A write of so many bytes, which is refused. The value that it would have replaced is out of date, and is evicted.
+    TooLong(usize),
     /// `DEL` and `DELEX`.
     Delete(When),
     /// `GETDEL`.
@@ -145,6 +147,18 @@ pub(super) struct Slot {
     pub(super) computed: usize,
 }
 
+impl Step {
+    /// Whether it only removes a value. That makes no cache stale, however late it comes.
+    pub const fn removes(&self) -> bool {
+        matches!(self, Self::Delete(When::Always) | Self::TooLong(_))
+    }
+
+    /// Whether its client takes the key's value for gone, whatever it was.
+    pub const fn supersedes(&self) -> bool {
+        self.removes() || matches!(self, Self::Set(_, When::Always | When::Present, ..))
+    }
+}
+
 impl SetReply {
     pub(super) fn of(self, is_set: bool, previous: Option<Bytes>) -> Reply {
         match self {
@@ -162,6 +176,7 @@ impl Slot {
         let previous = self.value.clone();
         Ok(match step {
             Step::Get => Reply::value(previous),
+            Step::TooLong(bytes) => return Err(Reply::value_too_long(*bytes)),
             Step::Exists => Reply::count(previous.is_some()),
             Step::Length => Reply::count(self.bytes().len()),
             Step::Type => Reply::Status(if previous.is_some() { "string" } else { "none" }),

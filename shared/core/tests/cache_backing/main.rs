@@ -7,4 +7,5 @@ mod bench;
 mod marks;
 mod properties;
 mod reference;
+mod removals;
 mod rules;

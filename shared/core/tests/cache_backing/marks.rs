@@ -77,8 +77,9 @@ fn a_lock_stays_one_through_renewals() {
     let hour = Expiry::After(3_600_000);
     edit(&mut bench, "lock", Edit { condition: Condition::Absent, ..set(hour, None) });
     let touch = |expiry| Edit { expiry, ..Edit::new(EditKind::Touch) };
+    let again = |expiry| Edit { condition: Condition::Present, ..set(expiry, None) };
     let renewals =
-        [touch(hour), set(hour, None), set(Expiry::Kept, None), Edit::new(EditKind::Increment(1))];
+        [touch(hour), again(hour), again(Expiry::Kept), Edit::new(EditKind::Increment(1))];
     for renewal in renewals {
         edit(&mut bench, "lock", renewal);
         assert_eq!(evict_all(&mut bench), CommandResult::Evicted(0));

@@ -128,6 +128,7 @@ impl Reference {
                 let until = match op.expiry() {
                     Expiry::Kept => kept,
                     Expiry::Never => None,
+                    Expiry::At(_) => panic!("it is compared with Redis instead"),
                     Expiry::After(ms) => Some(now + ms),
                     Expiry::AfterIfNone(ms) => kept.or(Some(now + ms)),
                 };

@@ -7,7 +7,6 @@ use dsync_core::access::ClusterTokens;
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::edit::WITH_EDITS;
-use dsync_core::cache::op::Action;
 use dsync_core::format::Format;
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::record::WITH_RECORDS;
@@ -316,7 +315,7 @@ const LINE: Spec = read("cache line", Kind::LookAtCache, FIRST);
 const KEYS: Spec = read("cache keys", Kind::LookAtCache, FIRST);
 
 #[inline]
-const fn of_keys(request: &KeyRequest) -> Spec {
+fn of_keys(request: &KeyRequest) -> Spec {
     match request {
         KeyRequest::Get { .. } => GET,
         KeyRequest::Do { .. } => CHANGE,
@@ -332,7 +331,12 @@ const fn of_keys(request: &KeyRequest) -> Spec {
         KeyRequest::ClearFence { .. } => {
             Spec::new("cache clear-fence", Admin, Kind::Change, NotIdempotent, FIRST)
         }
-        KeyRequest::InvalidateExcept { .. } => {
+        KeyRequest::Flush { prefixes, outside: None, .. }
+            if !prefixes.iter().any(String::is_empty) =>
+        {
+            Spec::new("cache invalidate", Writer, Kind::Invalidate, NotIdempotent, FIRST).slow()
+        }
+        KeyRequest::Flush { .. } | KeyRequest::InvalidateExcept { .. } => {
             Spec::new("cache invalidate --all", Admin, Kind::Invalidate, NotIdempotent, FIRST)
                 .slow()
         }
@@ -347,8 +351,9 @@ impl ServiceRequest for CacheRequest {
         match self {
             Self::Get { .. } => GET,
             Self::Do { changes } => {
-                let has_edit = changes.iter().any(|(_, action)| matches!(action, Action::Edit(_)));
-                Spec { since: if has_edit { WITH_EDITS } else { FIRST }, ..CHANGE }
+                let since =
+                    changes.iter().map(|(_, action)| action.since()).fold(FIRST, Format::max);
+                Spec { since, ..CHANGE }
             }
             Self::Invalidate { of } => {
                 let (name, right) = match of {
@@ -367,7 +372,9 @@ impl ServiceRequest for CacheRequest {
             Self::Stats => read("cache stats", Kind::LookAtCache, FIRST),
             Self::Lost { .. } => read("cache lost", Kind::LookAtCache, FIRST),
             Self::View => read("cache view", Kind::LookAtCache, FIRST),
-            Self::Key(request) => Spec { since: WITH_EDITS, ..of_keys(request) },
+            Self::Key(request) => {
+                Spec { since: WITH_EDITS.max(request.store_format()), ..of_keys(request) }
+            }
             Self::Usage => read("cache policy", Kind::LookAtCache, WITH_EDITS),
             Self::SetPolicy(_) => {
                 Spec::new("cache set-policy", Admin, Kind::Change, Idempotent, WITH_EDITS)

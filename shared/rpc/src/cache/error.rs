@@ -128,7 +128,12 @@ impl CacheError {
             Outcome::Full { used, limit } => Self::Full { key, used, limit },
             Outcome::StaleFence(largest) => Self::StaleFence { key, largest },
             Outcome::Superseded => Self::Superseded { key },
-            Outcome::Set | Outcome::Deleted(_) | Outcome::Number(_) | Outcome::NoRoom(_) => {
+            Outcome::Set
+            | Outcome::Deleted(_)
+            | Outcome::Number(_)
+            | Outcome::NoRoom(_)
+            | Outcome::BeingRemoved
+            | Outcome::PinsFull => {
                 let text = format!("{key}: unexpected outcome: {outcome:?}");
                 Self::Fault(Fault::new(Code::Incompatible, text))
             }

@@ -5,7 +5,7 @@ use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
-use dsync_core::cache::view::View;
+use dsync_core::cache::view::{HeartbeatReply, News, View};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use serde::{Deserialize, Serialize};
@@ -97,6 +97,8 @@ pub enum CacheCall {
     Rest(u64),
     /// To the leader: several writes, or reads of keys. The replies to writes have no values.
     MemoryBatch(Vec<StoreRequest>),
+    /// Has the node send a heartbeat now, and so learn of all removals. The reply is `Renewed`.
+    Refresh,
 }
 
 /// One request of a batch for a home node.
@@ -207,4 +209,26 @@ pub enum CacheAnswer {
     },
     /// Reply to `MemoryBatch`, for each request.
     MemoryBatch(Vec<BatchReply>),
+    /// Reply to `Memory` for a heartbeat. Since format 4.
+    Heartbeat(Box<(HeartbeatReply, News)>),
+}
+
+impl From<StoreReply> for CacheAnswer {
+    fn from(reply: StoreReply) -> Self {
+        let StoreReply::Seen(mut seen) = reply else { return Self::Memory(reply) };
+        match seen.news.take() {
+            Some(news) => Self::Heartbeat(Box::new((seen, news))),
+            None => Self::Memory(StoreReply::Seen(seen)),
+        }
+    }
+}
+
+impl CacheAnswer {
+    /// The reply of the backing store, if it is one.
+    pub fn into_store_reply(self) -> Option<StoreReply> {
+        if let Self::Heartbeat(both) = self {
+            return Some(StoreReply::Seen(HeartbeatReply { news: Some(both.1), ..both.0 }));
+        }
+        if let Self::Memory(reply) = self { Some(reply) } else { None }
+    }
 }

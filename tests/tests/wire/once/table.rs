@@ -381,13 +381,14 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency
             let fenced = Edit { fence: Some(1), ..Edit::new(EditKind::Increment(1)) };
             vec![change(fenced.into())]
         }
-        // They change no value: `cache/loads.rs` and the random histories of the stores repeat them. The last of the
-        // four does, but nobody repeats it.
+        // They change no value: `cache/loads.rs` and the random histories of the stores repeat them. The last two
+        // do, but nobody repeats them.
         CacheRequest::Key(
             KeyRequest::Load { .. }
             | KeyRequest::RenewLoad { .. }
             | KeyRequest::ClearFence { .. }
-            | KeyRequest::InvalidateExcept { .. },
+            | KeyRequest::InvalidateExcept { .. }
+            | KeyRequest::Flush { .. },
         )
         | CacheRequest::SetPolicy(_) => Vec::new(),
         CacheRequest::Get { .. }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use dsync_core::cache::command::HeartbeatRequest;
+use dsync_core::cache::silence::Stamps;
 use dsync_core::cache::view::{MemberHeartbeat, View};
 use dsync_core::name::Name;
 use dsync_core::vec_map::VecMap;
@@ -17,6 +18,7 @@ const FORGET: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     of: VecMap<Name, (MemberHeartbeat, Instant)>,
+    pub(super) stamps: Stamps,
 }
 
 impl Heartbeats {
@@ -28,6 +30,7 @@ impl Heartbeats {
         now: Instant,
     ) -> Option<MemberHeartbeat> {
         let node = &heartbeat.member.node;
+        self.stamps.note(node);
         let before = self.of.get(node).map(|(beat, _)| beat.clone());
         if !heartbeat.leaves {
             let beat = MemberHeartbeat { member: heartbeat.member.clone(), count: heartbeat.count };

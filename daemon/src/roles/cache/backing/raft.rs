@@ -2,14 +2,17 @@
 //! majority.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::api::NodeAnswer;
-use dsync::peer::{CacheAnswer, CacheCall};
+use dsync::peer::CacheCall;
 use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
 };
 use dsync_core::cache::edit::EditKind;
+use dsync_core::cache::item::{Expiry, Operation as _};
+use dsync_core::cache::removal::WITH_REMOVALS;
 use dsync_core::cache::snapshot::RAFT_RUN;
 use dsync_core::cache::view::HeartbeatReply;
 use dsync_core::error::Fault;
@@ -34,6 +37,8 @@ pub struct RaftBacking {
     pub(super) peers: Peers,
     beats: Arc<Mutex<Heartbeats>>,
     limit: KeyLimit,
+    /// The last term in which this node has led with all earlier entries applied.
+    caught_up: Arc<AtomicU64>,
 }
 
 impl RaftBacking {
@@ -48,7 +53,7 @@ impl RaftBacking {
         let engine = to_leader.engine().clone();
         let limit = KeyLimit { configured: limit, engine: Core::clone(&engine) };
         let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);
-        Self { to_leader, proposer, peers, beats: Arc::default(), limit }
+        Self { to_leader, proposer, peers, beats: Arc::default(), limit, caught_up: Arc::default() }
     }
 
     /// The Raft engine.
@@ -102,7 +107,37 @@ impl RaftBacking {
         self.here(&ask, until).await
     }
 
+    /// Gives the store the leader's time of day, if these requests or its keys need it.
+    pub(super) async fn set_clock(
+        &self,
+        requests: &[StoreRequest],
+        until: Instant,
+    ) -> Result<(), Fault> {
+        let engine = self.engine();
+        let leader_time = || engine.leader_time().ok_or_else(|| no_leader(Role::Cache));
+        let (term, _) = leader_time()?;
+        if self.caught_up.load(Ordering::Relaxed) != term {
+            let within = until.saturating_duration_since(Instant::now());
+            engine.read(within, |_| ()).await.map_err(read_fault)?;
+            self.caught_up.store(term, Ordering::Relaxed);
+        }
+        let sets_moment = requests.iter().any(|request| {
+            let StoreRequest::Do(command) = request else { return false };
+            command.op().is_some_and(|op| matches!(op.expiry(), Expiry::At(_)))
+        });
+        let ((_, now), wall_ms) = (leader_time()?, self.to_leader.forwarder().wall_ms());
+        let correction =
+            engine.peek(|state| state.machine.clock_correction(now, wall_ms, sets_moment));
+        let Some(command) = correction else { return Ok(()) };
+        let done = self.execute_command(&command, until).await;
+        done.map(drop).map_err(|fault| Fault::unavailable(fault.message))
+    }
+
     async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+        // A lease must not wait for the log.
+        if !matches!(ask, StoreRequest::Live(_)) {
+            self.set_clock(std::slice::from_ref(ask), until).await?;
+        }
         match ask {
             StoreRequest::Do(command) => self.execute_command(command, until).await,
             StoreRequest::Look(query) => self.look(query, until).await.map(StoreReply::Found),
@@ -176,17 +211,27 @@ impl RaftBacking {
         heartbeat: &HeartbeatRequest,
         until: Instant,
     ) -> Result<HeartbeatReply, Fault> {
+        let term = || self.engine().leader_time().map(|(term, _)| term);
+        let noted_in = term();
         let before = self.beats.lock().note(heartbeat, Instant::now());
         let within = until.saturating_duration_since(Instant::now());
-        let look = |state: &BackingState| (state.machine.view().clone(), state.machine.serving());
-        let (view, serving) = self.engine().read(within, look).await.map_err(read_fault)?;
+        let look = |BackingState { machine, .. }: &BackingState| {
+            let stamps = self.beats.lock().stamps.of(machine.view(), noted_in.unwrap_or(0));
+            let news = (machine.format() >= WITH_REMOVALS).then(|| machine.news(stamps));
+            (machine.view().clone(), machine.serving(), news)
+        };
+        let (view, serving, news) = self.engine().read(within, look).await.map_err(read_fault)?;
+        // Another leader may have renewed leases in between, which these stamps do not show.
+        if noted_in.is_none() || term() != noted_in {
+            return Err(no_leader(Role::Cache));
+        }
         let mut beats = self.beats.lock().all(&view, Instant::now());
         if let Some(before) = before {
             beats.retain(|beat| beat.member.node != before.member.node);
             beats.push(before);
             beats.sort();
         }
-        Ok(HeartbeatReply { view, serving, run: RAFT_RUN.to_owned(), beats })
+        Ok(HeartbeatReply { view, serving, run: RAFT_RUN.to_owned(), beats, news })
     }
 }
 
@@ -195,7 +240,7 @@ pub(super) fn adds(command: &Command) -> bool {
     let Some(op) = command.op() else {
         return matches!(command, Command::Claim { .. });
     };
-    !matches!(op.action.edit().kind, EditKind::Delete | EditKind::Touch)
+    !matches!(op.action.edit().kind, EditKind::Delete | EditKind::Remove { .. } | EditKind::Touch)
 }
 
 /// What is found, and whether by the log alone there would be a value; or what to ask next.
@@ -245,7 +290,8 @@ impl LeaderCall for StoreCall<'_> {
         let ask = self.ask.clone();
         let passes_on = !self.handed_on && self.backing.passes_on(address);
         let call = if passes_on { CacheCall::PassOn(ask) } else { CacheCall::Memory(ask) };
-        let CacheAnswer::Memory(reply) = self.backing.peers.call(address, 0, call, until).await?
+        let Some(reply) =
+            self.backing.peers.call(address, 0, call, until).await?.into_store_reply()
         else {
             return Err(Fault::unknown(format!("{address} sent an unexpected reply")));
         };

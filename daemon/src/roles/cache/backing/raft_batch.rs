@@ -47,6 +47,7 @@ impl RaftBacking {
         requests: &[StoreRequest],
         until: Instant,
     ) -> Result<Vec<BatchReply>, Fault> {
+        self.set_clock(requests, until).await?;
         let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader(Role::Cache))?;
         if has_writes(requests) {
             return Ok(self.write_all(requests, until).await);

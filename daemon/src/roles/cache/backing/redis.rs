@@ -141,7 +141,10 @@ impl RedisBacking {
             StoreRequest::Do(command) => {
                 let is_of_keys = matches!(
                     command,
-                    Command::Write { .. } | Command::Evict { .. } | Command::Claim { .. }
+                    Command::Write { .. }
+                        | Command::Evict { .. }
+                        | Command::Claim { .. }
+                        | Command::BeginRemoval { .. }
                 );
                 Some(self.wanted(is_of_keys)?)
             }

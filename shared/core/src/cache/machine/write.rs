@@ -4,13 +4,14 @@ use super::BackingMachine;
 use crate::cache::backing::WriteDecision;
 use crate::cache::command::{CommandResult, EVICTING, WriteId, WritePayload, Writer};
 use crate::cache::edit::{Edit, EditKind, WITH_EDITS};
-use crate::cache::eviction::Policy;
-use crate::cache::item::Item;
+use crate::cache::eviction::{PINNED_PERCENT, Policy};
+use crate::cache::item::{Expiry, Item};
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
 use crate::cache::merge::{Merged, WITH_BATCHES, ends_with};
 use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
+use crate::cache::removal::{WITH_REMOVALS, covers};
 use crate::cache::view::partition_of;
 use crate::format::Format;
 
@@ -46,6 +47,12 @@ impl BackingMachine {
         let outcome = match decision {
             WriteDecision::Fenced => return CommandResult::Fenced,
             WriteDecision::Repeated(outcome) => outcome,
+            WriteDecision::Take { .. } if self.builds_on_removed(key, &edit) => {
+                Some(Outcome::BeingRemoved)
+            }
+            WriteDecision::Take { .. } if self.spares(key, &edit) => {
+                Some(Outcome::Unmet(Some(known.item.version)))
+            }
             WriteDecision::Take { mut changed, outcome } => {
                 if let Some(item) = &mut changed {
                     item.version = item.version.saturating_add(write.skip());
@@ -60,6 +67,28 @@ impl BackingMachine {
         CommandResult::Written { item, outcome, ttl_ms }
     }
 
+    /// Whether an edit depends on a value that a removal covers. Nodes delete those by their versions.
+    fn builds_on_removed(&self, key: &Key, edit: &Edit) -> bool {
+        let is_blind =
+            edit.replaces() && !matches!(edit.expiry, Expiry::Kept | Expiry::AfterIfNone(_));
+        let is_exact =
+            edit.kind == EditKind::Delete && matches!(edit.condition, Condition::Version(_));
+        let is_covered =
+            |it: &Record| covers(&self.removals, key.as_str(), &it.value.tags, it.version);
+        !(self.removals.is_empty() || is_blind || is_exact)
+            && self.records.get(self.now_ms, key).is_some_and(is_covered)
+    }
+
+    /// Whether the value of a key is beyond the bounds of a `Remove`.
+    fn spares(&self, key: &Key, edit: &Edit) -> bool {
+        let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
+        let is_evictable = self.policy == Some(Policy::Evict)
+            && !self.records.traits(key).is_lock
+            && self.marks.get(self.now_ms, key).fence.is_none();
+        let is_beyond = |it: &Record| it.first_version() > up_to || (if_evictable && !is_evictable);
+        self.records.get(self.now_ms, key).is_some_and(is_beyond)
+    }
+
     /// Executes an edit that leads to this item, if the mark of the key lets it pass and there is room.
     fn take(
         &mut self,
@@ -70,16 +99,21 @@ impl BackingMachine {
     ) -> Result<Option<Outcome>, CommandResult> {
         let now = self.now_ms;
         let mut mark = self.marks.get(now, key);
+        let is_new_fence = edit.fence.is_some() && mark.fence.is_none();
         if let Err(why) = mark.pass(edit, |ticket, of| self.invalidations.cover(ticket, key, of)) {
             self.marks.put(key, mark);
             return Ok(Some(why));
         }
-        let before = self.records.get(now, key).map(|record| record.until);
+        let before = self.records.get(now, key);
         match changed {
             // A write that changed nothing may be executed again, but the previous one may not.
             None => {
                 if edit.fence.is_some() {
-                    mark.outlive(before.unwrap_or(Some(now)));
+                    mark.outlive(before.map_or(Some(now), |record| self.records.until(record)));
+                }
+                if is_new_fence && self.are_pins_full() {
+                    self.end_load(key, edit, &mark);
+                    return Ok(Some(Outcome::PinsFull));
                 }
                 self.make_room(key, None, &mark)?;
                 if edit.kind != EditKind::Touch {
@@ -93,18 +127,20 @@ impl BackingMachine {
                 self.gate.took(version);
             }
             Some(Item { version, value: Some(value) }) => {
-                let until = edit.expiry.until(now, before.flatten());
-                let record = Record { value, version, until, last };
-                mark.outlive(until);
-                if let Err(full) = self.make_room(key, Some(&record), &mark) {
-                    // The source has changed all the same.
-                    if !matches!(edit.kind, EditKind::Fill { .. }) {
-                        let known = self.marks.get(now, key);
-                        self.marks.put(key, Mark { load: mark.load, ..known });
-                    }
-                    return Err(full);
-                }
+                let record = self.succeeding(
+                    before,
+                    edit,
+                    Record { value, version, last, ..Record::default() },
+                );
                 let traits = self.traits(key, edit, &record);
+                mark.outlive(self.records.until(&record));
+                let is_new_lock = traits.is_lock && before.is_none();
+                if (is_new_lock || is_new_fence) && self.are_pins_full() {
+                    self.end_load(key, edit, &mark);
+                    return Ok(Some(Outcome::PinsFull));
+                }
+                self.make_room(key, Some(&record), &mark)
+                    .inspect_err(|_| self.end_load(key, edit, &mark))?;
                 self.records.put(key.clone(), &record, traits);
                 self.gate.took(version);
             }
@@ -113,13 +149,58 @@ impl BackingMachine {
         Ok(last.1)
     }
 
-    /// The traits of a key after an edit. A lock stays one when it is renewed, in whatever way.
+    /// For an edit that finds no room: the source has changed all the same.
+    fn end_load(&mut self, key: &Key, edit: &Edit, passed: &Mark) {
+        if !matches!(edit.kind, EditKind::Fill { .. }) {
+            let known = self.marks.get(self.now_ms, key);
+            self.marks.put(key, Mark { load: passed.load, ..known });
+        }
+    }
+
+    /// Gives a new record its end, and what it keeps of the one before.
+    fn succeeding(&self, before: Option<&Record>, edit: &Edit, new: Record) -> Record {
+        let is_moment = match edit.expiry {
+            Expiry::At(_) => true,
+            Expiry::Kept | Expiry::AfterIfNone(_) => before.is_some_and(|record| record.is_moment),
+            Expiry::Never | Expiry::After(_) => false,
+        };
+        let now = self.now_ms.saturating_add(if is_moment { self.records.clock } else { 0 });
+        let until = edit.expiry.until(now, before.and_then(|record| record.until));
+        let continued = before.filter(|_| self.format >= WITH_REMOVALS && !edit.replaces());
+        Record { until, is_moment, set_at: continued.map_or(0, Record::first_version), ..new }
+    }
+
+    /// Whether locks and marks have their share of the cache, without those that have expired.
+    fn are_pins_full(&mut self) -> bool {
+        let has_share =
+            self.format >= WITH_REMOVALS && self.policy == Some(Policy::Evict) && self.limit > 0;
+        while has_share && self.pinned() >= self.limit / 100 * PINNED_PERCENT {
+            if !self.sweep_one() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Removes a key or a mark that has expired; false: there is none. Keys since format 2.
+    fn sweep_one(&mut self) -> bool {
+        let now = self.now_ms;
+        if self.format > Format::FIRST && self.records.next_due().is_some_and(|due| due <= now) {
+            self.records.sweep(now, 1);
+            return true;
+        }
+        self.marks.sweep_one(now)
+    }
+
+    /// The traits of a key after an edit. A lock stays one when it is renewed, which no plain write does.
     fn traits(&self, key: &Key, edit: &Edit, record: &Record) -> Traits {
         if self.format < WITH_EDITS {
             return Traits::unknown(record);
         }
         let is_taken = matches!(edit.kind, EditKind::Set(_)) && edit.condition == Condition::Absent;
-        let is_lock = record.could_be_lock() && (is_taken || self.records.traits(key).is_lock);
+        let ends_pin = self.format >= WITH_REMOVALS && edit.replaces();
+        let is_lock =
+            record.could_be_lock() && (is_taken || (!ends_pin && self.records.traits(key).is_lock));
         match (&edit.kind, record.until) {
             (EditKind::Fill { stale_ms, .. }, Some(_)) => {
                 Traits { is_lock: false, stale_ms: *stale_ms }
@@ -136,7 +217,7 @@ impl BackingMachine {
         record: Option<&Record>,
         mark: &Mark,
     ) -> Result<(), CommandResult> {
-        let (now, is_legacy) = (self.now_ms, self.is_legacy());
+        let is_legacy = self.is_legacy();
         let size = |record: &Record| if is_legacy { record.size(key) } else { record.cost(key) };
         loop {
             let (mut before, mut after) =
@@ -149,11 +230,8 @@ impl BackingMachine {
             if after <= before || limit == 0 || used.saturating_add(after - before) <= limit {
                 return Ok(());
             }
-            // Expired keys do not count, even if the entry does not remove all of them. Since format 2.
-            if self.format > Format::FIRST && self.records.next_due().is_some_and(|due| due <= now)
-            {
-                self.records.sweep(now, 1);
-            } else if !self.marks.sweep_one(now) {
+            // Expired keys do not count, even if the entry does not remove all of them.
+            if !self.sweep_one() {
                 let evicts = self.policy == Some(Policy::Evict);
                 let full = CommandResult::Full { used, limit };
                 return Err(if evicts { CommandResult::NoRoom(after) } else { full });

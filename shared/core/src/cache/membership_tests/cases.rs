@@ -31,7 +31,13 @@ fn member(name: &str, incarnation: u64) -> Member {
 fn seen(view: &View, beats: &[(&Member, u64)]) -> HeartbeatReply {
     let beats =
         beats.iter().map(|(one, count)| MemberHeartbeat { member: (*one).clone(), count: *count });
-    HeartbeatReply { view: view.clone(), serving: 0, run: "r".to_owned(), beats: beats.collect() }
+    HeartbeatReply {
+        view: view.clone(),
+        serving: 0,
+        run: "r".to_owned(),
+        beats: beats.collect(),
+        news: None,
+    }
 }
 
 fn view(epoch: u64, members: &[&Member]) -> View {
@@ -190,4 +196,19 @@ fn what_may_have_been_is_unknown_until_somebody_serves() {
     assert!(next.is_anew() && next.members.len() == 2, "{next:?}");
     let later = replaced(now + 1, &first, first.epoch, &[(&new, 2)]).unwrap();
     assert!(!later.is_anew(), "somebody served: {later:?}");
+}
+
+#[test]
+fn homes_wait_for_no_second_lease_after_a_dead_node_is_excluded() {
+    let mut sim = three();
+    // It dies, and comes back while the view still lists its first run as silent.
+    for fault in [Fault::Crash(2), start(2, false)] {
+        let before = sim.views().len();
+        sim.fault(&fault);
+        while sim.views().len() == before {
+            sim.advance(sim.now + 1);
+        }
+        sim.advance(sim.now + LEASE * 3 / 4);
+        assert!(sim.agreed().is_some() && sim.broken.is_none(), "{}", sim.story());
+    }
 }

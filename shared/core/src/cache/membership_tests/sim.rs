@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::command::{Command, CommandResult};
 use super::super::machine::{BackingMachine, Batch};
 use super::super::membership::{Membership, MembershipAction};
+use super::super::store::hash_of;
 use super::super::view::{HeartbeatReply, Member, MemberHeartbeat, View};
 use crate::name::Name;
 use crate::raft::LogPosition;
@@ -428,7 +429,10 @@ impl Sim {
                 // What the sign of life took the place of is shown, not itself.
                 let others = self.beats.values().filter(|beat| beat.member.node != from.node);
                 let beats = others.cloned().chain(before).collect();
-                let seen = HeartbeatReply { view, serving: self.backing.serving(), run, beats };
+                let stamp = |(node, beat): (&Name, _)| (node.clone(), hash_of(0, &(&run, beat)));
+                let news = Some(self.backing.news(self.beats.iter().map(stamp).collect()));
+                let seen =
+                    HeartbeatReply { view, serving: self.backing.serving(), run, beats, news };
                 What::Seen { count, sent, seen }
             }
             What::Do(command) => match self.execute_command(&command) {

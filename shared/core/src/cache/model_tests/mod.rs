@@ -10,6 +10,7 @@
 #![expect(clippy::print_stdout, reason = "how much was searched belongs to a test's output")]
 
 mod sessions;
+mod silence;
 mod two_homes;
 mod two_homes_world;
 mod world;

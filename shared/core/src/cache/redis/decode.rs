@@ -1,6 +1,6 @@
 //! Decodes the replies of the scripts.
 
-use super::record::{member, outcome, tags, view};
+use super::record::{member, outcome, removal, tags, view};
 use crate::cache::command::{
     Command, CommandResult, KeyView, Query, QueryResult, Size, StoreReply, StoreRequest,
     WritePayload,
@@ -10,7 +10,9 @@ use crate::cache::eviction::{Candidate, Policy, Usage};
 use crate::cache::item::Item;
 use crate::cache::merge::Merged;
 use crate::cache::op::{Key, Value};
-use crate::cache::view::{HeartbeatReply, MemberHeartbeat};
+use crate::cache::store::hash_of;
+use crate::cache::view::{HeartbeatReply, MemberHeartbeat, News};
+use crate::name::Name;
 use crate::redis::reply::{Read, Reply};
 
 /// Decodes the reply to the call that [`encode`](super::encode) created from `request`. `run` is the
@@ -23,9 +25,9 @@ pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreRe
         StoreRequest::Do(Command::Write { write, .. }) => {
             StoreReply::Done(executed(Some(write), reply)?)
         }
-        StoreRequest::Do(Command::Evict { .. } | Command::Claim { .. }) => {
-            StoreReply::Done(executed(None, reply)?)
-        }
+        StoreRequest::Do(
+            Command::Evict { .. } | Command::Claim { .. } | Command::BeginRemoval { .. },
+        ) => StoreReply::Done(executed(None, reply)?),
         StoreRequest::Do(
             Command::Fence { .. }
             | Command::Replace { .. }
@@ -33,6 +35,8 @@ pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreRe
             | Command::SetPolicy { .. }
             | Command::RenewLoad { .. }
             | Command::Invalidating(_)
+            | Command::EndRemoval(_)
+            | Command::SetClock(_)
             | Command::ClearFence(_),
         ) => StoreReply::Done(CommandResult::Is(reply.count()? > 0)),
         StoreRequest::Live(_) => StoreReply::Seen(seen(run, reply)?),
@@ -115,7 +119,7 @@ fn sent(write: &WritePayload) -> Value {
         EditKind::Increment(by) => {
             Value { bytes: by.to_string().into_bytes().into(), ..Value::default() }
         }
-        EditKind::Delete | EditKind::Touch => Value::default(),
+        EditKind::Delete | EditKind::Remove { .. } | EditKind::Touch => Value::default(),
     }
 }
 
@@ -180,14 +184,42 @@ fn key_view(reply: Reply) -> Read<KeyView> {
 }
 
 fn seen(run: &str, reply: Reply) -> Read<HeartbeatReply> {
-    let [view_is, serving, all] = reply.array()?;
+    let [view_is, serving, all, more] = reply.array()?;
     let mut beats = Vec::new();
-    let mut all = all.list()?.into_iter();
-    while let (Some(count), Some(of)) = (all.next(), all.next()) {
+    for (count, of) in pairs(all)? {
         beats.push(MemberHeartbeat { member: member(&of.bytes()?)?, count: count.count()? });
     }
     // Redis does not sort them.
     beats.sort();
     let view = view(&view_is.bytes()?)?;
-    Ok(HeartbeatReply { view, serving: serving.count()?, run: run.to_owned(), beats })
+    let news = if matches!(more, Reply::List(_)) { Some(news(run, more)?) } else { None };
+    Ok(HeartbeatReply { view, serving: serving.count()?, run: run.to_owned(), beats, news })
+}
+
+fn pairs(list: Reply) -> Read<impl Iterator<Item = (Reply, Reply)>> {
+    let mut all = list.list()?.into_iter();
+    Ok(std::iter::from_fn(move || all.next().zip(all.next())))
+}
+
+fn news(run: &str, reply: Reply) -> Read<News> {
+    let [versions, removals, beats, expiring, expired] = reply.array()?;
+    let mut news = News {
+        versions: versions.count()?,
+        expiring: expiring.count()?,
+        expired: expired.count()?,
+        ..News::default()
+    };
+    for (id, text) in pairs(removals)? {
+        let (id, text) = (id.text()?.parse().ok(), text.text()?);
+        let read = id.and_then(|id| removal(id, &text));
+        news.removals
+            .push(read.ok_or_else(|| format!("the script answered {text:?} for a removal"))?);
+    }
+    news.removals.sort_by_key(|removal| removal.id);
+    // A heartbeat has its time, its count and its run, so it never comes back in one run of the server.
+    for (node, beat) in pairs(beats)? {
+        let node = Name::parse("NODE_ID", &node.text()?).map_err(|fault| fault.message)?;
+        news.stamps.push((node, hash_of(0, &(run, beat.bytes()?))));
+    }
+    Ok(news)
 }

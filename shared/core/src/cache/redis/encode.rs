@@ -1,7 +1,7 @@
 //! Encodes requests as arguments of a script.
 
 use super::KEY;
-use super::record::{member_bytes, tags_text, view_bytes};
+use super::record::{member_bytes, removal_text, selector_text, tags_text, view_bytes};
 use crate::cache::command::{
     Command, EVICTING, HeartbeatRequest, PAGE_BYTES, PAGE_MAX, Query, Selector, StoreRequest,
     WriteId, WritePayload, Writer,
@@ -55,12 +55,14 @@ fn encode_command(command: &Command, limit: u64) -> Args {
         Command::RenewLoad { key, ticket, lease_ms } => {
             vec![b"N".to_vec(), text(key), number(*ticket), number(*lease_ms)]
         }
-        Command::Invalidating(Selector::Prefix(prefix)) => {
-            vec![b"V".to_vec(), format!("p{prefix}").into_bytes()]
+        Command::Invalidating(of) => vec![b"V".to_vec(), selector_text(of).into_bytes()],
+        Command::BeginRemoval { id, by, scope } => {
+            let mut args = vec![b"B".to_vec(), number(*id), removal_text(by, scope)];
+            args.extend(scope.listings().iter().map(|of| selector_text(of).into_bytes()));
+            args
         }
-        Command::Invalidating(Selector::Tag(tag)) => {
-            vec![b"V".to_vec(), format!("t{tag}").into_bytes()]
-        }
+        Command::EndRemoval(id) => vec![b"D".to_vec(), number(*id)],
+        Command::SetClock(_) => vec![b"K".to_vec()],
         Command::ClearFence(key) => vec![b"X".to_vec(), text(key)],
     }
 }
@@ -113,6 +115,9 @@ fn encode_write((key, by, id): (&Key, &Writer, WriteId), write: &WritePayload, l
         (EditKind::Store(_), None) => (b'O', 0, 0),
         (EditKind::Delete, None) => (b'D', 0, 0),
         (EditKind::Increment(_), None) => (b'I', write.skip(), 0),
+        (EditKind::Remove { up_to, if_evictable }, None) => {
+            (if *if_evictable { b'E' } else { b'R' }, *up_to, 0)
+        }
         (EditKind::Touch, None) => (b'T', 0, 0),
         (EditKind::Fill { ticket, stale_ms, .. }, None) => (b'L', *ticket, *stale_ms),
     };
@@ -121,11 +126,12 @@ fn encode_write((key, by, id): (&Key, &Writer, WriteId), write: &WritePayload, l
             (value.bytes.as_slice().to_vec(), tags_text(&value.tags))
         }
         EditKind::Increment(by) => (by.to_string().into_bytes(), Vec::new()),
-        EditKind::Delete | EditKind::Touch => (Vec::new(), Vec::new()),
+        EditKind::Delete | EditKind::Remove { .. } | EditKind::Touch => (Vec::new(), Vec::new()),
     };
     let expiry = match edit.expiry {
         Expiry::Never => Vec::new(),
         Expiry::Kept => b"k".to_vec(),
+        Expiry::At(moment) => format!("a{moment}").into_bytes(),
         Expiry::After(ms) => number(ms.max(1)),
         Expiry::AfterIfNone(ms) => format!("u{}", ms.max(1)).into_bytes(),
     };

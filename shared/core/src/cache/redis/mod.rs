@@ -75,15 +75,18 @@ pub const fn script(request: &StoreRequest) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cache::eviction::LOCK_BYTES_MAX;
+    use crate::cache::eviction::{LOCK_BYTES_MAX, PINNED_PERCENT};
     use crate::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
     use crate::cache::records::GONE_MS;
+    use crate::cache::removal::REMOVALS_MAX;
     use crate::redis::errors::KnownError;
 
     #[test]
     fn a_script_says_what_the_constants_say() {
         assert!(KnownError::find(ROLLBACK) == Some(KnownError::RolledBack));
         for line in [
+            format!("PINNED_PERCENT = {PINNED_PERCENT}\n"),
+            format!("REMOVALS_MAX = {REMOVALS_MAX}\n"),
             format!("GONE_MS = {GONE_MS}\n"),
             format!("FENCE_MS = {FENCE_MS}\n"),
             format!("INVALIDATIONS_MAX = {INVALIDATIONS_MAX}\n"),

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::cache::command::Selector;
 use crate::cache::op::{Outcome, Tag};
+use crate::cache::removal::{Removal, Scope};
 use crate::cache::view::{Member, View};
 use crate::name::Name;
 use crate::redis::bytes::{Bytes, put, put_sized};
@@ -93,6 +95,37 @@ pub(super) fn tags(text: &str) -> Read<Arc<[Tag]>> {
     tags.map(|tag| Name::parse("tag", tag).map_err(|fault| fault.message)).collect()
 }
 
+pub(super) fn selector_text(of: &Selector) -> String {
+    match of {
+        Selector::Prefix(prefix) => format!("p{prefix}"),
+        Selector::Tag(tag) => format!("t{tag}"),
+    }
+}
+
+/// A removal without its version, which the script puts before it.
+pub(super) fn removal_text(by: &Name, scope: &Scope) -> Vec<u8> {
+    let mut lines = vec![by.to_string()];
+    lines.extend(scope.any.iter().map(selector_text));
+    lines.extend(scope.outside.iter().map(|prefix| format!("o{prefix}")));
+    lines.join("\n").into_bytes()
+}
+
+/// Reads a removal as the script has stored it.
+pub(super) fn removal(id: u64, text: &str) -> Option<Removal> {
+    let (up_to, lines) = text.split_once(' ')?;
+    let (mut lines, mut scope) = (lines.split('\n'), Scope::new(Vec::new(), None));
+    let by = Name::parse("NODE_ID", lines.next()?).ok()?;
+    for line in lines {
+        match line.split_at_checked(1)? {
+            ("p", prefix) => scope.any.push(Selector::Prefix(prefix.to_owned())),
+            ("t", tag) => scope.any.push(Selector::Tag(Name::parse("tag", tag).ok()?)),
+            ("o", prefix) => scope.outside = Some(prefix.to_owned()),
+            _ => return None,
+        }
+    }
+    Some(Removal { id, by, scope, up_to: up_to.parse().ok()? })
+}
+
 /// Reads the outcome of a write in the script's format.
 pub(super) fn outcome(text: &str) -> Read<Option<Outcome>> {
     let bad = || format!("the script answered {text:?} for an outcome");
@@ -108,6 +141,8 @@ pub(super) fn outcome(text: &str) -> Read<Option<Outcome>> {
         ("O", "") => Outcome::Overflow,
         ("F", token) => Outcome::StaleFence(token.parse().map_err(|_| bad())?),
         ("L", "") => Outcome::Superseded,
+        ("R", "") => Outcome::BeingRemoved,
+        ("Q", "") => Outcome::PinsFull,
         _ => return Err(bad()),
     };
     Ok(Some(outcome))

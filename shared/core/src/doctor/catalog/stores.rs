@@ -198,7 +198,7 @@ pub(super) const CHECKS: &[Entry] = &[
         Write,
         57,
         "the cache has room, or makes it",
-        "The cache is nearly full and cannot evict: its policy is to refuse writes, or it is full of \
+        "The cache is nearly full and cannot evict: its policy is to refuse writes, or half of it is \
          possible locks and fences, or the maxmemory of its Redis is below CACHE_MEMORY_BYTES. \
          `dsctl cache policy` shows the figures.",
     ),

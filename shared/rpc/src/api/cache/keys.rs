@@ -1,5 +1,8 @@
 //! Requests about keys of any length, and their forms for earlier versions.
 
+use dsync_core::cache::edit::WITH_EDITS;
+use dsync_core::cache::removal::WITH_REMOVALS;
+use dsync_core::format::Format;
 use dsync_core::public_api::cache::{Action, LongKey, LongKeyView, Selector};
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +74,19 @@ pub enum KeyRequest {
         /// The prefix.
         prefix: String,
     },
+    /// Deletes keys as one removal, for Redis clients. The reply is [`CacheReply::Invalidated`]. Since format 4.
+    #[doc(hidden)]
+    Flush {
+        /// Those with one of these prefixes,
+        #[doc(hidden)]
+        prefixes: Vec<String>,
+        /// and those without this one.
+        #[doc(hidden)]
+        outside: Option<String>,
+        /// Answer as soon as no node serves their values, with a count of 0.
+        #[doc(hidden)]
+        is_async: bool,
+    },
 }
 
 /// The result of [`KeyRequest::Load`].
@@ -115,24 +131,28 @@ impl KeyRequest {
             Self::Load { .. }
             | Self::RenewLoad { .. }
             | Self::ClearFence { .. }
+            | Self::Flush { .. }
             | Self::InvalidateExcept { .. } => return None,
         })
     }
 
-    /// Whether only a backing store with format 3 can serve it.
+    /// The format that the backing store needs to serve it.
     #[doc(hidden)]
-    pub fn needs_edits(&self) -> bool {
+    pub fn store_format(&self) -> Format {
+        let of = |key: &LongKey| if key.is_long() { WITH_EDITS } else { Format::FIRST };
         match self {
-            Self::Get { keys, .. } => keys.iter().any(LongKey::is_long),
+            Self::Get { keys, .. } => keys.iter().map(of).fold(Format::FIRST, Format::max),
             Self::Do { changes } => changes
                 .iter()
-                .any(|(key, action)| key.is_long() || matches!(action, Action::Edit(_))),
-            Self::Inspect { key } | Self::Line { key } => key.is_long(),
-            Self::Keys { after, .. } => after.as_ref().is_some_and(LongKey::is_long),
+                .map(|(key, action)| of(key).max(action.since()))
+                .fold(Format::FIRST, Format::max),
+            Self::Inspect { key } | Self::Line { key } => of(key),
+            Self::Keys { after, .. } => after.as_ref().map_or(Format::FIRST, of),
             Self::Load { .. }
             | Self::RenewLoad { .. }
             | Self::ClearFence { .. }
-            | Self::InvalidateExcept { .. } => true,
+            | Self::InvalidateExcept { .. } => WITH_EDITS,
+            Self::Flush { .. } => WITH_REMOVALS,
         }
     }
 }

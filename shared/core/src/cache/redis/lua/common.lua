@@ -27,8 +27,14 @@
 --   w      ZSET    KEY -> ms when nothing is left of its mark
 --   v      ZSET    "p<prefix>" or "t<tag>" -> version: the latest invalidations; `floor` is that of the last one dropped
 --
+-- Since format 4:
+--
+--   state          expired: a number of keys
+--   k:KEY          b: the version at which it was last set anew, if it was changed since
+--   r      HASH    id -> "<last version> <node>", and lines "p<prefix>", "t<tag>" or "o<prefix>" (all others): removals
+--
 -- OUTCOME: S set, D0 D1 deleted, N<sum>, U<version> unmet, X no number, O overflow, P put, F<token> stale fence,
--- L superseded load.
+-- L superseded load, R being removed, Q no room for pins.
 -- TRAITS: the bytes that it counts for; L if it may be a lock; +<ms> if it is kept so long after it has expired.
 
 local try, call, pcall, unpack = pcall, redis.call, redis.pcall, unpack

@@ -10,6 +10,7 @@ local LOCK_BYTES_MAX = 128
 
 -- What this call adds to the count, and to its pinned part. `settle` writes it.
 local grown, pinned = 0, 0
+local expired = 0
 
 local function account(bytes, is_pinned)
   grown = grown + bytes
@@ -116,6 +117,7 @@ local function sweep(most)
       for tag in gmatch(keys[#keys][3], '[^\n]+') do most = most - 1 - #tag / 128 end
     end
   end
+  expired = expired + #keys
   unlist(keys)
 end
 
@@ -165,6 +167,7 @@ local function settle(done)
   if to_sweep > 0 then sweep(math.min(to_sweep, SWEEP_MANY)) end
   if grown ~= 0 then call('HINCRBY', S, 'bytes', integer(grown)) end
   if pinned ~= 0 then call('HINCRBY', S, 'pinned', integer(pinned)) end
+  if expired > 0 and format >= 4 then call('HINCRBY', S, 'expired', expired) end
   return done
 end
 

@@ -1,16 +1,34 @@
--- The commands for marks.
+-- The commands for marks and removals.
 
 local INVALIDATIONS_MAX = 1024
+local REMOVALS_MAX = 64
 
 -- V, "p<prefix>" or "t<tag>"
-local function invalidating()
+local function invalidating(of)
   if not fenced then return 1 end
   small()
-  call('ZADD', V, call('HGET', S, 'version') or '0', ARGV[2])
+  call('ZADD', V, call('HGET', S, 'version') or '0', of or ARGV[2])
   if call('ZCARD', V) > INVALIDATIONS_MAX then
     local dropped = tonumber(call('ZPOPMIN', V)[2])
     call('HSET', S, 'floor', integer(math.max(dropped, tonumber(call('HGET', S, 'floor')) or 0)))
   end
+  return 1
+end
+
+-- B, id, the removal without its version, and its listings as for V
+local function begin_removal()
+  local known_as = call('HGET', base .. 'r', ARGV[2])
+  if known_as then return { 'c', match(known_as, '^%d+') } end
+  if format < 4 or #call('HGETALL', base .. 'r') >= 2 * REMOVALS_MAX then return { 'n' } end
+  small()
+  for at = 4, #ARGV do invalidating(ARGV[at]) end
+  call('HSET', base .. 'r', ARGV[2], known().version .. ' ' .. ARGV[3])
+  return { 'c', known().version }
+end
+
+-- D, id
+local function end_removal()
+  call('HDEL', base .. 'r', ARGV[2])
   return 1
 end
 

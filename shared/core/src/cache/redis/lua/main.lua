@@ -70,11 +70,13 @@ local function live()
   sweep(SWEEP_MANY)
   sweep_marks()
   count_earlier()
-  return { call('HGET', S, 'view') or '', call('HGET', S, 'serving') or '0', beats }
+  local news = format >= 4
+    and { known().version, call('HGETALL', base .. 'r'), all, call('ZCARD', X), expired + (call('HGET', S, 'expired') or 0) }
+  return { call('HGET', S, 'view') or '', call('HGET', S, 'serving') or '0', beats, news or 0 }
 end
 
 local commands = {
   F = fence, R = replace, T = take_over, L = live, E = evict, P = set_policy, C = claim, N = renew_load,
-  V = invalidating, X = clear_fence
+  V = invalidating, X = clear_fence, B = begin_removal, D = end_removal, K = function() return 1 end
 }
 return settle(commands[ARGV[1]]())

@@ -3,6 +3,7 @@
 local FENCE_MS = 3600000
 -- Marks that one sweep removes.
 local MARKS_SWEPT = 500
+local PINNED_PERCENT = 50
 
 local function cost_of_mark(name)
   return 260 + 2 * allocated(#name + 8)
@@ -65,15 +66,40 @@ local function lacks_room(name, before, after, limit)
   return { 'f', integer(tonumber(limit) - free + grown), limit }
 end
 
+-- Whether locks and marks have their share of the cache, without those that have expired.
+local function are_pins_full(name, limit)
+  if format < 4 or limit == '0' or known().policy ~= 'evict' then return false end
+  local free = math.floor(limit / 100) * PINNED_PERCENT - (call('HGET', S, 'pinned') or 0)
+  if pinned < free then return false end
+  sweep(SWEEP_MANY)
+  sweep_marks(name)
+  return pinned >= free
+end
+
+-- Whether "p<prefix>", "o<prefix>" or "t<tag>" selects a key with these tags.
+local function selects(of, name, tags)
+  local kind, text = sub(of, 1, 1), sub(of, 2)
+  if kind == 't' then return find('\n' .. tags .. '\n', '\n' .. text .. '\n', 1, true) end
+  return (sub(name, 1, #text) == text) == (kind == 'p')
+end
+
 -- Whether an invalidation since this ticket may cover a key with these tags.
 local function is_invalidated(ticket, name, tags)
   if (tonumber(call('HGET', S, 'floor')) or 0) >= tonumber(ticket) then return true end
   for _, of in ipairs(call('ZRANGEBYSCORE', V, ticket, '+inf')) do
-    local text = sub(of, 2)
-    if sub(of, 1, 1) == 'p' then
-      if sub(name, 1, #text) == text then return true end
-    elseif find('\n' .. tags .. '\n', '\n' .. text .. '\n', 1, true) then
-      return true
+    if selects(of, name, tags) then return true end
+  end
+end
+
+-- Whether a removal takes this version of a key: see `removal.rs`.
+local removals
+local function is_being_removed(name, tags, version)
+  removals = removals or call('HGETALL', base .. 'r')
+  for at = 2, #removals, 2 do
+    if tonumber(version) <= tonumber(match(removals[at], '^%d+')) then
+      for of in gmatch(removals[at], '\n([^\n]+)') do
+        if selects(of, name, tags) then return true end
+      end
     end
   end
 end

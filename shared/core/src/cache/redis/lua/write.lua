@@ -6,6 +6,8 @@ local argv = ARGV
 
 -- The key, the id of the write, and what the key has: its version, tags, traits, last outcome, and its mark.
 local key, record, id, present, tags, z, last_outcome, mark
+-- Its field `b`.
+local set_at
 -- Its record is still there, although it has expired.
 local is_kept
 -- False if a call of several writes knows that no session is fenced off; that no key has a time to live.
@@ -28,11 +30,13 @@ local function answer(outcome)
   return { 'h', now_held[1], outcome, left, call('HGET', record, 'v'), now_held[2] }
 end
 
--- When the key expires, or false. EXPIRY: nothing for never, `k` as before, ms, or `u` and ms unless it has a time.
+-- When the key expires, or false. EXPIRY: nothing for never, `k` as before, ms, `u` and ms unless it has a time, or `a`
+-- and a moment.
 local function end_of(expiry)
   if expiry == '' then return false end
   local ms = tonumber(expiry)
   if ms then return now + ms end
+  if sub(expiry, 1, 1) == 'a' then return math.max(now + 1, sub(expiry, 2)) end
   local before = present and time_left() >= 0 and now + ttl
   if expiry == 'k' then return before end
   return before or now + sub(expiry, 2)
@@ -46,7 +50,10 @@ end
 -- Counts a key whose record was just written, and lists it by its tags and until when it is there.
 local function list(version)
   if not (present or is_kept) then
-    if has_ends and call('ZSCORE', X, key) then unlist({ left_of(key) }) end
+    if has_ends and call('ZSCORE', X, key) then
+      expired = expired + 1
+      unlist({ left_of(key) })
+    end
     add(N, '0', key)
   end
   if new.tags ~= tags then
@@ -84,7 +91,9 @@ local function plan(length, new_tags)
   -- Nobody knows on which condition a key of an earlier format was set.
   if present and not z then was_lock = time_left() >= 0 and call('HSTRLEN', record, 'v') <= LOCK_BYTES_MAX end
   local is_taken = edit.kind == 'S' and edit.condition == 'a'
-  new.is_lock = edit.kind ~= 'L' and new.at and length <= LOCK_BYTES_MAX and (is_taken or was_lock)
+  local is_renewed = was_lock and not (edit.replaces and format >= 4)
+  new.is_lock = edit.kind ~= 'L' and new.at and length <= LOCK_BYTES_MAX and (is_taken or is_renewed)
+  if ((new.is_lock and not present) or edit.is_new_fence) and are_pins_full(key, edit.limit) then return answer('Q') end
   if edit.kind ~= 'T' then stale = edit.stale ~= '0' and edit.stale end
   new.stale = new.at and stale and integer(stale) or nil
   new.bytes = cost(key, length, new_tags, new.at)
@@ -106,6 +115,11 @@ end
 local function changed(version, outcome, sent)
   if outcome ~= 'P' or tonumber(version) > tonumber(known().version) then set_version(version) end
   if last_outcome and not (present or is_kept) then call('DEL', base .. 'g:' .. key) end
+  if present and not edit.replaces then
+    if not set_at and format >= 4 then call('HSET', record, 'b', present) end
+  elseif set_at then
+    call('HDEL', record, 'b')
+  end
   list(version)
   save(key, mark)
   to_sweep = to_sweep + SWEEP
@@ -144,6 +158,7 @@ end
 
 -- What changes nothing is not remembered: done again, it has no second effect either.
 local function unchanged(outcome)
+  if edit.is_new_fence and are_pins_full(key, edit.limit) then return answer('Q') end
   if edit.fence ~= '' then
     if present then outlive(mark, end_of('k')) else outlive(mark, now) end
   end
@@ -201,6 +216,17 @@ local function refusal()
   if edit.fence ~= '' then mark.fence = edit.fence end
 end
 
+-- The outcome if the edit must leave the value of the key alone.
+local function obstacle()
+  local kind = edit.kind
+  local is_blind = edit.replaces and (edit.expiry == '' or not find(edit.expiry, '^[ku]'))
+  if is_blind or (kind == 'D' and sub(edit.condition, 1, 1) == 'v') then return end
+  if is_being_removed(key, tags, present) then return 'R' end
+  if kind ~= 'R' and kind ~= 'E' then return end
+  local is_evictable = known().policy == 'evict' and z and not find(z, 'L', 1, true) and not mark.fence
+  if tonumber(set_at or present) > tonumber(edit.number) or (kind == 'E' and not is_evictable) then return 'U' .. present end
+end
+
 local function execute()
   local kind = edit.kind
   if kind == 'P' then
@@ -221,13 +247,14 @@ end
 
 -- W, key, epoch, "<partition> <node>" or nothing for a home, generation, id, and the edit. Its kinds: S set, O set that
 -- takes no lock, D delete, I increment by `value`, T touch, L fill by the ticket `number`, P put with the version `number`.
+-- R removes what was set up to the version `number`, and E does so if it could be evicted.
 -- S and I pass over `number` versions. Its arguments follow `at`.
 local function write(at)
   key, id, is_kept, ttl = argv[at + 2], argv[at + 6], false, nil
   record = base .. 'k:' .. key
-  local held = call('HMGET', record, 'n', 'i', 'o', 't', 'z')
+  local held = call('HMGET', record, 'n', 'i', 'o', 't', 'z', 'b')
   local last = held[2]
-  present, last_outcome, tags, z = held[1], held[3], held[4] or '', held[5]
+  present, last_outcome, tags, z, set_at = held[1], held[3], held[4] or '', held[5], held[6]
   -- Only a record with a time to be kept outlasts its key.
   if z and find(z, '+', 1, true) and not time_left() then present, is_kept, last = false, true, nil end
   if not held[1] then
@@ -242,13 +269,17 @@ local function write(at)
   -- Data of an earlier format has taken the place of the store: no mark could be kept.
   if not fenced and (edit.fence ~= '' or edit.kind == 'L') then return { 'x' } end
   mark = mark_of(key)
+  edit.replaces = edit.condition == '' and (edit.kind == 'S' or edit.kind == 'O' or edit.kind == 'P')
+  edit.is_new_fence = edit.fence ~= '' and not mark.fence
+  local kept_by = present and obstacle()
+  if kept_by then return answer(kept_by) end
   local was_loading, why = mark.ticket, refusal()
   if why then
     save(key, mark)
     return answer(why)
   end
   local done = execute()
-  if was_loading and not mark.ticket and edit.kind ~= 'L' and (done[1] == 'r' or done[1] == 'f') then
+  if was_loading and not mark.ticket and edit.kind ~= 'L' and (done[1] == 'r' or done[1] == 'f' or done[3] == 'Q') then
     -- There was no room, but the source has changed all the same.
     local stored = mark_of(key)
     stored.ticket = nil

@@ -1,0 +1,74 @@
+//! What format 4 adds: bounded deletes, removals, moments, and pins that end.
+
+use dsync_core::cache::command::{Command, CommandResult, Selector, Writer};
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::item::Expiry;
+use dsync_core::cache::op::{Action, Condition, Outcome};
+use dsync_core::cache::removal::Scope;
+use dsync_core::format::Format;
+
+use crate::bench::{Bench, by, name, set, value};
+
+/// Changes the key, and checks that a snapshot has all of it.
+fn change(bench: &mut Bench, action: impl Into<Action>) -> Outcome {
+    let done = bench.run(by("k", Writer::Home(1), bench.machine.index().into(), action.into()));
+    assert_eq!(bench.restored(), bench.machine);
+    let CommandResult::Written { outcome: Some(outcome), .. } = done else { panic!("{done:?}") };
+    outcome
+}
+
+fn plain() -> Action {
+    set(value("1", &[]), Condition::Always, Some(9_000))
+}
+
+#[test]
+fn a_late_delete_takes_what_builds_on_its_value_and_nothing_else() {
+    let mut bench = Bench::serving(1);
+    let late = || Edit::new(EditKind::Remove { up_to: 1, if_evictable: false });
+    change(&mut bench, plain());
+    change(&mut bench, Edit::new(EditKind::Touch));
+    change(&mut bench, Action::Increment { by: 1 });
+    assert_eq!(change(&mut bench, late()), Outcome::Deleted(true));
+    change(&mut bench, plain());
+    assert_eq!(change(&mut bench, late()), Outcome::Unmet(Some(5)));
+}
+
+#[test]
+fn nothing_builds_on_a_value_that_is_being_removed() {
+    let (mut bench, add) = (Bench::serving(1), || Action::Increment { by: 1 });
+    let scope = Scope::new(vec![Selector::Prefix("k".to_owned())], None);
+    let begin = Command::BeginRemoval { id: 1, by: name("n"), scope };
+    change(&mut bench, plain());
+    assert_eq!(bench.run(begin.clone()), CommandResult::Claimed(1));
+    assert_eq!(change(&mut bench, add()), Outcome::BeingRemoved);
+    assert_eq!(change(&mut bench, plain()), Outcome::Set);
+    assert_eq!(bench.run(begin), CommandResult::Claimed(1), "a repetition");
+    assert_eq!(change(&mut bench, add()), Outcome::Number(2));
+}
+
+#[test]
+fn a_moment_follows_the_time_of_day_also_through_a_backup() {
+    let mut bench = Bench::serving(1);
+    assert_eq!(bench.machine.clock_correction(0, 50_000, false), None);
+    bench.run(bench.machine.clock_correction(0, 50_000, true).unwrap());
+    change(&mut bench, Edit { expiry: Expiry::At(53_000), ..plain().edit() });
+    bench.machine = bench.machine.restore_backup(bench.machine.backup(1_000), 0).unwrap();
+    for (wall_ms, keys) in [(52_900, 1), (53_000, 0)] {
+        bench.run(bench.machine.clock_correction(0, wall_ms, false).unwrap());
+        assert_eq!(bench.machine.keys(), keys);
+    }
+}
+
+#[test]
+fn a_plain_write_ends_a_pin_once_the_upgrade_is_finished() {
+    for (format, condition, stays) in
+        [(3, Condition::Always, true), (4, Condition::Always, false), (4, Condition::Present, true)]
+    {
+        let mut bench = Bench::serving(1);
+        bench.machine.set_format(Format(format));
+        for condition in [Condition::Absent, condition] {
+            change(&mut bench, set(value("1", &[]), condition, Some(9_000)));
+        }
+        assert_eq!(bench.machine.usage(0).pinned_bytes > 0, stays, "{format}, {condition:?}");
+    }
+}
