@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync::cache::Set;
+use dsync::cache::{Policy, Set};
 use dsync_tests::cache::CacheTestClient;
 use dsync_tests::cache::load::{Mix, Work, work};
 use dsync_tests::cache::nodes::Nodes;
@@ -71,15 +71,19 @@ async fn disturb(nodes: &mut Nodes, seed: u64, until: Instant) -> [u32; 3] {
 }
 
 /// Fills the store with locks, so that it has room for only a few other keys.
-async fn fill_with_locks(nodes: &Nodes) -> Vec<String> {
+async fn fill_with_locks(nodes: &Nodes, counter: &str) -> Vec<String> {
     let (cache, mut locks) = (nodes.client(0), Vec::new());
-    let lock = Set::new("holder").if_absent().ttl(Duration::from_secs(3_600));
+    let lock = Set::new("0").if_absent().ttl(Duration::from_secs(3_600));
+    cache.set(counter, lock.clone()).await.expect("it has room");
+    // A store that evicts would give them only half.
+    cache.set_policy(Policy::Refuse).await.expect("it is set");
     while cache.usage().await.expect("it has a usage").pinned_bytes < (1 << 20) - 12_000 {
         let more: Vec<String> = (0..4).map(|n| format!("lock-{}", locks.len() + n)).collect();
         let set = cache.set_many(more.iter().map(|key| (key, lock.clone()))).await;
         assert!(set.expect("they are good").iter().all(Result::is_ok));
         locks.extend(more);
     }
+    cache.set_policy(Policy::Evict).await.expect("it is set");
     locks
 }
 
@@ -89,10 +93,11 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
     let asked = std::env::var("DSYNC_CHAOS_SEED").ok().and_then(|text| text.parse().ok());
     let seed = asked.unwrap_or(seed);
     let mut nodes = Nodes::start(on_redis, true, lines).await;
-    let locks = if evicts { fill_with_locks(&nodes).await } else { Vec::new() };
     let shared = Arc::new(Work::default());
     let mix =
         Mix { keys: 49, counters: 1, pause_ms: 4, reads: 70, deletes: true, ttl_ms: 3_000, evicts };
+    let locks =
+        if evicts { fill_with_locks(&nodes, &mix.name(mix.keys)).await } else { Vec::new() };
     let mut workers: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let hands = hands(&nodes, &format!("client-{number}"));
@@ -100,7 +105,9 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
         })
         .collect();
     workers.extend((0..RESP_CLIENTS).map(|number| {
-        let at = |node: &Node| RespClient::new(&node.listen, 2 + number % 2, PATIENCE);
+        // Half of them give up as soon as cache adapters do.
+        let patience = if number < 2 { PATIENCE } else { Duration::from_secs(1) };
+        let at = |node: &Node| RespClient::new(&node.listen, 2 + number % 2, patience);
         let hands = nodes.cluster.nodes.iter().map(at).collect();
         tokio::spawn(resp_load::work(number, seed, mix, hands, Arc::clone(&shared)))
     }));

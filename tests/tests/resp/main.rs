@@ -7,8 +7,11 @@ mod closed;
 mod keys;
 mod libraries;
 mod like_redis;
+mod limits;
 mod neighbours;
+mod removals;
 mod sentinel;
+mod times;
 
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;

@@ -1,0 +1,91 @@
+//! No limit leaves an old value, or an ordinary key uncached.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use dsync::cache::Policy;
+use dsync::lock::Token;
+use dsync_tests::cache::nodes::Nodes;
+
+use super::at;
+
+async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize) {
+    let (mut client, mut other) = (at(nodes, 0).await, at(nodes, 1).await);
+    let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are possible");
+    let cases = [
+        ("SET a ? EX 600", "?", "$-1 $3 old"),
+        ("SETEX a 600 ?", "?", "$-1 $3 old"),
+        ("SET a ? NX", "?", "$3 old $3 old"),
+        ("MSET a ? b new", "?", "$-1 $3 new"),
+        ("MULTI;SET b new;SET a ?;EXEC", "*2 +OK ?", "$-1 $3 new"),
+        ("MULTI;SET a ?;SET a new;EXEC", "*2 ? +OK", "$3 new $3 old"),
+        ("MULTI;SET a ?;DISCARD", "+OK", "$3 old $3 old"),
+    ];
+    for (commands, reply, left) in cases {
+        other.expect(&[("MSET a old b old", "+OK"), ("GET a", "$3 old")]).await;
+        let long = commands.replace('?', &"x".repeat(bytes));
+        let last = client.pipeline(&long.split(';').collect::<Vec<_>>()).await.pop();
+        assert_eq!(last, Some(reply.replace('?', &refusal)), "{commands}");
+        assert_eq!(other.ask("MGET a b").await, format!("*2 {left}"), "{commands}");
+    }
+}
+
+async fn what_is_never_evicted_stays(nodes: &Nodes) {
+    let (mut client, long) = (at(nodes, 0).await, "x".repeat(600_000));
+    client.expect(&[("SET lock 1 NX EX 600", "+OK"), ("SET plain 1", "+OK")]).await;
+    nodes.client(0).fenced(Token(1)).set("fenced", "1").await.unwrap();
+    for (key, policy) in
+        [("plain", Policy::Refuse), ("lock", Policy::Evict), ("fenced", Policy::Evict)]
+    {
+        nodes.client(0).set_policy(policy).await.unwrap();
+        assert!(client.call(["SET", key, &long]).await.starts_with("-ERR value is"));
+        assert_eq!(client.call(["GET", key]).await, "$1 1", "{key}");
+    }
+}
+
+async fn long_keys_are_cached_and_scanned(nodes: &Nodes) {
+    let mut client = at(nodes, 0).await;
+    client.ask("SELECT 15").await;
+    let [one, other] = ["1", "2"].map(|end| "k".repeat(1_023) + end);
+    assert_eq!(client.call(["MSET", &one, "1", &other, "2"]).await, "+OK");
+    assert_eq!(client.call(["MGET", &one, &other]).await, "*2 $1 1 $1 2");
+    let listed = client.ask("KEYS kk*").await;
+    assert_eq!(
+        client.call(["DEL"].into_iter().chain(listed.split(' ').skip(2).step_by(2))).await,
+        ":2"
+    );
+    assert_eq!(client.call(["EXISTS", &one, &other]).await, ":0");
+}
+
+async fn long_commands_leave_no_old_value(nodes: &Nodes) {
+    let mut client = at(nodes, 0).await;
+    let absent: Vec<_> = (0..150).map(|n| format!("{n:060000}")).collect();
+    let delete = format!("DEL a {} b", absent.join(" "));
+    let replies =
+        client.pipeline(&["MSET a 1 b 1", &delete, "MSET a 1 b 1", "MULTI", &delete, "EXEC"]).await;
+    assert_eq!(replies, ["+OK", ":2", "+OK", "+OK", "+QUEUED", "*1 :2"]);
+
+    client.pipeline(&["MSET a 1 b 1", "MULTI", "SET a 2"]).await;
+    client.pipeline(&vec![format!("SET c {}", "x".repeat(500_000)); 70]).await;
+    client.ask("DEL b").await;
+    assert!(client.ask("EXEC").await.starts_with("-EXECABORT"));
+    client.expect(&[("EXISTS a b c", ":0")]).await;
+}
+
+async fn no_limit_leaves_an_old_value(on_redis: bool) {
+    let nodes = Nodes::start(on_redis, false, "").await;
+    for bytes in [600_000, 1_100_000] {
+        a_value_that_is_too_long_evicts_the_old_one(&nodes, bytes).await;
+    }
+    what_is_never_evicted_stays(&nodes).await;
+    long_keys_are_cached_and_scanned(&nodes).await;
+    long_commands_leave_no_old_value(&nodes).await;
+}
+
+#[tokio::test]
+async fn no_limit_leaves_an_old_value_on_raft() {
+    no_limit_leaves_an_old_value(false).await;
+}
+
+#[tokio::test]
+async fn no_limit_leaves_an_old_value_on_redis() {
+    no_limit_leaves_an_old_value(true).await;
+}

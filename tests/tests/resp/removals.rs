@@ -1,0 +1,135 @@
+//! Deletes and flushes of a client that gives up after a second and ignores errors, as cache adapters do.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::resp::frame;
+use futures::future::join_all;
+use rustix::process::Signal;
+use tokio::time::timeout;
+
+use super::at;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn fill(nodes: &Nodes, prefix: &str, count: usize) -> Vec<String> {
+    let keys: Vec<String> = (0..count).map(|n| format!("{prefix}{n}")).collect();
+    let pairs = keys.iter().flat_map(|key| [key.as_str(), "7"]);
+    assert_eq!(at(nodes, 0).await.call(["MSET"].into_iter().chain(pairs)).await, "+OK");
+    keys
+}
+
+async fn swallow(nodes: &Nodes, commands: &[String]) {
+    drop(timeout(SECOND, at(nodes, 0).await.pipeline(commands)).await);
+}
+
+/// Repeats a command at the second node until it has this reply.
+async fn until(nodes: &Nodes, command: &str, reply: &str) {
+    let is_so = async || (at(nodes, 1).await.ask(command).await == reply).then_some(());
+    nodes.cluster.wait_until(command, is_so).await;
+}
+
+/// While the third node fails, each key is deleted in one of several ways, and some are then set anew or touched.
+async fn delete_in_all_ways(nodes: &Nodes, keys: &[String]) {
+    let delete = async |(way, key): (usize, &String)| {
+        let del = format!("DEL {key}");
+        let stalls = (0..20).map(|n| format!("SET stalls{n} x"));
+        match way % 6 {
+            0 => swallow(nodes, &stalls.chain([del]).collect::<Vec<_>>()).await,
+            1 => {
+                let all =
+                    ["MULTI".to_owned()].into_iter().chain(stalls).chain([del, "EXEC".into()]);
+                swallow(nodes, &all.collect::<Vec<_>>()).await;
+            }
+            2 => drop(timeout(SECOND, nodes.client(0).delete(key)).await),
+            3 => {
+                swallow(nodes, &[del]).await;
+                at(nodes, 1).await.ask(&format!("EXPIRE {key} 600")).await;
+            }
+            _ => swallow(nodes, &[del]).await,
+        }
+        if way % 6 == 5 {
+            until(nodes, &format!("SET {key} new"), "+OK").await;
+        }
+    };
+    join_all(keys.iter().enumerate().map(delete)).await;
+}
+
+async fn deletes_outlive_their_callers(on_redis: bool) {
+    let mut nodes = Nodes::start(on_redis, true, "").await;
+    if !on_redis {
+        // During an election, the store cannot say what came first.
+        nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[0].name]).await;
+        assert_eq!(nodes.cluster.wait_for_leader().await.at, 0);
+    }
+    let names: Vec<String> = nodes.cluster.nodes.iter().map(|node| node.name.clone()).collect();
+    for fault in ["kill", "pause", "cut"] {
+        let keys = fill(&nodes, fault, 60).await;
+        at(&nodes, 2).await.ask(&format!("MGET {}", keys[..30].join(" "))).await;
+        match fault {
+            "kill" => nodes.cluster.node(2).kill(),
+            "pause" => nodes.cluster.nodes[2].signal(Signal::STOP),
+            _ => nodes.cluster.faults.isolate(&names[2], &[&names[0], &names[1]]),
+        }
+        let ends = async {
+            tokio::time::sleep(4 * SECOND).await;
+            nodes.cluster.faults.heal();
+            if fault == "pause" {
+                nodes.cluster.nodes[2].signal(Signal::CONT);
+            }
+        };
+        tokio::join!(delete_in_all_ways(&nodes, &keys), ends);
+        nodes.cluster.spawn_all().await;
+        nodes.all_serve(3).await;
+        let wanted = format!("*60{}", " $-1 $-1 $-1 $-1 $-1 $3 new".repeat(10));
+        until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
+    }
+}
+
+#[tokio::test]
+async fn deletes_outlive_their_callers_and_take_no_later_value_on_raft() {
+    deletes_outlive_their_callers(false).await;
+}
+
+#[tokio::test]
+async fn deletes_outlive_their_callers_and_take_no_later_value_on_redis() {
+    deletes_outlive_their_callers(true).await;
+}
+
+/// Unlike `DBSIZE`, it counts the keys that are being removed.
+async fn until_the_store_has(nodes: &Nodes, keys: u64) {
+    let has = async || nodes.at(1).usage().await.ok().filter(|usage| usage.size.keys == keys);
+    nodes.cluster.wait_until("the end of the flush", has).await;
+}
+
+async fn flushes_outlive_their_callers(on_redis: bool) {
+    let mut nodes = Nodes::start(on_redis, false, "").await;
+    fill(&nodes, "k", 5_000).await;
+    at(&nodes, 0).await.send(&frame(["FLUSHDB"])).await;
+    until_the_store_has(&nodes, 0).await;
+
+    fill(&nodes, "k", 5_000).await;
+    fill(&nodes, "z", 6).await;
+    let mut other = at(&nodes, 1).await;
+    other
+        .expect(&[("GET z0", "$1 7"), ("SELECT 1", "+OK"), ("SET k 1", "+OK"), ("SELECT 0", "+OK")])
+        .await;
+    at(&nodes, 0).await.expect(&[("FLUSHDB ASYNC", "+OK")]).await;
+    let commands = ["GET z0", "INCR z1", "SET z2 new", "EXPIRE z3 600", "DEL z4", "KEYS z5"];
+    assert_eq!(other.pipeline(&commands).await, ["$-1", ":1", "+OK", ":0", ":0", "*0"]);
+    nodes.cluster.node(0).kill();
+    until_the_store_has(&nodes, 3).await;
+    until(&nodes, "MGET z1 z2", "*2 $1 1 $3 new").await;
+    assert_eq!(nodes.at(1).get("~1:k").await.unwrap().as_deref(), Some("1"));
+}
+
+#[tokio::test]
+async fn a_flush_outlives_its_caller_and_its_node_on_raft() {
+    flushes_outlive_their_callers(false).await;
+}
+
+#[tokio::test]
+async fn a_flush_outlives_its_caller_and_its_node_on_redis() {
+    flushes_outlive_their_callers(true).await;
+}

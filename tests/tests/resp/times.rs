@@ -1,0 +1,50 @@
+//! Keys that end at a moment, and what `INFO` counts of them.
+
+use std::time::Duration;
+
+use dsd::telemetry::wall_ms;
+use dsync_tests::cache::nodes::Nodes;
+
+use super::at;
+
+async fn a_moment_passes_while_the_nodes_are_down(on_redis: bool) {
+    let mut nodes = Nodes::start(on_redis, false, "").await;
+    let (mut client, soon) = (at(&nodes, 0).await, wall_ms() + 8_000);
+    let commands = [
+        format!("SET token 1 PXAT {soon}"),
+        "INCR token".to_owned(),
+        "SET later 1".to_owned(),
+        format!("PEXPIREAT later {}", soon + 3_600_000),
+    ];
+    assert_eq!(client.pipeline(&commands).await, ["+OK", ":2", "+OK", ":1"]);
+    nodes.cluster.kill_all();
+    tokio::time::sleep(Duration::from_millis(soon.saturating_sub(wall_ms()))).await;
+    nodes.cluster.spawn_all().await;
+    nodes.all_serve(3).await;
+    let mut client = at(&nodes, 1).await;
+    client.expect(&[("GET token", "$-1"), ("GET later", "$1 1"), ("GET later", "$1 1")]).await;
+
+    let lines = [
+        "keyspace_hits:2",
+        "keyspace_misses:1",
+        "expired_keys:1",
+        "evicted_keys:0",
+        "keys=1,expires=1",
+        "uptime_in_seconds:",
+    ];
+    let has_all = async || {
+        let info = client.ask("INFO").await;
+        lines.iter().all(|line| info.contains(line)).then_some(())
+    };
+    nodes.cluster.wait_until("the figures of INFO", has_all).await;
+}
+
+#[tokio::test]
+async fn a_moment_passes_while_the_nodes_are_down_on_raft() {
+    a_moment_passes_while_the_nodes_are_down(false).await;
+}
+
+#[tokio::test]
+async fn a_moment_passes_while_the_nodes_are_down_on_redis() {
+    a_moment_passes_while_the_nodes_are_down(true).await;
+}
