@@ -12,7 +12,7 @@ use dsync::net::Stream;
 use dsync::transport::fairly;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
-use dsync_core::resp::reply::{Failure, Reply};
+use dsync_core::resp::reply::{Failure, Parts, Reply};
 use dsync_core::resp::request::Request;
 use futures::future::OptionFuture;
 use tokio::sync::watch;
@@ -55,7 +55,7 @@ struct Connection {
     hits: u64,
     absent: u64,
     /// The reply to the parts of a command so far.
-    parts: Option<Reply>,
+    parts: Option<Parts>,
 }
 
 /// Serves the commands on a connection until it ends; `head` was already read. When the node stops, the commands in
@@ -129,10 +129,10 @@ impl Connection {
                 }
                 // Boxed, so that the loop of hits stays small.
                 Frame::Command(length) => {
-                    fairly(Box::pin(self.command(length, true)).as_mut()).await?
+                    fairly(Box::pin(self.command(length, true)).as_mut()).await?;
                 }
                 Frame::Part(length) => {
-                    fairly(Box::pin(self.command(length, false)).as_mut()).await?
+                    fairly(Box::pin(self.command(length, false)).as_mut()).await?;
                 }
                 Frame::Cut(bytes) => self.wire.cut(bytes),
                 Frame::Skip(length) => self.wire.consume(length),
@@ -203,16 +203,11 @@ impl Connection {
         self.run_batch().await?;
         let is_out = self.session.is_out_of_cache();
         let replies = attend(&mut self.wire, is_out, self.session.execute(request)).await?;
-        self.parts = self.parts.take().into_iter().chain(replies).reduce(Reply::and_part);
+        for reply in replies {
+            self.parts.get_or_insert_default().add(reply);
+        }
         self.session.transaction.is_within_command = !is_last;
-        let whole = self.parts.take_if(|_| is_last).map(|reply| {
-            // Its own code may say that nothing was done.
-            if let Reply::Error(why) = reply {
-                Failure::Unknown(why).in_part().reply()
-            } else {
-                reply
-            }
-        });
+        let whole = self.parts.take_if(|_| is_last).map(Parts::reply);
         self.reply(whole.as_slice()).await
     }
 
@@ -367,7 +362,7 @@ async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>)
         return Ok(done);
     }
     let abandoned = async {
-        wire.closed().await?;
+        wire.closed(begun + UNATTENDED).await?;
         if !is_out {
             sleep_until(begun + UNATTENDED).await;
             wire.gone.cancel();

@@ -119,9 +119,8 @@ impl Store<'_> {
         let reply = self.ask(CacheRequest::View, GLANCE).await.map_err(Failure::of_read)?;
         let CacheReply::View(view) = reply else { return Err(unexpected()) };
         if self.own_state()?.is_none() && view.lease_ms.is_none() {
-            return Err(Failure::Unavailable(
-                "the cache node that this one asks has no lease".to_owned(),
-            ));
+            // That cache node may just be stopping. Then it passes this on, as it would a command.
+            self.ask(CacheRequest::Usage, 2 * GLANCE).await.map_err(Failure::of_read)?;
         }
         Ok(view.members.into_iter().map(|member| (member.address, member.incarnation)).collect())
     }
@@ -219,11 +218,16 @@ impl Store<'_> {
     ) -> Result<Option<Vec<Reply>>, Failure> {
         let room = self.kept.account().share();
         let replies = self.plan_and_change(key, (steps, watched), &room).await;
-        if let Some(edit) = plan::eviction(steps, matches!(replies, Err(Failure::Full)))
-            && !matches!(replies, Ok(None))
+        if let Some(edit) = plan::eviction(steps, replies.as_ref().err())
+            && (watched == Condition::Always || matches!(replies, Ok(Some(_))))
         {
-            // The client gets the refusal of its write, whatever becomes of this.
-            drop(Box::pin(self.change(key, edit)).await);
+            // The client gets its error whatever becomes of this, and does not wait through a second outage.
+            let caller = if replies.as_ref().is_err_and(Failure::is_outage) {
+                Caller::Gone
+            } else {
+                self.caller
+            };
+            drop(Box::pin(Self { caller, ..self }.change(key, edit)).await);
         }
         let replies = replies?;
         steps

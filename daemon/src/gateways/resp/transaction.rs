@@ -9,7 +9,7 @@ use dsync_core::cache::op::{Condition, Key};
 use dsync_core::resp::batch::{Batch, Gather, KeyCommand};
 use dsync_core::resp::client::ClientCommand;
 use dsync_core::resp::reply::{Failure, Reply};
-use dsync_core::resp::request::Request;
+use dsync_core::resp::request::{Listing, Request};
 use dsync_core::resp::step::Step;
 
 use super::common::{BACKLOG_EACH, Backlog, Common};
@@ -132,9 +132,8 @@ impl Transaction {
             for request in std::mem::take(&mut queue.requests).into_iter().chain([request]) {
                 queue.note_outdated(request, common);
             }
-            return Reply::error(format!(
-                "the node has no room for this transaction: one takes at most {BACKLOG_EACH} bytes"
-            ));
+            // Only `EXEC` fails: after an error here, phpredis waits until its timeout.
+            return Reply::Status("QUEUED");
         }
         match (queue.requests.last_mut().filter(|_| self.is_within_command), request) {
             (None, request) => queue.requests.push(request),
@@ -184,7 +183,13 @@ impl Session {
             Watch::Nothing if !queue.is_spoiled => (None, Condition::Always),
             Watch::Key(key, unchanged) if !queue.is_spoiled => (Some(key), unchanged),
             Watch::Nothing | Watch::Key(..) | Watch::Failed => {
-                self.evict(queue.outdated.as_deref().unwrap_or_default()).await;
+                if let Some(keys) = &queue.outdated {
+                    self.evict(keys).await;
+                    return Reply::Error(format!(
+                        "EXECABORT the node has no room for this transaction: one takes at most \
+                         {BACKLOG_EACH} bytes"
+                    ));
+                }
                 let text = "EXECABORT Transaction discarded because of previous errors.";
                 return Reply::Error(text.to_owned());
             }
@@ -272,7 +277,12 @@ impl Session {
         let mut all = all.into_iter().peekable();
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
-            let removes = matches!(&request, Request::Keys(it) if it.steps.iter().any(|(_, step)| step.removes()));
+            let removes = if let Request::Keys(command) = &request {
+                command.steps.iter().any(|(_, step)| step.removes())
+            } else {
+                matches!(request, Request::Listing(_, Listing::Flush { .. } | Listing::Clear(_)))
+                    && !self.is_out_of_cache()
+            };
             if is_down && !removes && matches!(request, Request::Keys(_) | Request::Listing(..)) {
                 replies.push(Reply::error("not carried out: an earlier command has failed"));
                 continue;

@@ -17,7 +17,7 @@ use dsync::transport::InboundBudget;
 use dsync_core::resp::reply::{Reply, Version};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::common::{Backlog, Common};
@@ -142,13 +142,21 @@ impl Wire {
         Ok(())
     }
 
-    /// Returns when the client has closed its side, unless it has sent much before.
+    /// Returns when the client has closed its side, unless it has sent more than it has room for. From `stalled` on,
+    /// that includes shared memory.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn closed(&mut self) -> io::Result<()> {
+    pub(super) async fn closed(&mut self, stalled: Instant) -> io::Result<()> {
+        let mut timer = None;
         poll_fn(|cx| {
             self.read_ahead(cx, OWN_BYTES)?;
+            if !self.is_closed && self.input.len() >= OWN_BYTES {
+                ready!(
+                    timer.get_or_insert_with(|| Box::pin(sleep_until(stalled))).as_mut().poll(cx)
+                );
+                self.read_ahead(cx, usize::MAX)?;
+            }
             if self.is_closed { Poll::Ready(Ok(())) } else { Poll::Pending }
         })
         .await

@@ -251,12 +251,20 @@ fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -
     Plan { edit, moment: slot.moment, computed: slot.computed, replies: Replies::Known(replies) }
 }
 
-/// The change that evicts the value which these steps have left out of date, if they have: their last write was too
-/// long, or the cache `is_full`.
-pub fn eviction(steps: &[Step], is_full: bool) -> Option<Edit> {
+/// The change that evicts the value which these steps have left out of date, if they have.
+pub fn eviction(steps: &[Step], failure: Option<&Failure>) -> Option<Edit> {
     let last = steps.iter().rfind(|step| step.supersedes())?;
-    let kind = EditKind::Remove { up_to: u64::MAX, if_evictable: true };
-    (is_full || matches!(last, Step::TooLong(_))).then(|| Edit::new(kind))
+    let is_outdated = match failure {
+        None => matches!(last, Step::TooLong(_)),
+        Some(Failure::Full) => true,
+        // The cache finishes a plain delete by itself.
+        Some(failure) => {
+            failure.is_outage()
+                && steps.iter().any(Step::removes)
+                && steps != [Step::Delete(When::Always)]
+        }
+    };
+    is_outdated.then(|| Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable: true }))
 }
 
 /// The same change with the moment from which its time to live was computed.

@@ -74,18 +74,6 @@ impl Reply {
         Self::Map(pairs.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
     }
 
-    /// The reply to a command that came in parts, from this one for the earlier parts and that for the next.
-    #[must_use]
-    pub fn and_part(self, next: Self) -> Self {
-        match (self, next) {
-            (Self::Integer(before), Self::Integer(more)) => {
-                Self::Integer(before.saturating_add(more))
-            }
-            (error @ Self::Error(_), _) => error,
-            (_, next) => next,
-        }
-    }
-
     pub(super) fn syntax() -> Self {
         Self::error("syntax error")
     }
@@ -164,6 +152,35 @@ impl Reply {
     pub fn write(&self, version: Version, out: &mut Vec<u8>) {
         for element in self.write_head(version, out) {
             element.write(version, out);
+        }
+    }
+}
+
+/// The replies to the parts of one long command.
+#[derive(Debug, Default)]
+pub struct Parts {
+    sum: Option<Reply>,
+    differ: bool,
+}
+
+impl Parts {
+    /// Adds that to the next part.
+    pub fn add(&mut self, next: Reply) {
+        self.differ |= self.sum.as_ref().is_some_and(|sum| *sum != next);
+        self.sum = Some(match (self.sum.take(), next) {
+            (Some(Reply::Integer(sum)), Reply::Integer(more)) => {
+                Reply::Integer(sum.saturating_add(more))
+            }
+            (Some(error @ Reply::Error(_)), _) => error,
+            (_, next) => next,
+        });
+    }
+
+    /// The reply to the command. An error of only some parts must not say that nothing was done.
+    pub fn reply(self) -> Reply {
+        match self.sum {
+            Some(Reply::Error(why)) if self.differ => Failure::Unknown(why).in_part().reply(),
+            sum => sum.unwrap_or(Reply::Nil),
         }
     }
 }

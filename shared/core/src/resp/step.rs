@@ -150,7 +150,8 @@ pub(super) struct Slot {
 impl Step {
     /// Whether it only removes a value. That makes no cache stale, however late it comes.
     pub const fn removes(&self) -> bool {
-        matches!(self, Self::Delete(When::Always) | Self::TooLong(_))
+        matches!(self, Self::Delete(When::Always) | Self::Take | Self::TooLong(_))
+            || matches!(self, Self::Expire(End::In(..=0), conditions) if conditions.is_empty())
     }
 
     /// Whether its client takes the key's value for gone, whatever it was.
