@@ -115,14 +115,16 @@ async fn locks_get_half_of_the_store(nodes: &Nodes) {
     assert_eq!(cache.invalidate_prefix("lock/").await, Ok(u64::try_from(taken).unwrap()));
 }
 
-/// Django creates a session as a lock is taken, and then saves it.
+/// Django creates a session as a lock is taken, for two weeks. It saves only some of them again.
 async fn sessions_are_ordinary_values(nodes: &Nodes) {
     let (cache, session) = (nodes.client(0), Set::new("lang=en").ttl(HOUR));
     let (pinned, users) = (cache.usage().await.unwrap().pinned_bytes, names("user", 20));
     set_all(&cache, &users, &Set::new(vec![0; 300]).ttl(HOUR)).await;
     for visitors in names("visitor", 3_000).chunks(100) {
-        set_all(&cache, visitors, &session.clone().if_absent()).await;
-        set_all(&cache, visitors, &session).await;
+        let (saved, anonymous) = visitors.split_at(50);
+        set_all(&cache, anonymous, &session.clone().if_absent().ttl(14 * 24 * HOUR)).await;
+        set_all(&cache, saved, &session.clone().if_absent()).await;
+        set_all(&cache, saved, &session).await;
         assert_eq!(present(&cache, &users).await, 20);
     }
     assert_eq!(cache.usage().await.unwrap().pinned_bytes, pinned);

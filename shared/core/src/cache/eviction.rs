@@ -21,6 +21,8 @@ use super::op::Key;
 
 /// Maximum size of a value that may be a lock.
 pub const LOCK_BYTES_MAX: usize = 128;
+/// Maximum time for which a lock is taken: a week. Django creates a session in the same way, for two.
+pub const LOCK_TTL_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// Beyond this share of the limit, a cache that evicts takes no new lock or fence.
 pub const PINNED_PERCENT: u64 = 50;
 /// Eviction begins at this share of the limit,
