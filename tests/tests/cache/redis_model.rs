@@ -208,7 +208,7 @@ const FAULTS: [(&str, &str, &str); 23] = [
     ("a renewal makes a lock evictable", "(is_taken or is_renewed)", "is_taken"),
     ("a lock is evicted", "and bytes and not is_lock then", "and bytes then"),
     ("an old value stays counted", "if bytes then account(-bytes, was_lock) end", ""),
-    ("a repetition is done again", "if last == id then", "if false then"),
+    ("a repetition is done again", "if last == id or ", "if "),
     (
         "a repeated delete is not known",
         "call('SET', base .. 'g:' .. key, id .. 'D1', 'PX', GONE_MS)",

@@ -89,3 +89,24 @@ async fn values_and_versions_outlast_the_fence_and_a_later_format_is_left_alone(
         assert!(refusal.contains("this version of dsd supports formats up to"), "{refusal}");
     }
 }
+
+#[tokio::test]
+async fn an_increment_whose_id_cannot_be_stored_is_undone() {
+    let server = Redis::start(RedisPlan::default()).await;
+    let mut both = serving(&server, COMMANDS);
+    let add = |id| {
+        let write = WritePayload::Apply(Op { request: id, action: Action::Increment { by: 1 } });
+        StoreRequest::Do(Command::Write { key: name("n"), by: Writer::Home(1), id, write })
+    };
+    let allow = |rule| {
+        redis::cmd("ACL")
+            .arg(&["SETUSER", "default", rule])
+            .exec(&mut server.connection())
+            .unwrap();
+    };
+    both.ask(&add(1)).unwrap();
+    allow("-hset");
+    assert!(both.redis(&add(2)).is_err());
+    allow("+hset");
+    both.ask(&add(2)).unwrap();
+}

@@ -25,27 +25,38 @@ async fn swallow(nodes: &Nodes, commands: &[String]) {
 }
 
 /// Repeats a command at the second node until it has this reply.
+#[expect(clippy::print_stdout, reason = "a test that fails shows what it got")]
 async fn until(nodes: &Nodes, command: &str, reply: &str) {
-    let is_so = async || (at(nodes, 1).await.ask(command).await == reply).then_some(());
+    let is_so = async || {
+        let got = at(nodes, 1).await.ask(command).await;
+        println!("{command:.12}: {got}");
+        (got == reply).then_some(())
+    };
     nodes.cluster.wait_until(command, is_so).await;
 }
 
 /// While the third node fails, each key is deleted in one of several ways, and some are then set anew or touched.
-async fn delete_in_all_ways(nodes: &Nodes, keys: &[String]) {
+async fn delete_in_all_ways(nodes: &Nodes, keys: &[String], homes: &[usize]) {
     let delete = async |(way, key): (usize, &String)| {
         let del = format!("DEL {key}");
         let stalls = (0..20).map(|n| format!("SET stalls{n} x"));
         match way % 6 {
             0 => swallow(nodes, &stalls.chain([del]).collect::<Vec<_>>()).await,
             1 => {
-                let all =
-                    ["MULTI".to_owned()].into_iter().chain(stalls).chain([del, "EXEC".into()]);
+                let last = [format!("GET {key}"), del, "EXEC".into()];
+                let all = ["MULTI".to_owned()].into_iter().chain(stalls).chain(last);
                 swallow(nodes, &all.collect::<Vec<_>>()).await;
             }
             2 => drop(timeout(SECOND, nodes.client(0).delete(key)).await),
             3 => {
                 swallow(nodes, &[del]).await;
                 at(nodes, 1).await.ask(&format!("EXPIRE {key} 600")).await;
+            }
+            // On the way to a home that does not answer, a write that was given up may land at any time.
+            4 if homes[way] != 2 => {
+                let set = [format!("SET {key} earlier")];
+                drop(timeout(SECOND / 2, swallow(nodes, &set)).await);
+                swallow(nodes, &[del]).await;
             }
             _ => swallow(nodes, &[del]).await,
         }
@@ -58,15 +69,15 @@ async fn delete_in_all_ways(nodes: &Nodes, keys: &[String]) {
 
 async fn deletes_outlive_their_callers(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, true, "").await;
-    if !on_redis {
-        // During an election, the store cannot say what came first.
-        nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[0].name]).await;
-        assert_eq!(nodes.cluster.wait_for_leader().await.at, 0);
-    }
     let names: Vec<String> = nodes.cluster.nodes.iter().map(|node| node.name.clone()).collect();
     for fault in ["kill", "pause", "cut"] {
         let keys = fill(&nodes, fault, 60).await;
+        let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
         at(&nodes, 2).await.ask(&format!("MGET {}", keys[..30].join(" "))).await;
+        if !on_redis && fault == "kill" {
+            nodes.cluster.dsctl(&["raft", "transfer", &names[2]]).await;
+            assert_eq!(nodes.cluster.wait_for_leader().await.at, 2);
+        }
         match fault {
             "kill" => nodes.cluster.node(2).kill(),
             "pause" => nodes.cluster.nodes[2].signal(Signal::STOP),
@@ -79,7 +90,7 @@ async fn deletes_outlive_their_callers(on_redis: bool) {
                 nodes.cluster.nodes[2].signal(Signal::CONT);
             }
         };
-        tokio::join!(delete_in_all_ways(&nodes, &keys), ends);
+        tokio::join!(delete_in_all_ways(&nodes, &keys, &homes), ends);
         nodes.cluster.spawn_all().await;
         nodes.all_serve(3).await;
         let wanted = format!("*60{}", " $-1 $-1 $-1 $-1 $-1 $3 new".repeat(10));
@@ -95,6 +106,29 @@ async fn deletes_outlive_their_callers_and_take_no_later_value_on_raft() {
 #[tokio::test]
 async fn deletes_outlive_their_callers_and_take_no_later_value_on_redis() {
     deletes_outlive_their_callers(true).await;
+}
+
+/// The lease is so long that the pipeline stalls until the end of the test.
+#[tokio::test]
+async fn the_end_of_a_long_pipeline_is_seen_while_its_beginning_stalls_on_redis() {
+    let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
+    let mut keys = fill(&nodes, "k", 30).await.into_iter();
+    let (stalls, mut last) = (keys.next().unwrap(), keys.next().unwrap());
+    while nodes.home_of(&last).await == 2 {
+        last = keys.next().unwrap();
+    }
+    nodes.at(2).get(&stalls).await.unwrap();
+    nodes.cluster.nodes[2].signal(Signal::STOP);
+    let padding = format!("ECHO {}", "x".repeat(200_000));
+    swallow(&nodes, &[format!("SET {stalls} x"), padding, format!("DEL {last} {last}")]).await;
+    until(&nodes, &format!("GET {last}"), "$-1").await;
+    let mut stored = redis::cmd("HGET");
+    stored.arg(format!("dsync:{{dsync-cache}}:k:{stalls}")).arg("v");
+    assert_eq!(
+        stored.query(&mut nodes.redis.as_ref().unwrap().connection()),
+        Ok(7),
+        "it still stalls"
+    );
 }
 
 /// Unlike `DBSIZE`, it counts the keys that are being removed.

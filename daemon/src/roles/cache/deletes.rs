@@ -2,16 +2,21 @@
 //!
 //! A late delete must not take a later value, which may be another client's lock. So the node first reads the store's
 //! version, the *bound*, and the store spares what was set after it. Deletes that come together share that read.
+//!
+//! It is unknown what came first if the store is slow to tell, or if another write waited at the key's home. Then a
+//! miss is better than an old value, and both are better than a lost lock: the value goes only if it could be evicted.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dsync::api::Changed;
-use dsync_core::cache::edit::{Edit, EditKind};
+use dsync::peer::CacheCall;
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
-use dsync_core::cache::removal::WITH_REMOVALS;
+use dsync_core::cache::removal::{WITH_REMOVALS, late_deletes};
 use dsync_core::error::Fault;
 use dsync_core::{Code, Effect};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,15 +27,29 @@ use crate::task::spawn;
 
 /// Maximum number of deletes without a caller. Each takes about a kilobyte.
 const UNFINISHED_MAX: usize = 100_000;
-/// A node that has not read a bound after so long takes the last version that it knows.
-const BOUND_TIMEOUT: Duration = Duration::from_secs(2);
+/// A delete waits so long for its bound. One that comes later is late.
+const BOUND_WAIT: Duration = Duration::from_millis(200);
 
-type Bound = watch::Receiver<Option<u64>>;
+/// A version of the store that is being read.
+#[derive(Debug, Clone)]
+struct Bound {
+    /// The last one that the node knew before.
+    known: u64,
+    late_from: Instant,
+    /// The one that was read, and whether that was late.
+    read: watch::Receiver<Option<(u64, bool)>>,
+}
+
+impl Bound {
+    async fn wait(&mut self) -> Option<(u64, bool)> {
+        *self.read.wait_for(Option::is_some).await.ok()?
+    }
+}
 
 /// What the deletes of a node share.
 #[derive(Debug)]
 pub(super) struct Deletes {
-    /// A read of the bound that was not sent yet.
+    /// A read that was not sent yet.
     next_bound: Mutex<Option<Bound>>,
     last_version: AtomicU64,
     unfinished: AtomicUsize,
@@ -65,7 +84,13 @@ pub(super) struct Accepted<'a> {
     cache: &'a Cache,
     key: Key,
     op: Op,
-    bound: Option<Bound>,
+    unfinished: Option<Unfinished>,
+}
+
+struct Unfinished {
+    bound: Bound,
+    /// The attempts for its caller, of which one is under way.
+    first: Option<BoxFuture<'static, Result<Changed, Fault>>>,
 }
 
 impl Cache {
@@ -76,101 +101,152 @@ impl Cache {
             && self.shared.backing.format() >= WITH_REMOVALS
             && self.shared.active.read().cannot_serve(self.now()).is_none();
         let bound = is_promised.then(|| match op.action.edit().condition {
-            Condition::Version(version) => watch::channel(Some(version)).1,
+            Condition::Version(known) => Bound {
+                known,
+                late_from: Instant::now(),
+                read: watch::channel(Some((known, false))).1,
+            },
             Condition::Always | Condition::Absent | Condition::Present => self.next_bound(),
         });
-        Accepted { cache: self, key, op, bound }
+        Accepted {
+            cache: self,
+            key,
+            op,
+            unfinished: bound.map(|bound| Unfinished { bound, first: None }),
+        }
     }
 
     fn next_bound(&self) -> Bound {
-        let mut next = self.shared.deletes.next_bound.lock();
-        let begin = || {
-            let (sender, bound) = watch::channel(None);
-            let cache = self.clone();
-            spawn(async move { sender.send_replace(Some(cache.read_bound().await)) });
-            bound
-        };
-        next.get_or_insert_with(begin).clone()
-    }
-
-    async fn read_bound(&self) -> u64 {
         let deletes = &self.shared.deletes;
-        tokio::task::yield_now().await;
-        *deletes.next_bound.lock() = None;
-        let known = deletes.last_version.load(Ordering::Relaxed);
-        // The reply for any key has it.
-        let (key, until) = (self.shared.me.node.clone().into(), Instant::now() + BOUND_TIMEOUT);
-        self.read_memory(&key, until).await.map_or(known, |(_, _, versions)| versions)
+        let begin = || {
+            let (sender, read) = watch::channel(None);
+            let (cache, late_from) = (self.clone(), Instant::now() + BOUND_WAIT);
+            spawn(async move {
+                tokio::task::yield_now().await;
+                *cache.shared.deletes.next_bound.lock() = None;
+                // The reply for any key has it.
+                let key = cache.shared.me.node.clone().into();
+                let found = cache.persist(|until| cache.read_memory(&key, until)).await;
+                sender.send_replace(
+                    found.map(|(_, _, version)| (version, Instant::now() >= late_from)),
+                );
+            });
+            Bound { known: deletes.last_version.load(Ordering::Relaxed), late_from, read }
+        };
+        deletes.next_bound.lock().get_or_insert_with(begin).clone()
     }
 
-    async fn finish_delete(&self, key: &Key, op: &Op, bound: &mut Bound) -> Option<Changed> {
-        let (op, end) = (bounded(op, bound).await?, Instant::now() + INVALIDATE);
-        let _turn = self.shared.deletes.turns.acquire().await;
+    /// Repeats a request through an outage; `None`: that has lasted too long, or the node stops.
+    async fn persist<T, F: Future<Output = Result<T, Fault>>>(
+        &self,
+        request: impl Fn(Instant) -> F,
+    ) -> Option<T> {
+        let end = Instant::now() + INVALIDATE;
         while Instant::now() < end && !self.is_leaving() && !self.shared.stop.is_cancelled() {
-            if let Ok(done) = Box::pin(self.change(key, op.clone(), Instant::now() + BUDGET)).await
-            {
+            if let Ok(done) = Box::pin(request(Instant::now() + BUDGET)).await {
                 return Some(done);
             }
             sleep(PAUSE_MAX).await;
         }
         None
     }
-}
 
-async fn bounded(op: &Op, bound: &mut Bound) -> Option<Op> {
-    let (bound, edit) = ((*bound.wait_for(Option::is_some).await.ok()?)?, op.action.edit());
-    let kind = if let EditKind::Remove { up_to, if_evictable } = edit.kind {
-        EditKind::Remove { up_to: up_to.min(bound), if_evictable }
-    } else {
-        EditKind::Remove { up_to: bound, if_evictable: false }
-    };
-    Some(Op { request: op.request, action: Edit { kind, ..edit }.into() })
+    async fn finish_delete(
+        &self,
+        key: &Key,
+        op: &Op,
+        Unfinished { mut bound, first }: Unfinished,
+    ) -> Option<()> {
+        let first = first.map(spawn);
+        let has_arrived = first.is_some() && Box::pin(self.home_answers(key)).await;
+        let outcome = async { Some(first?.await.ok()?.ok()?.outcome) };
+        let (version, is_late) = bound.wait().await?;
+        if is_late {
+            if outcome.await.is_none() {
+                self.delete_late(key, late_deletes(op, bound.known, version)).await?;
+            }
+        } else if has_arrived && let Some(Outcome::Unmet(Some(ahead))) = outcome.await {
+            self.delete_late(key, late_deletes(op, version, ahead)).await?;
+        } else {
+            self.delete_late(key, late_deletes(op, version, version)).await?;
+        }
+        Some(())
+    }
+
+    /// If it does, it has got what was sent to it before.
+    async fn home_answers(&self, key: &Key) -> bool {
+        let Some((home, _)) = self.home_of(key) else { return false };
+        home == self.shared.me
+            || self.ask_briefly(&home, CacheCall::Directory { key: key.clone() }).await.is_some()
+    }
+
+    /// Deletes a key while the caller waits. A value beyond the bound is concurrent with that, and goes too.
+    async fn delete_for(
+        self,
+        caller: Weak<()>,
+        (key, op): (Key, Op),
+        bound: Option<u64>,
+        until: Instant,
+    ) -> Result<Changed, Fault> {
+        let waits = || caller.strong_count() > 0;
+        if let Some(bounded) = bound.and_then(|bound| late_deletes(&op, bound, bound).pop()) {
+            let changed = self.change_while(&key, bounded, until, &waits).await?;
+            if !(matches!(changed.outcome, Outcome::Unmet(_)) && waits()) {
+                return Ok(changed);
+            }
+        }
+        self.change_while(&key, op, until, &waits).await
+    }
+
+    async fn delete_late(&self, key: &Key, deletes: Vec<Op>) -> Option<()> {
+        let _turn = self.shared.deletes.turns.acquire().await;
+        for op in deletes {
+            self.persist(|until| self.change(key, op.clone(), until)).await?;
+        }
+        Some(())
+    }
 }
 
 impl Accepted<'_> {
     /// Executes it: see [`Cache::change`].
     pub(super) async fn run(mut self, until: Instant) -> Result<Changed, Fault> {
-        if self.bound.is_some() {
-            let changed = Box::pin(self.run_bounded(until)).await?;
-            // Otherwise the old value is gone. A caller who still waits is concurrent with the new one.
-            if !matches!(changed.outcome, Outcome::Unmet(_)) {
-                return Ok(changed);
-            }
+        let Some(Unfinished { bound, first }) = &mut self.unfinished else {
+            return self.cache.change(&self.key, self.op.clone(), until).await;
+        };
+        if Instant::now() < until {
+            drop(timeout_at(until.min(bound.late_from), bound.wait()).await);
         }
-        self.cache.change(&self.key, self.op.clone(), until).await
-    }
-
-    async fn run_bounded(&mut self, until: Instant) -> Result<Changed, Fault> {
-        let op = match self.bound.as_mut().filter(|_| Instant::now() < until) {
-            Some(bound) => timeout_at(until, bounded(&self.op, bound)).await.ok().flatten(),
-            None => None,
-        };
-        let result = match op {
-            Some(op) => self.cache.change(&self.key, op, until).await,
-            None => Err(self.cache.unavailable("the time ran out")),
-        };
+        if Instant::now() >= until {
+            return Err(goes_on(self.cache.unavailable("the time ran out")));
+        }
+        let (caller, change) = (Arc::new(()), (self.key.clone(), self.op.clone()));
+        let bound =
+            bound.read.borrow().and_then(|(version, is_late)| (!is_late).then_some(version));
+        let attempts = self.cache.clone().delete_for(Arc::downgrade(&caller), change, bound, until);
+        let result = first.insert(Box::pin(attempts)).await;
+        *first = None;
         match result {
             Err(fault) if fault.code == Code::Unavailable && !self.cache.is_leaving() => {
-                Err(Fault {
-                    message: format!("{}; the node goes on deleting the key", fault.message),
-                    effect: Effect::Unknown,
-                    retryable: false,
-                    ..fault
-                })
+                Err(goes_on(fault))
             }
             result => {
-                self.bound = None;
+                self.unfinished = None;
                 result
             }
         }
     }
 }
 
+fn goes_on(fault: Fault) -> Fault {
+    let message = format!("{}; the node goes on deleting the key", fault.message);
+    Fault { message, effect: Effect::Unknown, retryable: false, ..fault }
+}
+
 impl Drop for Accepted<'_> {
     fn drop(&mut self) {
         // Without a runtime the node has ended.
-        let Some(mut bound) =
-            self.bound.take().filter(|_| tokio::runtime::Handle::try_current().is_ok())
+        let Some(rest) =
+            self.unfinished.take().filter(|_| tokio::runtime::Handle::try_current().is_ok())
         else {
             return;
         };
@@ -178,7 +254,7 @@ impl Drop for Accepted<'_> {
         let has_room =
             cache.shared.deletes.unfinished.fetch_add(1, Ordering::Relaxed) < UNFINISHED_MAX;
         spawn(async move {
-            if !has_room || cache.finish_delete(&key, &op, &mut bound).await.is_none() {
+            if !has_room || cache.finish_delete(&key, &op, rest).await.is_none() {
                 tracing::warn!(%key, "a delete was given up: the key may keep its old value");
             }
             cache.shared.deletes.unfinished.fetch_sub(1, Ordering::Relaxed);

@@ -237,7 +237,23 @@ impl Cache {
     ///
     /// # Cancel safety
     /// The change may still be executed.
-    pub(super) async fn change(&self, key: &Key, op: Op, until: Instant) -> Result<Changed, Fault> {
+    pub(super) fn change(
+        &self,
+        key: &Key,
+        op: Op,
+        until: Instant,
+    ) -> impl Future<Output = Result<Changed, Fault>> {
+        self.change_while(key, op, until, &|| true)
+    }
+
+    /// The same, but it begins no further attempt once it is not wanted.
+    pub(super) async fn change_while(
+        &self,
+        key: &Key,
+        op: Op,
+        until: Instant,
+        is_wanted: &(dyn Fn() -> bool + Sync),
+    ) -> Result<Changed, Fault> {
         if let Action::Edit(edit) = &op.action
             && let EditKind::Fill { ticket: 0, .. } = edit.kind
         {
@@ -248,6 +264,9 @@ impl Cache {
         self.will_write(key, &op);
         let (mut pause, mut is_contended) = (PAUSE, false);
         loop {
+            if !is_wanted() {
+                return Err(self.unavailable("the change was called off"));
+            }
             let attempt = if is_contended {
                 Box::pin(self.change_at_home(key, op.clone().into(), until)).await
             } else if can_merge(&op.action) && self.merges() {

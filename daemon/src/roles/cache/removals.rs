@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{Command, CommandResult, KeyView};
-use dsync_core::cache::op::{Condition, Key, Outcome, Value};
+use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome, Value};
 use dsync_core::cache::removal::{Removal, Scope, WITH_REMOVALS, covers};
 use dsync_core::cache::session::with_margin;
 use dsync_core::cache::store::hash_of;
@@ -206,10 +206,11 @@ impl Running {
         if !covers(std::slice::from_ref(&self.removal), key.as_str(), &tags, version) {
             return Ok(false);
         }
-        if !self.is_recorded() {
-            return Err(self.cache.unavailable("the backing store has forgotten the invalidation"));
-        }
-        Ok(self.cache.delete_if(&key, Condition::Version(version), until).await?
-            == Outcome::Deleted(true))
+        let op = Op {
+            request: rand::random(),
+            action: Action::Delete { condition: Condition::Version(version) },
+        };
+        let changed = self.cache.change_while(&key, op, until, &|| self.is_recorded()).await?;
+        Ok(changed.outcome == Outcome::Deleted(true))
     }
 }

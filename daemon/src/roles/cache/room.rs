@@ -198,7 +198,11 @@ impl Cache {
         join_all(asked).await;
     }
 
-    async fn ask_briefly(&self, member: &Member, call: CacheCall) -> Option<CacheAnswer> {
+    pub(super) async fn ask_briefly(
+        &self,
+        member: &Member,
+        call: CacheCall,
+    ) -> Option<CacheAnswer> {
         // A call that runs into its own deadline would close the connection that leases depend on.
         let until = Instant::now() + Duration::from_millis(member.lease_ms) + ANSWER;
         let asking = self.shared.peers.call(&member.address, member.incarnation, call, until);

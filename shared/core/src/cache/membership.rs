@@ -66,8 +66,8 @@ pub struct Membership {
     /// Heartbeats of other runs, including those with the name of this node.
     heartbeats: VecMap<Name, (Member, Heartbeat)>,
     silence: Silence,
-    /// Another member has taken over, so it has found all earlier leases ended.
-    is_served: bool,
+    /// The epoch in which a member has taken over, having found all earlier leases ended.
+    served: Option<u64>,
     /// How often the backing store was read.
     store_reads: u64,
     /// Since when a new view is needed.
@@ -89,7 +89,7 @@ impl Membership {
             asked_at: None,
             heartbeats: VecMap::new(),
             silence: Silence::default(),
-            is_served: false,
+            served: None,
             store_reads: 0,
             wanted: None,
             leaving: false,
@@ -152,7 +152,7 @@ impl Membership {
         }
         let news = reply.news.as_ref().filter(|_| self.current);
         self.silence.observe(now, &self.view, news.map_or(&[], |news| &news.stamps));
-        self.is_served = news.is_some() && reply.serving == self.view.epoch && !self.view.is_anew();
+        self.served = (news.is_some() && !self.view.is_anew()).then_some(reply.serving);
         if self.current && self.is_member() && !self.leaving {
             self.until = self.until.max(sent + self.me.lease_ms);
         }
@@ -226,7 +226,7 @@ impl Membership {
 
     /// When no node uses an earlier view any more, by what is known now.
     fn takeover_time(&self) -> u64 {
-        if self.is_served {
+        if self.served == Some(self.view.epoch) {
             return 0;
         }
         let ready = |one: &Member| *one == self.me || self.ready.contains(&one.node);

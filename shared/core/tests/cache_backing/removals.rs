@@ -2,9 +2,10 @@
 
 use dsync_core::cache::command::{Command, CommandResult, Selector, Writer};
 use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::Expiry;
-use dsync_core::cache::op::{Action, Condition, Outcome};
-use dsync_core::cache::removal::Scope;
+use dsync_core::cache::op::{Action, Condition, Op, Outcome};
+use dsync_core::cache::removal::{Scope, late_deletes};
 use dsync_core::format::Format;
 
 use crate::bench::{Bench, by, name, set, value};
@@ -70,5 +71,21 @@ fn a_plain_write_ends_a_pin_once_the_upgrade_is_finished() {
             change(&mut bench, set(value("1", &[]), condition, Some(9_000)));
         }
         assert_eq!(bench.machine.usage(0).pinned_bytes > 0, stays, "{format}, {condition:?}");
+    }
+}
+
+#[test]
+fn in_doubt_a_late_delete_takes_a_value_but_no_lock() {
+    let delete = Op { request: 1, action: Action::Delete { condition: Condition::Always } };
+    for (condition, sure, left) in
+        [(Condition::Always, 0, 0), (Condition::Absent, 0, 1), (Condition::Absent, 1, 0)]
+    {
+        let mut bench = Bench::serving(1);
+        bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
+        change(&mut bench, set(value("1", &[]), condition, Some(9_000)));
+        for op in late_deletes(&delete, sure, 1) {
+            change(&mut bench, op.action);
+        }
+        assert_eq!(bench.machine.keys(), left, "{condition:?}, {sure}");
     }
 }
