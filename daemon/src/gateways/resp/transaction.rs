@@ -132,8 +132,9 @@ impl Transaction {
             for request in std::mem::take(&mut queue.requests).into_iter().chain([request]) {
                 queue.note_outdated(request, common);
             }
-            // Only `EXEC` fails: after an error here, phpredis waits until its timeout.
-            return Reply::Status("QUEUED");
+            return Reply::error(format!(
+                "the node has no room for this transaction: one takes at most {BACKLOG_EACH} bytes"
+            ));
         }
         match (queue.requests.last_mut().filter(|_| self.is_within_command), request) {
             (None, request) => queue.requests.push(request),
@@ -183,13 +184,7 @@ impl Session {
             Watch::Nothing if !queue.is_spoiled => (None, Condition::Always),
             Watch::Key(key, unchanged) if !queue.is_spoiled => (Some(key), unchanged),
             Watch::Nothing | Watch::Key(..) | Watch::Failed => {
-                if let Some(keys) = &queue.outdated {
-                    self.evict(keys).await;
-                    return Reply::Error(format!(
-                        "EXECABORT the node has no room for this transaction: one takes at most \
-                         {BACKLOG_EACH} bytes"
-                    ));
-                }
+                self.evict(queue.outdated.as_deref().unwrap_or_default()).await;
                 let text = "EXECABORT Transaction discarded because of previous errors.";
                 return Reply::Error(text.to_owned());
             }

@@ -28,6 +28,8 @@ pub(super) const OWN_BYTES: usize = 64 * 1024;
 const READ_BYTES: usize = 16 * 1024;
 /// The step by which a connection takes shared memory.
 const GROWTH: usize = 256 * 1024;
+/// How far a stalled pipeline is read to see its end. With more, a few would take all shared memory.
+const STALLED_BYTES: usize = 2 * 1024 * 1024;
 /// How long a client has to read the last reply.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -155,7 +157,7 @@ impl Wire {
                 ready!(
                     timer.get_or_insert_with(|| Box::pin(sleep_until(stalled))).as_mut().poll(cx)
                 );
-                self.read_ahead(cx, usize::MAX)?;
+                self.read_ahead(cx, STALLED_BYTES)?;
             }
             if self.is_closed { Poll::Ready(Ok(())) } else { Poll::Pending }
         })

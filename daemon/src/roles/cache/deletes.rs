@@ -41,8 +41,14 @@ struct Bound {
 }
 
 impl Bound {
-    async fn wait(&mut self) -> Option<(u64, bool)> {
-        *self.read.wait_for(Option::is_some).await.ok()?
+    /// The last version that surely came before the delete.
+    fn sure(&self) -> u64 {
+        if let Some((version, false)) = *self.read.borrow() { version } else { self.known }
+    }
+
+    /// The version that was read, however late.
+    async fn wait(&mut self) -> Option<u64> {
+        self.read.wait_for(Option::is_some).await.ok()?.map(|(version, _)| version)
     }
 }
 
@@ -160,15 +166,15 @@ impl Cache {
         let first = first.map(spawn);
         let has_arrived = first.is_some() && Box::pin(self.home_answers(key)).await;
         let outcome = async { Some(first?.await.ok()?.ok()?.outcome) };
-        let (version, is_late) = bound.wait().await?;
-        if is_late {
-            if outcome.await.is_none() {
-                self.delete_late(key, late_deletes(op, bound.known, version)).await?;
-            }
-        } else if has_arrived && let Some(Outcome::Unmet(Some(ahead))) = outcome.await {
-            self.delete_late(key, late_deletes(op, version, ahead)).await?;
-        } else {
-            self.delete_late(key, late_deletes(op, version, version)).await?;
+        let version = bound.wait().await?;
+        let perhaps = match if has_arrived { outcome.await } else { None } {
+            Some(Outcome::Unmet(Some(ahead))) => ahead,
+            Some(_) => return Some(()),
+            None => version,
+        };
+        let _turn = self.shared.deletes.turns.acquire().await;
+        for op in late_deletes(op, bound.sure(), perhaps) {
+            self.persist(|until| self.change(key, op.clone(), until)).await?;
         }
         Some(())
     }
@@ -185,25 +191,17 @@ impl Cache {
         self,
         caller: Weak<()>,
         (key, op): (Key, Op),
-        bound: Option<u64>,
+        bound: u64,
         until: Instant,
     ) -> Result<Changed, Fault> {
         let waits = || caller.strong_count() > 0;
-        if let Some(bounded) = bound.and_then(|bound| late_deletes(&op, bound, bound).pop()) {
+        if let Some(bounded) = late_deletes(&op, bound, bound).pop() {
             let changed = self.change_while(&key, bounded, until, &waits).await?;
             if !(matches!(changed.outcome, Outcome::Unmet(_)) && waits()) {
                 return Ok(changed);
             }
         }
         self.change_while(&key, op, until, &waits).await
-    }
-
-    async fn delete_late(&self, key: &Key, deletes: Vec<Op>) -> Option<()> {
-        let _turn = self.shared.deletes.turns.acquire().await;
-        for op in deletes {
-            self.persist(|until| self.change(key, op.clone(), until)).await?;
-        }
-        Some(())
     }
 }
 
@@ -220,8 +218,7 @@ impl Accepted<'_> {
             return Err(goes_on(self.cache.unavailable("the time ran out")));
         }
         let (caller, change) = (Arc::new(()), (self.key.clone(), self.op.clone()));
-        let bound =
-            bound.read.borrow().and_then(|(version, is_late)| (!is_late).then_some(version));
+        let bound = bound.sure();
         let attempts = self.cache.clone().delete_for(Arc::downgrade(&caller), change, bound, until);
         let result = first.insert(Box::pin(attempts)).await;
         *first = None;
