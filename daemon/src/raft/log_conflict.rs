@@ -113,6 +113,7 @@ impl Core {
             RaftCall::Standing { .. }
             | RaftCall::Roster(_)
             | RaftCall::Hashes
+            | RaftCall::Compare(_)
             | RaftCall::Memory
             | RaftCall::Committed(_) => return Ok(()),
         };

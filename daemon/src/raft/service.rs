@@ -152,6 +152,9 @@ impl RaftService {
                 Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
             }
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
+            RaftCall::Compare(theirs) => {
+                Ok(RaftReply::Hashes(self.engine.compare(to.from, &theirs)))
+            }
             RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
             RaftCall::Committed(last) => Ok(self.engine.answer_committed(to.from, last)),
             RaftCall::Roster(told) => {
@@ -219,6 +222,7 @@ impl RaftService {
             | RaftCall::Transfer { from: vote, .. } => vote.node,
             RaftCall::Standing { .. }
             | RaftCall::Hashes
+            | RaftCall::Compare(_)
             | RaftCall::Memory
             | RaftCall::Roster(_)
             | RaftCall::Committed(_) => None,

@@ -76,7 +76,7 @@ pub(super) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
         RaftCall::Committed(last) => {
             judge.place("the last committed entry", last.map(|last| last.id))
         }
-        RaftCall::Hashes | RaftCall::Memory | RaftCall::Roster(_) => Ok(()),
+        RaftCall::Hashes | RaftCall::Compare(_) | RaftCall::Memory | RaftCall::Roster(_) => Ok(()),
     }
 }
 

@@ -240,6 +240,8 @@ pub enum RaftCall {
     Committed(Option<Landmark>),
     /// Asks how much memory the state may take at the receiver. Since [`WITH_MEMORY`].
     Memory,
+    /// `Hashes` with those of the sender, so that both learn of a difference. Since format 4.
+    Compare(Vec<StateHash>),
 }
 
 /// A committed entry, by which two logs are compared.

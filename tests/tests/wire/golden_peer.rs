@@ -46,6 +46,7 @@ fn raft_calls() {
         RaftCall::Roster(known),
         RaftCall::Committed(Some(Landmark { id, stamp: Some((1, 2)) })),
         RaftCall::Memory,
+        RaftCall::Compare(vec![StateHash { index: 300, hash: 5 }]),
     ];
     let replies = [
         RaftReply::Appended,
@@ -63,7 +64,7 @@ fn raft_calls() {
     ];
     let calls = golden(
         &calls,
-        variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster Committed Memory),
+        variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster Committed Memory Compare),
     );
     let replies = golden(
         &replies,

@@ -39,6 +39,18 @@ impl Core {
         self.inner.shared.hashes.compared.lock().own().collect()
     }
 
+    /// Compares the hashes of a member with those of this node, and returns these.
+    pub(in crate::raft) fn compare(&self, id: RaftId, theirs: &[StateHash]) -> Vec<StateHash> {
+        let mut compared = self.inner.shared.hashes.compared.lock();
+        let (news, own) = (compared.compare(id, theirs), compared.own().collect());
+        drop(compared);
+        if let Some(index) = news {
+            let problem = state_differs(&self.transport().name_of(id), index);
+            tracing::error!("{problem}: `dsctl doctor cluster raft` names the node to mend");
+        }
+        own
+    }
+
     /// Asks a member for its hashes, if its program has any, and compares them.
     ///
     /// # Errors
@@ -51,14 +63,18 @@ impl Core {
         if link.format() < WITH_HASHES {
             return Ok(());
         }
-        let told = link.raft(self.transport().destination(id)?, RaftCall::Hashes, WITHIN).await;
+        // This node may stop at what it finds. The others must have found the same by then, or nobody could name it.
+        let sent = self.hashes();
+        let call = if link.format() < WITH_HALT {
+            RaftCall::Hashes
+        } else {
+            RaftCall::Compare(sent.clone())
+        };
+        let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
         let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
-        let RaftReply::Hashes(theirs) = told else { return Err("another answer".to_owned()) };
-        let news = self.inner.shared.hashes.compared.lock().compare(id, &theirs);
-        if let Some(index) = news {
-            let problem = state_differs(&self.transport().name_of(id), index);
-            tracing::error!("{problem}: `dsctl doctor cluster raft` names the node to mend");
-        }
+        let RaftReply::Hashes(mut theirs) = told else { return Err("another answer".to_owned()) };
+        theirs.retain(|other| sent.iter().any(|own| own.index == other.index));
+        self.compare(id, &theirs);
         let voters: Vec<RaftId> = self.metrics().membership_config.voter_ids().collect();
         let outvoted = self.inner.shared.hashes.compared.lock().outvoted_at(&voters);
         if let Some(index) = outvoted.filter(|_| self.format() >= WITH_HALT) {
