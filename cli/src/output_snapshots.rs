@@ -226,7 +226,7 @@ fn lock_events() {
     ];
     for (at, kind) in kinds.into_iter().enumerate() {
         let event = Event { index: 10_423, at_ms: 5_000, kind };
-        record(&format!("lock-event-{at}"), &LockEvent::of(&event).view());
+        record(&format!("lock-event-{at}"), &LockEvent::of(&event.into()).view());
     }
 }
 

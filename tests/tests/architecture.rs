@@ -49,6 +49,8 @@ const OWNERS: [Owner; 9] = [
         owners: &[
             "daemon/src/app/config",
             "cli/src/settings",
+            // No setting: whether systemd or Kubernetes has started the node.
+            "daemon/src/node/environment.rs",
             // Only for a program that calls `Client::from_env`.
             "shared/rpc/src/client/connect.rs",
             // It runs in the compiler.

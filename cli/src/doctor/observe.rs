@@ -13,7 +13,7 @@ use dsync_core::doctor::{
     Observations, Scope, Unanswered,
 };
 use dsync_core::node::Role;
-use dsync_ops::doctor::{notes, observations as seen};
+use dsync_ops::doctor::{notes, observations as seen, work};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -63,7 +63,8 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let lacks_redis =
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
     let is_missed = doctor::is_missed(&reach, &nodes) || nodes.iter().any(lacks_redis);
-    let (write, probes, cache, queues, upgrades, containers, again) = tokio::join!(
+    let (work, write, probes, cache, queues, upgrades, containers, again) = tokio::join!(
+        when(plan.scope == Scope::Cluster, work::observe(ctx, &infos)),
         when(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, &nodes, until)),
         when(probes, writes::probe(ctx, &met, until)),
         when(covers(Scope::Write), writes::cache_usage(ctx, &met)),
@@ -86,6 +87,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         nodes,
         write,
         queues,
+        work,
         cache,
         upgrades,
         containers,

@@ -5,7 +5,7 @@ use dsync_core::lock::Event;
 use dsync_ops::lock::{self, lock_of};
 use dsync_ops::{Answer as _, Operation as _};
 
-use super::watch::{EventFilter, events_from_now, follow};
+use super::watch::{Watched, follow};
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
@@ -23,28 +23,18 @@ pub(crate) struct List {
 
 impl Execute for List {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        if !self.watch {
-            return self.verb.execute(ctx).await;
-        }
-        // The events start before the listing, so that no change is missed.
-        let mut next = events_from_now(ctx).await?;
-        let mut filter = NamePrefix(&self.verb.prefix);
-        loop {
-            ctx.out.show_next(&self.verb.clone().run(ctx).await?.view())?;
-            match follow(ctx, next, &mut filter).await? {
-                Some(anew) => next = anew,
-                None => return Ok(Exit::Done),
-            }
-        }
+        if self.watch { follow(ctx, self.verb).await } else { self.verb.execute(ctx).await }
     }
 }
 
-/// Selects locks by the beginning of their names, and events that concern no single lock.
-struct NamePrefix<'a>(&'a str);
+impl Watched for lock::List {
+    async fn list(&self, ctx: &Ctx) -> Result<()> {
+        ctx.out.show_next(&self.clone().run(ctx).await?.view())
+    }
 
-impl EventFilter for NamePrefix<'_> {
+    /// Also those that concern no single lock.
     fn wants(&mut self, event: &Event) -> bool {
-        lock_of(event).is_none_or(|lock| lock.starts_with(self.0))
+        lock_of(event).is_none_or(|lock| lock.starts_with(&self.prefix))
     }
 
     async fn refresh(&mut self, _: &Ctx) -> Result<()> {

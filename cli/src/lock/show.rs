@@ -9,7 +9,7 @@ use dsync_ops::Answer as _;
 use dsync_ops::lock::service::find;
 use dsync_ops::lock::{self, Lock};
 
-use super::watch::{EventFilter, events_from_now, follow};
+use super::watch::{Watched, follow};
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
@@ -27,21 +27,10 @@ pub(crate) struct Show {
 
 impl Execute for Show {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        if self.watch { watch(self.verb.name, ctx).await } else { self.verb.execute(ctx).await }
-    }
-}
-
-async fn watch(name: Name, ctx: &Ctx) -> Result<Exit> {
-    let mut next = events_from_now(ctx).await?;
-    let mut concerned = LockWithSessions { name, sessions: BTreeSet::new() };
-    loop {
-        if let Some(lock) = find(ctx, &concerned.name).await? {
-            ctx.out.show_next(&Lock::read(ctx, &lock).await.view())?;
+        if !self.watch {
+            return self.verb.execute(ctx).await;
         }
-        match follow(ctx, next, &mut concerned).await? {
-            Some(anew) => next = anew,
-            None => return Ok(Exit::Done),
-        }
+        follow(ctx, LockWithSessions { name: self.verb.name, sessions: BTreeSet::new() }).await
     }
 }
 
@@ -60,7 +49,12 @@ impl LockWithSessions {
     }
 }
 
-impl EventFilter for LockWithSessions {
+impl Watched for LockWithSessions {
+    async fn list(&self, ctx: &Ctx) -> Result<()> {
+        let Some(lock) = find(ctx, &self.name).await? else { return Ok(()) };
+        ctx.out.show_next(&Lock::read(ctx, &lock).await.view())
+    }
+
     fn wants(&mut self, event: &Event) -> bool {
         match &event.kind {
             EventKind::Granted { grant, session, .. } if grant.lock == self.name => {

@@ -2,92 +2,80 @@
 
 use std::time::Duration;
 
-use dsync::api::{LockReply, LockRequest};
+use dsync::api::{EventPage, LockRequest};
+use dsync_core::Code;
 use dsync_core::lock::Event;
 use dsync_ops::Answer as _;
 use dsync_ops::lock::LockEvent;
 
-use crate::error::Result;
-use crate::output::human;
-
 use super::{Ctx, unexpected};
+use crate::error::{Failure, Result};
+use crate::exit::Exit;
+use crate::output::human;
 
 /// Maximum wait of one long poll.
 const SLICE: Duration = Duration::from_secs(5);
+/// Pause before a retry during an outage.
+const PAUSE: Duration = Duration::from_millis(250);
 
-/// Selects events.
-pub(super) trait EventFilter {
+/// The locks that are watched.
+pub(super) trait Watched {
+    /// Prints how they stand.
+    async fn list(&self, ctx: &Ctx) -> Result<()>;
     /// Whether to print this event.
     fn wants(&mut self, event: &Event) -> bool;
-
     /// Called before each wait.
     async fn refresh(&mut self, ctx: &Ctx) -> Result<()>;
 }
 
-/// One page of events.
-struct Page {
-    items: Vec<Event>,
-    next: u64,
-    gap: bool,
-}
-
-/// The index of the next event.
-pub(super) async fn events_from_now(ctx: &Ctx) -> Result<u64> {
-    Ok(page(ctx, 0, Duration::ZERO).await?.next)
-}
-
-/// Prints events from this index on. If events were missed, returns the index to continue from;
-/// `None` if stdout has no reader any more.
-pub(super) async fn follow(
-    ctx: &Ctx,
-    from: u64,
-    filter: &mut impl EventFilter,
-) -> Result<Option<u64>> {
-    let mut next = from;
+/// Prints the locks and then their events, until stdout has no reader any more. Once it has begun, it outlasts any outage.
+pub(super) async fn follow(ctx: &Ctx, mut watched: impl Watched) -> Result<Exit> {
+    let (mut next, mut is_out) = (step(ctx, None, &mut watched).await?, false);
     loop {
         // A watch runs until it is stopped, so the time limit applies to each page.
         ctx.renew_time();
         ctx.extend(SLICE);
-        // As for a page, a node that is briefly unreachable does not end the watch.
-        match filter.refresh(ctx).await {
-            Err(failure) if !failure.fault.retryable => return Err(failure),
-            Ok(()) | Err(_) => {}
-        }
-        let page = tokio::select! {
-            page = page(ctx, next, SLICE) => page?,
-            () = ctx.out.unread() => return Ok(None),
+        let stepped = tokio::select! {
+            stepped = step(ctx, next, &mut watched) => stepped,
+            () = ctx.out.unread() => return Ok(Exit::Done),
         };
-        if page.gap {
-            ctx.out.note("some events were missed; listing again");
-            return Ok(Some(page.next));
-        }
-        for one in &page.items {
-            if filter.wants(one) {
-                ctx.out.show_next(&LockEvent::of(one).view())?;
+        match stepped {
+            Err(failure) if is_outage(&failure) => {
+                if !std::mem::replace(&mut is_out, true) {
+                    ctx.out.note(&format!("{}; still watching", failure.fault.message));
+                }
+                tokio::time::sleep(PAUSE).await;
             }
+            other => (next, is_out) = (other?, false),
         }
-        next = page.next;
     }
 }
 
-/// One long poll. It is retried until the time limit if a node is briefly unreachable.
-async fn page(ctx: &Ctx, from_index: u64, wait: Duration) -> Result<Page> {
-    loop {
-        let request = LockRequest::Events { from_index, wait_ms: human::millis(wait) };
-        let answer = match ctx.lock_waiting(request, wait).await {
-            Ok(answer) => answer,
-            Err(failure) if failure.fault.retryable && ctx.left() > Duration::from_millis(200) => {
-                ctx.out.detail(&format!("retrying: {}", failure.fault.message));
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-            Err(failure) => return Err(failure),
-        };
-        return match answer.result {
-            Ok(LockReply::Events { items, next_index, gap }) => {
-                Ok(Page { items, next: next_index, gap })
-            }
-            _ => Err(unexpected(&answer.served_by)),
-        };
+fn is_outage(failure: &Failure) -> bool {
+    failure.fault.retryable || matches!(failure.fault.code, Code::Timeout | Code::Unavailable)
+}
+
+/// Prints one page of events from this index on, or without one the listing. Returns where to go on.
+async fn step(ctx: &Ctx, from: Option<u64>, watched: &mut impl Watched) -> Result<Option<u64>> {
+    let Some(from) = from else {
+        // The events start before the listing, so that no change is missed.
+        let next = page(ctx, 0, Duration::ZERO).await?.next_index;
+        return watched.list(ctx).await.map(|()| Some(next));
+    };
+    watched.refresh(ctx).await?;
+    let page = page(ctx, from, SLICE).await?;
+    if page.gap {
+        ctx.out.note("some events were missed; listing again");
+        return Ok(None);
     }
+    for one in page.items.iter().filter(|one| watched.wants(&one.event)) {
+        ctx.out.show_next(&LockEvent::of(one).view())?;
+    }
+    Ok(Some(page.next_index))
+}
+
+async fn page(ctx: &Ctx, from_index: u64, wait: Duration) -> Result<EventPage> {
+    let request = LockRequest::Watch { from_index, wait_ms: human::millis(wait) };
+    let answer = ctx.lock_waiting(request, wait).await?;
+    answer.result?.into_events().ok_or_else(|| unexpected(&answer.served_by))
 }

@@ -148,6 +148,14 @@ impl Rest<'_> {
             Some(settings) => self.send(Command::Configure { settings: settings.into() }).await?,
             None => {}
         }
+        if head.warn_after_ms.is_some() {
+            let change = SettingsChange {
+                warn_after_ms: Some(head.warn_after_ms),
+                ..SettingsChange::default()
+            };
+            // Nodes that do not know it have no warnings either.
+            if_supported(self.send(Command::Adjust(Box::new(change))).await)?;
+        }
         Ok(())
     }
 

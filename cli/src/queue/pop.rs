@@ -144,7 +144,7 @@ fn empty(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Fai
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         return Failure::new(Code::NotFound, format!("{queue} is paused{why}"))
             .named("paused")
-            .hint("`dsctl queue resume QUEUE` resumes it");
+            .hint("`dsctl queue show QUEUE` says since when, and what resumes it");
     }
     let when = match popped.next_ms {
         Some(0) => "; it is still looking through its backlog".to_owned(),

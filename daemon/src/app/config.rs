@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use crate::security;
@@ -131,13 +131,13 @@ fn loaded(resolved: Resolved) -> Loaded {
     let modes = [Key::ClusterSecretFile, Key::TokensFile].map(|key| mode_of_file(&resolved, key));
     let mut warnings = resolved.warnings.clone();
     for (key, file) in config::secret_files(&resolved.settings) {
-        if mode_of(file).is_some_and(config::is_exposed) {
+        if security::mode_of(file).is_some_and(config::is_exposed) {
             let why = format!("all users of this machine can read {file}: {}", to_owner(file));
             warnings.push(Warning::new(key, why));
         }
     }
     if let Some(file) = &resolved.config.security.tokens_file
-        && mode_of(file).is_some_and(config::is_writable)
+        && security::mode_of(file).is_some_and(config::is_writable)
     {
         let why =
             format!("other users can write {file} and add their own tokens: chmod go-w {file}");
@@ -167,10 +167,6 @@ fn loaded(resolved: Resolved) -> Loaded {
     Loaded { config: resolved.config, settings, warnings }
 }
 
-fn mode_of(file: &str) -> Option<u32> {
-    Some(std::fs::metadata(file).ok()?.permissions().mode() & 0o777)
-}
-
 /// A command that restricts a file to this user, who must still be able to read it.
 fn to_owner(file: &str) -> String {
     let me = rustix::process::geteuid().as_raw();
@@ -183,7 +179,7 @@ fn to_owner(file: &str) -> String {
 fn mode_of_file(resolved: &Resolved, key: Key) -> Option<Setting> {
     let key = key.name();
     let file = resolved.settings.iter().find(|setting| setting.key == key)?;
-    let mode = mode_of(&file.value)?;
+    let mode = security::mode_of(&file.value)?;
     let source = "file system".to_owned();
     Some(Setting { key: format!("{key} mode"), value: format!("{mode:o}"), source })
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use dsync_core::config::{NodeConfig, Store};
 use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::node::{ALL_ROLES, Role};
+use dsync_core::text::shell_word;
 use dsync_ops::doctor::notes;
 
 use crate::app::last_words;
@@ -72,12 +73,18 @@ pub(super) fn with_advice(config: &NodeConfig, why: Explanation) -> Explanation 
     let there = dir.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?.uid())));
     match there.filter(|(_, owner)| *owner != me && is_denied) {
         Some((path, owner)) => {
+            let (above, dir_name) =
+                (shell_word(&path.to_string_lossy()), shell_word(&config.data_dir));
+            let how = match dir.try_exists() {
+                Ok(true) => format!("chown -R {me} {dir_name}"),
+                Ok(false) => format!("mkdir -p {dir_name} && chown -R {me} {dir_name}"),
+                // A folder above it is closed, as after a start by another user.
+                Err(_) => format!("chown -R {me} {above}, if only dsync uses that folder"),
+            };
             Explanation::new(format!("{}: {} belongs to user {owner}", why.summary, path.display()))
                 .of(why.condition)
                 .advise(Fix::start(format!(
-                    "give user {me}, which runs dsd, write access (chown -R {me} {}), or set \
-                     another DATA_DIR",
-                    dir.display()
+                    "give user {me}, which runs dsd, write access ({how}), or set another DATA_DIR"
                 )))
         }
         None if why.fix.is_some() => why,

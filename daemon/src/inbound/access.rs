@@ -9,6 +9,7 @@ use dsync::api::{
 };
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::node::Role;
+use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -106,6 +107,9 @@ pub(crate) trait Authenticator: Send + Sync {
 
     /// Notes that a caller was let in, but has no right to what it asked for.
     fn denied(&self);
+
+    /// Notes for the doctor what was refused, with the caller if it was let in.
+    fn refused(&self, caller: Option<&Caller>, refused: Refused<'_>);
 
     /// Whether anybody may ask anything.
     fn is_open(&self) -> bool;

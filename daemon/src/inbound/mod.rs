@@ -9,6 +9,7 @@ mod identity;
 mod limits;
 pub(crate) mod memory;
 pub(crate) mod origin;
+pub(crate) mod refusals;
 pub(crate) mod replies;
 pub(crate) mod web_token;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::NodeEnvironment;
 use dsync_core::config::{NodeConfig, Redis, Store};
-use dsync_core::doctor::RedisObservation;
+use dsync_core::doctor::{RedisObservation, Supervisor};
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
@@ -62,6 +62,19 @@ pub async fn look(
         wall_ms: wall_ms(),
         redis,
     }
+}
+
+/// What has started this process, and not merely the shell that it was started from.
+pub(super) fn supervisor() -> Option<Supervisor> {
+    if std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string()) {
+        let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+        let unit = groups.rsplit(['/', '\n']).find_map(|part| part.strip_suffix(".service"))?;
+        return Some(Supervisor::Systemd { unit: unit.to_owned() });
+    }
+    let is_main = std::os::unix::process::parent_id() <= 1;
+    let pod = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    (is_main && std::env::var("KUBERNETES_SERVICE_HOST").is_ok())
+        .then_some(Supervisor::Kubernetes { pod })
 }
 
 /// Docker and Podman create a marker file in each container.

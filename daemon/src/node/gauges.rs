@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::{NodeService, Parts, RunningRole};
@@ -11,6 +12,8 @@ use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway};
 
 /// Interval of updates.
 const EVERY: Duration = Duration::from_secs(1);
+/// Time limit for the figures of all queues.
+const FIGURES: Duration = Duration::from_secs(10);
 
 /// Watches a node until it stops.
 pub async fn watch(
@@ -37,6 +40,28 @@ pub async fn watch(
     }
 }
 
+/// Makes the figures of queues and locks whenever they are scraped, so that a node without a scraper pays nothing.
+pub async fn serve_scrapes(service: NodeService) {
+    let Parts { role, telemetry, security, me, .. } = service.parts();
+    let (metrics, mut scrapes) = (&telemetry.metrics.work, telemetry.metrics.work.scrapes());
+    while scrapes.changed().await.is_ok() {
+        let begun = Instant::now();
+        let (queues, locks) = match role {
+            RunningRole::Lock(role) => (None, role.figures().await),
+            RunningRole::Queue(role) => (role.figures(begun + FIGURES).await, None),
+            RunningRole::Cache(_) => (None, None),
+        };
+        if me.config.is_first_role()
+            && let Some(left) = security.as_ref().and_then(|it| it.seconds_left())
+        {
+            metrics.certificate(me.config.security.tls.is_some(), left);
+        }
+        metrics.show(&queues.unwrap_or_default(), locks.unwrap_or_default());
+        // However often it is scraped, the node has other work.
+        tokio::time::sleep(begun.elapsed()).await;
+    }
+}
+
 fn show_connections(parts: &Parts) {
     let metrics = &parts.telemetry.metrics;
     let connections = parts.counters.read();
@@ -58,6 +83,9 @@ fn show_connections(parts: &Parts) {
     metrics.held_back(HeldBack::Arriving, connections.waited);
     let denied = connections.denied.saturating_sub(metrics.denied_requests.get());
     metrics.denied_requests.inc_by(denied);
+    for (labels, total) in parts.counters.refusals.totals() {
+        metrics.work.refusals(labels, total);
+    }
 }
 
 async fn refresh(service: &NodeService, now: &Leadership) {

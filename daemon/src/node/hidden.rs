@@ -48,9 +48,21 @@ fn emptied<T: Clone>(items: &mut Vec<T>, more: bool, name: impl Fn(&T) -> &str) 
     last.filter(|_| items.is_empty())
 }
 
+fn is_of_a_user(event: &EventKind) -> bool {
+    match event {
+        EventKind::Granted { owner, .. }
+        | EventKind::Released { owner, .. }
+        | EventKind::SessionExpired { owner, .. } => !is_probe(owner.as_str()),
+        EventKind::Revoke { .. } | EventKind::Deadlock(_) => true,
+    }
+}
+
 impl Listing for LockRequest {
     fn is_listing(&self) -> bool {
-        matches!(self, Self::List { .. } | Self::Sessions { .. } | Self::Events { .. })
+        matches!(
+            self,
+            Self::List { .. } | Self::Sessions { .. } | Self::Events { .. } | Self::Watch { .. }
+        )
     }
 
     fn hide(&mut self, reply: &mut LockReply) -> bool {
@@ -64,12 +76,11 @@ impl Listing for LockRequest {
                 last.map(|last| *after = last.session).is_some()
             }
             (_, LockReply::Events { items, .. }) => {
-                items.retain(|event| match &event.kind {
-                    EventKind::Granted { owner, .. }
-                    | EventKind::Released { owner, .. }
-                    | EventKind::SessionExpired { owner, .. } => !is_probe(owner.as_str()),
-                    EventKind::Revoke { .. } | EventKind::Deadlock(_) => true,
-                });
+                items.retain(|event| is_of_a_user(&event.kind));
+                false
+            }
+            (_, LockReply::Watched(page)) => {
+                page.items.retain(|one| is_of_a_user(&one.event.kind));
                 false
             }
             _ => false,

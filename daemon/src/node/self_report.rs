@@ -10,8 +10,11 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
+use super::environment::supervisor;
 use super::{NodeService, RunningRole};
+use crate::raft::fs::lack_of_inodes;
 use crate::raft::log::holds_log;
+use crate::roles::cache::CacheRole;
 use crate::task::join_few;
 
 /// With fewer open files than this, a node has room for only a few hundred clients.
@@ -63,14 +66,17 @@ impl NodeService {
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
         local_problems.extend(self.lost_files().into_iter().chain(self.near_limits()));
         local_problems.extend(self.outdated_file().into_iter().chain(self.silent_roles()));
-        local_problems.extend(parts.security.as_ref().and_then(|security| security.problem()));
+        let of_certificates = parts.security.iter().flat_map(|it| [it.problem(), it.expiry()]);
+        local_problems.extend(of_certificates.flatten());
+        local_problems.extend(parts.counters.refusals.problems());
+        local_problems.extend(parts.role.cache().and_then(CacheRole::waste));
         local_problems.extend(parts.telemetry.recent.repeated().map(|(text, lasting)| {
             let what = Explanation::new(format!("this warning keeps coming: {text}"))
                 .fix("remove the cause that it names; `dsctl logs --level warn` shows each one");
             Problem { since_ms: millis(lasting), ..Problem::warning("DS-HOST-006", what) }
         }));
         let (problems, exits) = (self.lasting_problems(), parts.greeter.exits());
-        NodeReport { problems, local_problems, exits, peers: Vec::new() }
+        NodeReport { problems, local_problems, exits, peers: Vec::new(), supervisor: supervisor() }
     }
 
     /// How it reaches its peers.
@@ -107,6 +113,11 @@ impl NodeService {
         let parts = self.parts();
         let (clients, most) = (parts.counters.read().clients, parts.clients_max);
         let mut found = Vec::new();
+        let dir = &parts.me.config.data_dir;
+        if let Some(fix) = lack_of_inodes(Path::new(dir)) {
+            let cause = format!("the disk of its DATA_DIR {dir} is running out of inodes");
+            found.push(Problem::warning("DS-RAFT-009", cause).fix(fix));
+        }
         if let Some(files) = getrlimit(Resource::Nofile).current.filter(|it| *it < OPEN_FILES_MIN) {
             let cause = format!("it may open only {files} files, and each client needs one");
             found.push(Problem::warning("DS-HOST-002", cause).fix(Fix::restart(MORE_FILES)));

@@ -152,9 +152,7 @@ impl RaftService {
                 Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
             }
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
-            RaftCall::Compare(theirs) => {
-                Ok(RaftReply::Hashes(self.engine.compare(to.from, &theirs)))
-            }
+            RaftCall::Compare(its) => Ok(RaftReply::Hashes(self.engine.compare(to.from, &its))),
             RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
             RaftCall::Committed(last) => Ok(self.engine.answer_committed(to.from, last)),
             RaftCall::Roster(told) => {

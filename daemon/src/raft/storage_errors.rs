@@ -32,7 +32,11 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
     let is_denied = kind == io::ErrorKind::PermissionDenied;
     let what = Explanation::new(format!("cannot {doing} {}: {error}", path.display()))
         .of(Condition::FileError { is_denied });
-    if matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+    if kind == io::ErrorKind::StorageFull
+        && let Some(fix) = super::fs::lack_of_inodes(path)
+    {
+        what.advise(Fix::start(fix))
+    } else if matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
         what.advise("free space on that disk, then start the node again")
     } else if kind == io::ErrorKind::ReadOnlyFilesystem {
         what.advise(Fix::start("mount that disk writable, or set another DATA_DIR"))

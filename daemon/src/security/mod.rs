@@ -231,7 +231,20 @@ pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Set
         marks.map(|(_, names)| one(TOKENS_NAMED, names)),
         failure.flatten().map(|why| one(TOKENS_FAILURE, why)),
     ];
-    settings.iter().cloned().chain(told.into_iter().flatten()).collect()
+    // An operator who has just run chmod must not be told to do so again.
+    let current = |old: &Setting| {
+        let file =
+            old.key.strip_suffix(" mode").and_then(|key| settings.iter().find(|it| it.key == key));
+        let mode = file.and_then(|file| mode_of(&file.value));
+        mode.map_or_else(|| old.clone(), |mode| one(&old.key, format!("{mode:o}")))
+    };
+    settings.iter().map(current).chain(told.into_iter().flatten()).collect()
+}
+
+/// The permissions of a file.
+pub(crate) fn mode_of(file: &str) -> Option<u32> {
+    use std::os::unix::fs::PermissionsExt as _;
+    Some(std::fs::metadata(file).ok()?.permissions().mode() & 0o777)
 }
 
 /// The secret from which the password of Redis is derived, if it is not the current one.

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use dsync_core::config::TlsFiles;
 use dsync_core::doctor::Problem;
+use dsync_ops::human;
 use parking_lot::Mutex;
 
 use super::{Security, read_files};
+use crate::telemetry::wall_ms;
 
 /// Time between two looks at the files.
 const LOOK: Duration = Duration::from_secs(2);
@@ -63,6 +65,28 @@ impl Security {
         self.me.renew(me);
         tracing::info!("TLS_CA, TLS_CERT and TLS_KEY were read again");
         Ok(())
+    }
+
+    /// Seconds until the certificate of this node expires, or one that has signed it.
+    pub fn seconds_left(&self) -> Option<i64> {
+        Some(self.me.validity()?.0.1.cast_signed() - (wall_ms() / 1_000).cast_signed())
+    }
+
+    /// That the operator's certificate expires soon, or has expired.
+    pub fn expiry(&self) -> Option<Problem> {
+        let (TlsFiles { cert, ca, .. }, ((from, until), place)) =
+            (&self.files.as_ref()?.files, self.me.validity()?);
+        let which = if place == 0 {
+            format!("{cert} (TLS_CERT)")
+        } else {
+            format!("the CA of {cert} (there, or in TLS_CA {ca})")
+        };
+        Problem::of_certificate(
+            &which,
+            &human::utc(until * 1_000),
+            (from, until),
+            wall_ms() / 1_000,
+        )
     }
 
     /// Changed files that cannot be used: the next start would fail.

@@ -9,6 +9,7 @@ use dsync::api::{
     NodeAnswer, QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
+use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -140,6 +141,7 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
         };
         let (identity, counters) = (Arc::clone(&self.identity), Arc::clone(&self.counters));
         let scope = Scope {
+            protocol: self.protocol,
             caller: Arc::new(caller),
             identity,
             counters,
@@ -175,6 +177,11 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
 
     fn denied(&self) {
         count(&self.counters.denied);
+    }
+
+    fn refused(&self, caller: Option<&Caller>, refused: Refused<'_>) {
+        let token = caller.and_then(|caller| caller.admission.token_name());
+        self.counters.refusals.note(self.address, token, refused);
     }
 
     fn is_open(&self) -> bool {

@@ -28,6 +28,7 @@ use super::greeting::{self, Hail, HandshakeResult};
 use super::handler::{NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
 use super::serve::{NodeService, PeerService, Scope};
+use super::turned_away;
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
 use crate::inbound::handshake_slots::Slot;
@@ -109,6 +110,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
     let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
     let link = Link { stream, leftover, peer_format: format, stall_timeouts, inbound_budget };
     let scope = Scope {
+        protocol: "dsync",
         caller: Arc::clone(&caller),
         identity: Arc::clone(&shared.identity),
         counters: Arc::clone(&shared.counters),
@@ -217,12 +219,8 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         Ok((Some(mut stream), HandshakeResult::Resp(head))) => {
             match reserve_slot(shared, Plane::Client) {
                 Ok(slot_permit) => {
-                    return Some(Accepted::Resp(RespConnection {
-                        stream,
-                        head,
-                        local,
-                        slot_permit,
-                    }));
+                    let connection = RespConnection { stream, head, local, slot_permit };
+                    return Some(Accepted::Resp(connection));
                 }
                 Err(refusal) => {
                     greeting::refuse_busy(&mut stream, &resp::refuse_busy(&refusal)).await;
@@ -232,6 +230,8 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
         Ok((_, HandshakeResult::Refused(refusal))) => refusal,
         Ok((_, HandshakeResult::Foreign(protocol))) => {
+            let (has_secret, has_resp) = (shared.lock.is_some(), shared.limits.resp);
+            turned_away::protocol(&shared.counters, from, protocol, has_secret, has_resp);
             Refusal::new("foreign", format!("it uses {protocol:?}"))
         }
         Ok((None, _) | (_, HandshakeResult::Gone)) => return None,
@@ -241,6 +241,7 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
     };
     note_refusal(&shared.counters, &shared.log_throttle, from, &refused);
+    turned_away::greeting(&shared.counters, from, &refused);
     None
 }
 
@@ -424,6 +425,7 @@ pub(super) fn note_refusal(
 fn note_end(counters: &Counters, caller: &Caller, ended: io::Result<()>) {
     let Err(error) = ended else { return };
     let of = if error.kind() == io::ErrorKind::InvalidData {
+        turned_away::unreadable(counters, caller.address, &error.to_string());
         &counters.bad_frames
     } else if error.kind() == io::ErrorKind::TimedOut {
         &counters.stalled

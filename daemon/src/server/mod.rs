@@ -35,6 +35,7 @@ mod greeting;
 mod handler;
 mod log_throttle;
 mod serve;
+mod turned_away;
 mod turns;
 mod visitors;
 

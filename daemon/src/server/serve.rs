@@ -21,6 +21,7 @@ use dsync_core::error::Fault;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::logs::NodeEvent;
 use dsync_core::spec::{Idempotency, RequestKind};
+use dsync_core::work::refusals::Refused;
 use dsync_core::{Code, Effect};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -30,6 +31,7 @@ use tokio::time::Instant;
 
 use super::handler::{Call, NodeHandler, PeerHandler};
 use crate::inbound::memory::{Accounts, Share};
+use crate::inbound::refusals::{LONGER_LEASE, Mistake, is_refusal};
 use crate::inbound::replies::{UNCOUNTED, crowded, within_budget};
 use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
 use crate::telemetry::ADMIN;
@@ -42,6 +44,8 @@ const WITHDRAWAL: Duration = Duration::from_secs(10);
 /// What the requests of one connection share.
 #[derive(Clone)]
 pub(super) struct Scope {
+    /// `dsync`, `http` or `resp`.
+    pub(super) protocol: &'static str,
     pub(super) caller: Arc<Caller>,
     pub(super) identity: Arc<Identity>,
     pub(super) counters: Arc<Counters>,
@@ -142,7 +146,7 @@ impl Scope {
 
     /// Checks the caller's right, and passes a client request to its handler, which needs `work` bytes for it.
     pub(super) async fn answer<
-        R: ServiceRequest + Serialize,
+        R: ServiceRequest<Reply: Mistake> + Serialize,
         F: Future<Output = NodeAnswer<R::Reply>>,
     >(
         &self,
@@ -151,19 +155,48 @@ impl Scope {
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
     ) -> NodeAnswer<R::Reply> {
+        let spec = request.spec();
         let _memory = match self.allow(&head, &request).and_then(|()| self.reserve(&request, work))
         {
             Ok(memory) => memory,
-            Err(fault) => return self.refuse(fault),
+            Err(fault) => return self.noted::<R>(spec.name, self.refuse(fault)),
         };
         let id = Some(head.request_id);
         // Changes begin in their order. They cost no more than their bytes, which were counted as they were decoded.
-        let spec = request.spec();
         let may_wait = spec.idempotency == Idempotency::ReadOnly || spec.kind == RequestKind::Pop;
         let handled = pin!(handle(head, request));
         let handled =
             pin!(if may_wait { fairly(handled).left_future() } else { handled.right_future() });
-        self.guard(what, id, handled, |fault| self.refuse(fault)).await
+        self.noted::<R>(spec.name, self.guard(what, id, handled, |fault| self.refuse(fault)).await)
+    }
+
+    /// Notes an answer that refuses a client. The doctor itself tries requests about nodes that its token may lack.
+    fn noted<R: ServiceRequest<Reply: Mistake>>(
+        &self,
+        asked: &str,
+        answer: NodeAnswer<R::Reply>,
+    ) -> NodeAnswer<R::Reply> {
+        let fault = match &answer.result {
+            Ok(reply) => reply.mistake(),
+            Err(fault) if fault.code == Code::SessionExpired => {
+                Some(fault.clone().hint(LONGER_LEASE).into())
+            }
+            Err(fault) => is_refusal(fault.code).then(|| fault.clone().into()),
+        };
+        let (protocol, Caller { plane, address, admission, .. }) = (self.protocol, &*self.caller);
+        // HTTP notes its errors itself, with their routes.
+        if let Some(fault) = fault.filter(|fault| protocol != "http" || !is_refusal(fault.code))
+            && R::IS_FOR_A_ROLE
+            && *plane == Plane::Client
+        {
+            let (code, why, fix) = (fault.code, &fault.message, fault.hint.as_deref());
+            self.counters.refusals.note(
+                *address,
+                admission.token_name(),
+                Refused { protocol, code, asked, why, fix },
+            );
+        }
+        answer
     }
 
     fn refuse<T>(&self, fault: Fault) -> NodeAnswer<T> {

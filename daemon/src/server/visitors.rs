@@ -118,6 +118,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
             count(&shared.counters.stalled);
         } else if error.kind() == io::ErrorKind::InvalidData {
             count(&shared.counters.bad_frames);
+            super::turned_away::unreadable(&shared.counters, from, &error.to_string());
         }
         tracing::debug!(%from, connection, %error, "the connection of a Redis client ended");
     }

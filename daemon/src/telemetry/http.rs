@@ -163,7 +163,8 @@ async fn serve(mut listener: Limited, pages: Pages, stop: CancellationToken) {
 
 async fn serve_one(stream: ExpiringStream, pages: Arc<Pages>, stop: CancellationToken) {
     let service = service_fn(move |request: Request<Incoming>| {
-        std::future::ready(Ok::<_, Infallible>(pages.answer(&request)))
+        let pages = Arc::clone(&pages);
+        async move { Ok::<_, Infallible>(pages.answer(&request.map(drop)).await) }
     });
     let mut http = http1::Builder::new();
     http.header_read_timeout(None); // the connection has an end
@@ -191,7 +192,7 @@ struct Pages {
 }
 
 impl Pages {
-    fn answer<B>(&self, request: &Request<B>) -> Page {
+    async fn answer(&self, request: &Request<()>) -> Page {
         let path = request.uri().path();
         if !matches!(path, "/metrics" | "/livez" | "/readyz") {
             return page(StatusCode::NOT_FOUND, "");
@@ -204,7 +205,7 @@ impl Pages {
             return page(StatusCode::FORBIDDEN, format!("{why}\n"));
         }
         match (path, self.admit(request.headers())) {
-            ("/metrics", None) => self.metrics(),
+            ("/metrics", None) => self.metrics().await,
             ("/metrics", Some(refusal)) => refusal,
             ("/readyz", refusal) => self.readyz(refusal.is_none()),
             _ => page(StatusCode::OK, "ok\n"),
@@ -226,7 +227,8 @@ impl Pages {
         }
     }
 
-    fn metrics(&self) -> Page {
+    async fn metrics(&self) -> Page {
+        self.telemetry.refresh().await;
         match self.telemetry.encode() {
             Ok(text) => with(page(StatusCode::OK, text), (header::CONTENT_TYPE, OPEN_METRICS)),
             Err(error) => page(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),

@@ -23,6 +23,7 @@ use super::labels::{
     ElectionReason, Expired, HeldBack, JobEvent, Kind, Outcome, Plane, RaftState, ScheduleEvent,
     TurnedAway,
 };
+use super::work::WorkMetrics;
 
 /// Range of the latency histogram: 50 µs to 50 µs times 2^17, which is 6.5 s.
 const BUCKETS: (f64, f64, u16) = (0.000_05, 2.0, 18);
@@ -84,7 +85,7 @@ struct ByScheduleEvent {
 /// All metrics of a node.
 ///
 /// # Limits
-/// All labels are closed lists: the number of time series does not depend on clients.
+/// All labels are closed lists, but for the names of a limited number of queues.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -99,6 +100,8 @@ pub struct Metrics {
     schedule_times: Family<ByScheduleEvent, Counter>,
     /// Metrics of the cache role.
     pub cache: CacheMetrics,
+    /// Metrics of jobs, locks and clients.
+    pub work: WorkMetrics,
     turned_away: Family<ByWhy, Counter>,
     held_back: Family<ByHeldBack, Counter>,
     /// Requests denied for lack of rights.
@@ -164,6 +167,7 @@ impl Metrics {
             jobs: Family::default(),
             schedule_times: Family::default(),
             cache: CacheMetrics::default(),
+            work: WorkMetrics::default(),
             turned_away: Family::default(),
             held_back: Family::default(),
             denied_requests: Counter::default(),
@@ -190,6 +194,7 @@ impl Metrics {
         metrics.register_locks();
         metrics.register_queues();
         metrics.cache.register(&mut metrics.registry);
+        metrics.work.register(&mut metrics.registry);
         metrics.begin_at_zero();
         Arc::new(metrics)
     }
@@ -360,6 +365,7 @@ impl Metrics {
     /// Counts the effects of a lock entry, only on the node that proposed it, because all nodes
     /// apply it.
     pub fn decided(&self, applied: &Applied) {
+        self.work.locks(applied);
         let waits = applied.settled.iter().filter(|(_, outcome)| *outcome == Decided::Timeout);
         self.expired(Expired::Wait, u64::try_from(waits.count()).unwrap_or(u64::MAX));
         for event in &applied.events {
@@ -401,7 +407,7 @@ impl Metrics {
     /// # Errors
     /// None are known; the encoder's signature allows one.
     pub fn encode(&self) -> Result<String, fmt::Error> {
-        let mut page = String::new();
+        let (mut page, _whole) = (String::new(), self.work.whole.lock());
         text::encode(&mut page, &self.registry)?;
         Ok(page)
     }

@@ -12,6 +12,7 @@ mod logging;
 mod metrics;
 mod readiness;
 mod recent;
+mod work;
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub use logging::{ADMIN, CannotLog, init, init_quiet};
 pub use metrics::Metrics;
 pub use readiness::Readiness;
 pub use recent::Recent;
+pub use work::{LockFigures, QueueFigures, WorkMetrics};
 
 /// Handles for all of these, cheap to clone.
 #[derive(Debug, Clone)]
@@ -76,6 +78,15 @@ impl Telemetry {
     /// Why a role that serves refuses some requests.
     fn restriction(&self) -> Option<&'static str> {
         Role::ALL.into_iter().find_map(|role| self.of(role).readiness.but())
+    }
+
+    /// Has the roles make the figures that they do not keep up to date.
+    async fn refresh(&self) {
+        let of = |role| self.of(role).metrics.work.refresh();
+        if self.roles.is_empty() {
+            return self.metrics.work.refresh().await;
+        }
+        tokio::join!(of(Role::Lock), of(Role::Queue));
     }
 
     /// The metrics of all roles.

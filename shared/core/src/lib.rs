@@ -65,6 +65,8 @@ pub mod unique_numbers;
 pub mod unknown_outcome;
 #[cfg_attr(promised, doc(hidden))]
 pub mod vec_map;
+#[doc(hidden)]
+pub mod work;
 
 pub use fault::{Code, Effect, Fault};
 /// The name of [`public_api`] in releases up to 0.1.0.

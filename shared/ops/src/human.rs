@@ -4,35 +4,11 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
+pub use dsync_core::text::duration as ms;
 use dsync_core::text::is_deceptive;
 
 /// The end of the year 9999, ms since 1970: later than that no format has a place for.
 const LAST_MS: u64 = 253_402_300_799_999;
-
-/// Milliseconds: `12ms`, `4.6s`, `30s`, `2m5s`, `1h30m`, `3d4h`.
-pub fn ms(ms: u64) -> String {
-    if ms < 1_000 {
-        return format!("{ms}ms");
-    }
-    if ms < 9_950 {
-        let tenths = (ms + 50) / 100;
-        return match tenths % 10 {
-            0 => format!("{}s", tenths / 10),
-            rest => format!("{}.{rest}s", tenths / 10),
-        };
-    }
-    let seconds = ms / 1_000 + u64::from(ms % 1_000 >= 500);
-    let two = |big: u64, big_unit: &str, small: u64, small_unit: &str| match small {
-        0 => format!("{big}{big_unit}"),
-        some => format!("{big}{big_unit}{some}{small_unit}"),
-    };
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3_600 => two(seconds / 60, "m", seconds % 60, "s"),
-        3_600..86_400 => two(seconds / 3_600, "h", seconds % 3_600 / 60, "m"),
-        _ => two(seconds / 86_400, "d", seconds % 86_400 / 3_600, "h"),
-    }
-}
 
 /// The same with a space before the unit, for sentences: `4.6 s`.
 pub fn spaced(duration_ms: u64) -> String {

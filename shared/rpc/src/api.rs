@@ -25,11 +25,13 @@ pub use cache::{
     CacheReply, CacheRequest, CacheStats, Changed, GetResult, INVALIDATION_KNOWN, Inspected,
     KEYS_MAX, KeyRequest, LineView, LoadTurn, LostKey, Source, ViewMember, ViewReport,
 };
+#[doc(hidden)]
+pub use lock::EventPage;
 pub use lock::{LockReply, LockRequest};
 pub use logs::{LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine, LogPage};
 pub use node_environment::NodeEnvironment;
 #[doc(hidden)]
-pub use queue::{ACK_AND_POP_WAIT, AckAndPop};
+pub use queue::{ACK_AND_POP_WAIT, AckAndPop, Explain, Explained};
 pub use queue::{
     ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
 };

@@ -56,6 +56,7 @@ mod keepalive;
 mod pending;
 mod seqs;
 mod session;
+mod watch;
 
 pub use dsync_core::public_api::lock::{
     CycleStep, Delay, Grant, Holder, HolderDetails, Mode, Policy, SessionId, Token,
@@ -65,3 +66,4 @@ pub use fencing::{FencingGuard, StaleToken};
 pub use guard::{LockGuard, Loss};
 pub use holders::holders;
 pub use session::{Acquire, Session, SessionOptions};
+pub use watch::{Change, Watch, watch};

@@ -87,6 +87,7 @@ impl NodeHandler for Machines {
             QueueRequest::Ring { .. }
             | QueueRequest::Schedule { .. }
             | QueueRequest::Clock
+            | QueueRequest::Explain(_)
             | QueueRequest::AckAndPop(_) => refusal(),
         })
     }

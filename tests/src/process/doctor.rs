@@ -28,6 +28,18 @@ impl From<Run> for Diagnosis {
 }
 
 impl Diagnosis {
+    /// Waits for a finding whose summary has that text, and returns its summary and its fix.
+    pub async fn finding(cluster: &super::Cluster, text: &str) -> (String, String) {
+        let found = async || {
+            let report = Self::of(&cluster.endpoints()).await.document;
+            report.get("checks")?.as_array()?.iter().find_map(|check| {
+                let field = |name| Some(check.get(name)?.as_str()?.to_owned());
+                field("summary").filter(|summary| summary.contains(text)).zip(field("fix"))
+            })
+        };
+        cluster.wait_until(&format!("the finding {text:?}"), found).await
+    }
+
     /// Of `dsctl doctor cluster health` with these endpoints.
     pub async fn of(endpoints: &str) -> Self {
         Self::with(endpoints, &["doctor", "cluster", "health"]).await

@@ -182,6 +182,13 @@ impl<'a> Differential<'a> {
             if let QueryResult::Lookup(JobLookup::Present(job)) = &mut machine {
                 self.with_token_of_redis(job);
             }
+            if let QueryResult::Facts(Some(facts)) = &mut machine {
+                facts
+                    .leased
+                    .iter_mut()
+                    .chain(&mut facts.in_group)
+                    .for_each(|job| self.with_token_of_redis(job));
+            }
             same(&format!("{query:?}"), &machine, redis)?;
         }
         Ok(())
@@ -237,11 +244,15 @@ impl<'a> Differential<'a> {
     /// The counts of the queue and their audit.
     pub fn counts(&self) -> Vec<Query> {
         let queue = || self.queue.clone();
-        vec![
+        let mut all = vec![
             Query::Stats { queue: queue() },
             Query::Audit { queue: queue() },
             Query::Details { queue: queue() },
-        ]
+        ];
+        if self.machine.format() >= dsync_core::work::WITH_OBSTACLES {
+            all.push(Query::Facts { queue: queue(), group: None, lately_ms: 1_000 });
+        }
+        all
     }
 
     /// A page of jobs.

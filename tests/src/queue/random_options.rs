@@ -73,6 +73,10 @@ impl Random {
                 Command::late_ack(receipt)
             }
             Command::GiveBack { request } => Command::abandon(request),
+            Command::Pause { reason } => Command::Suspend(dsync_core::queue::Suspend {
+                reason,
+                by: Name::parse("owner", "ann").expect("a name"),
+            }),
             Command::SwapSchedule(swap) => Command::Fire(Fire { swap, redrive_ttl_ms: 900 }),
             Command::Limit { .. } | Command::Configure { .. } => {
                 Command::Adjust(Box::new(self.settings_change()))
@@ -101,6 +105,7 @@ impl Random {
             sqs_ttl_s: self.maybe(25, |_| 7),
             sqs_message_bytes: self.maybe(25, |_| 8),
             only_if_new: self.chance(20),
+            warn_after_ms: all.lease_ms.map(|_| all.retention_ms),
         }
     }
 

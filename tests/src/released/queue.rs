@@ -17,7 +17,7 @@ variants! {
         Delete Once,
         since_3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock;
         // Their format is still open.
-        never: Enqueue Finish Adjust Postpone Abandon Fire
+        never: Enqueue Finish Adjust Postpone Abandon Fire Suspend
     }
     // `LimitReached` takes ten thousand queues.
     Outcome { Pushed Popped Settled Set Moved Invalid, since_3: JobChanged Swapped; never: LimitReached Awaited }

@@ -1,5 +1,6 @@
 //! `dsctl doctor` on clusters and files that are broken on purpose.
 
+mod clients;
 mod compose;
 mod files;
 mod generated;
@@ -8,3 +9,4 @@ mod lock;
 mod machine;
 mod membership_changes;
 mod redis;
+mod work;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::redis_sets::{Shards, replica_of};
+use dsync_tests::process::redis_sets::{Sentinel, Shards, replica_of};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::sleep;
@@ -268,4 +268,15 @@ async fn a_master_of_a_redis_cluster_that_stops() {
     master.kill9();
     looks_are_old().await;
     finds(&cluster, "DS-REDIS-001", &summary).await;
+}
+
+#[tokio::test]
+async fn the_port_of_a_sentinel() {
+    let redis = Redis::start(safe()).await;
+    let sentinel = Sentinel::start_with(redis.port(), "");
+    let lines = sentinel.lines();
+    let port = lines.split([':', '\n']).find_map(|part| part.parse().ok()).expect("its port");
+    let mut cluster = nodes(port);
+    start(&mut cluster).await;
+    assert!(Diagnosis::finding(&cluster, "is a Sentinel").await.1.contains("REDIS_SENTINELS"));
 }

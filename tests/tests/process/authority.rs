@@ -381,3 +381,35 @@ fn what_cannot_be_used_is_named() {
         assert!(told.contains(why) && !told.contains("hunter2"), "{why}: {told}");
     }
 }
+
+#[tokio::test]
+async fn a_node_says_when_its_certificate_expires() {
+    let authority = Authority::new();
+    let (mut params, key) = (named("n"), KeyPair::generate().unwrap());
+    params.subject_alt_names =
+        vec![SanType::URI("dsync://prod/lock/node-lock-1".try_into().unwrap())];
+    params.not_after = (std::time::SystemTime::now() + Duration::from_secs(3 * 86_400)).into();
+    let (cert, own) = (authority.file("n.pem"), authority.file("n.key"));
+    std::fs::write(
+        &cert,
+        pem("CERTIFICATE", params.signed_by(&key, &authority.issuer).unwrap().der()),
+    )
+    .unwrap();
+    std::fs::write(&own, pem("PRIVATE KEY", &key.serialize_der())).unwrap();
+    let tls = TlsFiles {
+        ca: authority.ca(),
+        cert: cert.display().to_string(),
+        key: own.display().to_string(),
+    };
+    let mut config = dsd::app::dev::lock_node(0, &[1], Path::new("unused"));
+    "node-lock-1".clone_into(&mut config.node_id);
+    config.security =
+        Given { secret: Some(Secret::new(SECRET.print())), tls: Some(tls), ..Given::default() };
+    let security = Security::open(&config).unwrap().unwrap();
+    assert_eq!((security.seconds_left().unwrap() + 3_600) / 86_400, 3);
+    let problem = security.expiry().unwrap();
+    assert!(
+        problem.what.summary.contains(&format!("expires at {}", params.not_after.date())),
+        "{problem:?}"
+    );
+}

@@ -24,6 +24,7 @@ mod dsctl;
 mod endpoints;
 mod files;
 mod flood;
+mod following;
 mod forward;
 mod groups;
 mod growing;

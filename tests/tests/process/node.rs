@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::ports::Ports;
 use dsync_tests::process::stats::Usage;
@@ -278,4 +279,50 @@ async fn different_member_lists_form_no_cluster_and_the_logs_say_why() {
     cluster.wait_for_leader().await;
     let clusters: Vec<_> = cluster.raft().await.into_iter().flatten().map(|v| v.cluster).collect();
     assert!(clusters.iter().all(|c| c.is_some() && *c == clusters[0]), "{clusters:?}");
+}
+
+#[tokio::test]
+async fn a_disk_without_inodes_is_named_while_the_node_runs_and_when_it_cannot_start() {
+    let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
+    let disk = cluster.node(0).data_dir.clone();
+    let Some(_disk) = SmallDisk::mount(&disk, "600m,nr_inodes=100") else {
+        println!("a file system cannot be mounted here");
+        return;
+    };
+    cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    let fill = || {
+        (0..200).for_each(|number| drop(std::fs::write(disk.join(format!("other-{number}")), "")))
+    };
+    fill();
+    assert!(Diagnosis::finding(&cluster, "inodes").await.1.contains("df -i"));
+    cluster.node(0).kill();
+    fill();
+    let (_, said) = refused(cluster.node(0)).await;
+    assert!(said.contains("free inodes"), "{said}");
+}
+
+#[tokio::test]
+async fn the_advice_after_a_start_as_root_lets_a_user_start() {
+    use std::os::unix::fs::PermissionsExt as _;
+    if !rustix::process::geteuid().is_root() {
+        println!("only root can start a node as another user");
+        return;
+    }
+    let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
+    std::fs::set_permissions(cluster.folder(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let deep = cluster.folder().join("outer/lock/one").display().to_string();
+    cluster.node(0).environment.push(("DATA_DIR".to_owned(), deep));
+    cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    cluster.kill_all();
+    cluster.node(0).user = Some(65_534);
+    let (_, said) = refused(cluster.node(0)).await;
+    let arguments = said.split_once("(chown ").unwrap().1.split([',', ')']).next().unwrap();
+    assert!(arguments.ends_with("/outer"), "{said}");
+    assert!(
+        std::process::Command::new("chown").args(arguments.split(' ')).status().unwrap().success()
+    );
+    cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
 }

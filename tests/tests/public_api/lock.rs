@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use dsync::lock::{
-    Acquire, CycleStep, Delay, FencingGuard, Grant, Holder, HolderDetails, LockError, LockGuard,
-    Loss, Mode, Policy, Session, SessionId, SessionOptions, StaleToken, Token, holders,
+    Acquire, Change, CycleStep, Delay, FencingGuard, Grant, Holder, HolderDetails, LockError,
+    LockGuard, Loss, Mode, Policy, Session, SessionId, SessionOptions, StaleToken, Token, Watch,
+    holders, watch,
 };
 use dsync::{Client, Fault, Name};
 
@@ -25,6 +26,15 @@ async fn session(client: &Client) -> Result<(), LockError> {
     let leader: Session = session.with_note("10.0.0.7:443");
     drop(leader.acquire("leader", &Acquire::exclusive().max_hold(Duration::from_secs(60))).await?);
     drop::<Vec<HolderDetails>>(holders(client, "leader").await?);
+    let mut follower: Watch = watch(client, "leader").await?;
+    let Change { is_granted, owner, token, note, time, .. } = follower.next().await?;
+    drop::<(bool, String, Token, Option<String>, Option<std::time::SystemTime>)>((
+        is_granted,
+        owner.into(),
+        token,
+        note,
+        time,
+    ));
     let tried: Option<LockGuard> = session.try_acquire("letters", &Acquire::exclusive()).await?;
     drop(tried);
     let both = [("a", Mode::Shared), ("b", Mode::Exclusive)];

@@ -103,6 +103,7 @@ pub(super) fn lock_requests_all() -> Vec<LockRequest> {
             wait_ms: 2,
         },
         LockRequest::Holders { locks: vec![name("l")], each: 2 },
+        LockRequest::Watch { from_index: 1, wait_ms: 2 },
     ]
 }
 
@@ -112,7 +113,7 @@ fn lock_requests() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockRequest: Do KeepAlive Await Get List Validate WaitGraph Sessions Events Holding
-            Holders)
+            Holders Watch)
     ));
 }
 
@@ -296,11 +297,20 @@ fn lock_replies() {
             held_ms: Some(9),
             hold_left_ms: Some(8),
         }]),
+        LockReply::Watched(EventPage {
+            items: vec![EventDetails {
+                event: Event { index: 1, at_ms: 2, kind: EventKind::Deadlock(Vec::new()) },
+                note: Some("n".into()),
+                time_ms: Some(3),
+            }],
+            next_index: 4,
+            gap: false,
+        }),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockReply: Outcome KeptAlive Lookup Lock Locks Valid WaitGraph Sessions Events
-            Holding Holders)
+            Holding Holders Watched)
     ));
 }
 
@@ -346,46 +356,6 @@ fn admin_requests() {
     ));
 }
 
-fn raft_status() -> RaftStatus {
-    let replication = Replication {
-        id: 1,
-        node: "n".into(),
-        matched: Some(2),
-        lag: 3,
-        heartbeat_age_ms: Some(4),
-    };
-    RaftStatus {
-        node: "n".into(),
-        address: "a:1".into(),
-        id: 1,
-        cluster: Some(ClusterId(2)),
-        state: "leader".into(),
-        term: 3,
-        vote: Some((4, true)),
-        leader: Some("n".into()),
-        last_log_index: 5,
-        flushed: 6,
-        committed: 7,
-        applied: 8,
-        snapshot: 9,
-        purged: 10,
-        voters: vec![("n".into(), "a:1".into(), 11)],
-        learners: vec![],
-        joint: true,
-        quorum_ack_age_ms: Some(12),
-        leader_contact_age_ms: Some(13),
-        replication: vec![replication],
-        fsync_p50_us: 14,
-        fsync_p99_us: 15,
-        elections_last_minute: 16,
-        last_election: Some("e".into()),
-        fingerprint: 17,
-        state_hash: 18,
-        election_timeout_ms: (300, 600),
-        problems: vec!["p".into()],
-    }
-}
-
 fn entry_of_directory() -> DirectoryEntry {
     DirectoryEntry {
         node: name("n"),
@@ -417,7 +387,7 @@ fn admin_replies() {
         AdminReply::Pong,
         AdminReply::Node(Box::new(golden_logs::node_info())),
         AdminReply::Directory(vec![entry_of_directory()]),
-        AdminReply::Raft(Box::new(raft_status())),
+        AdminReply::Raft(Box::new(golden_logs::raft_status())),
         AdminReply::Probe(probe),
         AdminReply::Done("d".into()),
         AdminReply::Snapshot { id: 1, total: 2, data: vec![3] },

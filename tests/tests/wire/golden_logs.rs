@@ -108,6 +108,7 @@ pub(super) fn node_report() -> NodeReport {
         look_up: Some(look_up),
     };
     NodeReport {
+        supervisor: Some(dsync_core::doctor::Supervisor::Systemd { unit: "u".to_owned() }),
         problems: conditions.map(|it| Problem::failure("c", Explanation::new("w").of(it))).into(),
         local_problems: kinds.map(|it| Problem::warning("c", "w").fix(Fix::new(it, "f"))).into(),
         exits: vec![exit()],
@@ -173,5 +174,45 @@ pub(super) fn members() -> MemberList {
         pending: Some("p".into()),
         stuck: Some("s".into()),
         advice: vec!["v".into()],
+    }
+}
+
+pub(super) fn raft_status() -> RaftStatus {
+    let replication = Replication {
+        id: 1,
+        node: "n".into(),
+        matched: Some(2),
+        lag: 3,
+        heartbeat_age_ms: Some(4),
+    };
+    RaftStatus {
+        node: "n".into(),
+        address: "a:1".into(),
+        id: 1,
+        cluster: Some(ClusterId(2)),
+        state: "leader".into(),
+        term: 3,
+        vote: Some((4, true)),
+        leader: Some("n".into()),
+        last_log_index: 5,
+        flushed: 6,
+        committed: 7,
+        applied: 8,
+        snapshot: 9,
+        purged: 10,
+        voters: vec![("n".into(), "a:1".into(), 11)],
+        learners: vec![],
+        joint: true,
+        quorum_ack_age_ms: Some(12),
+        leader_contact_age_ms: Some(13),
+        replication: vec![replication],
+        fsync_p50_us: 14,
+        fsync_p99_us: 15,
+        elections_last_minute: 16,
+        last_election: Some("e".into()),
+        fingerprint: 17,
+        state_hash: 18,
+        election_timeout_ms: (300, 600),
+        problems: vec!["p".into()],
     }
 }

@@ -85,7 +85,7 @@ fn commands() {
     insta::assert_snapshot!(golden(
         &[released_commands(), records, queue_samples::latest_commands()].concat(),
         variants!(Command: Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack Delete Once
-            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish Adjust Postpone Abandon Fire)
+            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish Adjust Postpone Abandon Fire Suspend)
     ));
 }
 
@@ -138,11 +138,11 @@ fn queries() {
     ];
     insta::assert_snapshot!(golden(
         &[&samples[..], &queue_samples::queries()].concat(),
-        variants!(Query: Queues Stats Peek Job Audit Lookup Scan Successor Details Schedules Awaited Census Fetch)
+        variants!(Query: Queues Stats Peek Job Audit Lookup Scan Successor Details Schedules Awaited Census Fetch Facts)
     ));
 }
 
-fn stats() -> Stats {
+pub(super) fn stats() -> Stats {
     Stats {
         queue: name("q"),
         ready: 1,
@@ -197,7 +197,7 @@ fn answers_to_queries() {
     ];
     insta::assert_snapshot!(golden(
         &[&samples[..], &queue_samples::results()].concat(),
-        variants!(QueryResult: Queues Stats Jobs Job Audit Lookup Scan Successor Details Schedules Census Fetched)
+        variants!(QueryResult: Queues Stats Jobs Job Audit Lookup Scan Successor Details Schedules Census Fetched Facts)
     ));
 }
 
@@ -223,6 +223,7 @@ fn requests_and_replies() {
             consumer: name("c"),
             wait_ms: 20,
         })),
+        QueueRequest::Explain(Explain::Queue { queue: name("q"), group: Some(name("g")) }),
     ];
     let member =
         RingMember { node: "n".into(), address: "a:1".into(), partitions: 256, live: true };
@@ -243,6 +244,7 @@ fn requests_and_replies() {
         QueueReply::Schedule(ScheduleReply::Page { items: Vec::new(), more: false }),
         QueueReply::Clock { wall_ms: 300 },
         QueueReply::AckedAndPopped(vec![Settled::Stale], Popped::default()),
+        QueueReply::Explained(queue_samples::explained()),
     ];
     let head = RequestHeader { request_id: 300, hops: 1, target: None };
     let request = NodeRequest::Queue { head, request: requests[2].clone() };
@@ -254,10 +256,13 @@ fn requests_and_replies() {
     ];
     insta::assert_snapshot!(
         [
-            golden(&requests, variants!(QueueRequest: Do Read Ring Schedule Clock AckAndPop)),
+            golden(
+                &requests,
+                variants!(QueueRequest: Do Read Ring Schedule Clock AckAndPop Explain)
+            ),
             golden(
                 &replies,
-                variants!(QueueReply: Outcome Seen Ring Schedule Clock AckedAndPopped)
+                variants!(QueueReply: Outcome Seen Ring Schedule Clock AckedAndPopped Explained)
             ),
             services.join("\n"),
         ]

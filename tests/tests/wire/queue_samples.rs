@@ -1,7 +1,9 @@
 //! Samples of the messages of the queue service that came after format 2.
 
+use dsync::api::Explained;
 use dsync_core::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use dsync_core::queue::*;
+use dsync_core::work::{Consumer, Finding, Obstacle, QueueReport};
 
 use super::golden_queue::{id, job, name, view};
 
@@ -84,6 +86,7 @@ pub(super) fn latest_commands() -> Vec<Command> {
         Command::release(vec![Receipt { id: id(), token: 300 }], 1),
         Command::abandon(1),
         Command::Fire(Fire { swap: Box::new(swap), redrive_ttl_ms: 1 }),
+        Command::Suspend(Suspend { reason: "r".into(), by: name("b") }),
     ]
 }
 
@@ -95,7 +98,7 @@ pub(super) fn outcomes() -> [Outcome; 3] {
     ]
 }
 
-pub(super) fn queries() -> [Query; 8] {
+pub(super) fn queries() -> [Query; 9] {
     [
         Query::Lookup { queue: name("q"), id: id(), whole: true },
         Query::Scan { queue: name("q"), state: State::Dead, cursor: vec![1], whole: false },
@@ -105,10 +108,11 @@ pub(super) fn queries() -> [Query; 8] {
         Query::awaited(name("q"), id(), 300),
         Query::Census { queue: name("q"), cursor: vec![1], with_dead: true },
         Query::Fetch { queue: name("q"), keys: vec![JobKey(vec![1])] },
+        Query::Facts { queue: name("q"), group: Some(name("g")), lately_ms: 1 },
     ]
 }
 
-pub(super) fn results() -> [QueryResult; 7] {
+pub(super) fn results() -> [QueryResult; 8] {
     let result = Some(JobResult(vec![1]));
     let end = JobEnd { is_cancelled: false, result, ago_ms: Some(2), kept_ms: Some(3) };
     let job = JobDetails {
@@ -148,5 +152,18 @@ pub(super) fn results() -> [QueryResult; 7] {
             next: Some(vec![7]),
         }),
         QueryResult::Fetched(Fetched { now_ms: 1, jobs: vec![None, Some(exported)] }),
+        QueryResult::Facts(None),
     ]
+}
+
+pub(super) fn explained() -> Explained {
+    let obstacle = Obstacle::ScheduleAhead { schedule: "s".into(), next_in_ms: 4 };
+    Explained::Queue(Some(Box::new(QueueReport {
+        stats: super::golden_queue::stats(),
+        waiting_for_group: 1,
+        oldest_ms: Some(2),
+        warn_after_ms: Some(3),
+        findings: vec![Finding { obstacle, is_warning: true }],
+        consumers: vec![Consumer { name: name("c"), seen_ms_ago: 5, is_waiting: false }],
+    })))
 }

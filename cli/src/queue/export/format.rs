@@ -46,6 +46,8 @@ pub(crate) struct Head {
     pub(crate) paused: Option<String>,
     pub(crate) limits: Option<LimitFields>,
     pub(crate) settings: Option<SettingFields>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) warn_after_ms: Option<u64>,
 }
 
 // The file has types of its own, because the names in those of the core are not promised.

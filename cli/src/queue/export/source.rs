@@ -6,7 +6,7 @@ use dsync_core::queue::{
     IfExists, JobDetails, JobId, Limits, PushItem, Query, QueryResult, State, Stats, Submission,
     Totals,
 };
-use dsync_ops::queue::service::{details, get, if_supported, query};
+use dsync_ops::queue::service::{details, get, if_supported, query, report};
 use dsync_ops::queue::{Peek, cron, is_truncated};
 
 use super::Sink;
@@ -60,6 +60,7 @@ impl<'a> Source<'a> {
             paused: before.paused.clone(),
             limits: (before.limits != Limits::default()).then(|| before.limits.clone().into()),
             settings: settings.map(Into::into),
+            warn_after_ms: report(ctx, queue, None).await?.and_then(|it| it.warn_after_ms),
         };
         self.sink.write(ctx, &Line::Export(head).text())?;
         if self.copied.is_partial {

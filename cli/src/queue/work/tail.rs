@@ -2,8 +2,12 @@
 
 use std::collections::VecDeque;
 
-/// Number of bytes that are kept: they fit into the error message together with the exit code.
-const KEPT: usize = 900;
+use dsync_core::work::failure::main_line;
+
+/// Number of bytes that are kept: the cause may stand above a long stack.
+const KEPT: usize = 256 * 1024;
+/// Number of bytes that fit into the error message together with the exit code.
+const TOLD: usize = 900;
 
 /// The last bytes of a stream.
 #[derive(Debug, Default)]
@@ -17,11 +21,12 @@ impl Tail {
         self.0.drain(..over);
     }
 
-    /// The text, from the start of a line if possible.
-    pub(super) fn text(&self) -> String {
-        let bytes: Vec<u8> = self.0.iter().copied().collect();
+    /// So many of the last bytes as text, from the start of a line if possible.
+    fn text(&self, most: usize) -> String {
+        let bytes: Vec<u8> =
+            self.0.iter().skip(self.0.len().saturating_sub(most)).copied().collect();
         let text = String::from_utf8_lossy(&bytes);
-        let cut = bytes.len() == KEPT;
+        let cut = bytes.len() == most;
         match text.split_once('\n') {
             Some((_, rest)) if cut && !rest.trim().is_empty() => rest.trim().to_owned(),
             _ => text.trim().to_owned(),
@@ -29,12 +34,17 @@ impl Tail {
     }
 }
 
-/// The error message of a job: how the command ended, and the end of its stderr.
+/// The error message of a job: how the command ended and why, as its summary; then the end of its stderr.
 pub(super) fn error_text(ended: &str, tail: &Tail) -> String {
-    match tail.text() {
-        said if said.is_empty() => ended.to_owned(),
-        said => format!("{ended}: {said}"),
+    let said = tail.text(KEPT);
+    if said.is_empty() {
+        return ended.to_owned();
     }
+    if !said.contains('\n') {
+        return format!("{ended}: {}", tail.text(TOLD));
+    }
+    let why = main_line(&said);
+    format!("{ended}: {why}\n\n{}", tail.text(TOLD - why.len()))
 }
 
 #[cfg(test)]
@@ -47,14 +57,14 @@ mod tests {
         assert_eq!(error_text("exit code 3", &tail), "exit code 3");
         tail.add(b"first\n");
         tail.add(b"  no such user\n");
-        assert_eq!(error_text("exit code 3", &tail), "exit code 3: first\n  no such user");
+        assert_eq!(error_text("exit code 3", &tail), "exit code 3: first\n\nfirst\n  no such user");
         for number in 0..1_000 {
             tail.add(format!("line {number}\n").as_bytes());
         }
-        let text = tail.text();
-        assert!(text.len() < KEPT && text.ends_with("line 999"), "{text}");
+        let text = tail.text(TOLD);
+        assert!(text.len() < TOLD && text.ends_with("line 999"), "{text}");
         assert!(text.starts_with("line 9"), "{text}");
         tail.add("é".repeat(2_000).as_bytes());
-        assert!(tail.text().len() <= KEPT + 4);
+        assert!(tail.text(TOLD).len() <= TOLD + 4);
     }
 }

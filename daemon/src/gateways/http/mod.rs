@@ -26,6 +26,7 @@ mod page;
 mod probes;
 mod problem;
 mod queue;
+mod refusals;
 mod reply;
 mod request;
 mod rollback;

@@ -21,6 +21,7 @@ use super::admission::{Admitted, Audience, check_origin};
 use super::backend::NodeBackend;
 use super::context::Context;
 use super::problem::{Problem, Result};
+use super::refusals::Asked;
 use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
@@ -51,6 +52,7 @@ pub(super) async fn serve(
     }
     let mut id = rand::random::<u128>().max(1);
     let is_from_script = request.headers().get("sec-fetch-dest").is_some_and(|to| to == "empty");
+    let asked = Asked::of(&request);
     let answered = AssertUnwindSafe(answer(state, progress, request, &mut id)).catch_unwind().await;
     let response = answered.unwrap_or_else(|_| {
         tracing::error!(request = format!("{id:032x}"), "answering an HTTP request panicked");
@@ -67,6 +69,7 @@ pub(super) async fn serve(
             response
         }
         Err(problem) => {
+            asked.note(state, &problem);
             progress.response_ready(None);
             failed(&problem, id, is_from_script)
         }

@@ -6,8 +6,8 @@
 //! 4. What the reply says of other names is removed: [`redaction`].
 
 use dsync::api::{
-    AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
-    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, Explain, KeyRequest, LockReply,
+    LockRequest, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::cache::Selector;
 use dsync_core::error::Fault;
@@ -121,6 +121,10 @@ impl Confined for QueueRequest {
     }
 
     async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
+        if let Self::Explain(Explain::All { .. }) = self {
+            let prefixes = Some(limited.prefixes.to_vec());
+            return limited.send(Self::Explain(Explain::All { prefixes })).await;
+        }
         let Self::Read(Query::Queues { prefix, after, limit }) = self else {
             return limited.send(self).await;
         };

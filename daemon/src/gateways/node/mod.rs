@@ -110,7 +110,8 @@ impl Node {
                 self.authenticator.denied();
                 let names = prefixes.join(", ");
                 let text = format!("this token is only for names that begin with {names}");
-                Err(Fault::new(Code::Denied, text))
+                let hint = "use such a name, or a token for this one: `dsctl token create --help`";
+                Err(Fault::new(Code::Denied, text).hint(hint))
             }
             Some(_) | None => Ok(()),
         }

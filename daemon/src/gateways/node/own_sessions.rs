@@ -57,6 +57,7 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
         | LockRequest::WaitGraph
         | LockRequest::Sessions { .. }
         | LockRequest::Events { .. }
+        | LockRequest::Watch { .. }
         | LockRequest::Holders { .. }
         | LockRequest::Holding { .. } => None,
     };

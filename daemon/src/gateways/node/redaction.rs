@@ -32,6 +32,9 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         LockReply::Events { items, .. } => {
             items.retain_mut(|event| of_event(&mut event.kind, limited));
         }
+        LockReply::Watched(page) => {
+            page.items.retain_mut(|one| of_event(&mut one.event.kind, limited));
+        }
         // These are about the locks that the request has named.
         LockReply::Lookup(Lookup::Pending { .. } | Lookup::Unknown)
         | LockReply::KeptAlive { .. }
@@ -121,7 +124,8 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
 
 /// Leaves what the information about the node shows too.
 fn of_report(report: &mut NodeReport) {
-    let NodeReport { problems, local_problems, exits, peers } = report;
+    let NodeReport { problems, local_problems, exits, peers, supervisor } = report;
+    *supervisor = None;
     if !problems.is_empty() {
         *problems = vec![Problem::waiting(hidden())];
     }

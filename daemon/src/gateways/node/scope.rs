@@ -1,7 +1,7 @@
 //! Which names a request touches, for tokens that are limited to a prefix. The matches are exhaustive, so a new
 //! kind of request does not compile until it is classified.
 
-use dsync::api::{AdminRequest, CacheRequest, KeyRequest, LockRequest, QueueRequest};
+use dsync::api::{AdminRequest, CacheRequest, Explain, KeyRequest, LockRequest, QueueRequest};
 use dsync::cache::Selector;
 use dsync_core::queue::Query;
 use dsync_core::raft::change::MemberRequest;
@@ -60,7 +60,7 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
             NameScope::Names(locks.iter().map(AsRef::as_ref).collect())
         }
         LockRequest::List { prefix, .. } => NameScope::Visible(prefix),
-        LockRequest::Events { .. } => NameScope::Visible(""),
+        LockRequest::Events { .. } | LockRequest::Watch { .. } => NameScope::Visible(""),
         LockRequest::WaitGraph => NameScope::All(""),
     }
 }
@@ -68,14 +68,16 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
 /// The scope of a queue request.
 pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
     match request {
-        QueueRequest::Do { queue, .. } | QueueRequest::Schedule { queue, .. } => {
-            NameScope::Names(vec![queue.as_str()])
-        }
+        QueueRequest::Do { queue, .. }
+        | QueueRequest::Explain(Explain::Queue { queue, .. })
+        | QueueRequest::Schedule { queue, .. } => NameScope::Names(vec![queue.as_str()]),
         QueueRequest::AckAndPop(both) => NameScope::Names(vec![both.queue.as_str()]),
         QueueRequest::Read(Query::Queues { prefix, .. }) => NameScope::Visible(prefix),
         QueueRequest::Read(query) => {
             query.queue().map_or(NameScope::All(""), |queue| NameScope::Names(vec![queue.as_str()]))
         }
+        QueueRequest::Explain(Explain::All { .. }) => NameScope::Visible(""),
+        QueueRequest::Explain(Explain::Activity(_)) => NameScope::All(""),
         QueueRequest::Ring { .. } | QueueRequest::Clock => NameScope::Nothing,
     }
 }

@@ -138,7 +138,7 @@ impl Connection {
                 Frame::Skip(length) => self.wire.consume(length),
                 Frame::TooLong(length, refusal) => {
                     self.wire.consume(length);
-                    let request = self.session.refuse(refusal);
+                    let request = self.session.refuse_unread(refusal);
                     Box::pin(self.request(request, 0, None)).await?;
                 }
                 Frame::Partial(_) if !self.batch.is_empty() => Box::pin(self.run_batch()).await?,

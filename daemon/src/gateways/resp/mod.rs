@@ -16,6 +16,7 @@ mod connection;
 mod flush;
 mod listing;
 mod overwrites;
+mod refusals;
 mod sentinel;
 mod session;
 mod store;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dsync_core::Code;
 use dsync_core::access::Right;
 use dsync_core::error::Fault;
 use dsync_core::resp::batch::Batch;
@@ -14,6 +15,7 @@ use dsync_core::resp::table::{self, Command, Kind};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::refusals;
 use super::sentinel::Sentinel;
 use super::store::{Caller, Store};
 use super::transaction::Transaction;
@@ -111,6 +113,28 @@ impl Session {
     /// What a command of this length asks for. Within a transaction, that is the reply that it was queued.
     /// `cut`: the length of an argument that was too long to be kept.
     pub(super) fn read(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
+        let request = self.parse(words, length, cut);
+        if let (Request::Answer(reply), Some(name)) = (&request, words.first()) {
+            refusals::of_command(&*self.state.authenticator, self.node.as_ref(), name, reply);
+        }
+        request
+    }
+
+    /// Refuses a command that was too long to be read.
+    pub(super) fn refuse_unread(&mut self, refusal: Reply) -> Request {
+        if let Reply::Error(why) = &refusal {
+            let texts = ["a long Redis command", why, refusals::SMALLER];
+            refusals::note(
+                &*self.state.authenticator,
+                self.node.as_ref(),
+                Code::LimitReached,
+                texts,
+            );
+        }
+        self.refuse(refusal)
+    }
+
+    fn parse(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
         let allowed = table::called(words).and_then(|command| self.allow(command).and(Ok(command)));
         let command = match allowed {
             Ok(command) => command,
@@ -347,6 +371,8 @@ impl Session {
         let token = String::from_utf8_lossy(password);
         let access = authenticator.admit(Some(token.trim())).map_err(|refusal| {
             authenticator.turned_away(&refusal);
+            let texts = ["the Redis command AUTH", &refusal.text, refusals::GIVE_A_TOKEN];
+            refusals::note(&*authenticator, None, Code::Denied, texts);
             wrong()
         })?;
         self.admit(Some(access));

@@ -244,6 +244,14 @@ impl Store<'_> {
             self.common.lookups.add([*reply != Reply::Nil, *reply == Reply::Nil]);
         } else if matches!(step, Step::TooLong(_)) {
             self.node.access.count_refusal();
+            let Reply::Error(why) = reply else { return };
+            let texts = ["a Redis write", why, super::refusals::SMALLER];
+            super::refusals::note(
+                &*self.node.authenticator,
+                Some(self.node),
+                dsync_core::Code::LimitReached,
+                texts,
+            );
         }
     }
 

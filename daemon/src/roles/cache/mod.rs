@@ -219,6 +219,11 @@ impl CacheRole {
         CacheState { cannot_serve: active.cannot_serve(now), expiring, expired }
     }
 
+    /// That it evicts values before they are read.
+    pub fn waste(&self) -> Option<Problem> {
+        self.cache.shared.room.turnover.lock().problem(self.cache.now())
+    }
+
     /// Writes the dirty keys and finishes deletes, and from now on writes through. The node still serves, and renews its
     /// leases: once it leaves, it has only the rest of them.
     pub async fn write_back(&self) {

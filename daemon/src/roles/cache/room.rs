@@ -18,6 +18,7 @@ use dsync_core::cache::op::{Key, Op};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
 use dsync_core::error::Fault;
+use dsync_core::work::Turnover;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -45,6 +46,7 @@ pub(super) struct Room {
     /// About the bytes that this node has written since it last looked.
     written: AtomicU64,
     usage: Mutex<Option<Usage>>,
+    pub(super) turnover: Mutex<Turnover>,
 }
 
 impl Cache {
@@ -134,7 +136,12 @@ impl Cache {
             let until = Instant::now() + ANSWER;
             if let Ok(QueryResult::Sample(found)) = self.look(Query::Sample(runs), until).await {
                 let counted = self.with_reads(found).await;
-                self.evict(victims(counted, bytes)).await;
+                let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
+                let victims = victims(counted, bytes);
+                let (freed, own) =
+                    (victims.iter().map(|one| one.bytes).sum(), usage.size.limit / nodes.max(1));
+                self.shared.room.turnover.lock().note(self.now(), &reads, freed, own);
+                self.evict(victims).await;
             }
         }
     }

@@ -113,6 +113,7 @@ impl LockRole {
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
+            | LockRequest::Watch { .. }
             | LockRequest::Holding { .. } => Box::pin(self.read(request, until)).await,
         }
     }
@@ -188,7 +189,10 @@ impl LeaderCall for LockCall<'_> {
     fn is_long_poll(&self) -> bool {
         matches!(
             self.request,
-            LockRequest::Await { .. } | LockRequest::Events { .. } | LockRequest::Holding { .. }
+            LockRequest::Await { .. }
+                | LockRequest::Events { .. }
+                | LockRequest::Watch { .. }
+                | LockRequest::Holding { .. }
         )
     }
 

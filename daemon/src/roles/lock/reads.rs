@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use dsync::api::{LockReply, LockRequest};
+use dsync::api::{EventPage, LockReply, LockRequest};
 use dsync_core::error::Fault;
-use dsync_core::lock::{AdjustAge, GrantStatus, LockMachine, Lookup, RequestKey, Token};
+use dsync_core::lock::{AdjustAge, GrantStatus, LockMachine, LockView, Lookup, RequestKey, Token};
 use dsync_core::name::Name;
 use dsync_core::tunable_limit::TunableLimit;
+use dsync_core::work::of_lock;
 use tokio::time::Instant;
 
 use super::state::PendingReply;
 use super::{LockRole, LockState};
 use crate::roles::leader::read_fault;
+use crate::telemetry::{LockFigures, wall_ms};
 
 /// Maximum wait of one long poll.
 const SLICE: Duration = Duration::from_secs(5);
@@ -32,7 +34,18 @@ impl LockRole {
         match request {
             LockRequest::Await { key, wait_ms } => self.wait_for(*key, *wait_ms, within).await,
             LockRequest::Events { from_index, wait_ms } => {
-                self.events(*from_index, *wait_ms, within).await
+                let EventPage { items, next_index, gap } =
+                    self.events(*from_index, *wait_ms, within).await?;
+                Ok(LockReply::Events {
+                    items: items.into_iter().map(|one| one.event).collect(),
+                    next_index,
+                    gap,
+                })
+            }
+            LockRequest::Watch { from_index, wait_ms } => {
+                let mut page = self.events(*from_index, *wait_ms, within).await?;
+                self.correct_times(&mut page);
+                Ok(LockReply::Watched(page))
             }
             LockRequest::Holding { lock, token, known, wait_ms } => {
                 let slice = SLICE.min(Duration::from_millis(*wait_ms)).min(within);
@@ -76,12 +89,43 @@ impl LockRole {
         }))
     }
 
+    /// An event has the time at which this node applied it, which is much later if it replayed its log. Cluster time
+    /// then tells better, though it stands still during an outage.
+    fn correct_times(&self, page: &mut EventPage) {
+        const SLACK_MS: u64 = 1_000;
+        let (wall, now) = (wall_ms(), self.engine().leader_time().map_or(0, |(_, t)| t));
+        for one in &mut page.items {
+            let latest = wall.saturating_sub(now.saturating_sub(one.event.at_ms));
+            one.time_ms =
+                one.time_ms.filter(|applied| *applied <= latest + SLACK_MS).or(Some(latest));
+        }
+    }
+
+    /// The figures that take a look at all locks. Only the leader has the time for their ages.
+    pub async fn figures(&self) -> Option<LockFigures> {
+        let (_, now) = self.engine().leader_time()?;
+        let (oldest, findings) = self.engine().peek(|LockState { machine, .. }| {
+            let age = now.saturating_sub(machine.now_ms());
+            let (awaited, _) = machine.list("", true, None, page(PAGE));
+            let finding = |lock: LockView| {
+                let first = machine.holders(std::slice::from_ref(&lock.name), 1).aged(age);
+                of_lock(&lock.aged(age), first.first())
+            };
+            (machine.oldest_grant(now), awaited.into_iter().filter_map(finding).collect::<Vec<_>>())
+        });
+        let oldest_ms = tokio::task::spawn_blocking(oldest).await.ok()?.unwrap_or(0);
+        Some(LockFigures {
+            oldest_ms,
+            warnings: findings.iter().map(|one| u64::from(one.is_warning)).sum(),
+        })
+    }
+
     async fn events(
         &self,
         from_index: u64,
         wait_ms: u64,
         within: Duration,
-    ) -> Result<LockReply, Fault> {
+    ) -> Result<EventPage, Fault> {
         let slice = SLICE.min(Duration::from_millis(wait_ms)).min(within);
         self.engine().read(within, |_| ()).await.map_err(read_fault)?;
         let mut progress = self.engine().peek(|state| state.progress());
@@ -92,7 +136,7 @@ impl LockRole {
                 self.engine().peek(|state| state.events(from, EVENTS_PAGE.get()));
             let quiet = items.is_empty() && !gap;
             if !quiet || Instant::now() >= until {
-                return Ok(LockReply::Events { items, next_index, gap });
+                return Ok(EventPage { items, next_index, gap });
             }
             // An expired wait and an empty list of events give the same answer.
             drop(tokio::time::timeout_at(until, progress.changed()).await);
@@ -152,6 +196,7 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
         | LockRequest::KeepAlive { .. }
         | LockRequest::Await { .. }
         | LockRequest::Events { .. }
+        | LockRequest::Watch { .. }
         | LockRequest::Holding { .. } => None,
     }
 }

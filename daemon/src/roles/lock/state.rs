@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use dsync_core::format::Format;
 use dsync_core::lock::{
-    AdjustAge, Applied, Batch, Event, GrantStatus, LockMachine, Lookup, Outcome, PAGE_BYTES,
-    PageBudget, RequestKey, Snapshot, Token,
+    AdjustAge, Applied, Batch, Event, EventDetails, EventKind, GrantStatus, LockMachine, Lookup,
+    Outcome, PAGE_BYTES, PageBudget, RequestKey, Snapshot, Token,
 };
 use dsync_core::name::Name;
 use dsync_core::raft::LogPosition;
@@ -17,7 +17,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;
 use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
-use crate::telemetry::Metrics;
+use crate::telemetry::{Metrics, wall_ms};
 
 /// Maximum number of events that are kept for watchers. A watcher that is further behind must start
 /// again with a listing.
@@ -30,7 +30,7 @@ pub struct LockState {
     pub(super) machine: LockMachine,
     waiting: HashMap<RequestKey, Vec<oneshot::Sender<Outcome>>>,
     watching: Watchers,
-    events: VecDeque<Event>,
+    events: VecDeque<EventDetails>,
     /// The index of an event is that of its log entry plus this, the base of the cluster's origin. So
     /// a watcher of an earlier cluster asks for events that are not kept.
     base: u64,
@@ -128,7 +128,7 @@ impl LockState {
     ///
     /// The events of an entry are returned together. If an entry has more than fit on a page, the
     /// rest is left out and reported as a gap, because an index cannot point into an entry.
-    pub(super) fn events(&self, index: u64, most: usize) -> (Vec<Event>, u64, bool) {
+    pub(super) fn events(&self, index: u64, most: usize) -> (Vec<EventDetails>, u64, bool) {
         let next = *self.applied.borrow() + 1;
         // The beginning of the log, which is also what watchers are told before the origin is known.
         let index = if index == 1 { self.base + 1 } else { index };
@@ -137,15 +137,16 @@ impl LockState {
             return (Vec::new(), next, true);
         }
         let gap = index < self.events_from;
-        let start = self.events.partition_point(|event| event.index < index);
-        let mut items: Vec<Event> = Vec::new();
+        let start = self.events.partition_point(|one| one.event.index < index);
+        let mut items: Vec<EventDetails> = Vec::new();
         let mut budget = PageBudget::new(PAGE_BYTES);
         for event in self.events.range(start..) {
             if items.len() < most && budget.take(event) {
                 items.push(event.clone());
                 continue;
             }
-            let whole = items.partition_point(|one| one.index < event.index);
+            let event = &event.event;
+            let whole = items.partition_point(|one| one.event.index < event.index);
             if whole == 0 {
                 return (items, event.index + 1, true);
             }
@@ -163,14 +164,21 @@ impl LockState {
                 drop(waiter.send(outcome.clone()));
             }
         }
+        let (time_ms, mut notes) = (Some(wall_ms()), applied.notes.iter().peekable());
         for event in &applied.events {
             self.watching.wake(&event.kind);
             if self.events.len() >= EVENTS_KEPT.get()
                 && let Some(dropped) = self.events.pop_front()
             {
-                self.events_from = dropped.index + 1;
+                self.events_from = dropped.event.index + 1;
             }
-            self.events.push_back(Event { index, ..event.clone() });
+            let is_granted = |token| matches!(&event.kind, EventKind::Granted { grant, .. } if grant.token == token);
+            let note = notes.next_if(|(token, _)| is_granted(*token)).map(|(_, note)| note.clone());
+            self.events.push_back(EventDetails {
+                event: Event { index, ..event.clone() },
+                note,
+                time_ms,
+            });
         }
         self.show();
         self.applied.send_replace(index);

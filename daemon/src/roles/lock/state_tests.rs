@@ -84,7 +84,7 @@ impl Log {
         while from <= self.index {
             let (items, next, gap) = self.state.events(from, 10);
             assert!(next > from, "no way on from {from}");
-            all.extend(items);
+            all.extend(items.into_iter().map(|one| one.event));
             gaps += usize::from(gap);
             from = next;
         }

@@ -1,6 +1,8 @@
 //! The queue role: pushes, pops and other commands, at any node.
 
+mod activity;
 mod counters;
+mod explain;
 mod pops;
 mod raft;
 mod redis;
@@ -27,6 +29,7 @@ pub use self::raft::{COMMAND_MAX, QueueState, RaftQueues};
 pub use self::redis::{NodeIdentity, RedisQueues};
 pub use self::schedules::calendar::Times;
 use super::leader::stopping;
+use crate::telemetry::QueueFigures;
 
 /// Maximum time that a request waits here for a leader or for the store, in addition to its own
 /// wait.
@@ -148,7 +151,14 @@ impl QueueRole {
         }
     }
 
-    /// False if Redis is reachable but accepts no writes. Commands that only remove jobs may still
+    /// The figures of all queues, if this node has them in its metrics.
+    pub async fn figures(&self, until: Instant) -> Option<QueueFigures> {
+        match self {
+            Self::Raft(queues) => explain::figures(queues, until).await,
+            Self::Redis(queues) => explain::figures(queues, until).await,
+        }
+    }
+
     /// Why its Redis, which is reachable, accepts no writes.
     pub fn write_refusal(&self) -> Option<Fault> {
         match self {
@@ -230,6 +240,7 @@ const fn wait_of(request: &QueueRequest) -> Option<Duration> {
         | QueueRequest::Ring { .. }
         | QueueRequest::Schedule { .. }
         | QueueRequest::AckAndPop(_)
+        | QueueRequest::Explain(_)
         | QueueRequest::Clock => None,
     }
 }

@@ -8,6 +8,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
 use tokio::time::Instant;
 
+use super::activity::Activities;
 use super::counters::count_command;
 use super::pops::{Pop, Pops, Store};
 use super::waiting::Waiting;
@@ -19,16 +20,18 @@ pub(super) struct QueueService<S> {
     pub(super) store: S,
     pub(super) waiting: Waiting,
     pops: Pops,
+    pub(super) activities: Activities,
     pub(super) metrics: Arc<Metrics>,
 }
 
 impl<S: Store> QueueService<S> {
     pub(super) fn new(store: S, waiting: Waiting, metrics: Arc<Metrics>) -> Self {
-        Self { store, waiting, pops: Pops::default(), metrics }
+        Self { store, waiting, pops: Pops::default(), activities: Activities::new(), metrics }
     }
 
     /// Counts an executed command.
-    pub(super) fn count_command(&self, command: &Command, outcome: &Outcome) {
+    pub(super) fn count_command(&self, queue: &Name, command: &Command, outcome: &Outcome) {
+        self.activities.note(queue, (command, outcome), &self.metrics);
         count_command(&self.metrics, command, outcome);
     }
 
@@ -48,24 +51,25 @@ impl<S: Store> QueueService<S> {
         wait: Duration,
         until: Instant,
     ) -> Result<Outcome, Fault> {
-        let Command::Pop { request: pop, .. } = command else {
+        let Command::Pop { request: pop, consumer, .. } = command else {
             let named = named(queue, command, request);
             let done = tokio::time::timeout_at(until, self.store.submit(queue.clone(), named));
             return match done.await {
                 Ok(done) => {
                     let outcome = done?.into_result()?;
-                    self.count_command(command, &outcome);
+                    self.count_command(queue, command, &outcome);
                     Ok(outcome)
                 }
                 Err(_) => Err(self.late()),
             };
         };
+        let _open = self.activities.pop(queue, consumer);
         let named = named(queue, command, request.map(|_| *pop));
         let pop = Pop { queue: queue.clone(), request: *pop, command: named, deadline: until };
         let mut popped = self.pop(&pop, (Instant::now() + wait).min(until)).await?;
         popped.shorten_errors();
         let outcome = Outcome::Popped(popped);
-        self.count_command(command, &outcome);
+        self.count_command(queue, command, &outcome);
         Ok(outcome)
     }
 

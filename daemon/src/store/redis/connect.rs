@@ -283,6 +283,11 @@ pub(super) async fn connect(
     if let Some(what) = server.as_dsync() {
         return Err(own_node(&address, &what));
     }
+    if let Some(said) = server.as_sentinel() {
+        return Err(CannotConnect::NotNow(
+            Fault::outage(KnownError::Sentinel.at(address)).detail(said),
+        ));
+    }
     if !server.master {
         return Err(CannotConnect::NotNow(Fault::outage(KnownError::Replica.at(address))));
     }
@@ -384,6 +389,7 @@ fn texts(value: &Value) -> Vec<String> {
 /// The weakest values of several servers.
 fn weakest(servers: Vec<Server>) -> Server {
     let all = servers.into_iter().reduce(|a, b| Server {
+        mode: None,
         memory: if a.is_full(false) { a.memory } else { b.memory },
         version: a.version.min(b.version),
         release: if b.version < a.version { b.release } else { a.release },

@@ -221,7 +221,12 @@ async fn ask(
         other => other?,
     };
     let info: String = redis::cmd("INFO").query_async(to).await?;
-    if let Some(what) = Server::read(&info, &[]).as_dsync() {
+    let server = Server::read(&info, &[]);
+    if let Some(said) = server.as_sentinel() {
+        (observed.class, observed.detail) = (RedisClass::Other, said);
+        return Ok(());
+    }
+    if let Some(what) = server.as_dsync() {
         (observed.class, observed.detail) = (RedisClass::Foreign, what);
         return Ok(());
     }

@@ -54,6 +54,8 @@ pub struct Server {
     pub master: bool,
     /// The NODE_ID of a node of dsync, which is no Redis at all.
     pub dsync_node: Option<String>,
+    /// `standalone`, `cluster` or `sentinel`.
+    pub mode: Option<String>,
     /// Its `maxmemory-policy`.
     pub eviction: String,
     /// True if it has an append-only file.
@@ -102,6 +104,7 @@ impl Server {
             version: version(get("redis_version")),
             release: release(&fields).unwrap_or_default(),
             master: get("role") != "slave",
+            mode: fields.get("redis_mode").or(fields.get("server_mode")).map(|it| (*it).to_owned()),
             dsync_node: fields.get("dsync_node").map(|node| (*node).to_owned()),
             eviction: get("maxmemory_policy").to_owned(),
             aof,
@@ -128,6 +131,12 @@ impl Server {
                 .into_iter()
                 .collect(),
         }
+    }
+
+    /// How it says that it is a Sentinel, if it is one.
+    pub(super) fn as_sentinel(&self) -> Option<String> {
+        (self.mode.as_deref() == Some("sentinel"))
+            .then(|| "INFO has redis_mode:sentinel".to_owned())
     }
 
     /// What it is, if it is a node of dsync.

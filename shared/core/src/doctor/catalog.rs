@@ -3,6 +3,7 @@
 mod cluster;
 mod machine;
 mod stores;
+mod work;
 
 use serde::Serialize;
 
@@ -28,6 +29,8 @@ pub enum Category {
     Config,
     /// The machine.
     Host,
+    /// Jobs, locks and clients.
+    Work,
 }
 
 /// A check.
@@ -48,7 +51,7 @@ pub struct Entry {
 
 /// All checks, in the order of display.
 pub fn catalog() -> impl Iterator<Item = &'static Entry> + Clone {
-    cluster::CHECKS.iter().chain(stores::CHECKS).chain(machine::CHECKS)
+    cluster::CHECKS.iter().chain(stores::CHECKS).chain(work::CHECKS).chain(machine::CHECKS)
 }
 
 /// Finds a check by its id, ignoring case.

@@ -53,6 +53,7 @@ fn rules(observed: &Observations) -> Vec<Check> {
     checks.extend(stores::checks(observed));
     checks.extend(write::checks(observed));
     checks.extend(queues::checks(observed));
+    checks.extend(super::work::checks(observed));
     checks.extend(super::cache::checks(observed));
     checks.extend(host::clocks(observed));
     checks.extend(security::checks(observed));
@@ -62,6 +63,7 @@ fn rules(observed: &Observations) -> Vec<Check> {
     for check in &observed.of_containers {
         merge(&mut checks, check.clone());
     }
+    security::explain_certificates(observed, &mut checks);
     fixes::complete(observed, &mut checks);
     root::inherit_fixes(observed, &mut checks);
     checks

@@ -1,8 +1,8 @@
-//! Adapts fixes to containers, so that they work as they are written: a changed setting needs a new container.
+//! Gives fixes the words of the place where a node runs, so that they work as they are written.
 
 use super::docker::{ContainerObservation, oddities};
 use super::observations::Observations;
-use super::{Check, Fix, FixKind, Subject};
+use super::{Check, Fix, FixKind, Status, Subject, Supervisor};
 
 pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
     let all = &observed.containers;
@@ -14,9 +14,12 @@ pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
                 all.iter().find(|one| one.has_node(name) || one.is_at(address))
             }
             Subject::Store(address) => all.iter().find(|one| one.is_at(address)),
-            Subject::Group(_) | Subject::Whole => None,
+            Subject::Group(_) | Subject::Queue(_) | Subject::Lock(_) | Subject::Whole => None,
         };
-        let Some((container, fix)) = container.zip(check.fix.clone()) else { continue };
+        let Some((container, fix)) = container.zip(check.fix.clone()) else {
+            check.fix = supervised(observed, check).or(check.fix.take());
+            continue;
+        };
         let action = if matches!(check.subject, Subject::Store(_)) {
             of_redis(&fix, container)
         } else {
@@ -26,6 +29,49 @@ pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
             check.fix = Some(Fix { action, kind: FixKind::Complete, ..fix });
         }
     }
+}
+
+/// What has started a node. For one that is down, what all that answer have in common.
+fn supervisor_of(observed: &Observations, name: &str) -> Option<Supervisor> {
+    let mut nodes = observed.nodes.iter();
+    if let Some(node) = nodes.clone().find(|node| node.node == name) {
+        return node.supervisor.clone();
+    }
+    let pod = |name: &str| Some(Supervisor::Kubernetes { pod: name.to_owned() });
+    let first = nodes.clone().next()?.supervisor.clone();
+    if matches!(first, Some(Supervisor::Systemd { .. })) {
+        return first.clone().filter(|_| nodes.all(|node| node.supervisor == first));
+    }
+    // An address is no name.
+    pod(name)
+        .filter(|_| !name.contains(':') && nodes.all(|node| node.supervisor == pod(&node.node)))
+}
+
+/// The fix under systemd or Kubernetes; `None`: the same.
+fn supervised(observed: &Observations, check: &Check) -> Option<Fix> {
+    let (Subject::Node(name), Some(fix)) = (&check.subject, &check.fix) else { return None };
+    let (apply, commands) = match supervisor_of(observed, name)? {
+        Supervisor::Systemd { unit } => (
+            format!("then, on its machine: systemctl restart {unit}"),
+            format!(
+                "on its machine, journalctl -u {unit} shows its log, and systemctl restart {unit} starts it anew"
+            ),
+        ),
+        Supervisor::Kubernetes { pod } => (
+            format!(
+                "a setting goes into the manifest (kubectl apply); then kubectl delete pod {pod}"
+            ),
+            format!(
+                "see kubectl describe pod {pod} and kubectl logs {pod}; kubectl delete pod {pod} starts it anew"
+            ),
+        ),
+    };
+    if matches!(fix.kind, FixKind::Restart | FixKind::Start) {
+        let action = format!("{}; {apply}", fix.action);
+        return Some(Fix { action, kind: FixKind::Complete, ..fix.clone() });
+    }
+    (check.status == Status::Fail && fix.caveat.is_empty())
+        .then(|| Fix { caveat: commands, ..fix.clone() })
 }
 
 /// What to do instead for a node in a container; `None`: the same.

@@ -42,6 +42,7 @@ mod security;
 mod settings;
 mod stores;
 mod upgrade;
+mod work;
 mod write;
 
 #[cfg(test)]
@@ -62,11 +63,13 @@ pub use host::{HostObservation, Occupied, check_host};
 pub use network::LookUp;
 pub use network::is_loopback;
 pub use node_report::{
-    ExitReport, NOT_SERVING, NodeReport, PeerReport, ProbeReport, ProbeRequest, Problem, UNNAMED,
+    ExitReport, NOT_SERVING, NodeReport, PeerReport, ProbeReport, ProbeRequest, Problem,
+    Supervisor, UNNAMED,
 };
 pub use observations::{
     ClientProbe, ForwardedWrite, NodeObservation, Observations, PEERS_IN_FORCE, ProbeObservation,
-    QueuesObservation, RaftObservation, RedisClass, RedisObservation, WriteObservation, is_missed,
+    QueuesObservation, RaftObservation, RedisClass, RedisObservation, WorkObservation,
+    WriteObservation, is_missed,
 };
 pub use problem::{About, Departure, NodeProblem, SelfReport};
 pub use root::Subject;

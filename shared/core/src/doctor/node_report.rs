@@ -82,6 +82,23 @@ impl Problem {
         Self::failure("DS-NET-006", what).about(About::Group)
     }
 
+    /// A certificate has expired, or soon will, at that date. Times are in seconds.
+    pub fn of_certificate(
+        which: &str,
+        date: &str,
+        (from, until): (u64, u64),
+        now: u64,
+    ) -> Option<Self> {
+        // Those that live for days are renewed by a program, usually when a third is left.
+        let notice = (until.saturating_sub(from) / 4).clamp(600, 14 * 86_400);
+        let is_failure = now > until;
+        let verb = if is_failure { "expired" } else { "expires" };
+        let what = format!("{which} {verb} at {date}");
+        let fix = format!("renew {which}; the node reads it again by itself");
+        (now + notice > until)
+            .then(|| Self { is_failure, ..Self::failure("DS-SEC-004", what).fix(fix) })
+    }
+
     /// The same about another subject.
     #[must_use]
     pub fn about(self, about: About) -> Self {
@@ -142,6 +159,24 @@ pub struct NodeReport {
     /// The nodes that it greets.
     #[record(nested)]
     pub peers: Vec<PeerReport>,
+    /// What has started it, if it knows.
+    #[record(tag = 1, since = 4)]
+    pub supervisor: Option<Supervisor>,
+}
+
+/// What starts and stops a node. Compose leaves no sign in a container: `dsctl` asks Docker. Append only: these are sent.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Supervisor {
+    /// A service of systemd.
+    Systemd {
+        /// Its name.
+        unit: String,
+    },
+    /// A pod of Kubernetes.
+    Kubernetes {
+        /// Its name.
+        pod: String,
+    },
 }
 
 /// Asks a node to do what a client does.

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::docker::ContainerObservation;
-use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Problem};
+use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Problem, Supervisor};
 use crate::Code;
 use crate::cache::eviction::Usage;
 use crate::error::Fault;
 use crate::format::Upgrade;
 use crate::name::Name;
 use crate::node::{ALL_ROLES, ClusterId, Role};
+use crate::work::Survey;
 
 /// Among the settings of a node: the other members of its Raft group, once one was added or removed.
 pub const PEERS_IN_FORCE: &str = "PEER_ADDRESSES in force";
@@ -187,6 +188,8 @@ pub struct NodeObservation {
     pub uptime_ms: u64,
     /// It runs in a container; `None`: unknown.
     pub container: Option<bool>,
+    /// What has started it, if it knows.
+    pub supervisor: Option<Supervisor>,
     /// Effective settings, by key.
     pub settings: BTreeMap<String, String>,
     /// Where each was set: `file:line`, `environment`, `default`.
@@ -341,6 +344,15 @@ pub struct QueuesObservation {
     pub findings: Vec<(Name, Vec<String>)>,
 }
 
+/// What is stuck, or why that is not known; `None`: the role does not serve, or is of an earlier version.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WorkObservation {
+    /// All queues.
+    pub queues: Option<Result<Survey, String>>,
+    /// The locks that are waited for.
+    pub locks: Option<Result<Survey, String>>,
+}
+
 /// All observations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observations {
@@ -352,6 +364,8 @@ pub struct Observations {
     pub write: Option<WriteObservation>,
     /// Queues; `None`: they could not be checked.
     pub queues: Option<QueuesObservation>,
+    /// Jobs and locks that are stuck.
+    pub work: WorkObservation,
     /// How full the cache is; `None`: there is none, it did not answer, or its upgrade is not finished.
     pub cache: Option<Usage>,
     /// Progress of upgrades, for each role.

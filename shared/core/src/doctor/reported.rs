@@ -40,6 +40,10 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
     for node in &observed.nodes {
         for problem in node.problems.iter().filter(|problem| problem.about != About::Store) {
             let check = finding(node, problem);
+            if category(&check) == Category::Work {
+                add_of_clients(check, problem, found);
+                continue;
+            }
             let is_waiting = check.id == NOT_SERVING && problem.about == About::Group;
             let is_the_same = |old: &&mut Check| match old.id {
                 "DS-RAFT-001" if is_waiting => old.subject == Subject::Group(node.role),
@@ -53,6 +57,15 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
                 None => merge(found, check),
             }
         }
+    }
+}
+
+/// Adds a finding of which a node is only the witness. Several may have seen the same.
+fn add_of_clients(check: Check, problem: &Problem, found: &mut Vec<Check>) {
+    let Explanation { summary, fix, .. } = problem.what.clone();
+    match found.iter_mut().find(|old| old.id == check.id && old.summary == summary) {
+        Some(old) => old.evidence.extend(check.evidence),
+        None => found.push(Check { summary, fix, node: None, ..check.about(Subject::Whole) }),
     }
 }
 

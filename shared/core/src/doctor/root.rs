@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use super::network::label;
 use super::observations::{NodeObservation, Observations};
 use super::{Check, RootCause, Status, entry};
+use crate::name::Name;
 use crate::node::{Role, same_node};
 
 /// Checks that find consequences: what no longer works, but not why.
@@ -39,6 +40,10 @@ pub enum Subject {
     Store(String),
     /// The nodes of a role.
     Group(Role),
+    /// The queue of that name.
+    Queue(Name),
+    /// The lock of that name.
+    Lock(Name),
     /// Nothing in particular.
     Whole,
 }
@@ -87,7 +92,7 @@ fn needs(observed: &Observations, role: Role, cause: &Check) -> bool {
             nodes.any(|node| node.role == role && node.store().as_ref() == Some(store))
         }
         Subject::Group(its) => *its == role,
-        Subject::Whole => false,
+        Subject::Queue(_) | Subject::Lock(_) | Subject::Whole => false,
     }
 }
 
@@ -111,7 +116,7 @@ pub(super) fn explains(observed: &Observations, cause: &Check, symptom: &Check) 
             let mut members = observed.nodes.iter().filter(|node| !node.raft.is_empty());
             members.any(|node| needs(observed, node.role, cause))
         }
-        Subject::Store(_) => false,
+        Subject::Store(_) | Subject::Queue(_) | Subject::Lock(_) => false,
     }
 }
 

@@ -35,11 +35,10 @@ pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
                     "set CLUSTER_SECRET_FILE on {name}, as on the other nodes"
                 )))
         }
-        DialClass::Clock => Check::fail(
-            "DS-SEC-004",
-            format!("the clock of {name} is outside the validity of the certificates"),
-        )
-        .fix(format!("correct the clock of {name}, for example with chrony")),
+        DialClass::Clock => {
+            Check::fail("DS-SEC-004", format!("{name} cannot be connected with: {}", dial.detail))
+                .fix("compare the clocks; if they are right, renew the certificate in TLS_CERT")
+        }
         DialClass::Parse
         | DialClass::Dns
         | DialClass::Refused
@@ -57,6 +56,29 @@ pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
         | DialClass::Ok => return None,
     };
     Some(check)
+}
+
+/// A handshake tells only that a certificate and a clock disagree. The nodes may know which is wrong.
+pub(super) fn explain_certificates(observed: &Observations, checks: &mut [Check]) {
+    let nodes = observed.nodes.iter();
+    for check in checks.iter_mut().filter(|check| check.id == "DS-SEC-004") {
+        let Some(name) = check.node.clone() else { continue };
+        let node = nodes.clone().find(|node| node.node == name);
+        let stated = node.and_then(|node| node.problems.iter().find(|one| one.check == check.id));
+        let is_off =
+            node.and_then(|node| node.clock_ahead_ms).is_some_and(|ms| ms.abs() > 3_600_000);
+        let are_self_made =
+            nodes.len() > 0 && nodes.clone().all(|node| node.setting("TLS_CERT").is_empty());
+        if let Some(stated) = stated.filter(|_| !is_off) {
+            check.summary = format!("{name}: {}", stated.what.summary);
+            check.fix = stated.what.fix.clone().map(|fix| fix.at(&name));
+        } else if is_off || are_self_made {
+            check.summary =
+                format!("the clock of {name} is outside the validity of the certificates");
+            check.fix =
+                Some(format!("correct the clock of {name}, for example with chrony").into());
+        }
+    }
 }
 
 /// Of two nodes that reject each other, the one that has this problem with more nodes, or whose

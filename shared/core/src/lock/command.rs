@@ -372,6 +372,12 @@ pub struct Applied {
     pub settled: Vec<(RequestKey, Outcome)>,
     /// Events for watchers.
     pub events: Vec<Event>,
+    /// The notes of the grants among them, sorted by token.
+    pub notes: Vec<(Token, String)>,
+    /// For the metrics: how long the grants that ended were held.
+    pub held_ms: Vec<u64>,
+    /// The same for how long the requests that were decided have waited.
+    pub waited_ms: Vec<u64>,
 }
 
 /// The state of a request.

@@ -60,6 +60,7 @@ impl LockMachine {
                 note: GrantNote::new(to.note, step.now_ms, self.format),
             };
             self.counted += held.memory(&want.lock);
+            held.note.announce(step, token);
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);
             lock.count_user(want.mode);
@@ -130,6 +131,7 @@ impl LockMachine {
             }
         }
         self.grants = self.grants.saturating_sub(1);
+        step.applied.held_ms.extend(held.note.age_ms(step.now_ms));
         self.counted = self.counted.saturating_sub(held.memory(name));
         if let Some(until) = held.hold_until_ms {
             self.deadlines.remove(until, Deadline::Hold(name.clone(), token));

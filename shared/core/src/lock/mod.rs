@@ -150,7 +150,7 @@ pub use lease::Lease;
 pub use levels_format2::SELF_RENEWING_LABELS;
 pub use machine::LockMachine;
 pub use nested_owners::owner_id;
-pub use notes::HolderDetails;
+pub use notes::{EventDetails, HolderDetails};
 pub use outcome::*;
 pub use page::{PAGE_BYTES, PageBudget, Weight};
 pub use session_replies::SAVED_MAX;

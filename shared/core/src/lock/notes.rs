@@ -3,11 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::machine::LockMachine;
+use super::machine::{LockMachine, Step};
 use super::page::{PAGE_BYTES, Weight, fitting};
-use super::{AdjustAge, Holder, WITH_NOTES};
+use super::{AdjustAge, Event, Holder, Token, WITH_NOTES};
 use crate::format::Format;
 use crate::name::Name;
+use crate::record::Record;
 
 /// What a grant shows to others, besides its holder.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -26,6 +27,17 @@ impl GrantNote {
 
     pub(super) fn bytes(&self) -> usize {
         self.text.len()
+    }
+
+    pub(super) fn age_ms(&self, now_ms: u64) -> Option<u64> {
+        Some(u64::try_from(now_ms.cast_signed().saturating_sub(self.since_ms?)).unwrap_or(0))
+    }
+
+    /// Lets watchers know it with the event of its grant.
+    pub(super) fn announce(&self, step: &mut Step, token: Token) {
+        if !self.text.is_empty() {
+            step.applied.notes.push((token, self.text.to_string()));
+        }
     }
 
     /// Keeps the age while cluster time is set from one value to another.
@@ -64,7 +76,42 @@ impl AdjustAge for HolderDetails {
     }
 }
 
+/// An event, with what earlier versions do not tell.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+#[record(reply)]
+pub struct EventDetails {
+    /// The event.
+    pub event: Event,
+    /// Of a grant: its note.
+    pub note: Option<String>,
+    /// When it happened, in milliseconds since 1970.
+    pub time_ms: Option<u64>,
+}
+
+impl From<Event> for EventDetails {
+    fn from(event: Event) -> Self {
+        Self { event, note: None, time_ms: None }
+    }
+}
+
+impl Weight for EventDetails {
+    fn weight(&self) -> usize {
+        self.event.weight() + self.note.as_ref().map_or(0, String::len) + 12
+    }
+}
+
 impl LockMachine {
+    /// Finds the age of the oldest grant. That looks at every lock, so it is done later, on the state as it is now.
+    pub fn oldest_grant(&self, now_ms: u64) -> impl FnOnce() -> Option<u64> + use<> {
+        let locks = self.state.locks.clone();
+        move || {
+            locks
+                .values()
+                .filter_map(|lock| lock.holders.values().next()?.note.age_ms(now_ms))
+                .max()
+        }
+    }
+
     /// The holders of these locks, in their order: of each lock at most `each`, those with the smallest
     /// tokens.
     ///
@@ -74,13 +121,12 @@ impl LockMachine {
         let held = locks.iter().filter_map(|name| self.state.locks.get_key_value(name));
         let details = held.flat_map(|(name, lock)| {
             lock.holders.iter().take(each).map(move |(token, held)| {
-                let GrantNote { text, since_ms } = &held.note;
-                let age = |since| self.state.now_ms.cast_signed().saturating_sub(since);
+                let text = &held.note.text;
                 HolderDetails {
                     lock: name.clone(),
                     holder: self.holder_view(name, *token, held),
                     note: (!text.is_empty()).then(|| text.to_string()),
-                    held_ms: since_ms.map(|since| u64::try_from(age(since)).unwrap_or(0)),
+                    held_ms: held.note.age_ms(self.state.now_ms),
                     hold_left_ms: (held.hold_until_ms)
                         .map(|end| end.saturating_sub(self.state.now_ms)),
                 }

@@ -143,6 +143,7 @@ impl LockMachine {
     /// Completes a waiting request.
     pub(super) fn settle(&mut self, step: &mut Step, id: TicketId, outcome: Outcome) {
         if let Some(ticket) = self.remove_ticket(step, id) {
+            step.applied.waited_ms.push(step.now_ms.saturating_sub(ticket.since_ms));
             self.decided(step, ticket.key, outcome);
         }
     }
@@ -234,6 +235,7 @@ impl LockMachine {
             }
         };
         let granted = !matches!(outcome, Outcome::NotHolder { .. });
+        step.applied.waited_ms.push(step.now_ms.saturating_sub(ticket.since_ms));
         self.decided(step, ticket.key, outcome);
         granted && !enters
     }
@@ -289,6 +291,7 @@ impl LockMachine {
             owner: held.owner.clone(),
             session: held.session,
         });
+        held.note.announce(step, token);
         lock.holders.insert(token, held);
         lock.refresh_run();
         self.renumber(name, old, token);

@@ -33,7 +33,30 @@ pub fn is_secret(name: &str) -> bool {
 
 /// Masks all secrets that can be recognised by their context.
 pub fn mask(text: &str) -> String {
-    values(&words(&urls(text)))
+    values(&words(&urls(&mask_tokens(text))))
+}
+
+/// Masks dsync's own tokens, wherever they stand.
+pub fn mask_tokens(text: &str) -> String {
+    // Shorter ones are names, such as that of a host.
+    const SECRET_MIN: usize = 24;
+    ["dsync-reader-", "dsync-writer-", "dsync-admin-"].iter().fold(
+        text.to_owned(),
+        |text, prefix| {
+            let mut parts = text.split(prefix);
+            let mut safe = parts.next().unwrap_or_default().to_owned();
+            for part in parts {
+                let rest = part
+                    .trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "-_".contains(c));
+                safe.extend(if part.len() - rest.len() < SECRET_MIN {
+                    [prefix, part]
+                } else {
+                    [MASKED, rest]
+                });
+            }
+            safe
+        },
+    )
 }
 
 /// `redis://user:pass@host` becomes `redis://****@host`.

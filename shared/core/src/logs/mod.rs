@@ -4,4 +4,4 @@ mod event;
 mod mask;
 
 pub use event::NodeEvent;
-pub use mask::{MASKED, is_secret, mask};
+pub use mask::{MASKED, is_secret, mask, mask_tokens};

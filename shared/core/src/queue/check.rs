@@ -48,6 +48,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
             check_lease(*lease_ms)
         }
         Command::Pause { reason } => check_text("the reason", reason),
+        Command::Suspend(pause) => check_text("the reason", &pause.reason),
         Command::Limit { limits } => check_limits(limits),
         Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
             if *max == 0 {
@@ -72,6 +73,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         }
         Command::Adjust(change) => {
             check_limits(&change.limits(&Limits::default()))?;
+            check_delay("the time until a warning", change.warn_after_ms.flatten().unwrap_or(0))?;
             change.settings(None).as_ref().map_or(Ok(()), check_settings)
         }
         Command::Postpone(Postpone { receipts, delay_ms, note }) => {

@@ -25,7 +25,7 @@ pub use self::details::{JobDetails, JobEnd, JobLookup, JobResult, QueueDetails};
 pub use self::job_change::JobChange;
 pub use self::new_job::{Backoff, NewJob};
 pub use self::query::{JobView, Query, QueryResult};
-pub use self::records::{Abandon, Ack, Fire, Postpone, Push, PushItem, Standing};
+pub use self::records::{Abandon, Ack, Fire, Postpone, Push, PushItem, Standing, Suspend};
 pub use self::settings_change::SettingsChange;
 pub use self::stored_schedule::{ScheduleFilter, ScheduleSwap, StoredSchedule};
 pub use self::submission::{
@@ -202,6 +202,9 @@ pub enum Command {
     /// A `SwapSchedule` whose job is late. Only nodes send it.
     #[doc(hidden)]
     Fire(Fire),
+    /// A `Pause` that says by whom.
+    #[doc(hidden)]
+    Suspend(Suspend),
 }
 
 /// The minimum active format for [`Command::Once`] in a log.

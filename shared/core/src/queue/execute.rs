@@ -5,13 +5,16 @@ use super::machine::Step;
 use super::pop::PopOptions;
 use super::state::{Bucket, Queue};
 use super::{Ack, Command, Limits, Outcome, Popped, Postpone, Settings, SettingsChange, Settled};
+use crate::name::Name;
 use crate::superseded_queue_command;
+use crate::work::WITH_OBSTACLES;
 
 /// The outcome of a command on a missing queue, if the queue need not be created.
 pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
     match command {
         Command::Enqueue(_)
         | Command::Pause { .. }
+        | Command::Suspend(_)
         | Command::Limit { .. }
         | Command::Configure { .. }
         | Command::Adjust(_)
@@ -76,12 +79,11 @@ impl Queue {
                 Outcome::Settled(vec![self.progress(step, receipt, text)])
             }
             Command::ChangeJob { id, change } => self.change_job(step, id, change),
-            Command::Pause { reason } => {
-                self.paused = Some(reason.clone());
-                Outcome::Set
-            }
+            Command::Pause { reason } => self.pause(step, reason, None),
+            Command::Suspend(pause) => self.pause(step, &pause.reason, Some(&pause.by)),
             Command::Resume => {
                 step.woken |= self.paused.take().is_some();
+                (self.paused_ms, self.paused_by) = (None, None);
                 Outcome::Set
             }
             Command::Limit { limits } => self.limit(step, limits),
@@ -112,10 +114,19 @@ impl Queue {
         }
     }
 
+    fn pause(&mut self, step: &Step<'_>, reason: &str, by: Option<&Name>) -> Outcome {
+        if self.paused.replace(reason.to_owned()).is_none() && step.format >= WITH_OBSTACLES {
+            self.paused_ms = Some(step.now_ms);
+        }
+        self.paused_by = by.cloned();
+        Outcome::Set
+    }
+
     fn adjust(&mut self, step: &mut Step<'_>, change: &SettingsChange) -> Outcome {
         if change.only_if_new && self.extra.settings.is_some() {
             return Outcome::Set;
         }
+        self.warn_after_ms = change.warn_after_ms.unwrap_or(self.warn_after_ms);
         let settings = change.settings(self.extra.settings);
         self.limit(step, &change.limits(&self.limits));
         settings.map_or(Outcome::Set, |settings| self.configure(step, &settings))

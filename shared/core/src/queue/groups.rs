@@ -151,6 +151,15 @@ impl Groups {
         self.purged.insert((lease.until_ms, token));
     }
 
+    pub(super) fn has_waiting(&self, group: &Name) -> bool {
+        self.waiting.firsts(group).next().is_some()
+    }
+
+    /// A job of a group that has a place, and is not leased.
+    pub(super) fn first_admitted(&self, group: &Name) -> Option<JobNo> {
+        self.admitted.firsts(group).next().map(|(_, no)| no)
+    }
+
     /// The end and the token of the purged lease that ends first.
     pub(super) fn first_purged(&self) -> Option<(u64, u64)> {
         self.purged.first().copied()

@@ -69,6 +69,9 @@ impl QueueMachine {
             Query::Fetch { keys, .. } => {
                 QueryResult::Fetched(found.unwrap_or(&Queue::default()).fetch(time, keys))
             }
+            Query::Facts { queue, group, lately_ms } => QueryResult::Facts(
+                found.map(|found| Box::new(found.facts((queue, group.as_ref()), time, *lately_ms))),
+            ),
             Query::Audit { queue } => {
                 let mut audit = Audit::new(queue.clone());
                 loop {

@@ -66,7 +66,7 @@ impl Settings {
     }
 
     /// The rate that is in force.
-    pub(super) fn rate(settings: Option<&Self>, limits: &Limits) -> Option<Rate> {
+    pub(crate) fn rate(settings: Option<&Self>, limits: &Limits) -> Option<Rate> {
         let whole = Rate { jobs: limits.rate_per_s, per_ms: 1_000 };
         settings.and_then(|all| all.rate).or((whole.jobs > 0).then_some(whole))
     }

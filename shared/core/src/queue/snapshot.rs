@@ -263,6 +263,7 @@ impl Queue {
         }
         self.bucket.at_ms = moved(self.bucket.at_ms);
         self.used_ms = moved(self.used_ms);
+        self.paused_ms = self.paused_ms.map(moved);
     }
 
     /// What is wrong with the queue, if anything.

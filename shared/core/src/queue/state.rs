@@ -17,6 +17,7 @@ use super::limits::Limits;
 use super::view::Totals;
 use super::{NewJob, PRIORITY_MAX};
 use crate::memory::of_records;
+use crate::name::Name;
 use crate::rank_map::RankMap;
 use crate::record::Record;
 use crate::tree::Tree;
@@ -69,6 +70,17 @@ pub(super) struct Queue {
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) purged_leases: Tree<u64, PurgedLease>,
+    /// When it was paused, and by whom.
+    #[serde(skip)]
+    #[record(tag = 2, since = 4)]
+    pub(super) paused_ms: Option<u64>,
+    #[serde(skip)]
+    #[record(tag = 3, since = 4)]
+    pub(super) paused_by: Option<Name>,
+    /// Its own threshold for warnings.
+    #[serde(skip)]
+    #[record(tag = 4, since = 4)]
+    pub(super) warn_after_ms: Option<u64>,
     #[serde(skip)]
     pub(super) order: Indexes,
 }
@@ -229,6 +241,7 @@ impl Queue {
             pops: self.pops.clone(),
             limits: self.limits.clone(),
             paused: self.paused.clone(),
+            paused_by: self.paused_by.clone(),
             extra: self.extra.clone(),
             purged_leases: self.purged_leases.clone(),
             order: Indexes::default(),

@@ -71,6 +71,8 @@ pub enum KnownError {
     Unreachable,
     /// It does not answer, or nothing more is known.
     Silent,
+    /// It is a Sentinel, which holds no data.
+    Sentinel,
 }
 
 /// An error of one Redis. Its text is in [`released_texts`](crate::released_texts).

@@ -295,6 +295,7 @@ fn reported_problem(problem: NodeProblem) -> Problem {
 /// The report of a node of format 3.
 pub fn report(report: SelfReport) -> NodeReport {
     NodeReport {
+        supervisor: None,
         problems: report.problems.into_iter().map(reported_problem).collect(),
         exits: report.departures.into_iter().map(exit).collect(),
         ..NodeReport::default()

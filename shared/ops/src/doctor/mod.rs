@@ -7,6 +7,7 @@ mod catalog;
 pub mod notes;
 pub mod observations;
 mod report;
+pub mod work;
 
 pub use catalog::{DoctorCheck, DoctorCheckList, Explain, List};
 pub use report::DoctorReport;

@@ -54,6 +54,7 @@ pub fn add_report(
     greetings(node, info, &report.peers, all);
     let look_ups = report.peers.into_iter().filter_map(|peer| Some((peer.address, peer.look_up?)));
     node.look_ups = look_ups.collect();
+    node.supervisor = report.supervisor;
     let weighed = |problem: Problem| {
         // Nothing more is known of it than that the node serves all the same.
         if problem.what.condition == Condition::Hidden && info.state == "serving" {
@@ -95,6 +96,7 @@ fn released_report(
     NodeReport {
         problems: texts.map(|text| released::problem(text, info.state == "serving")).collect(),
         local_problems: Vec::new(),
+        supervisor: None,
         exits: info.peers.iter().filter_map(exit).collect(),
         peers,
     }
@@ -150,6 +152,7 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
         uptime_ms: info.uptime_ms,
         sources: info.settings.iter().map(|one| (one.key.clone(), one.source.clone())).collect(),
         container: None,
+        supervisor: None,
         settings: info.settings.iter().map(|one| (one.key.clone(), one.value.clone())).collect(),
         dials: BTreeMap::new(),
         look_ups: BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! What the doctor has found.
 
-use dsync_core::doctor::{Check, Report, RootCause, Status, Verdict};
+use dsync_core::doctor::{Check, Report, RootCause, Status, Subject, Verdict};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -50,6 +50,12 @@ struct DoctorResult {
     evidence: Vec<String>,
     /// How to fix it.
     fix: Option<String>,
+    /// The queue that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<String>,
+    /// The lock that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lock: Option<String>,
     #[serde(skip)]
     is_finding: bool,
 }
@@ -67,9 +73,13 @@ impl DoctorReport {
         };
         let result = |check: Check| {
             let is_finding = check.is_finding();
-            let Check { id, status, node, summary, evidence, fix, .. } = check;
+            let Check { id, status, node, summary, evidence, fix, subject, .. } = check;
+            let queue =
+                if let Subject::Queue(name) = &subject { Some(name.to_string()) } else { None };
+            let lock =
+                if let Subject::Lock(name) = &subject { Some(name.to_string()) } else { None };
             let fix = fix.map(|fix| fix.to_string());
-            DoctorResult { id, status, node, summary, evidence, fix, is_finding }
+            DoctorResult { id, status, node, summary, evidence, fix, queue, lock, is_finding }
         };
         let Report { verdict, root_cause, checks } = report.clone();
         let checks = checks.into_iter().map(result).collect();

@@ -1,6 +1,7 @@
 //! JSON documents as values.
 
 pub mod ids;
+pub(crate) mod obstacles;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

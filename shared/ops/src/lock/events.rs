@@ -1,7 +1,9 @@
 //! Events of locks, as `--watch` prints them and HTTP streams them.
 
+use std::time::Duration;
+
 use dsync::lock::cycle::describe_cycle;
-use dsync_core::lock::{Event, EventKind};
+use dsync_core::lock::{Event, EventDetails, EventKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -18,6 +20,8 @@ pub struct Events {
     pub prefix: String,
     /// Continue after the event with this id, such as 4711.0 [default: from now on]
     pub from: Option<String>,
+    /// End the stream with its first events, or after this time, at most 20s [default: it does not end]
+    pub wait: Option<Duration>,
 }
 
 /// The name of the lock that an event is about, if any.
@@ -38,6 +42,12 @@ pub struct LockEvent {
     index: Long,
     /// When it happened, by the cluster's clock.
     at_ms: u64,
+    /// When it happened, in UTC. Nodes of earlier versions do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
+    /// Of a grant: the note that it was acquired with, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
     #[serde(flatten)]
     details: Details,
 }
@@ -78,7 +88,7 @@ enum Details {
 
 impl LockEvent {
     /// The document of an event.
-    pub fn of(event: &Event) -> Self {
+    pub fn of(EventDetails { event, note, time_ms }: &EventDetails) -> Self {
         let name = lock_of(event).unwrap_or_default().to_owned();
         let (what, details) = match event.kind.clone() {
             EventKind::Granted { grant, owner, session } => {
@@ -103,7 +113,8 @@ impl LockEvent {
                 ("deadlock", Details::Deadlock { cycle, text: describe_cycle(&steps) })
             }
         };
-        Self { event: what, index: Long(event.index), at_ms: event.at_ms, details }
+        let (time, note) = (time_ms.map(human::utc), note.clone());
+        Self { event: what, index: Long(event.index), at_ms: event.at_ms, time, note, details }
     }
 }
 
@@ -127,7 +138,9 @@ impl Answer for LockEvent {
             }
             Details::Deadlock { text, .. } => text.clone(),
         };
-        let cells = vec![Cell::text(format!("{:<15}", self.event)), Cell::text(line)];
+        let mut cells = vec![Cell::text(format!("{:<15}", self.event)), Cell::text(line)];
+        // Last, so that the fields of `-o plain` keep their places.
+        cells.extend(self.time.iter().chain(&self.note).map(Cell::text));
         View::from(self.document()).line(cells).named("name")
     }
 }

@@ -3,6 +3,7 @@
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{HolderDetails, LockView, Token};
 use dsync_core::name::Name;
+use dsync_core::work::{Finding, of_lock};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -46,12 +47,20 @@ impl Holders {
         Self::read(backend, &names, 1).await
     }
 
-    /// The note and the age of one grant.
-    pub(super) fn note(&self, lock: &Name, token: Token) -> NoteFields {
+    fn find(&self, lock: &Name, token: Token) -> Option<&HolderDetails> {
         let found =
             self.0.binary_search_by(|one| (&one.lock, one.holder.token).cmp(&(lock, token)));
-        let found = found.ok().and_then(|at| self.0.get(at));
-        found.map(NoteFields::of).unwrap_or_default()
+        self.0.get(found.ok()?)
+    }
+
+    /// The note and the age of one grant.
+    pub(super) fn note(&self, lock: &Name, token: Token) -> NoteFields {
+        self.find(lock, token).map(NoteFields::of).unwrap_or_default()
+    }
+
+    /// What the waiters of a lock wait for.
+    pub(crate) fn finding(&self, lock: &LockView) -> Option<Finding> {
+        of_lock(lock, self.find(&lock.name, lock.holders.first()?.token))
     }
 }
 

@@ -1,6 +1,8 @@
 //! `lock list`.
 
-use clap::Args;
+use std::cmp::Reverse;
+
+use clap::{Args, ValueEnum};
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::LockView;
 use dsync_core::name::Name;
@@ -10,11 +12,14 @@ use serde::Serialize;
 use super::holders::{Holders, NoteFields};
 use super::service::query;
 use crate::documents::ids::mode;
+use crate::parameters::word_parameters;
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
 /// Locks in one request, if the caller wants all.
 const PAGE: u32 = 1_000;
+/// Pages that are read to sort them: there is no index.
+const SORTED_PAGES: usize = 10;
 
 /// List the locks that are held or waited for
 #[derive(Debug, Clone, Default, Args, Parameters)]
@@ -33,12 +38,57 @@ pub struct List {
     #[arg(skip)]
     #[param(default = "100")]
     pub limit: Option<u32>,
+    /// The worst of up to 10 000 locks first [default: by name]
+    #[arg(skip)]
+    pub sort: Option<LockOrder>,
 }
 
+/// What comes first in a list of locks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LockOrder {
+    /// The most waiters
+    Waiters,
+    /// The oldest holder
+    Held,
+}
+
+word_parameters!(LockOrder);
+
 impl List {
+    /// Several pages, and whether more follow.
+    pub(crate) async fn many(mut self, backend: &dyn Backend) -> Result<(Vec<LockView>, bool)> {
+        let mut all = Vec::new();
+        self.limit = None;
+        for _ in 0..SORTED_PAGES {
+            let (items, more) = self.page(backend).await?;
+            self.after = items.last().map(|lock| lock.name.clone());
+            all.extend(items);
+            if !more || self.after.is_none() {
+                return Ok((all, false));
+            }
+        }
+        Ok((all, true))
+    }
+
+    async fn sorted(self, backend: &dyn Backend, order: LockOrder) -> Result<LockList> {
+        let limit = usize::try_from(self.limit.unwrap_or(PAGE).clamp(1, PAGE)).unwrap_or(1);
+        let (mut all, more) = self.many(backend).await?;
+        let more = more || all.len() > limit;
+        if order == LockOrder::Waiters {
+            all.sort_by_key(|lock| Reverse(waiter_count(lock)));
+            all.truncate(limit);
+        }
+        let mut list = LockList::of(&all, more, &Holders::first_of(backend, &all).await);
+        if order == LockOrder::Held {
+            list.items.sort_by_key(|lock| Reverse(lock.note.held_ms));
+            list.items.truncate(limit);
+        }
+        Ok(list)
+    }
+
     /// One page, sorted by name, and whether more follow.
     pub async fn page(&self, backend: &dyn Backend) -> Result<(Vec<LockView>, bool)> {
-        let Self { prefix, waiting, after, limit } = self.clone();
+        let Self { prefix, waiting, after, limit, .. } = self.clone();
         let request = LockRequest::List { prefix, waiting, after, limit: limit.unwrap_or(PAGE) };
         let read = |reply| {
             if let LockReply::Locks { items, more } = reply { Some((items, more)) } else { None }
@@ -52,6 +102,9 @@ impl Operation for List {
     type Answer = LockList;
 
     async fn run(mut self, backend: &dyn Backend) -> Result<LockList> {
+        if let Some(order) = self.sort {
+            return self.sorted(backend, order).await;
+        }
         let mut all = Vec::new();
         loop {
             let (items, more) = self.page(backend).await?;

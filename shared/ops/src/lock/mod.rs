@@ -28,7 +28,7 @@ pub use deadlocks::{Deadlocks, LockWaitGraph};
 pub use events::{Events, LockEvent, lock_of};
 pub use force_release::{ForceRelease, LockForceRelease};
 pub use holders::Holders;
-pub use list::{List, LockList, holder_count, mode_cell, owners_cell, waiter_count};
+pub use list::{List, LockList, LockOrder, holder_count, mode_cell, owners_cell, waiter_count};
 pub use raise_token::{LockToken, RaiseToken};
 pub use release::{LockRelease, Release};
 pub use renew::{LockRenewal, Renew};

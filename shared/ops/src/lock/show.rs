@@ -11,6 +11,7 @@ use super::holders::{Holders, NoteFields};
 use super::service::find;
 use crate::documents::Document;
 use crate::documents::ids::mode;
+use crate::documents::obstacles::Obstacle;
 use crate::view::{Cell, Look, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, human, parse};
 
@@ -103,6 +104,8 @@ pub struct Lock {
     more_holders: u32,
     /// Number of waiters that are not listed.
     more_waiters: u32,
+    /// What its waiters wait for.
+    obstacles: Vec<Obstacle>,
 }
 
 impl Lock {
@@ -136,6 +139,7 @@ impl Lock {
             delay_reason: lock.delay.as_ref().map(|delay| delay.reason.clone()),
             more_holders: lock.more_holders,
             more_waiters: lock.more_waiters,
+            obstacles: Obstacle::all(&lock.name, holders.finding(lock).as_slice()),
         }
     }
 
@@ -176,6 +180,6 @@ impl Answer for Lock {
             view =
                 view.note(format!("cannot be granted for another {}: {reason}", human::ms(left)));
         }
-        view
+        Obstacle::after(view, &self.obstacles)
     }
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use dsync_core::name::Name;
 use dsync_core::queue::{Limits, Overflow, Rate, Settings, SettingsChange};
+use dsync_core::work::WARN_AFTER_MS;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{adjust, details, find, if_supported};
+use super::service::{adjust, details, find, if_supported, report};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::parse::RateLimit;
@@ -48,6 +49,9 @@ pub struct Limit {
     /// How long the ids of acknowledged jobs are remembered, to detect duplicates
     #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
     dedup: Option<Duration>,
+    /// How long jobs may wait before the doctor warns; 0: no warnings on this queue [default: 2m, if they stand still]
+    #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
+    warn_after: Option<Duration>,
 }
 
 /// What a push to a full queue does.
@@ -74,6 +78,10 @@ impl Limit {
             burst: self.burst,
             dedup_ms: self.dedup.map(human::millis),
             max_per_group: self.max_per_group,
+            // Giving the default brings its exceptions back.
+            warn_after_ms: self
+                .warn_after
+                .map(|time| Some(human::millis(time)).filter(|ms| *ms != WARN_AFTER_MS)),
             ..SettingsChange::default()
         }
     }
@@ -86,11 +94,17 @@ impl Operation for Limit {
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
         let (queue, change) = (&self.queue, self.change());
         let (mut limits, mut settings) = current(backend, queue).await?;
-        if change.limits(&limits) != limits || change.settings(settings) != settings {
+        if self.warn_after.is_some()
+            || change.limits(&limits) != limits
+            || change.settings(settings) != settings
+        {
             adjust(backend, queue, change, (&limits, settings)).await?;
             (limits, settings) = current(backend, queue).await.map_err(Error::done)?;
         }
-        Ok(QueueLimits::of(queue, &limits, settings.as_ref()))
+        let mut answer = QueueLimits::of(queue, &limits, settings.as_ref());
+        let found = report(backend, queue, None).await.map_err(Error::done)?;
+        answer.limits.warn_after_ms = found.and_then(|report| report.warn_after_ms);
+        Ok(answer)
     }
 }
 
@@ -124,6 +138,9 @@ pub(super) struct LimitFields {
     dedup_ms: u64,
     #[serde(flatten)]
     further: Option<FurtherLimits>,
+    /// In `limit` and `show`, if it is set: how long jobs may wait before the doctor warns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) warn_after_ms: Option<u64>,
 }
 
 /// The limits that `limit` and `show` add.
@@ -149,7 +166,16 @@ impl LimitFields {
             Overflow::Reject => "reject",
             Overflow::DropOldest => "drop-oldest",
         };
-        Self { max_jobs, overflow, max_in_flight, rate_per_s, burst, dedup_ms, further }
+        Self {
+            max_jobs,
+            overflow,
+            max_in_flight,
+            rate_per_s,
+            burst,
+            dedup_ms,
+            further,
+            warn_after_ms: None,
+        }
     }
 }
 
@@ -168,6 +194,11 @@ pub(super) fn limit_table(document: &Document) -> Table {
     }
     if field("max_per_group").is_some() {
         table = table.beside(Table::of(document.records(), "max per group:limits.max_per_group"));
+    }
+    if let Some(ms) = field("warn_after_ms").and_then(serde_json::Value::as_u64) {
+        let mut own = Table::new(&["warn after"]);
+        own.row([if ms == 0 { Cell::text("never") } else { Cell::Ms(ms) }]);
+        table = table.beside(own);
     }
     for (name, cell) in table.columns.iter().zip(table.rows.iter_mut().flatten()) {
         if *cell == Cell::Number(0) && *name != "burst" {

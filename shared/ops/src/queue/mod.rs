@@ -7,6 +7,7 @@ pub mod dlq;
 mod fence;
 mod job;
 pub mod jobs;
+mod kind;
 mod limit;
 mod list;
 mod pause;

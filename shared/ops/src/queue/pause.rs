@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dsync_core::name::Name;
-use dsync_core::queue::Command;
+use dsync_core::queue::{Command, Suspend};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -29,7 +29,8 @@ impl Operation for Pause {
     type Answer = QueuePause;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueuePause> {
-        let command = Command::Pause { reason: self.reason.clone() };
+        let command =
+            Command::Suspend(Suspend { reason: self.reason.clone(), by: backend.default_owner()? });
         execute(backend, &self.queue, command).await?.set()?;
         Ok(QueuePause { queue: self.queue.into(), paused: true, reason: Some(self.reason) })
     }

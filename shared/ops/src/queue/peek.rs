@@ -8,6 +8,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{
     GROUP_HEADER, JobDetails, JobId, JobView, Query, QueryResult, Receipt, State,
 };
+use dsync_core::work::failure;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -228,6 +229,12 @@ pub(super) struct JobFacts {
     consumer: Option<String>,
     /// Why its latest deliveries failed.
     errors: Vec<String>,
+    /// The last of them in one line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error_summary: Option<String>,
+    /// Its header `kind`, or the name of its task in Celery or Django.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job_kind: Option<String>,
     /// If it is dead: why.
     cause: Option<String>,
     #[schemars(with = "BTreeMap<String, String>")]
@@ -304,6 +311,8 @@ impl JobFacts {
             leased_for_ms: None,
             consumer: job.consumer.as_ref().map(Name::to_string),
             errors: job.errors.clone(),
+            error_summary: failure::of_job(job),
+            job_kind: super::kind::of(job),
             cause: job.cause.clone(),
             headers: headers(&job.headers),
             payload_bytes: job.payload_bytes,

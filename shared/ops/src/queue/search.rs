@@ -91,10 +91,11 @@ fn escaped(text: &str) -> String {
 /// Whether it has one of the texts, which are in lower case.
 fn mentions(job: &JobView, texts: &[String]) -> bool {
     let payload = String::from_utf8_lossy(&job.payload);
+    let decoded = super::kind::decoded(&job.payload).unwrap_or_default();
     let headers = job.headers.iter().flat_map(|(name, value)| [name, value]);
     let notes = job.errors.iter().chain(&job.cause).chain(headers).map(String::as_str);
     let consumer = job.consumer.iter().map(Name::as_str);
-    let mut all = [job.id.as_str(), &payload].into_iter().chain(notes).chain(consumer);
+    let mut all = [job.id.as_str(), &payload, &decoded].into_iter().chain(notes).chain(consumer);
     all.any(|one| {
         let one = one.to_lowercase();
         texts.iter().any(|text| one.contains(text))

@@ -1,12 +1,13 @@
 //! The requests that the verbs of queues send.
 
-use dsync::api::{Durability, QueueReply, QueueRequest};
+use dsync::api::{Durability, Explain, Explained, QueueReply, QueueRequest};
 use dsync_core::Code;
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Command, Limits, Outcome, Query, QueryResult, QueueDetails, Settings, SettingsChange, Stats,
     check,
 };
+use dsync_core::work::QueueReport;
 
 use crate::{Backend, Call, Error, Result, Served, human};
 
@@ -75,7 +76,10 @@ pub async fn adjust(
     now: (&Limits, Option<Settings>),
 ) -> Result<()> {
     let (limits, settings) = (change.limits(now.0), change.settings(now.1));
-    let command = Command::Adjust(Box::new(change));
+    let (is_new, command) = (change.warn_after_ms.is_some(), Command::Adjust(Box::new(change)));
+    if is_new {
+        return execute(backend, queue, command).await?.set();
+    }
     if let Some(reply) = if_supported(execute(backend, queue, command).await)? {
         return reply.set();
     }
@@ -133,6 +137,25 @@ pub async fn get(backend: &dyn Backend, queue: &Name) -> Result<QueryReply<Stats
 pub async fn details(backend: &dyn Backend, queue: &Name) -> Result<Option<QueueDetails>> {
     let read = |result| if let QueryResult::Details(all) = result { Some(all) } else { None };
     Ok(query(backend, Query::Details { queue: queue.clone() }, read).await?.found)
+}
+
+pub(crate) async fn explain(backend: &dyn Backend, what: Explain) -> Result<Served<Explained>> {
+    let Served { reply, by } =
+        backend.queue(QueueRequest::Explain(what), Call::of(backend)).await?;
+    let QueueReply::Explained(reply) = reply else { return Err(Error::unexpected(&by)) };
+    Ok(Served { reply, by })
+}
+
+/// How a queue stands, and one of its groups; `None` if it does not exist, or its nodes cannot tell yet.
+pub async fn report(
+    backend: &dyn Backend,
+    queue: &Name,
+    group: Option<Name>,
+) -> Result<Option<QueueReport>> {
+    let found =
+        if_supported(explain(backend, Explain::Queue { queue: queue.clone(), group }).await)?;
+    let Some(Served { reply: Explained::Queue(report), .. }) = found else { return Ok(None) };
+    Ok(report.map(|report| *report))
 }
 
 /// The result of a request; `None` if the cluster has a format that does not know it.

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use clap::Args;
 use dsync_core::name::Name;
 use dsync_core::queue as core;
+use dsync_core::work::{Consumer, QueueReport};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
-use super::service::{QueryReply, details, get, if_supported};
+use super::service::{QueryReply, details, get, if_supported, report};
+use crate::documents::obstacles::Obstacle;
 use crate::documents::{Document, tenths};
 use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
@@ -32,7 +34,7 @@ impl Operation for Stats {
     }
 }
 
-/// Show a queue: jobs, limits, defaults, fences, pause, totals, and which node is in charge
+/// Show a queue: why its jobs wait, its consumers, limits, defaults, fences and totals
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue show mails")]
 pub struct Show {
@@ -49,7 +51,12 @@ impl Operation for Show {
     async fn run(self, backend: &dyn Backend) -> Result<Queue> {
         let stats = get(backend, &self.queue).await?;
         let details = if_supported(details(backend, &self.queue).await)?;
-        Ok(Queue::of(&stats, details.map(Option::unwrap_or_default).as_ref()))
+        let mut queue = Queue::of(&stats, details.map(Option::unwrap_or_default).as_ref());
+        if let Some(report) = report(backend, &self.queue, None).await? {
+            queue.stats.limits.warn_after_ms = report.warn_after_ms;
+            queue.standing = Some(Standing::of(report));
+        }
+        Ok(queue)
     }
 }
 
@@ -203,6 +210,61 @@ pub struct Queue {
     stats: QueueStats,
     #[serde(flatten)]
     details: Option<Details>,
+    #[serde(flatten)]
+    standing: Option<Standing>,
+}
+
+/// What a queue tells since format 4.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Standing {
+    /// Why jobs wait, fail or do not come; warnings first.
+    obstacles: Vec<Obstacle>,
+    /// Its consumers, the one that was seen last first. A node remembers up to 100, until it restarts.
+    consumers: Vec<QueueConsumer>,
+    /// Age of the oldest job that is ready, or waits for its group.
+    oldest_due_ms: Option<u64>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct QueueConsumer {
+    name: String,
+    /// Time since it asked for a job, or reported on one.
+    seen_ms_ago: u64,
+    /// It waits for a job now.
+    waiting: bool,
+}
+
+impl Standing {
+    /// Consumers that people are shown.
+    const SHOWN: usize = 5;
+
+    fn of(report: QueueReport) -> Self {
+        let consumer = |Consumer { name, seen_ms_ago, is_waiting }| QueueConsumer {
+            name: name.into(),
+            seen_ms_ago,
+            waiting: is_waiting,
+        };
+        Self {
+            obstacles: Obstacle::all(&report.stats.queue, &report.findings),
+            consumers: report.consumers.into_iter().map(consumer).collect(),
+            oldest_due_ms: report.oldest_ms,
+        }
+    }
+
+    fn after(&self, view: View) -> View {
+        let one = |QueueConsumer { name, seen_ms_ago, waiting }: &QueueConsumer| {
+            if *waiting {
+                format!("{name} (waiting)")
+            } else {
+                format!("{name} (seen {} ago)", human::ms(*seen_ms_ago))
+            }
+        };
+        let mut names: Vec<String> = self.consumers.iter().take(Self::SHOWN).map(one).collect();
+        let more = self.consumers.len() - names.len();
+        names.extend((more > 0).then(|| format!("and {more} more")));
+        let names = if names.is_empty() { "none seen".to_owned() } else { names.join(", ") };
+        Obstacle::after(view.note("").note(format!("consumers: {names}")), &self.obstacles)
+    }
 }
 
 /// What a queue has since format 3.
@@ -239,7 +301,11 @@ impl Queue {
             schedules: details.schedules,
             fences: details.fences.iter().map(fence).collect(),
         });
-        Self { stats: QueueStats { limits, ..QueueStats::of(reply, None) }, details }
+        Self {
+            stats: QueueStats { limits, ..QueueStats::of(reply, None) },
+            details,
+            standing: None,
+        }
     }
 }
 
@@ -274,6 +340,7 @@ impl Answer for Queue {
             .beside(limit_table(&document))
             .beside(Table::of(document.records(), totals))
             .beside(self.details.as_ref().map(|all| all.table(&document)).unwrap_or_default());
-        View::from(document).upright(fields).named("queue")
+        let view = View::from(document).upright(fields).named("queue");
+        self.standing.iter().fold(view, |view, standing| standing.after(view))
     }
 }

@@ -1,8 +1,8 @@
 //! Messages of the lock service.
 
 use dsync_core::lock::{
-    CycleStep, Event, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome, Request,
-    RequestKey, SessionId, SessionView, Token,
+    CycleStep, Event, EventDetails, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome,
+    Request, RequestKey, SessionId, SessionView, Token,
 };
 use dsync_core::name::Name;
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,9 @@ pub enum LockRequest {
         /// Maximum number of holders of each (up to 1 000).
         each: u32,
     },
+    /// `Events` with their notes and times of day. Since format 4: earlier nodes get `Events`, and reply to that.
+    #[doc(hidden)]
+    Watch { from_index: u64, wait_ms: u64 },
 }
 
 /// Replies of the lock service.
@@ -134,4 +137,31 @@ pub enum LockReply {
     Holding(GrantStatus),
     /// Reply to `Holders`, in the order of the locks. It ends after about 512 KiB.
     Holders(Vec<HolderDetails>),
+    /// Reply to `Watch`.
+    #[doc(hidden)]
+    Watched(EventPage),
+}
+
+/// Some events; the fields are those of [`LockReply::Events`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct EventPage {
+    pub items: Vec<EventDetails>,
+    pub next_index: u64,
+    pub gap: bool,
+}
+
+impl LockReply {
+    /// The reply to `Watch`, from a node of any version.
+    #[doc(hidden)]
+    pub fn into_events(self) -> Option<EventPage> {
+        if let Self::Events { items, next_index, gap } = self {
+            return Some(EventPage {
+                items: items.into_iter().map(Into::into).collect(),
+                next_index,
+                gap,
+            });
+        }
+        if let Self::Watched(page) = self { Some(page) } else { None }
+    }
 }

@@ -6,6 +6,7 @@ use dsync_core::name::Name;
 use dsync_core::queue;
 use dsync_core::record::Record;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
+use dsync_core::work::{ActivityReport, QueueReport, Survey};
 use serde::{Deserialize, Serialize};
 
 /// Maximum wait of one pop in milliseconds. To wait longer, repeat the pop.
@@ -49,6 +50,31 @@ pub enum QueueRequest {
     /// Acknowledges jobs, and pops the next ones. Since format 4: earlier nodes get only the pop, and reply to that.
     #[doc(hidden)]
     AckAndPop(Box<AckAndPop>),
+    /// Why jobs are not delivered. Since format 4.
+    #[doc(hidden)]
+    Explain(Explain),
+}
+
+/// What is to be explained.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub enum Explain {
+    /// One queue, with the places of this group, or else of the one that has waited longest.
+    Queue { queue: Name, group: Option<Name> },
+    /// The warnings of all queues, or of those with these prefixes.
+    All { prefixes: Option<Vec<String>> },
+    /// What this very node has seen of some queues. Nodes that share a Redis ask each other.
+    Activity(Vec<Name>),
+}
+
+/// The replies to [`Explain`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub enum Explained {
+    /// `None`: it does not exist.
+    Queue(Option<Box<QueueReport>>),
+    All(Survey),
+    Activity(ActivityReport),
 }
 
 /// The longest wait of a pop that carries acknowledgements, whose confirmation waits with it.
@@ -115,7 +141,11 @@ impl QueueRequest {
             Self::AckAndPop(both) => Some(&both.queue),
             Self::Do { queue, .. }
             | Self::Schedule { queue, request: ScheduleRequest::Change { .. } } => Some(queue),
-            Self::Read(_) | Self::Ring { .. } | Self::Schedule { .. } | Self::Clock => None,
+            Self::Read(_)
+            | Self::Ring { .. }
+            | Self::Schedule { .. }
+            | Self::Explain(_)
+            | Self::Clock => None,
         }
     }
 
@@ -192,6 +222,9 @@ pub enum QueueReply {
     /// Reply to `AckAndPop`. If only the pop has succeeded, the reply is its `Outcome`.
     #[doc(hidden)]
     AckedAndPopped(Vec<queue::Settled>, queue::Popped),
+    /// Reply to `Explain`.
+    #[doc(hidden)]
+    Explained(Explained),
 }
 
 impl QueueReply {
@@ -208,7 +241,11 @@ impl QueueReply {
                 queue::Outcome::Popped(popped),
             )),
             Self::Outcome { outcome, .. } => Some((None, outcome)),
-            Self::Seen { .. } | Self::Ring(_) | Self::Schedule(_) | Self::Clock { .. } => None,
+            Self::Seen { .. }
+            | Self::Ring(_)
+            | Self::Schedule(_)
+            | Self::Explained(_)
+            | Self::Clock { .. } => None,
         }
     }
 }

@@ -13,6 +13,7 @@ use dsync_core::record::WITH_RECORDS;
 use dsync_core::schedule::ScheduleRequest;
 use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
 use dsync_core::spec::{RequestKind as Kind, Spec};
+use dsync_core::work::WITH_OBSTACLES;
 use dsync_core::{lock, queue};
 
 use super::request::{Affinity, ServiceRequest};
@@ -53,6 +54,7 @@ impl ServiceRequest for LockRequest {
             }
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
             Self::Events { .. } => read("lock events", Kind::Events, FIRST),
+            Self::Watch { .. } => read("lock events", Kind::Events, WITH_RECORDS),
             Self::Holding { .. } => read("lock holding", Kind::Events, FIRST),
             Self::Get { .. } => read("lock get", Kind::Read, FIRST),
             Self::List { .. } => read("lock list", Kind::Read, FIRST),
@@ -75,6 +77,7 @@ impl ServiceRequest for LockRequest {
         match self {
             Self::Await { wait_ms, .. }
             | Self::Events { wait_ms, .. }
+            | Self::Watch { wait_ms, .. }
             | Self::Holding { wait_ms, .. } => Duration::from_millis(*wait_ms),
             Self::Do(_)
             | Self::KeepAlive { .. }
@@ -97,6 +100,11 @@ impl ServiceRequest for LockRequest {
 
     fn affinity(&self) -> Option<Affinity> {
         Some(Affinity::Locks)
+    }
+
+    fn for_earlier_version(&self) -> Option<Self> {
+        let Self::Watch { from_index, wait_ms } = *self else { return None };
+        Some(Self::Events { from_index, wait_ms })
     }
 
     fn into_message(self, head: RequestHeader) -> NodeRequest {
@@ -242,6 +250,7 @@ impl ServiceRequest for QueueRequest {
             Self::Read(query) => query.spec(),
             Self::Ring { .. } => read("queue ring", Kind::Look, FIRST),
             Self::Schedule { request, .. } => request.spec(),
+            Self::Explain(_) => read("queue show", Kind::Look, WITH_OBSTACLES).slow(),
             Self::Clock => read("queue clock", Kind::Admin, queue::WITH_OPTIONS),
             Self::AckAndPop(both) => Spec { since: WITH_RECORDS, ..both.pop().spec() },
         }
@@ -293,7 +302,7 @@ impl ServiceRequest for QueueRequest {
             Self::Read(query) => query.queue()?,
             Self::Ring { queue } => queue.as_ref()?,
             Self::AckAndPop(both) => &both.queue,
-            Self::Clock => return None,
+            Self::Explain(_) | Self::Clock => return None,
         };
         Some(Affinity::Queues(queue::partition_of(queue)))
     }

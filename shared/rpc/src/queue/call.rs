@@ -39,6 +39,7 @@ pub(super) async fn ask(
         QueueReply::Outcome { outcome, durability } => Ok((outcome, durability)),
         other @ (QueueReply::Seen { .. }
         | QueueReply::Ring(_)
+        | QueueReply::Explained(_)
         | QueueReply::Schedule(_)
         | QueueReply::Clock { .. }
         | QueueReply::AckedAndPopped(..)) => Err(unexpected(&other)),

@@ -59,6 +59,16 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// From when to when that certificate of the chain is valid which expires first, in seconds since 1970, and its place
+    /// in the chain.
+    #[doc(hidden)]
+    pub fn validity(&self) -> Option<((u64, u64), usize)> {
+        let current = Arc::clone(&self.current.read());
+        let all = current.cert.iter().enumerate();
+        all.filter_map(|(at, one)| Some((super::trust::validity(one)?, at)))
+            .min_by_key(|((_, until), _)| *until)
+    }
+
     /// Creates credentials from a certificate, its intermediate certificates and its key.
     ///
     /// # Errors

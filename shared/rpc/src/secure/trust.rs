@@ -72,7 +72,10 @@ impl Trust {
             let checked = self.check(leaf, others, now, usage, &provider);
             checked.map_err(|error| {
                 let is = |reason: CertificateError| error == Error::InvalidCertificate(reason);
-                if is(CertificateError::Expired) {
+                if matches!(
+                    error,
+                    Error::InvalidCertificate(CertificateError::ExpiredContext { .. })
+                ) {
                     "it has expired: make a new one, or correct the clock".to_owned()
                 } else if is(CertificateError::NotValidYet) {
                     "it is not valid yet: is the clock right?".to_owned()
@@ -167,11 +170,29 @@ fn bad_encoding() -> Error {
 #[expect(clippy::wildcard_enum_match_arm, reason = "whoever is no member is a stranger")]
 fn reason(error: &webpki::Error) -> CertificateError {
     match error {
-        webpki::Error::CertExpired { .. } => CertificateError::Expired,
+        &webpki::Error::CertExpired { time, not_after } => {
+            CertificateError::ExpiredContext { time, not_after }
+        }
         webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
         webpki::Error::BadDer => CertificateError::BadEncoding,
         _ => CertificateError::UnknownIssuer,
     }
+}
+
+/// From when to when a certificate is valid, in seconds since 1970. webpki tells these dates only in its errors, and
+/// checks them before all else.
+pub(super) fn validity(der: &CertificateDer<'_>) -> Option<(u64, u64)> {
+    let certificate = EndEntityCert::try_from(der).ok()?;
+    let error_at = |seconds| {
+        let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
+        let usage = KeyUsage::server_auth();
+        certificate.verify_for_usage(&[], &[], &[], time, usage, None, None).err()
+    };
+    let webpki::Error::CertExpired { not_after, .. } = error_at(u64::MAX)? else { return None };
+    let Some(webpki::Error::CertNotValidYet { not_before, .. }) = error_at(0) else {
+        return Some((0, not_after.as_secs()));
+    };
+    Some((not_before.as_secs(), not_after.as_secs()))
 }
 
 /// Verifies the certificate of the other side in a handshake.
@@ -282,7 +303,7 @@ pub enum TlsError {
     Stranger,
     /// The other side rejects our certificate.
     Refused,
-    /// A certificate is not valid yet or has expired: a clock is wrong.
+    /// A certificate is not valid yet or has expired.
     Clock,
 }
 
@@ -302,7 +323,9 @@ impl TlsError {
                 Self::Plain
             }
             Error::InvalidCertificate(
-                CertificateError::Expired | CertificateError::NotValidYet,
+                CertificateError::Expired
+                | CertificateError::NotValidYet
+                | CertificateError::ExpiredContext { .. },
             )
             | Error::AlertReceived(AlertDescription::CertificateExpired) => Self::Clock,
             Error::InvalidCertificate(_) => Self::Stranger,
@@ -316,6 +339,18 @@ impl TlsError {
         let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
         if let Some(Error::InvalidCertificate(CertificateError::Other(other))) = tls {
             return other.to_string();
+        }
+        if let Some(Error::InvalidCertificate(CertificateError::ExpiredContext {
+            time,
+            not_after,
+        })) = tls
+        {
+            let ago = dsync_core::text::duration(
+                time.as_secs().saturating_sub(not_after.as_secs()) * 1_000,
+            );
+            return format!(
+                "a certificate is not valid at this time: by the clock here, it expired {ago} ago"
+            );
         }
         Self::of(error).map_or_else(|| error.to_string(), |tls_error| tls_error.to_string())
     }

@@ -83,6 +83,7 @@ pub(super) async fn ask(client: &Client, queue: &Name, command: Command, id: u12
         | QueueReply::Ring(_)
         | QueueReply::Schedule(_)
         | QueueReply::AckedAndPopped(..)
+        | QueueReply::Explained(_)
         | QueueReply::Clock { .. }) => panic!("{other:?}"),
     }
 }
@@ -319,6 +320,7 @@ async fn locks(client: &Client) {
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
+            | LockRequest::Watch { .. }
             | LockRequest::Holding { .. } => Idempotency::ReadOnly,
         };
         assert_eq!(request.rules().idempotency, expected, "{request:?}");

@@ -13,7 +13,7 @@ use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::vec_map::VecSet;
 use dsync_ops::cluster::survey;
-use dsync_ops::doctor::{DoctorReport, observations};
+use dsync_ops::doctor::{DoctorReport, observations, work};
 use dsync_ops::node::{NodeRef, NodeReply};
 use dsync_ops::{Answer as _, Backend as _, Error, Result, Served};
 use tokio::time::Instant;
@@ -41,14 +41,15 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     let begun = Instant::now();
     let met = met(&served, &by);
     let views = join_few(met.iter().map(|(known, info)| view(backend, known, info)));
-    let (reach, views, queues, upgrades) = tokio::join!(
+    let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
+    let (work, reach, views, queues, upgrades) = tokio::join!(
+        work::observe(backend, &infos),
         join_few(served.iter().map(|one| reach(backend, one, &by))),
         views,
         async { if quick { None } else { queues(backend).await } },
         upgrades(backend, &met),
     );
     let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
-    let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
     let mut exits = Vec::new();
     for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
         exits.extend(observations::add_report(node, report, info, &infos));
@@ -61,7 +62,8 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
         }
     }
 
-    let seen = Observations { reach, nodes, queues, upgrades, exits, ..Observations::default() };
+    let seen =
+        Observations { reach, nodes, queues, work, upgrades, exits, ..Observations::default() };
     Ok(Reply::of(DoctorReport::of(&diagnose(&seen, Scope::Cluster)).document(), by))
 }
 
@@ -201,6 +203,7 @@ async fn queues(backend: &NodeBackend) -> Option<QueuesObservation> {
             QueueReply::Seen { seen, .. } => Some(seen),
             QueueReply::Outcome { .. }
             | QueueReply::Ring(_)
+            | QueueReply::Explained(_)
             | QueueReply::Schedule(_)
             | QueueReply::AckedAndPopped(..)
             | QueueReply::Clock { .. } => None,

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use dsync::api::{LockReply, LockRequest, RequestHeader};
-use dsync_core::lock::{Event, EventKind};
+use dsync::api::{EventPage, LockRequest, RequestHeader};
+use dsync_core::lock::{EventDetails, EventKind};
 use dsync_ops::lock::{Events, LockEvent};
 use dsync_ops::{Answer as _, Error, Result, Route};
 use futures::stream;
@@ -26,6 +26,10 @@ const LAST: HeaderName = HeaderName::from_static("last-event-id");
 const SLICE: Duration = Duration::from_secs(5);
 /// Interval of keep-alive comments on a quiet stream.
 const ALIVE: Duration = Duration::from_secs(15);
+/// A stream ends after so long without a leader: only this node may be cut off, and its client should try another.
+const OUTAGE: Duration = Duration::from_secs(60);
+/// Pause before a retry.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// A position between two events: `INDEX.N` is after the N-th event of that log entry, counted from 0, and `INDEX` before
 /// its first one.
@@ -53,6 +57,7 @@ struct Watch {
     /// Where to continue; index 0: from now on.
     next: Cursor,
     last_sent: Instant,
+    last_fetched: Instant,
     /// Events that are ready to be sent.
     ready: VecDeque<String>,
     _permit: Option<OwnedSemaphorePermit>,
@@ -74,7 +79,7 @@ impl OwnEndpoint for Events {
 
 /// Streams events until the client disconnects.
 async fn watch(mut context: Context) -> Result<Reply> {
-    let Events { prefix, from } = context.parameters()?;
+    let Events { prefix, from, wait } = context.parameters()?;
     let last = context.headers.get(LAST).and_then(|last| last.to_str().ok()).map(str::to_owned);
     let from = last.or(from);
     let next = match from.as_deref() {
@@ -93,14 +98,21 @@ async fn watch(mut context: Context) -> Result<Reply> {
         prefix,
         next,
         last_sent: Instant::now(),
+        last_fetched: Instant::now(),
         ready: VecDeque::from([": events of locks\n\n".to_owned()]),
         _permit: permit,
     };
     // The first page shows whether events are available, and where they begin.
-    watch.fetch(Duration::ZERO).await?;
-    if watch.ready.len() == 1 {
-        // Without an id, a client could not resume a stream that ends before its first event.
-        watch.ready.push_back(format!("id: {}\n\n", watch.next.index));
+    match watch.fetch(Duration::ZERO).await {
+        // A browser that resumes a stream gives up for good at an error.
+        Err(error) if error.fault.retryable && next.index > 0 && wait.is_none() => {}
+        fetched => {
+            fetched?;
+            watch.poll(wait.unwrap_or_default().min(WAIT_MAX)).await?;
+        }
+    }
+    if wait.is_some() {
+        return Ok(Reply::events(stream::iter(watch.ready)));
     }
     let texts =
         stream::unfold(watch, |mut watch| async move { Some((watch.next().await?, watch)) });
@@ -108,6 +120,19 @@ async fn watch(mut context: Context) -> Result<Reply> {
 }
 
 impl Watch {
+    /// Waits up to so long for the first events.
+    async fn poll(&mut self, wait: Duration) -> Result<()> {
+        let until = Instant::now() + wait;
+        while self.ready.len() == 1 && Instant::now() < until {
+            self.fetch(SLICE.min(until.saturating_duration_since(Instant::now()))).await?;
+        }
+        if self.ready.len() == 1 {
+            // Without an id, a client could not resume a stream that ends before its first event.
+            self.ready.push_back(format!("id: {}\n\n", self.next.index));
+        }
+        Ok(())
+    }
+
     async fn next(&mut self) -> Option<String> {
         loop {
             if let Some(text) = self.ready.pop_front() {
@@ -118,6 +143,10 @@ impl Watch {
                 return None;
             }
             if let Err(error) = self.fetch(SLICE).await {
+                if error.fault.retryable && self.last_fetched.elapsed() < OUTAGE {
+                    tokio::time::sleep(PAUSE).await;
+                    return Some(": unavailable\n\n".to_owned());
+                }
                 // The client connects again by itself, to this node or to another one.
                 tracing::debug!("events of locks ended: {}", error.fault);
                 return None;
@@ -133,10 +162,11 @@ impl Watch {
         // The previous page was sent.
         self.node.kept.iter().for_each(|kept| kept.shrink_to(0));
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(0);
-        let request = LockRequest::Events { from_index: self.next.index, wait_ms };
+        let request = LockRequest::Watch { from_index: self.next.index, wait_ms };
         let until = Instant::now() + wait + ANSWER_TIMEOUT;
         let served = self.node.ask(request, &self.head, until).await?;
-        let LockReply::Events { items, next_index, gap } = served.reply else {
+        self.last_fetched = Instant::now();
+        let Some(EventPage { items, next_index, gap }) = served.reply.into_events() else {
             return Err(Error::unexpected(&served.by));
         };
         if gap {
@@ -150,17 +180,17 @@ impl Watch {
 }
 
 /// The new events that are wanted, as text.
-fn texts(items: &[Event], after: Cursor, prefix: &str) -> Vec<String> {
+fn texts(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<String> {
     let (mut index, mut number) = (0, 0);
     let mut texts = Vec::new();
-    for event in items {
+    for details @ EventDetails { event, .. } in items {
         number = if event.index == index { number + 1 } else { 0 };
         index = event.index;
         let is_known = index == after.index && number < after.known;
         if is_known || !concerns(&event.kind, prefix) {
             continue;
         }
-        let document = LockEvent::of(event);
+        let document = LockEvent::of(details);
         let (name, document) = (document.event, document.document().whole());
         let mut text = String::new();
         write!(text, "id: {index}.{number}\nevent: {name}\ndata: {document}\n\n")
@@ -191,12 +221,12 @@ mod tests {
 
     use super::*;
 
-    fn released(index: u64, lock: &str) -> Event {
+    fn released(index: u64, lock: &str) -> EventDetails {
         let name = |text| Name::parse("name", text).unwrap();
         let (lock, owner) = (name(lock), name("a@x"));
         let why = "released".to_owned();
         let kind = EventKind::Released { lock, token: Token(1), owner, why };
-        Event { index, at_ms: 5, kind }
+        dsync_core::lock::Event { index, at_ms: 5, kind }.into()
     }
 
     fn ids(texts: &[String]) -> Vec<&str> {

@@ -18,7 +18,7 @@ pub(super) type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Error {
     pub(super) kind: Kind,
-    message: String,
+    pub(super) message: String,
 }
 
 /// The errors of SQS that dsync gives.
@@ -47,6 +47,29 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// If the client or a setting must change: the code, and the fix.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all others are invalid requests")]
+    pub(super) const fn refusal(self) -> Option<(Code, &'static str)> {
+        Some(match self {
+            Self::Unavailable
+            | Self::Internal
+            | Self::QueueExists
+            | Self::InvalidReceipt
+            | Self::OverLimit => return None,
+            Self::InvalidToken | Self::Denied => (
+                Code::Denied,
+                "give it a token with that right as its access key id: `dsctl token create`",
+            ),
+            Self::NoQueue => {
+                (Code::NotFound, "correct the name in that client, or `dsctl queue create NAME`")
+            }
+            _ => (
+                Code::InvalidArgument,
+                "change that setting, or that client: docs/sqs.md has what works",
+            ),
+        })
+    }
+
     pub(super) fn because(self, message: impl Into<String>) -> Error {
         Error { kind: self, message: message.into() }
     }

@@ -15,8 +15,10 @@ mod url;
 
 use std::time::Duration;
 
+use dsync_core::Code;
 use dsync_core::name::Name;
 use dsync_core::queue::{PAYLOAD_MAX, Settings};
+use dsync_core::work::refusals::Refused;
 use dsync_ops::documents::ids::hex_id;
 use dsync_ops::parameters::{AtMost, has_more_values};
 use dsync_ops::queue::service::{details, if_supported};
@@ -126,9 +128,21 @@ pub(super) async fn answer(
     (head, body): (Parts, Incoming),
     id: u128,
 ) -> Reply {
-    let reply = if head.headers.contains_key(TARGET) {
-        admit((state, progress), (&head, body), id).await.unwrap_or_else(error::Error::reply)
+    let note = |asked, why: &str, (code, fix)| {
+        state
+            .authenticator
+            .refused(None, Refused { protocol: "sqs", code, asked, why, fix: Some(fix) });
+    };
+    let reply = if let Some(target) = head.headers.get(TARGET) {
+        admit((state, progress), (&head, body), id).await.unwrap_or_else(|error| {
+            if let Some(refusal) = error.kind.refusal() {
+                note(target.to_str().unwrap_or("SQS"), &error.message, refusal);
+            }
+            error.reply()
+        })
     } else {
+        let fix = "use an SDK that speaks JSON to SQS: docs/sqs.md";
+        note("SQS", "it uses the query protocol", (Code::InvalidArgument, fix));
         error::not_json()
     };
     reply.header(REQUEST_ID, &hex_id(id))

@@ -21,11 +21,14 @@ use dsync_core::queue::{
     Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, WITH_ONCE,
     partition_of,
 };
+use dsync_core::work::ActivityReport;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::state::QueueState;
+use super::explain::{self, Explains};
 use super::pops::{Pop, Store};
 use super::schedules::{self, ScheduleHost as _};
 use super::serve::QueueService;
@@ -64,7 +67,16 @@ impl RaftQueues {
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_clock()));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().tidy()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().follow_leadership()));
         queues
+    }
+
+    /// Only the leader sees consumers, so a new one must not take them for gone.
+    async fn follow_leadership(self) {
+        let mut leadership = self.to_leader.leadership();
+        while leadership.changed().await.is_ok() {
+            self.service.activities.restart();
+        }
     }
 
     /// The Raft engine.
@@ -135,6 +147,7 @@ impl RaftQueues {
                 Box::pin(schedules::answer(self, queue, (request, id), until)).await
             }
             QueueRequest::Clock => Ok(self.clock()),
+            QueueRequest::Explain(request) => Box::pin(explain::answer(self, request, until)).await,
             QueueRequest::AckAndPop(_) => Err(super::not_split()),
         }
     }
@@ -228,6 +241,20 @@ impl RaftQueues {
     }
 }
 
+impl Explains for RaftQueues {
+    fn activity_elsewhere(&self, _: &[Name]) -> BoxFuture<'_, Vec<Option<ActivityReport>>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
+    fn is_memory_full(&self) -> bool {
+        self.stops_deliveries()
+    }
+
+    fn has_figures(&self) -> bool {
+        self.engine().leader_time().is_some()
+    }
+}
+
 /// A request in progress.
 struct QueueCall<'a> {
     queues: &'a RaftQueues,
@@ -254,6 +281,7 @@ impl LeaderCall for QueueCall<'_> {
             | QueueRequest::Ring { .. }
             | QueueRequest::Schedule { .. }
             | QueueRequest::AckAndPop(_)
+            | QueueRequest::Explain(_)
             | QueueRequest::Clock => self.request.rules().known_for(),
         }
     }

@@ -6,6 +6,7 @@ mod calls;
 mod chunking;
 mod clocks;
 mod dispatch;
+mod explain;
 mod members;
 mod time;
 
@@ -134,6 +135,7 @@ impl RedisQueues {
         let stop = self.link.stopped().clone();
         stop.run_until_cancelled(async {
             loop {
+                self.service.activities.restart();
                 let check = async {
                     let checked = self.check_deadlines().await;
                     tokio::select! {
@@ -242,6 +244,9 @@ impl RedisQueues {
             QueueRequest::Schedule { queue, request } => {
                 Box::pin(self.schedule(head, (queue, request), until)).await
             }
+            QueueRequest::Explain(request) => {
+                self.forwarder.answer(Box::pin(self.explain(request, until)).await)
+            }
             QueueRequest::AckAndPop(_) => self.forwarder.answer(Err(super::not_split())),
             QueueRequest::Clock => {
                 self.forwarder.answer(Ok(QueueReply::Clock { wall_ms: self.forwarder.wall_ms() }))
@@ -342,7 +347,7 @@ impl RedisQueues {
             let done = done.unwrap_or_else(|_| Err(self.service.late()));
             let checked = done.and_then(|(outcome, durability)| {
                 let outcome = outcome.into_result()?;
-                self.service.count_command(command, &outcome);
+                self.service.count_command(&pending.queue, command, &outcome);
                 Ok(QueueReply::Outcome { outcome, durability })
             });
             return Some(checked);

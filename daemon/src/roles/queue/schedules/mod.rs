@@ -15,6 +15,7 @@ use dsync_core::queue::{
     StoredSchedule, WITH_GENERATIONS,
 };
 use dsync_core::schedule::Record;
+use dsync_core::work::{Finding, of_schedule};
 use tokio::time::Instant;
 
 pub(super) use self::requests::answer;
@@ -67,6 +68,28 @@ async fn records(
         return Err(Fault::new(Code::Internal, "the reply belongs to another query"));
     };
     Ok((items, more))
+}
+
+/// Why schedules of a queue push no jobs.
+pub(super) async fn findings(
+    host: &impl ScheduleHost,
+    queue: &Name,
+    until: Instant,
+) -> Result<Vec<Finding>, Fault> {
+    let now_ms = host.time_of_day().now_ms(host).await?;
+    let (mut found, mut after) = (Vec::new(), None);
+    loop {
+        let (mut page, more) = records(host, queue, ScheduleFilter::After(after), until).await?;
+        found.extend(page.iter().filter_map(|(name, stored)| {
+            let record = decode(name, stored).ok()?;
+            let calendar = |ms| calendar::Times::of(&record.schedule.timing).ok()?.after(ms);
+            of_schedule((name, &record), now_ms, &calendar)
+        }));
+        after = page.pop().filter(|_| more).map(|(name, _)| name);
+        if after.is_none() {
+            return Ok(found);
+        }
+    }
 }
 
 /// Returns false if the record is not the expected one. `redrive_ttl_ms`: the whole time to live of a late job, or 0.

@@ -361,7 +361,9 @@ pub(super) const CHECKS: &[Entry] = &[
         2,
         "certificates are valid now",
         "Nodes create their own certificates, which are valid for a week, and renew them \
-         automatically. If one is not valid yet or has expired, the clock of a machine is wrong.",
+         automatically. If one is not valid yet or has expired, the clock of a machine is wrong. \
+         Of your own certificates (TLS_CERT) a node warns 14 days before they expire, or in the last \
+         quarter of a shorter life.",
     ),
     check(
         "DS-SEC-005",

@@ -38,7 +38,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 pub(super) fn finding(name: &str, address: &str) -> Check {
     Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}")).at(name).fix(
         Fix::start(format!(
-            "give the node at {address} its own NODE_ID, and its own DATA_DIR if that is set"
+            "give the node at {address} its own NODE_ID, and a new, empty DATA_DIR if that is set"
         )),
     )
 }

@@ -300,3 +300,33 @@ fn a_fourth_node_is_no_reason_to_wipe_three() {
     fixed(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-4"), "stop lock-4");
     assert_eq!(findings(&report(&observed)).len(), 1, "{:#?}", report(&observed));
 }
+
+#[test]
+fn an_own_certificate_that_has_expired_is_not_blamed_on_a_clock() {
+    const DAY: u64 = 86_400;
+    let at = |day| Problem::of_certificate("n.pem", "DATE", (0, 90 * DAY), day * DAY);
+    assert_eq!(at(70), None);
+    let mut observed = healthy();
+    observed.nodes.iter_mut().for_each(|node| set(node, "TLS_CERT", "n.pem"));
+    observed.nodes[2].problems = at(80).into_iter().collect();
+    fixed(&observed, Verdict::Degraded, "DS-SEC-004", Some("lock-3"), "renew n.pem");
+    observed.nodes[2].problems = at(91).into_iter().collect();
+    for other in [0, 1] {
+        observed.nodes[other].dials.insert(address(3), not(DialClass::Clock));
+    }
+    fixed(&observed, Verdict::Failed, "DS-SEC-004", Some("lock-3"), "renew n.pem");
+}
+
+#[test]
+fn a_fix_has_the_words_of_systemd_or_of_kubernetes() {
+    use crate::doctor::Supervisor::{Kubernetes, Systemd};
+    for (is_pod, fix) in [(false, "systemctl restart dsd@lock"), (true, "kubectl logs lock-3")] {
+        let mut observed = healthy();
+        without(&mut observed, 3, DialClass::Refused);
+        for node in &mut observed.nodes {
+            let (pod, unit) = (node.node.clone(), "dsd@lock".to_owned());
+            node.supervisor = Some(if is_pod { Kubernetes { pod } } else { Systemd { unit } });
+        }
+        fixed(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"), fix);
+    }
+}

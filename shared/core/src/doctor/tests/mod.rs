@@ -76,6 +76,7 @@ fn node(number: usize) -> NodeObservation {
         sources: std::collections::BTreeMap::new(),
         look_ups: std::collections::BTreeMap::new(),
         container: Some(false),
+        supervisor: None,
         settings: settings.map(|(key, value)| (key.to_owned(), value)).into(),
         dials: others.iter().map(|n| (address(*n), ok(&name(*n)))).collect(),
         raft: vec![raft(number == 1); 2],

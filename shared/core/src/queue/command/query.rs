@@ -7,7 +7,7 @@ use crate::access::Right;
 use crate::format::Format;
 use crate::name::Name;
 use crate::queue::export::{CensusPage, Fetched, JobKey};
-use crate::queue::{JobId, State, Stats, WITH_GENERATIONS, WITH_OPTIONS};
+use crate::queue::{JobId, QueueFacts, State, Stats, WITH_GENERATIONS, WITH_OPTIONS};
 use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// A query.
@@ -99,6 +99,15 @@ pub enum Query {
     /// The first of these jobs, whole: as many as fit into an answer.
     #[doc(hidden)]
     Fetch { queue: Name, keys: Vec<JobKey> },
+    /// What explains a queue, with the places of one group, and the deaths of so long.
+    #[doc(hidden)]
+    Facts {
+        queue: Name,
+        #[doc(hidden)]
+        group: Option<Name>,
+        #[doc(hidden)]
+        lately_ms: u64,
+    },
 }
 
 impl Query {
@@ -121,6 +130,7 @@ impl Query {
             Self::Successor { .. } => read("queue job successor", WITH_OPTIONS),
             Self::Details { .. } => read("queue details", WITH_OPTIONS),
             Self::Schedules { .. } => read("queue schedules", WITH_OPTIONS),
+            Self::Facts { .. } => read("queue details", WITH_GENERATIONS),
             Self::Awaited { .. } => read("queue job show", WITH_GENERATIONS),
             Self::Census { .. } | Self::Fetch { .. } => read("queue scan", WITH_GENERATIONS),
         }
@@ -141,6 +151,7 @@ impl Query {
             | Self::Schedules { queue, .. }
             | Self::Awaited { queue, .. }
             | Self::Census { queue, .. }
+            | Self::Facts { queue, .. }
             | Self::Fetch { queue, .. } => Some(queue),
         }
     }
@@ -205,6 +216,9 @@ pub enum QueryResult {
     /// Result of `Fetch`.
     #[doc(hidden)]
     Fetched(Fetched),
+    /// Result of `Facts`; `None`: the queue does not exist.
+    #[doc(hidden)]
+    Facts(Option<Box<QueueFacts>>),
 }
 
 /// The public view of a job.

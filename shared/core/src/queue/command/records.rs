@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Command, JobResult, NewJob, ScheduleSwap, Submission, WITH_OPTIONS};
 use crate::format::Format;
+use crate::name::Name;
 use crate::queue::Receipt;
 use crate::record::{OptionalFields, Record};
 
@@ -73,6 +74,16 @@ pub struct Postpone {
     /// Kept among the errors of each job, unless it is empty.
     #[record(tag = 1, since = 4)]
     pub note: String,
+}
+
+/// Stops deliveries until the queue is resumed.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+pub struct Suspend {
+    /// The reason, for people.
+    pub reason: String,
+    /// Who asks for it, by their own word.
+    pub by: Name,
 }
 
 /// Returns the jobs of a pop that nobody has received. Only whoever has made its request id can know that.

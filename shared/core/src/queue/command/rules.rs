@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    Abandon, Command, Fire, IfExists, JobChange, Postpone, Submission, WITH_GENERATIONS, WITH_ONCE,
-    WITH_OPTIONS,
+    Abandon, Command, Fire, IfExists, JobChange, Postpone, Submission, Suspend, WITH_GENERATIONS,
+    WITH_ONCE, WITH_OPTIONS,
 };
 use crate::access::Right;
 use crate::format::Format;
@@ -126,6 +126,9 @@ impl Command {
             }
             Self::Postpone(_) => settle("queue release", WITH_GENERATIONS).releases(),
             Self::Abandon(_) => settle("queue give-back", WITH_GENERATIONS),
+            Self::Suspend(_) => {
+                Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, WITH_GENERATIONS)
+            }
         }
     }
 
@@ -178,6 +181,7 @@ impl Command {
                 Some(Self::Pop { request, max, lease_ms: DEFAULT_LEASE_MS, ack, consumer })
             }
             Self::Abandon(Abandon { request }) => Some(Self::GiveBack { request }),
+            Self::Suspend(Suspend { reason, .. }) => Some(Self::Pause { reason }),
             Self::Fire(Fire { swap, .. }) => Some(Self::SwapSchedule(swap)),
             _ => None,
         }
@@ -215,6 +219,7 @@ impl Command {
                 (Items::UpTo(*max, ids.as_slice()), "")
             }
             Self::Pause { reason }
+            | Self::Suspend(Suspend { reason, .. })
             | Self::ChangeJob { change: JobChange::ForceRelease { reason, .. }, .. } => {
                 (Items::None, reason.as_str())
             }
@@ -260,7 +265,9 @@ impl Command {
             Self::Delete => part(b"delete"),
             Self::Pop { max, ack: true, .. } => part(&max.to_be_bytes()),
             // A late retry of these would overwrite a newer setting.
-            Self::Pause { reason } => [&b"pause"[..], reason.as_bytes()].into_iter().for_each(part),
+            Self::Pause { reason } | Self::Suspend(Suspend { reason, .. }) => {
+                [&b"pause"[..], reason.as_bytes()].into_iter().for_each(part);
+            }
             Self::Resume => part(b"resume"),
             // Clients fill in the limits that they leave as they are, so a repetition may have others.
             Self::Limit { .. } => part(b"limit"),

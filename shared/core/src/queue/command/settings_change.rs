@@ -31,6 +31,9 @@ pub struct SettingsChange {
     /// Nothing changes if the queue has settings: of two who create it at the same time, the first one counts.
     #[record(tag = 1, since = 4)]
     pub only_if_new: bool,
+    /// How long its jobs may stand still before that is a warning; 0: it has no warnings.
+    #[record(tag = 2, since = 4)]
+    pub warn_after_ms: Option<Option<u64>>,
 }
 
 impl SettingsChange {
@@ -63,6 +66,7 @@ impl SettingsChange {
             || self.rate.is_some()
             || self.burst.is_some()
             || self.dedup_ms.is_some()
+            || self.warn_after_ms.is_some()
     }
 
     /// The limits after it.
@@ -95,6 +99,8 @@ impl SettingsChange {
                 message_bytes: self.sqs_message_bytes.unwrap_or(old.sqs.message_bytes),
             },
         };
-        (self.creates || now.is_some() || new != old).then_some(new)
+        // They keep the queue, and so its threshold, while it is empty.
+        let creates = self.creates || self.warn_after_ms.flatten().is_some();
+        (creates || now.is_some() || new != old).then_some(new)
     }
 }

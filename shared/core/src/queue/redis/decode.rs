@@ -186,6 +186,7 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
 fn single(command: &Command, count: u64) -> Read<Outcome> {
     match command {
         Command::Pause { .. }
+        | Command::Suspend(_)
         | Command::Resume
         | Command::Limit { .. }
         | Command::Configure { .. }

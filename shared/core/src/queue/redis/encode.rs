@@ -45,7 +45,7 @@ pub(super) fn operation(command: &Command) -> Operation {
         | Command::Release { .. }
         | Command::Postpone(_)
         | Command::Extend { .. } => batched("S", Kind::Settle),
-        Command::Pause { .. } => single("Z"),
+        Command::Pause { .. } | Command::Suspend(_) => single("Z"),
         Command::Resume => single("R"),
         Command::Purge => single("U"),
         Command::Delete => single("W"),
@@ -220,7 +220,8 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Extend { receipts, lease_ms } => {
             encode_settle(args, "e", Some(*lease_ms), "", receipts);
         }
-        Command::Pause { reason } => args.push(reason.as_str().into()),
+        Command::Pause { reason } => args.extend([reason.as_str().into(), Vec::new()]),
+        Command::Suspend(pause) => args.extend([&pause.reason, pause.by.as_str()].map(Vec::from)),
         Command::Resume | Command::Purge | Command::Delete | Command::SetClock { .. } => {}
         Command::Limit { limits } => args.push(limits_bytes(limits)),
         Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
@@ -384,6 +385,7 @@ impl Command {
             | Self::Pop { .. }
             | Self::Finish(_)
             | Self::Pause { .. }
+            | Self::Suspend(_)
             | Self::Resume
             | Self::Purge
             | Self::Delete

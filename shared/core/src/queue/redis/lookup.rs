@@ -2,10 +2,11 @@
 
 use super::decode::state;
 use super::options::{STANDINGS, name, schedule, settings};
-use super::query::view;
+use super::query::{stats, view};
+use crate::name::Name;
 use crate::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use crate::queue::{
-    Fence, JobDetails, JobEnd, JobId, JobLookup, JobResult, QueryResult, QueueDetails,
+    Fence, JobDetails, JobEnd, JobId, JobLookup, JobResult, QueryResult, QueueDetails, QueueFacts,
 };
 use crate::redis::bytes::Bytes;
 use crate::redis::reply::{Read, Reply};
@@ -120,6 +121,33 @@ pub(super) fn queue_details(answer: Reply) -> Read<QueueDetails> {
         schedules: schedules.count()?,
         fences,
     })
+}
+
+pub(super) fn facts(queue: &Name, answer: Reply, now: u64) -> Read<Box<QueueFacts>> {
+    let [counts, notes, places, ends] = answer.array()?;
+    let [of_stats, packed, waiting, schedules] = counts.array()?;
+    let [warn_after, paused_by, paused_for] = notes.array()?;
+    let [leased, first_waiting, group, in_group] = places.array()?;
+    let [next_due, last_dead, died] = ends.array()?;
+    let one = |job: Reply| job.option().map(|job| details(job, now)).transpose();
+    let all =
+        |jobs: Reply| jobs.list()?.into_iter().map(|job| details(job, now)).collect::<Read<_>>();
+    Ok(Box::new(QueueFacts {
+        stats: stats(queue.clone(), of_stats)?,
+        settings: packed.option().map(|packed| settings(&packed.bytes()?)).transpose()?,
+        waiting_for_group: waiting.count()?,
+        schedules: schedules.count()?,
+        warn_after_ms: warn_after.count_or_none()?,
+        paused_by: name(&text(paused_by)?.unwrap_or_default())?,
+        paused_for_ms: paused_for.count_or_none()?,
+        leased: all(leased)?,
+        first_waiting: one(first_waiting)?,
+        group: name(&text(group)?.unwrap_or_default())?,
+        in_group: all(in_group)?,
+        next_due: one(next_due)?,
+        last_dead: one(last_dead)?,
+        died_lately: died.count()?,
+    }))
 }
 
 pub(super) fn schedules(answer: Reply) -> Read<QueryResult> {

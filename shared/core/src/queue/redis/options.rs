@@ -145,8 +145,9 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
 
 /// The limits and their mask, the settings and their mask, and whether the queue must have settings, followed by `!`
 /// if it must not have had any. A mask has a letter for each byte: `y` if the change sets it, `n` if not, and `?` for a
-/// burst that follows the rate.
-pub(super) fn change_bytes(change: &SettingsChange) -> [Vec<u8>; 5] {
+/// burst that follows the rate. Last comes the threshold for warnings: empty if it stays, `-` if it is removed.
+pub(super) fn change_bytes(change: &SettingsChange) -> [Vec<u8>; 6] {
+    let threshold = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), |ms| ms.to_string());
     let part = |width, is_given| vec![if is_given { b'y' } else { b'n' }; width];
     let follows = change.burst.is_none() && change.rate.is_some();
     let of_limits = [
@@ -176,6 +177,7 @@ pub(super) fn change_bytes(change: &SettingsChange) -> [Vec<u8>; 5] {
         settings_bytes(&settings.unwrap_or_default()),
         of_settings.concat(),
         [part(1, settings.is_some()), vec![b'!'; change.only_if_new.into()]].concat(),
+        change.warn_after_ms.map(threshold).unwrap_or_default().into(),
     ]
 }
 

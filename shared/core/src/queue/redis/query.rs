@@ -2,8 +2,8 @@
 
 use super::decode::state as state_of;
 use super::encode::{clock, id_bytes, number};
-use super::lookup::{census, fetched, lookup, queue_details, scan, schedules};
-use super::options::successor;
+use super::lookup::{census, facts, fetched, lookup, queue_details, scan, schedules};
+use super::options::{name_bytes, successor};
 use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
 use crate::name::Name;
@@ -15,6 +15,7 @@ use crate::queue::{
 };
 use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
+use crate::work::WARN_AFTER_MS;
 
 /// The calls of [`READS`](super::READS) that answer a query: one call, or one for each partition to
 /// list queues.
@@ -73,6 +74,10 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
             one(queue, std::iter::once("F".into()).chain(keys).collect())
         }
         Query::Successor { queue, id } => one(queue, vec!["N".into(), id_bytes(id)]),
+        Query::Facts { queue, group, lately_ms } => {
+            let group = name_bytes(group.as_ref()).into();
+            one(queue, vec!["E".into(), group, number(*lately_ms), number(WARN_AFTER_MS)])
+        }
         Query::Details { queue } => one(queue, vec!["D".into()]),
         Query::Schedules { queue, filter } => {
             let (how, which) = match filter {
@@ -163,6 +168,9 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
             Ok(QueryResult::Details(answer.option().map(queue_details).transpose()?))
         }
         Query::Schedules { .. } => schedules(answer),
+        Query::Facts { queue, .. } => {
+            Ok(QueryResult::Facts(answer.option().map(|all| facts(queue, all, now)).transpose()?))
+        }
         Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } => {
             let words = answer.list()?.into_iter().map(Reply::text);
             Ok(QueryResult::Audit(words.collect::<Read<_>>()?))
@@ -205,7 +213,7 @@ fn queues(answer: Reply) -> Read<Vec<Stats>> {
     answer.list()?.into_iter().map(one).collect()
 }
 
-fn stats(queue: Name, answer: Reply) -> Read<Stats> {
+pub(super) fn stats(queue: Name, answer: Reply) -> Read<Stats> {
     let [ready, delayed, leased, dead, oldest, packed, paused, of_limits] = answer.array()?;
     let (bytes, totals) = state(&packed.bytes()?)?;
     Ok(Stats {

@@ -118,6 +118,13 @@ pub(super) const KNOWN: &[Entry] = &[
         "set REDIS_CLUSTER in place of REDIS_HOST, or start Redis with cluster-enabled no",
     ),
     entry(
+        KnownError::Sentinel,
+        "DS-REDIS-005",
+        (&[], &["redis_mode:sentinel"]),
+        "is a Sentinel, which holds no data",
+        "set REDIS_SENTINELS and REDIS_SENTINEL_MASTER in place of REDIS_HOST and REDIS_PORT",
+    ),
+    entry(
         KnownError::Busy,
         "DS-REDIS-005",
         (&["BUSY"], &[]),

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use dsync_core::name::Name;
 use dsync_core::queue::{JobView, State};
+use dsync_core::work::failure;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::queue::kind;
 use crate::queue::search::look_through;
 use crate::view::View;
 use crate::{Answer, Backend, Operation, Parameters, Result, Route};
@@ -15,7 +17,7 @@ use crate::{Answer, Backend, Operation, Parameters, Result, Route};
 /// A longer word is no code of an error, but an id.
 const CODE_MAX: usize = 10;
 
-/// Group up to 1 000 dead letters by their last error, oldest first
+/// Group up to 1 000 dead letters by their kind and their last error, oldest first
 #[derive(Debug, Parameters)]
 pub struct Errors {
     /// Name of the queue
@@ -32,34 +34,27 @@ impl Operation for Errors {
     type Answer = QueueErrorList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueErrorList> {
-        let mut groups = BTreeMap::<String, Vec<String>>::new();
+        let mut groups = BTreeMap::<_, Vec<String>>::new();
         let look = |job: &JobView| {
-            let last = job.errors.last().filter(|error| !error.trim().is_empty());
-            let error = gist(last.or(job.cause.as_ref()).map_or("", String::as_str));
-            groups.entry(without_numbers(&error)).or_default().push(job.id.to_string());
+            let mut error = failure::of_job(job).or_else(|| job.cause.clone()).unwrap_or_default();
+            // The error of an expired lease names the consumer, which differs from job to job.
+            if let Some(consumer) = &job.consumer {
+                error = error.replace(&format!(" of {consumer} "), " ");
+            }
+            groups
+                .entry((kind::of(job), without_numbers(&error)))
+                .or_default()
+                .push(job.id.to_string());
             true
         };
         let next = look_through(backend, (&self.queue, State::Dead), self.skip, look).await?;
-        let mut items: Vec<_> =
-            groups.into_iter().map(|(error, ids)| QueueErrorGroup { error, ids }).collect();
+        let mut items: Vec<_> = groups
+            .into_iter()
+            .map(|((job_kind, error), ids)| QueueErrorGroup { job_kind, error, ids })
+            .collect();
         items.sort_by_key(|group| Reverse(group.ids.len()));
         Ok(QueueErrorList { items, queue: self.queue.into(), next })
     }
-}
-
-/// The line that tells most. Frames of a stack are indented, so that is the last line of Python and of a command's
-/// output, the first one of Node, and the last cause of Java. A text without such a line is taken whole.
-fn gist(error: &str) -> String {
-    let error = without_colours(error);
-    let tells = |line: &&str| !line.starts_with([' ', '\t']) && line.contains(char::is_alphabetic);
-    let line = error.lines().rfind(tells).unwrap_or(&error);
-    line.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-fn without_colours(text: &str) -> String {
-    let mut parts = text.split("\x1b[");
-    let first = parts.next().into_iter();
-    first.chain(parts.map(|part| part.split_once('m').map_or(part, |(_, rest)| rest))).collect()
 }
 
 /// The error with `#` for each word that has a digit, as these differ from job to job. Statuses such as 404 or 550
@@ -73,8 +68,11 @@ fn without_numbers(error: &str) -> String {
     let mut text = String::new();
     for part in error.split_inclusive(is_gap) {
         let word = part.trim_end_matches(is_gap);
-        let varies =
-            word.contains(|c: char| c.is_ascii_digit()) && !is_status(word) && !is_code(word);
+        let is_exit = matches!(text.as_str(), "exit code " | "ended by signal ");
+        let varies = !is_exit
+            && word.contains(|c: char| c.is_ascii_digit())
+            && !is_status(word)
+            && !is_code(word);
         text.push_str(if varies { "#" } else { word });
         text.push_str(part.strip_prefix(word).unwrap_or_default());
     }
@@ -93,7 +91,10 @@ pub struct QueueErrorList {
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct QueueErrorGroup {
-    /// The main line of their last error, or else their cause; `#` stands for a number or an id.
+    /// Their kind, if they have one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job_kind: Option<String>,
+    /// The summary of their last error, or else their cause; `#` stands for a number or an id.
     error: String,
     /// The dead letters, as `dlq-redrive` takes them.
     ids: Vec<String>,
@@ -121,7 +122,7 @@ mod tests {
             ("\x1b[31mError\x1b[0m: S3 took 2500ms", "Error: S3 took #"),
             ("订单17不存在", "订单#不存在"),
         ] {
-            assert_eq!(without_numbers(&gist(error)), group);
+            assert_eq!(without_numbers(&failure::summary(error)), group);
         }
     }
 }

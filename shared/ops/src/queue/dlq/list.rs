@@ -55,6 +55,19 @@ impl Answer for QueueDeadLetterList {
         let document = self.document();
         let columns = "ID:id,DEAD FOR,ATTEMPTS,CAUSE:cause,PAYLOAD";
         let table = self.jobs.fill(Table::of(document.records(), columns), "DEAD FOR");
-        View::from(document).table(table).named("id")
+        // Below the table, so that `-o plain` keeps its columns.
+        let why = |job: &serde_json::Value| {
+            let parts: Vec<&str> = ["id", "job_kind", "error_summary"]
+                .iter()
+                .filter_map(|it| job.get(it)?.as_str())
+                .collect();
+            (parts.len() > 1).then(|| parts.join(": "))
+        };
+        let lines: Vec<String> = document.records().iter().filter_map(why).collect();
+        let blank = lines.first().map(|_| String::new());
+        blank
+            .into_iter()
+            .chain(lines)
+            .fold(View::from(document).table(table).named("id"), View::note)
     }
 }

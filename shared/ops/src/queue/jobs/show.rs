@@ -6,15 +6,17 @@ use std::time::Duration;
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobId, JobLookup, Query, QueryResult};
+use dsync_core::queue::{JobId, JobLookup, Query, QueryResult, State};
+use dsync_core::work::of_job;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{NamedJob, QueueJobStatus};
+use crate::documents::obstacles::Obstacle;
 use crate::parameters::{Parameter, Shape};
-use crate::queue::service::query;
+use crate::queue::service::{query, report};
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
 
@@ -22,7 +24,7 @@ use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdic
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// Show a job: its state, attempts, errors, consumer, progress and result
+/// Show a job: its state, why it waits, its attempts, errors, consumer, progress and result
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue job show mails order-17")]
 pub struct Show {
@@ -38,7 +40,20 @@ impl Operation for Show {
     type Answer = QueueJobStatus;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobStatus> {
-        status(backend, &self.job.queue, &self.job.id, self.whole).await
+        let (NamedJob { queue, id }, whole) = (&self.job, self.whole);
+        let found =
+            find(backend, Query::Lookup { queue: queue.clone(), id: id.clone(), whole }).await?;
+        let mut obstacles = None;
+        // The job is shown even if its queue cannot be explained now.
+        if let JobLookup::Present(job) = &found
+            && job.view.state != State::Dead
+            && let Ok(Some(report)) = report(backend, queue, job.group.clone()).await
+        {
+            obstacles = Some(Obstacle::all(queue, &of_job(job, report.findings)));
+        }
+        let mut job = document((queue, id), found)?;
+        job.obstacles = obstacles;
+        Ok(job)
     }
 }
 
@@ -138,8 +153,16 @@ async fn look_up(
     (queue, id): (&Name, &JobId),
     lookup: Query,
 ) -> Result<QueueJobStatus> {
+    document((queue, id), find(backend, lookup).await?)
+}
+
+async fn find(backend: &dyn Backend, lookup: Query) -> Result<JobLookup> {
     let read = |result| if let QueryResult::Lookup(job) = result { Some(job) } else { None };
-    match query(backend, lookup, read).await?.found {
+    Ok(query(backend, lookup, read).await?.found)
+}
+
+fn document((queue, id): (&Name, &JobId), found: JobLookup) -> Result<QueueJobStatus> {
+    match found {
         JobLookup::Present(job) => Ok(QueueJobStatus::present(queue, &job)),
         JobLookup::Ended(end) => Ok(QueueJobStatus::ended(queue, id, end)),
         JobLookup::Unknown => Err(Error::new(Code::NotFound, format!("{queue} has no job {id}"))

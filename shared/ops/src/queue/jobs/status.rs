@@ -2,10 +2,11 @@
 
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobDetails, JobEnd, JobId, JobResult};
+use dsync_core::queue::{JobDetails, JobEnd, JobId, JobResult, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::documents::obstacles::Obstacle;
 use crate::documents::text_or_base64;
 use crate::queue::peek::JobFacts;
 use crate::view::{Cell, View};
@@ -26,6 +27,9 @@ pub struct QueueJobStatus {
     present: Option<Present>,
     #[serde(flatten)]
     ended: Option<End>,
+    /// In `job show`: why it waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) obstacles: Option<Vec<Obstacle>>,
 }
 
 /// Of a job that is in its queue.
@@ -85,14 +89,22 @@ impl QueueJobStatus {
             at: job.at_ms.map(human::utc),
             backoff_ms: job.backoff.base_ms,
             backoff_max_ms: job.backoff.max_ms,
-            ttl_left_ms: job.ttl_left_ms,
+            // A dead letter does not expire then.
+            ttl_left_ms: job.ttl_left_ms.filter(|_| job.view.state != State::Dead),
             time_limit_ms: (job.timeout_ms > 0).then_some(job.timeout_ms),
             retention_ms: job.retention_ms,
             cancelling: job.is_cancelled,
             has_successor: job.has_successor,
         };
         let (id, state) = (job.view.id.to_string(), job.view.state.as_str());
-        Self { queue: queue.to_string(), id, state, present: Some(present), ended: None }
+        Self {
+            queue: queue.to_string(),
+            id,
+            state,
+            present: Some(present),
+            ended: None,
+            obstacles: None,
+        }
     }
 
     /// The document of a job that is done or cancelled.
@@ -113,6 +125,7 @@ impl QueueJobStatus {
             state,
             present: None,
             ended: Some(ended),
+            obstacles: None,
         }
     }
 
@@ -186,6 +199,9 @@ impl Answer for QueueJobStatus {
         ];
         fields.extend(self.present.iter().flat_map(Present::fields));
         fields.extend(self.ended.iter().flat_map(End::fields));
-        View::from(self.document()).fields(fields).named("id")
+        Obstacle::after(
+            View::from(self.document()).fields(fields).named("id"),
+            self.obstacles.as_deref().unwrap_or_default(),
+        )
     }
 }

@@ -8,7 +8,8 @@
 --   c    HASH    S, before format 3 s: the counters of STATE, in S also as a list in MessagePack; p: why it is paused;
 --                l: its limits, packed, unless they are the default; d: the slices of time of `t`; o: its SETTINGS;
 --                x: there, if it has ever had any of `u` to `i`; a: when the first schedule is due, there if it has any;
---                w: where in `h` the search for groups with room goes on, after their limit has changed
+--                w: where in `h` the search for groups with room goes on, after their limit has changed;
+--                since format 4, P and B: when it was paused, and by whom; W: its threshold for warnings
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one

@@ -190,11 +190,65 @@ local function schedules()
   return { 0, items }
 end
 
+-- As in `facts.rs`.
+local LEASES_SEEN, LISTED = 1000, 3
+
+-- The ids of the leases that end last, the oldest lease first.
+local function oldest_leases()
+  local all, ids = {}, {}
+  for n, member in ipairs(call('ZRANGE', L, -LEASES_SEEN, -1)) do all[n] = { (unpackb('>I8', member)), sub(member, 9) } end
+  table.sort(all, function(one, other) return one[1] < other[1] end)
+  for n, lease in ipairs(all) do ids[n] = lease[2] end
+  return ids
+end
+
+-- The fields of `QueueFacts`, for the group ARGV[3], if any, the deaths of ARGV[4] ms, and the default threshold
+-- ARGV[5]; false: no such queue.
+local function queue_facts()
+  local stats = stats_of(base)
+  if not stats then return false end
+  local function of_member(member) return member and (details(job(id_of(member)))) or false end
+  local function listed(ids)
+    local jobs = {}
+    for n = 1, min(#ids, LISTED) do jobs[n] = (details(job(ids[n]))) end
+    return jobs
+  end
+  local leased, places, never = oldest_leases(), {}, integer(NEVER)
+  local waiting = of_member(call('ZRANGEBYSCORE', Z, never, '+inf', 'LIMIT', 0, 1)[1])
+  local settings, threshold, by, since = unpack(call('HMGET', C, 'o', 'W', 'B', 'P'))
+  local function first_of_group(key, group)
+    local prefix = char(#group) .. group
+    return call('ZRANGEBYLEX', base .. key, '[' .. prefix, '(' .. prefix .. '\255', 'LIMIT', 0, 1)[1]
+  end
+  local oldest, group = listed(leased), ARGV[3] ~= '' and ARGV[3]
+  for _, one in ipairs(oldest) do
+    -- A token is the time of its pop, in microseconds.
+    local is_old = max(now - floor(unpackb('>I8', one[2]) / 1000), 0) >= tonumber(threshold or ARGV[5])
+    group = group or (is_old and one[3] and first_of_group('h', one[3]) and one[3])
+  end
+  group = group or (waiting and waiting[3])
+  if group then
+    for n, extra in ipairs(fetch('HMGET', base .. 'u', leased)) do
+      if extra and cmsgpack.unpack(extra).group == group then places[#places + 1] = leased[n] end
+    end
+    local ticket = first_of_group('H', group)
+    places[#places + 1] = ticket and id_of(sub(ticket, -23))
+  end
+  local dead = call('ZRANGE', X, -1, -1)[1]
+  return {
+    { stats, settings, call('ZCARD', base .. 'h'), call('HLEN', base .. 'q') },
+    { tonumber(threshold or -1), by, since and max(now - tonumber(since), 0) or -1 },
+    { oldest, waiting, group, listed(places) },
+    { of_member(call('ZRANGEBYSCORE', Z, '-inf', '(' .. never, 'LIMIT', 0, 1)[1]),
+      dead and (details(view(id_of(dead), 'x', 0))) or false, call('ZCOUNT', X, integer(now - tonumber(ARGV[4])), '+inf') }
+  }
+end
+
 local READ = {
   S = function() return stats_of(base) end,
   N = function() return call('HGET', base .. 's', ARGV[3]) end,
   J = function() return job(ARGV[3]) end,
   Q = queues, V = peek, C = audit, L = lookup, A = scan, D = queue_details, Y = schedules, G = awaited, I = census,
-  F = fetch_jobs
+  F = fetch_jobs, E = queue_facts
 }
 return { now, READ[ARGV[2]]() }

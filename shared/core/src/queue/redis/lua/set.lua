@@ -108,14 +108,16 @@ parts.set = is_rare and function()
   end
 
   local function pause(at)
+    if latest and not paused then call('HSET', C, 'P', integer(now)) end
+    if latest then call('HSET', C, 'B', ARGV[at + 1]) end
     paused = ARGV[at]
     call('HSET', C, 'p', paused)
-    return 1, at + 1
+    return 1, at + 2
   end
 
   local function resume(at)
     if paused then
-      call('HDEL', C, 'p')
+      call('HDEL', C, 'p', 'P', 'B')
       paused, woken = false, true
     end
     return 1, at
@@ -167,14 +169,15 @@ parts.set = is_rare and function()
     return concat(bytes)
   end
 
-  -- `limits, mask, SETTINGS, mask`, and y if the queue must have settings: see `change_bytes` in `options.rs`.
+  -- `limits, mask, SETTINGS, mask`, y if the queue must have settings, and the threshold: see `change_bytes` in `options.rs`.
   local function adjust(at)
-    if packed_settings and sub(ARGV[at + 4], 2) == '!' then return 1, at + 5 end
+    if packed_settings and sub(ARGV[at + 4], 2) == '!' then return 1, at + 6 end
+    if ARGV[at + 5] == '-' then call('HDEL', C, 'W') elseif ARGV[at + 5] ~= '' then call('HSET', C, 'W', ARGV[at + 5]) end
     local follows = limits.burst == 0 or limits.burst == floor(whole_rate(packed_limits) / 10)
     local own = packed_settings and merged(packed_settings, ARGV[at + 2], ARGV[at + 3], 'y')
     store_limits(merged(packed_limits or DEFAULT_LIMITS, ARGV[at], ARGV[at + 1], follows and 'y?' or 'y'))
     if own or sub(ARGV[at + 4], 1, 1) == 'y' then store_settings(own or ARGV[at + 2]) end
-    return 1, at + 5
+    return 1, at + 6
   end
 
   local function clear_fence(at)

@@ -1,0 +1,87 @@
+//! What a store knows of why a queue does not deliver. `redis/lua/lookup.lua` (`queue_facts`) reads the same.
+
+use super::due::Clock;
+use super::query::count;
+use super::state::{JobNo, Queue};
+use super::{JobDetails, Settings, Stats};
+use crate::name::Name;
+use crate::record::Record;
+use crate::work::WARN_AFTER_MS;
+
+/// Leases that are looked at: those that end last, as the others will not be in the way for long.
+const LEASES_SEEN: usize = 1_000;
+/// Jobs in each list.
+const LISTED: usize = 3;
+
+/// A queue, with the few jobs that explain it.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+#[record(reply)]
+pub struct QueueFacts {
+    pub stats: Stats,
+    pub settings: Option<Settings>,
+    pub waiting_for_group: u64,
+    pub schedules: u64,
+    /// Its own threshold for warnings; 0: it has no warnings.
+    pub warn_after_ms: Option<u64>,
+    pub paused_by: Option<Name>,
+    pub paused_for_ms: Option<u64>,
+    /// The jobs that have been leased longest.
+    pub leased: Vec<JobDetails>,
+    /// The oldest job that waits for its group.
+    pub first_waiting: Option<JobDetails>,
+    /// The group that was asked for; or else one whose jobs wait behind an old lease; or else that of this job.
+    pub group: Option<Name>,
+    /// Jobs that have its places, the leased ones first.
+    pub in_group: Vec<JobDetails>,
+    /// The delayed job that is due first.
+    pub next_due: Option<JobDetails>,
+    pub last_dead: Option<JobDetails>,
+    /// Dead letters of the time that was asked for.
+    pub died_lately: u64,
+}
+
+impl Queue {
+    pub(super) fn facts(
+        &self,
+        (name, group): (&Name, Option<&Name>),
+        (now, clock): (u64, Clock),
+        lately_ms: u64,
+    ) -> QueueFacts {
+        let order = &self.order;
+        let details = |no: JobNo| Some(self.jobs.get(no)?.details((now, clock), false));
+        let last = order.leases.ranks_from(order.leases.len().saturating_sub(LEASES_SEEN));
+        let mut leases: Vec<_> = last.map(|((_, token, no), ())| (*token, *no)).collect();
+        leases.sort_unstable();
+        let leased = leases.iter().map(|(_, no)| *no);
+        let first_waiting = order.waiting.first().and_then(|(no, ())| details(*no));
+        let threshold = self.warn_after_ms.unwrap_or(WARN_AFTER_MS);
+        let oldest: Vec<JobDetails> = leased.clone().take(LISTED).filter_map(details).collect();
+        let old = oldest.iter().filter(|job| job.leased_for_ms >= Some(threshold));
+        let blocked =
+            old.filter_map(|job| job.group.as_ref()).find(|it| order.groups.has_waiting(it));
+        let group = group.or(blocked).cloned().or_else(|| first_waiting.as_ref()?.group.clone());
+        let in_group = group.iter().flat_map(|group| {
+            let group_of = |no: JobNo| Some(self.jobs.get(no)?.group()?.0);
+            let running = leased.clone().filter(move |no| group_of(*no) == Some(group));
+            running.chain(order.groups.first_admitted(group))
+        });
+        let earlier = order.dead.count_while(|(at, _)| at.saturating_add(lately_ms) < now);
+        QueueFacts {
+            stats: self.stats(name, now),
+            settings: self.extra.settings,
+            waiting_for_group: count(order.waiting.len()),
+            schedules: count(self.extra.schedules.len()),
+            warn_after_ms: self.warn_after_ms,
+            paused_by: self.paused_by.clone(),
+            paused_for_ms: self.paused_ms.map(|since| now.saturating_sub(since)),
+            in_group: in_group.take(LISTED).filter_map(details).collect(),
+            leased: oldest,
+            first_waiting,
+            group,
+            next_due: self.first_delayed(clock).and_then(|(_, no)| details(no)),
+            last_dead: order.dead.last().and_then(|((_, no), ())| details(*no)),
+            died_lately: count(order.dead.len() - earlier),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The summary of a failure, by which dead jobs are listed and grouped.
+//!
+//! A worker states it as a commit message has its subject: one line, then an empty one, then the details. Only in
+//! other texts, such as what a program has printed, the line must be looked for.
+
+use crate::queue::JobView;
+use crate::text::abridged;
+
+/// Maximum size of a summary.
+const SUMMARY_MAX: usize = 240;
+/// What Node prints after any failure.
+const TRAILERS: [&str; 2] = ["Node.js v", "(Use `node "];
+
+/// The summary of an error.
+pub fn summary(error: &str) -> String {
+    let stated = error.split_once("\n\n").map(|(first, _)| first);
+    main_line(
+        stated.filter(|line| !line.contains('\n') && !line.trim().is_empty()).unwrap_or(error),
+    )
+}
+
+/// The summary of the last error of a job, if it has one.
+pub fn of_job(job: &JobView) -> Option<String> {
+    job.errors.last().map(|error| summary(error)).filter(|line| !line.is_empty())
+}
+
+/// The last line that names an error; else the last one that is no frame of a stack; else the whole text.
+pub fn main_line(output: &str) -> String {
+    let output = without_colours(output);
+    let is_no_frame =
+        |line: &&str| !line.starts_with([' ', '\t', '#']) && line.contains(char::is_alphabetic);
+    // Python draws a box around a group of exceptions.
+    let unboxed = output.lines().map(|line| line.trim_start().strip_prefix("| ").unwrap_or(line));
+    let mut lines =
+        unboxed.filter(is_no_frame).filter(|line| !TRAILERS.iter().any(|it| line.starts_with(it)));
+    let line = lines.clone().rfind(|line| names_an_error(line)).or_else(|| lines.next_back());
+    abridged(&line.unwrap_or(&output).split_whitespace().collect::<Vec<_>>().join(" "), SUMMARY_MAX)
+}
+
+/// Such as `TypeError: …`, `PHP Fatal error: …`, `app.NotFound: …`, or `… (RuntimeError)`.
+fn names_an_error(line: &str) -> bool {
+    const MARKS: [&str; 7] =
+        ["error: ", "error [", "error)", "exception:", "fatal:", "panic:", "panicked at"];
+    let class = line.split(':').next().unwrap_or_default();
+    let name = class.rsplit('.').next().unwrap_or_default();
+    let is_class = class.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c))
+        && name.starts_with(char::is_uppercase)
+        && name.contains(char::is_lowercase)
+        && (name != class || class != line && name.matches(char::is_uppercase).count() > 1);
+    let lower = line.to_ascii_lowercase();
+    is_class || MARKS.iter().any(|mark| lower.contains(mark))
+}
+
+fn without_colours(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let first = parts.next().into_iter();
+    first.chain(parts.map(|part| part.split_once('m').map_or(part, |(_, rest)| rest))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_is_found_in_what_runtimes_print() {
+        for (before, cause, after) in [
+            (
+                "/a.js:1\nthrow new Error('x')\n^\n\n",
+                "TypeError: no user",
+                "\n    at f (/a.js:1:7)\n\nNode.js v20.20.2",
+            ),
+            (
+                "",
+                "PHP Fatal error: Uncaught Gone: no user in /a.php:3",
+                "\nStack trace:\n#0 {main}\n  thrown in /a.php",
+            ),
+            (
+                "Traceback:\n  File\n",
+                "sqlalchemy.exc.IntegrityError: twice",
+                "\n[SQL: INSERT]\n(Background on this error at: x)",
+            ),
+            (
+                "KeyError: 1\n\nDuring handling of the above exception, another exception occurred:\n",
+                "app.Gone: 1",
+                "",
+            ),
+            ("", "a.rb:1:in `f': no user (RuntimeError)", "\n\tfrom a.rb:2"),
+            (
+                "java.lang.RuntimeException: x\n\tat A\n",
+                "Caused by: java.io.IOException: full",
+                "\n\tat B",
+            ),
+            ("", "panic: no user", "\n\ngoroutine 1 [running]:\nmain.main()\nexit status 2"),
+            ("throw x\n^\n", "declined", "\n(Use `node --trace-uncaught ...`)\n\nNode.js v20.20.2"),
+            ("+ Exception Group Traceback:\n    | ", "ValueError: x", "\n    +---"),
+            ("", "pydantic.ValidationError: 1 error", "\nUserId\n  Field required"),
+            ("ERROR:root:earlier\n", "no space left", "\n"),
+        ] {
+            assert_eq!(main_line(&format!("{before}{cause}{after}")), cause);
+        }
+        assert_eq!(main_line("\x1b[31mno   user\x1b[0m"), "no user");
+    }
+
+    #[test]
+    fn a_stated_summary_is_not_second_guessed() {
+        assert_eq!(summary("the card was declined\n\nTypeError: x"), "the card was declined");
+        assert_eq!(summary("Traceback:\n  File\n\nTypeError: x"), "TypeError: x");
+    }
+}

@@ -1,0 +1,280 @@
+//! The default thresholds, on a real machine with time as an input: what warns, and what stays quiet.
+
+use super::refusals::{RefusalLog, Refused};
+use super::*;
+use crate::Code;
+use crate::lock::{self, HolderDetails, LockView, Mode, SessionId, Token, Waiter};
+use crate::queue::{
+    Backoff, Batch, Command, JobId, NewJob, Outcome, Query, QueryResult, QueueMachine, Receipt,
+    Request,
+};
+use crate::raft::LogPosition;
+
+const MINUTE: u64 = 60_000;
+const NONE: [&str; 0] = [];
+
+fn name(text: &str) -> Name {
+    Name::parse("name", text).unwrap()
+}
+
+struct Work {
+    machine: QueueMachine,
+    log: ActivityLog,
+    now: u64,
+    index: u64,
+}
+
+impl Work {
+    fn with_jobs(count: usize) -> Self {
+        let mut work =
+            Self { machine: QueueMachine::new(), log: ActivityLog::default(), now: 1, index: 0 };
+        work.push(count, 0);
+        work
+    }
+
+    fn run(&mut self, command: &Command) -> Outcome {
+        self.index += 1;
+        let at = LogPosition { index: self.index, term: 1, t_ms: self.now };
+        let requests = vec![Request { queue: name("q"), command: command.clone() }];
+        let outcome = self.machine.apply(at, &Batch { requests }).outcomes.remove(0);
+        self.log.note((self.now, &name("q")), (command, &outcome), &mut |_| ());
+        outcome
+    }
+
+    fn push(&mut self, count: usize, delay_ms: u64) {
+        for _ in 0..count {
+            let (id, backoff) = (JobId::random(self.index.into()), Backoff::default());
+            let (payload, headers) = Default::default();
+            let job = NewJob {
+                id,
+                payload,
+                priority: 5,
+                delay_ms,
+                max_attempts: 0,
+                backoff,
+                ttl_ms: 0,
+                headers,
+            };
+            self.run(&Command::basic_push(vec![job]));
+        }
+    }
+
+    fn pop(&mut self, max: u32, lease_ms: u64) -> Vec<Receipt> {
+        for begins in [true, false] {
+            self.log.pop(self.now, (&name("q"), &name("w")), begins);
+        }
+        let pop = Command::Pop {
+            request: self.index.into(),
+            max,
+            lease_ms,
+            ack: false,
+            consumer: name("w"),
+        };
+        let Outcome::Popped(popped) = self.run(&pop) else { return Vec::new() };
+        popped.jobs.into_iter().map(|job| job.receipt).collect()
+    }
+
+    fn finish(&mut self, jobs: u32, takes_ms: u64) {
+        let receipts = self.pop(jobs, takes_ms + MINUTE);
+        self.now += takes_ms;
+        self.run(&Command::ack(receipts));
+    }
+
+    fn reject(&mut self, jobs: u32) {
+        let receipts = self.pop(jobs, MINUTE);
+        self.run(&Command::Reject { receipts, error: "no".to_owned() });
+    }
+
+    fn warnings_after(&mut self, ms: u64) -> Vec<&'static str> {
+        self.now += ms;
+        self.run(&Command::GiveBack { request: u128::MAX });
+        let activity = self.log.report(self.now, &[name("q")]).queues.remove(0);
+        let query = Query::Facts { queue: name("q"), group: None, lately_ms: activity.span_ms };
+        let QueryResult::Facts(Some(facts)) = self.machine.query(self.now, &query) else {
+            return vec!["no queue"];
+        };
+        let findings = explain(&facts, &activity, Vec::new(), false).findings;
+        findings.iter().filter(|one| one.is_warning).map(|one| one.obstacle.names().0).collect()
+    }
+}
+
+#[test]
+fn a_backlog_without_a_worker_warns_after_minutes_and_a_first_push_after_an_hour() {
+    let (mut backlog, mut first) = (Work::with_jobs(500), Work::with_jobs(1));
+    assert_eq!(backlog.warnings_after(MINUTE), NONE);
+    assert_eq!(backlog.warnings_after(MINUTE), ["no_consumer"]);
+    assert_eq!(first.warnings_after(59 * MINUTE), NONE);
+    assert_eq!(first.warnings_after(MINUTE), ["no_consumer"]);
+}
+
+#[test]
+fn a_new_leader_does_not_take_consumers_for_gone() {
+    let mut work = Work::with_jobs(500);
+    work.now += 60 * MINUTE;
+    work.log.restart(work.now);
+    assert_eq!(work.warnings_after(MINUTE), NONE);
+    assert_eq!(work.warnings_after(MINUTE), ["no_consumer"]);
+}
+
+#[test]
+fn a_backlog_that_shrinks_is_quiet_and_one_that_grows_warns() {
+    let mut work = Work::with_jobs(500);
+    for _ in 0..100 {
+        work.finish(1, 10_000);
+        assert_eq!(work.warnings_after(0), NONE);
+    }
+    for _ in 0..60 {
+        work.push(2, 0);
+        work.finish(1, 10_000);
+    }
+    assert_eq!(work.warnings_after(0), ["busy"]);
+}
+
+#[test]
+fn long_jobs_are_quiet_until_one_takes_much_longer_than_the_others() {
+    let mut work = Work::with_jobs(20);
+    work.finish(1, 10 * MINUTE);
+    work.pop(1, 600 * MINUTE);
+    assert_eq!(work.warnings_after(20 * MINUTE), NONE);
+    assert_eq!(work.warnings_after(11 * MINUTE), ["busy"]);
+}
+
+#[test]
+fn the_delay_of_a_job_is_no_wait() {
+    let mut work = Work::with_jobs(0);
+    work.push(20, 60 * MINUTE);
+    work.now += 60 * MINUTE - 1_000;
+    work.pop(1, MINUTE);
+    assert_eq!(work.warnings_after(2_000), NONE);
+}
+
+#[test]
+fn a_few_deaths_among_many_jobs_are_quiet_and_a_bad_deploy_warns() {
+    let mut work = Work::with_jobs(505);
+    work.reject(5);
+    work.finish(500, 10);
+    assert_eq!(work.warnings_after(30 * MINUTE), NONE);
+    work.push(5, 0);
+    work.reject(5);
+    assert_eq!(work.warnings_after(0), ["jobs_die"]);
+}
+
+#[test]
+fn leases_that_run_out_warn_until_jobs_succeed() {
+    let mut work = Work::with_jobs(3);
+    for _ in 0..3 {
+        work.pop(3, 1_000);
+        work.now += 2_000;
+    }
+    assert_eq!(work.warnings_after(0), ["leases_run_out"]);
+    work.finish(3, 2_000);
+    assert_eq!(work.warnings_after(0), NONE);
+}
+
+#[test]
+fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
+    let (session, mode, owner) = (SessionId(1), Mode::Exclusive, name("a"));
+    let holder = lock::Holder { owner, session, mode, token: Token(7), count: 1, expires_in_ms: 1 };
+    let waiter = Waiter {
+        owner: name("b"),
+        session,
+        mode,
+        position: 1,
+        waiting_ms: 1,
+        group: Vec::new(),
+        upgrade: false,
+    };
+    let (holders, waiters) = (vec![holder.clone()], vec![waiter; 3]);
+    let view = LockView {
+        name: name("l"),
+        mode: Some(mode),
+        holders,
+        waiters,
+        delay: None,
+        more_holders: 0,
+        more_waiters: 0,
+    };
+    let warns = |minutes: u64, note: Option<&str>| {
+        let (holder, note, held_ms) =
+            (holder.clone(), note.map(str::to_owned), Some(minutes * MINUTE));
+        let details = HolderDetails { lock: name("l"), holder, note, held_ms, hold_left_ms: None };
+        of_lock(&view, Some(&details)).unwrap().is_warning
+    };
+    assert_eq!([warns(1, None), warns(2, None), warns(600, Some("at a:1"))], [false, true, false]);
+}
+
+#[test]
+fn refusals_are_a_finding_while_they_go_on() {
+    let (mut log, why) =
+        (RefusalLog::default(), "password=hunter2 is wrong, and so is \"card hunter2\"");
+    let refused = Refused { protocol: "http", code: Code::Denied, asked: "GET /", why, fix: None };
+    for round in 0..5 {
+        assert_eq!(log.problems(round * 5_000), []);
+        log.note(round * 5_000, "a", refused);
+    }
+    // A scanner does not push it out.
+    for path in 0..1_000 {
+        log.note(21_000, "b", Refused { asked: &path.to_string(), ..refused });
+    }
+    let [problem] = log.problems(MINUTE).try_into().unwrap();
+    assert!(
+        problem.what.summary.starts_with("GET / from a")
+            && !problem.what.message.contains("hunter2")
+    );
+    log.note(2 * MINUTE, "a", refused);
+    assert_eq!(log.problems(2 * MINUTE), []);
+}
+
+#[test]
+fn a_cache_that_turns_over_warns_only_if_that_is_quick_and_nobody_reads() {
+    for (reads, step_ms, warns) in [(0, 1_000, true), (3, 1_000, false), (0, MINUTE, false)] {
+        let mut turnover = Turnover::default();
+        (0..10).for_each(|step| turnover.note(step * step_ms, &[reads, 0], 10, 100));
+        assert_eq!(turnover.problem(10 * step_ms).is_some(), warns);
+    }
+}
+
+#[test]
+fn a_consumer_that_renews_at_a_new_leader_is_not_silent() {
+    let mut work = Work::with_jobs(2);
+    work.finish(1, 10);
+    let receipts = work.pop(1, 60 * MINUTE);
+    work.log.restart(work.now);
+    for _ in 0..5 {
+        work.run(&Command::Extend { receipts: receipts.clone(), lease_ms: 60 * MINUTE });
+        assert_eq!(work.warnings_after(MINUTE), NONE);
+    }
+    assert_eq!(work.warnings_after(30 * MINUTE), ["silent_consumer"]);
+}
+
+#[test]
+fn a_longer_lease_ends_the_warning_at_once() {
+    let mut work = Work::with_jobs(3);
+    for lease_ms in [1_000, 1_000, 1_000, MINUTE] {
+        work.now += 2_000;
+        work.pop(3, lease_ms);
+    }
+    assert_eq!(work.warnings_after(0), NONE);
+}
+
+#[test]
+fn a_few_jobs_that_outlast_their_lease_among_many_warn() {
+    let mut work = Work::with_jobs(60);
+    for _ in 0..3 {
+        let late = work.pop(1, MINUTE + 10);
+        work.now += MINUTE + 20;
+        work.finish(20, 10);
+        work.run(&Command::ack(late));
+    }
+    assert_eq!(work.warnings_after(0), ["leases_run_out"]);
+}
+
+#[test]
+fn a_first_job_may_take_long_and_so_may_the_first_worker_after_a_delay() {
+    let mut work = Work::with_jobs(0);
+    work.push(20, 5 * MINUTE);
+    assert_eq!(work.warnings_after(6 * MINUTE), NONE);
+    work.pop(1, 60 * MINUTE);
+    assert_eq!(work.warnings_after(9 * MINUTE), NONE);
+    assert_eq!(work.warnings_after(MINUTE), ["busy"]);
+}

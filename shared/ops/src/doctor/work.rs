@@ -1,0 +1,63 @@
+//! Finds the queues and locks that are stuck.
+
+use std::time::Duration;
+
+use dsync::api::{Explain, Explained, NodeInfo};
+use dsync_core::doctor::WorkObservation;
+use dsync_core::node::Role;
+use dsync_core::work::Survey;
+
+use crate::lock::{Holders, List};
+use crate::queue::service::{explain, if_supported};
+use crate::{Backend, Error, Result};
+
+/// Time limit for each role: the whole doctor takes five seconds at most.
+const WITHIN: Duration = Duration::from_secs(2);
+/// Warnings about locks: those with the most waiters.
+const LOCKS_MAX: usize = 20;
+
+/// Asks the roles that some of these nodes serve.
+pub async fn observe(backend: &dyn Backend, nodes: &[&NodeInfo]) -> WorkObservation {
+    backend.renew_time();
+    let serves = |role| nodes.iter().any(|node| node.role == role && node.state == "serving");
+    let (queues, locks) = tokio::join!(
+        ask(serves(Role::Queue), queues(backend)),
+        ask(serves(Role::Lock), locks(backend))
+    );
+    WorkObservation { queues, locks }
+}
+
+async fn ask(
+    is_served: bool,
+    survey: impl Future<Output = Result<Survey>>,
+) -> Option<std::result::Result<Survey, String>> {
+    is_served.then_some(())?;
+    let Ok(found) = tokio::time::timeout(WITHIN, survey).await else {
+        return Some(Err("there was no answer in time".to_owned()));
+    };
+    if_supported(found).map_err(|error| error.into_fault().message).transpose()
+}
+
+async fn queues(backend: &dyn Backend) -> Result<Survey> {
+    let found = explain(backend, Explain::All { prefixes: None }).await?;
+    if let Explained::All(survey) = found.reply {
+        Ok(survey)
+    } else {
+        Err(Error::unexpected(&found.by))
+    }
+}
+
+async fn locks(backend: &dyn Backend) -> Result<Survey> {
+    let (mut awaited, _) = List { waiting: true, ..List::default() }.many(backend).await?;
+    awaited.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
+    let holders = Holders::first_of(backend, &awaited).await;
+    let mut survey = Survey::default();
+    for lock in awaited {
+        survey.checked += 1;
+        match holders.finding(&lock).filter(|finding| finding.is_warning) {
+            Some(_) if survey.warnings.len() == LOCKS_MAX => survey.unchecked += 1,
+            found => survey.warnings.extend(found.map(|found| (lock.name, found.obstacle))),
+        }
+    }
+    Ok(survey)
+}
