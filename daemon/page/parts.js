@@ -26,6 +26,12 @@ export const code = (text) => h("code", {}, text);
 export const muted = (text) => h("span.muted", {}, text);
 
 /**
+ * Nodes write commands between backticks.
+ * @param {string} text
+ */
+export const prose = (text) => text.split("`").map((part, at) => (at % 2 ? code(part) : part));
+
+/**
  * @param {Tone} tone
  * @param {string} word
  */
@@ -88,8 +94,9 @@ export function loaded(one, draw, missing) {
  * @param {Column<T>[]} columns
  * @param {T[]} rows
  * @param {(row: T) => string} key
+ * @param {(row: T) => string[]} [problems] each gets a row of its own
  */
-export function table(label, columns, rows, key) {
+export function table(label, columns, rows, key, problems = () => []) {
   const head = columns.map(([title, , style]) =>
     h("th", { scope: "col", class: style }, style === "acts" ? h("span.unseen", {}, title) : title),
   );
@@ -102,7 +109,12 @@ export function table(label, columns, rows, key) {
     columns.map(([title, cell, style]) =>
       h("td", { class: style, "data-title": textOf(title) }, h("div", {}, cell(row))),
     );
-  const body = rows.map((row) => h("tr", { key: key(row) }, line(row)));
+  const body = rows.map((row) => [
+    h("tr", { key: key(row) }, line(row)),
+    problems(row).map((text, at) =>
+      h("tr.problem", { key: `${at} of ${key(row)}` }, h("td.bad", { colspan: columns.length }, text)),
+    ),
+  ]);
   return h("table", { "aria-label": label }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body));
 }
 

@@ -124,5 +124,5 @@ export function plots(queue) {
       title,
       loaded(history(queue), ({ items }) => plot(title, items, lines)),
     );
-  return h("div.pair.plots", { key: "plots" }, one("Jobs per second", RATES), one("Backlog", BACKLOG));
+  return h("div.pair.plots", { key: "plots" }, one("Jobs per second", RATES), one("Ready jobs", BACKLOG));
 }

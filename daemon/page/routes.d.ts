@@ -29,6 +29,8 @@ interface Routes {
 
 type Caller = { token: string | null; role: Role; prefixes: string[] | null };
 
+type Obstacle = { reason: string; warning: boolean; summary: string; fix: string };
+
 type Grant = { note: string | null; held_ms: number | null; expires_in_ms: number | null };
 type LockSummary = Grant & { name: string; mode: string | null; owners: string[]; holders: number; waiters: number };
 type LockHolder = Grant & { owner: string; mode: string; token: string; count: number };
@@ -52,18 +54,31 @@ interface LockView {
   more_waiters: number;
   delayed_until_ms: number | null;
   delay_reason: string | null;
+  obstacles: Obstacle[];
 }
 
 type Counts = Record<JobState, number> & { queue: string; oldest_ms: number | null; paused: string | null };
 type QueueTrend = Counts & { trend: number[] };
 type QueueOverview = Record<JobState, number> & { age_ms: number | null; queues: number; items: QueueTrend[] };
 type Step = Record<"ago_ms" | "length_ms" | "pushed" | "done" | "failed" | "ready", number>;
-type ErrorGroup = { error: string; ids: string[] };
+type ErrorGroup = { job_kind?: string; error: string; ids: string[] };
+type Consumer = { name: string; seen_ms_ago: number; waiting: boolean };
+
+interface Limits extends Record<"max_jobs" | "max_in_flight" | "rate_per_s", number> {
+  overflow: string;
+  max_per_group?: number;
+  rate?: string | null;
+  warn_after_ms?: number;
+}
 
 interface Queue extends Counts {
   owner: string | null;
   store: string;
   schedules?: number;
+  limits: Limits;
+  obstacles?: Obstacle[];
+  consumers?: Consumer[];
+  oldest_due_ms?: number | null;
   totals: Record<"pushed" | "acked" | "failed" | "died" | "redriven" | "refused", number>;
 }
 
@@ -80,6 +95,10 @@ interface Job {
   leased_for_ms?: number;
   consumer: string | null;
   errors: string[];
+  error_summary?: string;
+  job_kind?: string;
+  waits_for?: "time" | "group";
+  receipt?: string;
   cause: string | null;
   headers: Record<string, string>;
   payload_bytes: number;
@@ -95,6 +114,7 @@ interface JobStatus extends Partial<Omit<Job, "id" | "state">> {
   group?: string | null;
   waits_for_group?: boolean;
   cancelling?: boolean;
+  obstacles?: Obstacle[];
   ttl_left_ms?: number | null;
   ended_ms_ago?: number | null;
   result?: string | null;
@@ -169,10 +189,18 @@ type NodeEvent = {
   message: string;
   fields: Record<string, unknown>;
 };
-type DoctorResult = { id: string; status: string; node: string | null; summary: string; fix: string | null };
+type DoctorResult = {
+  id: string;
+  status: string;
+  node: string | null;
+  summary: string;
+  fix: string | null;
+  queue?: string;
+  lock?: string;
+};
 
 interface DoctorReport {
   verdict: string;
-  root_cause: { summary: string; fix: string; evidence: string[]; effects: string[] } | null;
+  root_cause: { id: string; summary: string; fix: string; evidence: string[]; effects: string[] } | null;
   checks: DoctorResult[];
 }

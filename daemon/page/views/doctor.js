@@ -3,7 +3,7 @@
 import { h } from "../dom.js";
 import { plural } from "../format.js";
 import { isStale, watch } from "../live.js";
-import { badge, card, code, loaded, muted, table } from "../parts.js";
+import { badge, card, loaded, muted, prose, table } from "../parts.js";
 import { href } from "../place.js";
 
 /** @type {Record<string, import("../parts.js").Tone>} */
@@ -14,16 +14,11 @@ const WORST_FIRST = ["fail", "warn", "unknown", "pass", "skip"];
  * It asks every node, and so is asked seldom. A token with a prefix may not see most of what it needs.
  * @param {Caller} me
  */
-const report = (me) => (me.prefixes ? null : watch("doctor/cluster/health", { query: { quick: true }, every: 15_000 }));
+export const report = (me) =>
+  me.prefixes ? null : watch("doctor/cluster/health", { query: { quick: true }, every: 15_000 });
 
 /** @param {string} word */
 const word = (word) => badge(TONES[word] ?? "muted", word);
-
-/**
- * The doctor writes commands between backticks.
- * @param {string} text
- */
-const prose = (text) => text.split("`").map((part, at) => (at % 2 ? code(part) : part));
 
 /**
  * One word, for the top of every view.
@@ -47,10 +42,13 @@ export function diagnosis(me) {
     const passed = cause ? tally : `${plural(number("pass"), "check")} passed`;
     const list = (/** @type {string} */ title, /** @type {string[]} */ lines) =>
       lines.length > 0 && [h("dt", {}, title), lines.map((line) => h("dd", {}, prose(line)))];
-    const summary = cause ? prose(cause.summary) : "The doctor finds nothing wrong.";
+    // The overview lists the findings on the work by themselves.
+    const isOfNodes = cause && !cause.id.startsWith("DS-WORK-");
+    const calm = cause ? "The cluster serves, but some work needs attention." : "The doctor finds nothing wrong.";
+    const summary = isOfNodes ? prose(cause.summary) : calm;
     return [
       h("div.heading", {}, word(verdict), h("h2", {}, summary), h("a.aside", { href: href("nodes") }, passed)),
-      cause && h("dl", {}, list("Fix", [cause.fix]), list("Seen", cause.evidence), list("Effects", cause.effects)),
+      isOfNodes && h("dl", {}, list("Fix", [cause.fix]), list("Seen", cause.evidence), list("Effects", cause.effects)),
     ];
   };
   return found && h("section.card.diagnosis", { class: TONES[found.data?.verdict ?? ""] }, loaded(found, draw));
@@ -69,7 +67,7 @@ export function checks(me) {
     ["Finding", ({ summary, fix }) => [prose(summary), fix && h("div", {}, muted(["Fix: ", prose(fix)]))]],
   ];
   const list = (/** @type {DoctorResult[]} */ some) =>
-    some.length > 0 && table("Checks", columns, some, (check) => `${check.id} ${check.node}`);
+    some.length > 0 && table("Checks", columns, some, (check) => `${check.id} ${check.node} ${some.indexOf(check)}`);
   const draw = (/** @type {DoctorReport} */ { checks }) => {
     const all = checks.toSorted((a, b) => WORST_FIRST.indexOf(a.status) - WORST_FIRST.indexOf(b.status));
     const fine = all.filter(({ status }) => status === "pass" || status === "skip");

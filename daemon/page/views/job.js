@@ -3,9 +3,10 @@
 import { button } from "../act.js";
 import { h } from "../dom.js";
 import { bytes, duration, plural } from "../format.js";
-import { ONCE, watch } from "../live.js";
+import { ONCE, trail, watch } from "../live.js";
 import { badge, card, code, facts, heading, JOB_TONES, loaded, muted, named, note } from "../parts.js";
 import { href } from "../place.js";
+import { obstacles } from "./obstacles.js";
 
 /** @param {Job} job */
 export const payloadOf = (job) => job.payload ?? `(${bytes(job.payload_bytes)} that are no text)`;
@@ -44,9 +45,9 @@ export function deadActs(me, name, what, ids) {
 /**
  * @param {Caller} me
  * @param {string} name of the queue
- * @param {Pick<JobStatus, "id" | "state" | "attempts">} job
+ * @param {Pick<JobStatus, "id" | "state" | "attempts" | "waits_for" | "receipt" | "cancelling">} job
  */
-export function jobActs(me, name, { id, state, attempts }) {
+export function jobActs(me, name, { id, state, attempts, waits_for, receipt, cancelling }) {
   if (state === "dead") return deadActs(me, name, `job ${id}`, [id]);
   const run = button(me, {
     verb: attempts ? "Retry now" : "Run now",
@@ -67,7 +68,31 @@ export function jobActs(me, name, { id, state, attempts }) {
     done: (/** @type {{action: string}} */ { action }) =>
       action === "cancelled" ? `Job ${id} is cancelled.` : `Job ${id} still runs: its worker is asked to stop.`,
   });
-  return [state === "delayed" && run, state !== "done" && state !== "cancelled" && cancel];
+  const release = button(me, {
+    verb: "Release",
+    what: `job ${id}`,
+    effect:
+      "Its lease ends, and its place is free. If its worker is still at it, the job may run twice at the same time.",
+    needs: "admin",
+    isHarmful: true,
+    reason: "its worker is gone",
+    call: { route: "queue/job-force-release", name, query: { id, receipt } },
+    done: () => `Job ${id} is released.`,
+  });
+  const isOver = state === "done" || state === "cancelled" || cancelling;
+  return [waits_for === "time" && run, state === "leased" && release, !isOver && cancel];
+}
+
+/**
+ * Celery sends JSON in base64.
+ * @param {string} [payload]
+ */
+function decoded(payload) {
+  try {
+    return payload?.startsWith("eyJ") ? JSON.stringify(JSON.parse(atob(payload)), null, 2) : null;
+  } catch {
+    return null;
+  }
 }
 
 /**
@@ -84,6 +109,7 @@ function details(one, whole) {
   };
   const [errors, headers] = [one.errors ?? [], Object.entries(one.headers ?? {})];
   const summary = facts([
+    ["kind", one.job_kind && code(one.job_kind)],
     ["tries", one.attempts !== undefined && attempts(/** @type {Job} */ (one))],
     ["consumer", one.consumer && code(one.consumer)],
     ["pushed", one.age_ms !== undefined && `${duration(one.age_ms)} ago`],
@@ -101,9 +127,11 @@ function details(one, whole) {
   const why = [one.cause && h("p.bad", {}, one.cause), errors.toReversed().map(block)];
   const order = errors.length > 1 && muted("the latest error first");
   return [
+    obstacles(one.obstacles),
     (one.cause || errors.length > 0) && card(one.cause ? "Why it died" : "Why it failed", why, order),
     card("Job", summary.children.length ? summary : note("Only its id is remembered.")),
     content("Result", one.result, one.result_base64),
+    content("Payload, decoded", decoded(whole.payload)),
     content(whole.truncated ? "Beginning of the payload" : "Payload", whole.payload, whole.payload_base64),
     headers.length > 0 && card("Headers", facts(headers.map(([name, value]) => [name, code(value)]))),
   ];
@@ -120,8 +148,12 @@ export function job(me, name, id) {
   const isTooNew = found.problem?.code === "incompatible";
   /** @type {import("../live.js").Live<JobStatus>} */
   const shown = isTooNew ? /** @type {any} */ (watch("queue/peek", { name, query: { id } })) : found;
-  // A long payload is fetched once.
-  const all = found.data?.truncated && watch("queue/job-show", { name, query: { id, whole: true }, every: ONCE }).data;
+  // A long payload is fetched once for each job that has this id. One that replaces another is younger.
+  const ages = trail(found, (data) => data.age_ms ?? 0);
+  const replaced = ages.findLast(({ value }, place) => value < (ages[place - 1]?.value ?? 0))?.at;
+  const version = `${replaced} ${found.data?.payload_bytes} ${found.data?.payload ?? found.data?.payload_base64}`;
+  const query = { id, whole: true };
+  const all = found.data?.truncated && watch("queue/job-show", { name, query, every: ONCE, version }).data;
   const one = shown.data;
   const back = named("queues", name, { state: one && one.attempts !== undefined ? one.state : null });
   const title = [h("a", { href: href("queues") }, "Queues"), muted(" / "), back, muted(" / "), code(id)];

@@ -23,9 +23,15 @@ export const STATES = ["ready", "leased", "delayed", "dead"];
 const TIMES = {
   ready: ["Age", (job) => duration(job.age_ms), "figure"],
   leased: ["Running for", (job) => duration(job.leased_for_ms), "figure"],
-  delayed: ["Due in", (job) => (job.due_ms === 0 ? "its turn" : duration(job.due_ms)), "figure"],
+  delayed: ["Due in", (job) => (job.waits_for === "group" ? "after its group" : duration(job.due_ms)), "figure"],
   dead: ["Dead for", (job) => duration(job.died_ms_ago), "figure"],
 };
+
+/** @type {parts.Column<Job>} */
+const LEASE_LEFT = ["Lease left", (job) => duration(job.expires_in_ms), "figure"];
+
+/** @param {{job_kind?: string}} of */
+const kindOf = ({ job_kind }) => job_kind && [h("b", {}, job_kind), " "];
 
 /**
  * @param {Caller} me
@@ -34,20 +40,19 @@ const TIMES = {
  * @param {Job[]} rows
  */
 function jobTable(me, queue, state, rows) {
-  const error = (/** @type {Job} */ { errors, cause }) => {
-    const last = errors.at(-1) ?? "";
-    // As the node does for its groups: frames of a stack are indented.
-    const text = last.split("\n").findLast((line) => /^(?!\s).*\p{L}/u.test(line)) || last || cause;
+  const error = (/** @type {Job} */ { error_summary, cause }) => {
+    const text = error_summary ?? cause;
     return text ? h("span.bad", {}, text.slice(0, SHORT)) : muted(NONE);
   };
   /** @type {parts.Column<Job>[]} */
   const columns = [
     ["Id", ({ id }) => h("a.id", { href: href("queues", queue, { job: id }), title: id }, code(id))],
-    ["Payload", (job) => code(payloadOf(job).slice(0, SHORT)), "text"],
+    ["Payload", (job) => [kindOf(job), code(payloadOf(job).slice(0, SHORT))], "text"],
     ["Last error", error, "text"],
     ["Consumer", (job) => (job.consumer ? h("code.id", {}, job.consumer) : muted(NONE))],
     ["Tries", attempts, "figure"],
     TIMES[state],
+    ...(state === "leased" ? [LEASE_LEFT] : []),
     ["Acts", (job) => jobActs(me, queue, job), "acts"],
   ];
   return table(`Jobs that are ${state}`, columns, rows, (job) => job.id);
@@ -106,7 +111,7 @@ function errorGroups(me, { queue: name, dead, totals }) {
   const short = (/** @type {string} */ error) => (error.length > SHORT ? `${error.slice(0, SHORT)}…` : error);
   /** @type {parts.Column<ErrorGroup>[]} */
   const columns = [
-    ["Why they died", (group) => h("span.bad", {}, short(group.error))],
+    ["Why they died", (group) => [kindOf(group), h("span.bad", {}, short(group.error))]],
     ["Jobs", (group) => count(group.ids.length), "figure"],
     ["Example", ({ ids: [id = ""] }) => h("a.id", { href: href("queues", name, { job: id }) }, code(id)), "figure"],
     [
@@ -116,7 +121,7 @@ function errorGroups(me, { queue: name, dead, totals }) {
     ],
   ];
   const list = (/** @type {ErrorGroup[]} */ groups) =>
-    table("Dead jobs by error", columns, groups, (group) => group.error);
+    table("Dead jobs by error", columns, groups, (group) => JSON.stringify([group.job_kind, group.error]));
   const draw = (/** @type {Routes["queue/dlq-errors"]} */ { items, next }) => {
     const ids = items.flatMap((group) => group.ids);
     const which = `${next === null ? "all" : "the oldest"} ${plural(ids.length, "dead job")}`;

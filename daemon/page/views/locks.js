@@ -6,6 +6,7 @@ import { count, duration, NONE } from "../format.js";
 import { watch } from "../live.js";
 import * as parts from "../parts.js";
 import { href, nearby } from "../place.js";
+import { obstacles } from "./obstacles.js";
 
 const { badge, card, code, figure, heading, loaded, muted, named, note, table } = parts;
 
@@ -48,18 +49,21 @@ function waitTable({ items, more }) {
 }
 
 /** @type {import("../main.js").View} */
-export function locks(me, { query: { q, waiting, after } }) {
-  const list = watch("lock/list", { query: { prefix: q, waiting: waiting && true, after, limit: parts.ROWS } });
+export function locks(me, { query: { q, waiting, after, sort } }) {
+  const query = { prefix: q, waiting: waiting && true, after, sort, limit: parts.ROWS };
+  // To sort them, the node reads thousands.
+  const list = watch("lock/list", { query, every: sort ? 10_000 : 2_000 });
   const graph = waits(me);
   const filters = parts.tabs("Which locks", [
-    { text: "All", to: nearby({ waiting: null, after: null }), isCurrent: !waiting },
-    { text: "Waited for", to: nearby({ waiting: 1, after: null }), isCurrent: Boolean(waiting) },
+    { text: "All", to: nearby({ waiting: null, after: null, sort: null }), isCurrent: !waiting && !sort },
+    { text: "Waited for", to: nearby({ waiting: 1, after: null, sort: "waiters" }), isCurrent: Boolean(waiting) },
+    { text: "Held longest", to: nearby({ waiting: null, after: null, sort: "held" }), isCurrent: sort === "held" },
   ]);
   const sample = { route: "lock/acquire", name: `${me.prefixes?.[0] ?? ""}deploy`, query: { ttl: "2m" } };
   const nothing = q || waiting || after ? note("No lock matches.") : parts.empty("No lock is held. Take one:", sample);
   const draw = (/** @type {Routes["lock/list"]} */ { items, more }) => [
     items.length ? table("Locks", Object.values(LOCK), items, (lock) => lock.name) : nothing,
-    parts.pagesAfter(more && items.at(-1)?.name),
+    sort ? more && note("Only the first ones are shown.") : parts.pagesAfter(more && items.at(-1)?.name),
   ];
   return [
     heading("Locks"),
@@ -141,6 +145,7 @@ export function lock(me, { name }) {
   const graph = waits(me)?.data?.items ?? [];
   const free = card("Holders", note("It is free: nobody holds it or waits for it."));
   const draw = (/** @type {LockView} */ one) => [
+    obstacles(one.obstacles),
     card("Holders", holders(me, one, graph)),
     card("Waiters, in order", waiters(one, graph)),
   ];

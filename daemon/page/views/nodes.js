@@ -34,10 +34,8 @@ function group(me, role, all) {
   // Nodes that keep their data in Redis have no Raft, and refuse this.
   const peers = (role && watch("raft/peers", { query: { role }, ...EVERY }).data?.items) || [];
   const peer = (/** @type {NodeStatus} */ one) => peers.find(({ node }) => one.reachable && node === one.node);
-  const state = (/** @type {NodeStatus} */ one) => [
-    badge(one.state === "serving" ? "good" : one.reachable ? "wait" : "bad", one.state),
-    one.problems.map((problem) => h("div.bad", {}, problem)),
-  ];
+  const state = (/** @type {NodeStatus} */ one) =>
+    badge(one.state === "serving" ? "good" : one.reachable ? "wait" : "bad", one.state);
   const part = (/** @type {NodeStatus} */ one) => {
     const word = peer(one)?.state;
     return word === "leader" && one.state === "serving" ? badge("held", word) : muted(word ?? NONE);

@@ -10,6 +10,7 @@ import { cacheStats, sums } from "./cache.js";
 import { diagnosis } from "./doctor.js";
 import { LOCK } from "./locks.js";
 import { lacking } from "./nodes.js";
+import { stuck } from "./obstacles.js";
 import { counted, QUEUE } from "./queues.js";
 
 /** Locks are counted up to this number. */
@@ -77,10 +78,10 @@ function cacheTile(me) {
 /** @param {Caller} me */
 export function overview(me) {
   const doctor = diagnosis(me);
-  const contended = watch("lock/list", { query: { waiting: true, limit: COUNTED } });
+  const contended = watch("lock/list", { query: { waiting: true, sort: "waiters", limit: COUNTED } });
   const queues = watch("queue/overview", { query: { sort: "dead", limit: FEW } });
   const worstLocks = loaded(contended, ({ items }) => {
-    const rows = items.toSorted((a, b) => b.waiters - a.waiters).slice(0, FEW);
+    const rows = items.slice(0, FEW);
     const columns = [LOCK.name, LOCK.holder, LOCK.held, LOCK.waiters];
     return rows.length
       ? table("Contended locks", columns, rows, (lock) => lock.name)
@@ -89,12 +90,13 @@ export function overview(me) {
   const worstQueues = counted(queues, ({ items }) => {
     const rows = items.filter((queue) => queue.dead > 0);
     const columns = [QUEUE.name, QUEUE.ready, QUEUE.oldest, QUEUE.dead];
-    return rows.length ? table("Dead jobs", columns, rows, (queue) => queue.queue) : note("No job has died.");
+    return rows.length ? table("Dead jobs", columns, rows, (queue) => queue.queue) : note("No dead jobs.");
   });
   const all = (/** @type {string} */ to) => h("a.aside", { href: to }, "Show all");
   return [
     h("div.unseen", {}, heading("Overview")),
     doctor,
+    stuck(me),
     me.prefixes && h("p", {}, muted(`This token sees names that begin with ${me.prefixes.join(", ")}.`)),
     h(
       "div.tiles",
@@ -107,7 +109,11 @@ export function overview(me) {
     h(
       "div.pair",
       { key: "worst" },
-      card("Locks that are waited for", lacking("lock") ?? worstLocks, all(href("locks", "", { waiting: 1 }))),
+      card(
+        "Locks that are waited for",
+        lacking("lock") ?? worstLocks,
+        all(href("locks", "", { waiting: 1, sort: "waiters" })),
+      ),
       card("Queues with dead jobs", lacking("queue") ?? worstQueues, all(href("queues", "", { sort: "dead" }))),
     ),
   ];

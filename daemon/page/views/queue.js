@@ -9,8 +9,12 @@ import { href, nearby } from "../place.js";
 import { plots } from "../plot.js";
 import { job } from "./job.js";
 import { jobs, STATES } from "./jobs.js";
+import { obstacles } from "./obstacles.js";
 
 const { badge, card, code, figure, heading, loaded, muted, note, table } = parts;
+
+/** Workers that are shown unfolded. */
+const WORKERS = 5;
 
 /**
  * @param {Caller} me
@@ -93,9 +97,50 @@ function contents(me, one, query) {
   return h(
     "section.card",
     { key: "jobs" },
-    h("div.tools", {}, parts.tabs("Jobs by state", links), !isOfSchedules && parts.search("Id, payload or error")),
+    h(
+      "div.tools",
+      {},
+      parts.tabs("Jobs by state", links),
+      !isOfSchedules && parts.search("Id, kind, payload or error"),
+    ),
     isOfSchedules ? schedules(me, one.queue, query.after) : jobs(me, one, state, query.q),
   );
+}
+
+/** @param {Queue} queue */
+function limits({ limits, schedules }) {
+  const most = (/** @type {number | undefined} */ number) => (number ? count(number) : "no limit");
+  const after = limits.warn_after_ms;
+  return card(
+    "Limits",
+    parts.facts([
+      ["jobs", [most(limits.max_jobs), limits.max_jobs > 0 && muted(` then ${limits.overflow}`)]],
+      ["in flight", most(limits.max_in_flight)],
+      ["in a group", schedules !== undefined && most(limits.max_per_group)],
+      ["rate", limits.rate ?? (limits.rate_per_s ? `${limits.rate_per_s}/s` : "no limit")],
+      ["warn after", after !== undefined && (after ? duration(after) : "never")],
+    ]),
+  );
+}
+
+/** @param {Queue} queue */
+function workers({ consumers }) {
+  if (!consumers) return null;
+  /** @type {parts.Column<Consumer>[]} */
+  const columns = [
+    ["Consumer", (one) => code(one.name)],
+    [
+      "Last seen",
+      (one) => (one.waiting ? badge("good", "waits for a job") : `${duration(one.seen_ms_ago)} ago`),
+      "figure",
+    ],
+  ];
+  const list = (/** @type {Consumer[]} */ some) => table("Workers", columns, some, (one) => one.name);
+  const [first, rest] = [consumers.slice(0, WORKERS), consumers.slice(WORKERS)];
+  return card("Workers", [
+    first.length ? list(first) : note("None was seen."),
+    rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), list(rest)),
+  ]);
 }
 
 /** @param {Queue} queue */
@@ -111,14 +156,22 @@ export function queue(me, { name, query }) {
   if (query.job) return job(me, name, query.job);
   const found = watch("queue/show", { name });
   const one = found.data;
+  const oldest = one?.oldest_due_ms ?? one?.oldest_ms ?? null;
   const beside = one && [
     one.paused !== null && [badge("later", "paused"), muted(one.paused)],
-    one.oldest_ms !== null && muted(`the oldest ready job has waited ${duration(one.oldest_ms)}`),
+    oldest !== null && muted(`the oldest job has waited ${duration(oldest)}`),
     h("div.aside", {}, pauseOrResume(me, one)),
+  ];
+  const draw = (/** @type {Queue} */ data) => [
+    obstacles(data.obstacles),
+    plots(name),
+    contents(me, data, query),
+    h("div.pair", { key: "settings" }, workers(data), limits(data)),
+    totals(data),
   ];
   const missing = h("section.card", {}, note("There is no queue of this name."));
   return [
     heading([h("a", { href: href("queues") }, "Queues"), muted(" / "), code(name)], beside),
-    loaded(found, (data) => [plots(name), contents(me, data, query), totals(data)], missing),
+    loaded(found, draw, missing),
   ];
 }

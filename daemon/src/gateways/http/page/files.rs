@@ -20,7 +20,7 @@ const FILES: &[(&str, &str)] = embedded! {
     "index.html" "icon.svg" "style.css" "narrow.css"
     "act.js" "api.js" "dom.js" "format.js" "live.js" "main.js" "parts.js" "place.js" "plot.js"
     "views/cache.js" "views/doctor.js" "views/job.js" "views/jobs.js" "views/locks.js"
-    "views/nodes.js" "views/overview.js" "views/queue.js" "views/queues.js" "views/sign-in.js"
+    "views/nodes.js" "views/obstacles.js" "views/overview.js" "views/queue.js" "views/queues.js" "views/sign-in.js"
 };
 
 /// The file that a request asks for, if it asks for one.
