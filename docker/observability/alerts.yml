@@ -102,3 +102,44 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects connections"
           description: "A limit is reached, or another program connects to the port; see the log of the node."
+      - alert: DsyncQueueStuck
+        expr: max by (queue, reason) (dsync_queue_warning) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "queue {{ $labels.queue }} needs attention: {{ $labels.reason }}"
+          description: "dsctl queue show NAME says why, and what to do; dsctl queue limit NAME --warn-after sets the threshold."
+      - alert: DsyncLockStuck
+        expr: max(dsync_lock_warnings) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a lock has been held for minutes while others wait"
+          description: "dsctl doctor cluster health (DS-WORK-006)."
+      - alert: DsyncRefusesClients
+        expr: sum by (protocol, reason) (rate(dsync_refusals_total[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "clients keep being refused: {{ $labels.protocol }}, {{ $labels.reason }}"
+          description: "dsctl doctor cluster health (DS-WORK-007)."
+      - alert: DsyncCertificateExpires
+        expr: dsync_certificate_left_seconds{source="file"} < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires within 14 days"
+          description: "Renew TLS_CERT; the node reads it again by itself (DS-SEC-004)."
+      - alert: DsyncCacheTooSmall
+        expr: max(increase(dsync_cache_store_evictions_total[5m])) > max(dsync_cache_store_keys)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "in five minutes, the cache evicts more keys than it holds"
+          description: "dsctl cache policy; raise CACHE_MEMORY_BYTES (DS-WORK-008)."
+      - alert: DsyncMembersChanging
+        expr: max by (role) (dsync_raft_changing_members) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "a change of the {{ $labels.role }} members does not end"
+          description: "dsctl raft peers; dsctl doctor cluster raft."

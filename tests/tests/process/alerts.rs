@@ -297,3 +297,36 @@ async fn a_disk_that_is_slow() {
     raised(&watch, &["DsyncSlowDisk"]);
     disks[slow].hang(Duration::ZERO);
 }
+
+/// These would take minutes or days to come about. The tests of the doctor show that nodes have such series.
+#[test]
+fn work_that_stays_stuck_and_what_is_running_out() {
+    let alerts = |bad: u64| {
+        let mut watch = Watch::default();
+        for step in 0..3 {
+            let (count, days) = (bad * step * 100, 60 - 50 * bad);
+            let page = format!(
+                "dsync_raft_state{{state=\"leader\"}} 1\ndsync_queue_warning{{queue=\"q\",reason=\"paused\"}} {bad}\n\
+                 dsync_lock_warnings {bad}\ndsync_raft_changing_members {bad}\ndsync_cache_store_keys 10\n\
+                 dsync_cache_store_evictions_total {count}\n\
+                 dsync_refusals_total{{protocol=\"http\",reason=\"denied\"}} {count}\n\
+                 dsync_certificate_left_seconds{{source=\"file\"}} {}\n",
+                days * 86_400
+            );
+            watch.add([(("n".to_owned(), "lock".to_owned()), Some(page))].into());
+        }
+        watch.alerts().into_iter().collect::<Vec<_>>()
+    };
+    assert_eq!(alerts(0), [""; 0]);
+    assert_eq!(
+        alerts(1),
+        [
+            "DsyncCacheTooSmall",
+            "DsyncCertificateExpires",
+            "DsyncLockStuck",
+            "DsyncMembersChanging",
+            "DsyncQueueStuck",
+            "DsyncRefusesClients"
+        ]
+    );
+}
