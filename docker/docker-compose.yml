@@ -48,7 +48,7 @@ x-stored: &stored
 
 x-common: &common
   CLUSTER_SECRET_FILE: /etc/dsync/cluster.secret
-  # Empty, except during a change of the secret: see docs/secrets.md.
+  # Empty, except during a change of the secret: see docs/operate/secrets.md.
   CLUSTER_SECRET_PREVIOUS_FILE: /etc/dsync/previous.secret
   METRICS_ADDR: 0.0.0.0:9464
 

@@ -1,4 +1,4 @@
-# Three pods, each of which serves locks, jobs and the cache. docs/kubernetes.md has the steps.
+# Three pods, each of which serves locks, jobs and the cache. docs/operate/kubernetes.md has the steps.
 
 # Gives each pod a name, also before it is ready: nodes need each other to become that.
 apiVersion: v1

@@ -1,5 +1,5 @@
 # Three nodes of each role, with their data in Raft groups. It is for clusters that began with it: new ones take cluster.yaml.
-# docs/kubernetes.md has the steps.
+# docs/operate/kubernetes.md has the steps.
 # Each StatefulSet is the same but for its role and memory.
 
 # Gives each pod a name, also before it is ready: nodes need each other to become that.

@@ -1,5 +1,5 @@
 # Alerts: critical ones need immediate action. Each description has the command to run next.
-# They need the label role (all, lock, queue or cache) on every target: docs/metrics.md shows how to set it.
+# They need the label role (all, lock, queue or cache) on every target: docs/reference/metrics.md shows how to set it.
 groups:
   - name: dsync
     rules:

@@ -8,7 +8,7 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: dsync
     scheme: https
-    # The nodes use their own CA; docs/metrics.md describes how to verify their certificates.
+    # The nodes use their own CA; docs/reference/metrics.md describes how to verify their certificates.
     tls_config: &tls {insecure_skip_verify: true}
     authorization: &token {credentials_file: /etc/dsync/secrets/reader.token}
     static_configs:

@@ -1,4 +1,4 @@
-"""The commands of docs/django.md, in the example application."""
+"""The commands of docs/clients/django.md, in the example application."""
 
 import os
 import re
@@ -13,7 +13,7 @@ EXAMPLE = ROOT / "examples/django"
 
 
 def test_the_example_does_what_the_manual_says() -> None:
-    commands = re.findall(r"^python manage\.py .*", (ROOT / "docs/django.md").read_text(), re.MULTILINE)
+    commands = re.findall(r"^python manage\.py .*", (ROOT / "docs/clients/django.md").read_text(), re.MULTILINE)
     enqueue, worker = (next(one for one in commands if word in one) for word in ("sell.enqueue", "--drain"))
     with dev_cluster() as cluster, cluster.client() as client:
         variables = {**os.environ, "DSCTL_ENDPOINTS": cluster.queue[0], "CACHE_URL": cluster.redis_url}

@@ -1,4 +1,4 @@
-"""A Celery application with the settings of docs/sqs.md. As a program, it sends the tasks FIRST to LAST - 1."""
+"""A Celery application with the settings of docs/clients/sqs.md. As a program, it sends the tasks FIRST to LAST - 1."""
 
 import os
 import sys

@@ -27,7 +27,7 @@ const TTL: Duration = Duration::from_secs(36_000);
 const GROUP: u64 = 60;
 const GROUPS: u64 = 150;
 
-/// All that an operator asks, and all that changes much at once, as `docs/commands.md` lists them. FILE is a file,
+/// All that an operator asks, and all that changes much at once, as `docs/reference/commands.md` lists them. FILE is a file,
 /// NODE a node.
 const ANY: [&str; 13] = [
     "cluster status",

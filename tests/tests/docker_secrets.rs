@@ -5,7 +5,7 @@ use dsync::secure::ClusterSecret;
 use dsync_tests::process::compose::Compose;
 use dsync_tests::process::steps::{Steps, only_the_new_one_opens};
 
-/// As docs/secrets.md has it. Locks and jobs have clients at work; the nodes of the cache stay out of it, for each
+/// As docs/operate/secrets.md has it. Locks and jobs have clients at work; the nodes of the cache stay out of it, for each
 /// restart takes its time.
 #[tokio::test]
 async fn the_secret_is_changed_by_the_steps() {

@@ -1,4 +1,4 @@
-//! How a record is added: the example of `docs/formats.md`, driven by the real engine.
+//! How a record is added: the example of `docs/contribute/formats.md`, driven by the real engine.
 //!
 //! The page shows parts of this file word for word; the last test holds it to that.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -215,7 +215,7 @@ async fn a_new_cluster_has_them_from_its_first_entry() {
 
 #[test]
 fn the_page_shows_what_is_run_here() {
-    let page = include_str!("../../docs/formats.md");
+    let page = include_str!("../../docs/contribute/formats.md");
     let blocks: Vec<&str> = page.split("```").skip(1).step_by(2).collect();
     assert!(blocks.len() >= 3);
     for block in blocks {

@@ -25,7 +25,7 @@ pub(crate) struct Init {
     /// only one
     #[arg(long, value_name = "FILE")]
     pub(crate) previous: Option<PathBuf>,
-    /// Do one step of a change of the secret; docs/secrets.md lists the steps
+    /// Do one step of a change of the secret; docs/operate/secrets.md lists the steps
     #[arg(long, value_enum, value_name = "STEP", requires = "previous")]
     pub(crate) change: Option<Change>,
     /// Certificates of your own CA, the nodes' TLS_CA, by which dsctl verifies the nodes

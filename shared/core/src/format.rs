@@ -9,7 +9,7 @@
 //!   down.
 //! - G3 A new cluster starts at the lowest level that its nodes announced when it formed.
 //!
-//! `docs/formats.md` explains how to add a record.
+//! `docs/contribute/formats.md` explains how to add a record.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ use crate::node::Role;
 
 /// A format level.
 ///
-/// `docs/formats.md` has the table of what each one contains.
+/// `docs/contribute/formats.md` has the table of what each one contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Format(pub u16);
 

@@ -56,5 +56,5 @@ pub use dsync_core::public_api::{ClusterId, Code, Effect, Fault, Name, Role};
 
 /// The programs in the manual compile.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/library.md")]
+#[doc = include_str!("../../../docs/clients/rust.md")]
 struct Manual;

@@ -37,7 +37,7 @@
 //! scheduler, a garbage collector or a virtual machine, and then continue to write without it. So
 //! pass the **fencing token** to the resource that the lock protects, and let the resource reject
 //! tokens smaller than the largest one it has seen. [`FencingGuard`] does that in memory;
-//! `docs/locks.md` in the repository has a script for Redis, and a condition for SQL.
+//! `docs/use/locks.md` in the repository has a script for Redis, and a condition for SQL.
 //!
 //! # Source
 //! Leases counted from the send time: C. Gray, D. Cheriton, "Leases" (SOSP 1989). Fencing tokens:

@@ -1,4 +1,4 @@
-//! The steps of docs/secrets.md, as they stand there, and clients that work meanwhile.
+//! The steps of docs/operate/secrets.md, as they stand there, and clients that work meanwhile.
 
 use std::fs;
 use std::path::Path;
@@ -36,7 +36,7 @@ impl Steps {
     /// # Panics
     /// If the page has other headings or steps.
     pub fn read(heading: &str) -> Self {
-        let page = fs::read_to_string(root().join("docs/secrets.md")).expect("the page is there");
+        let page = fs::read_to_string(root().join("docs/operate/secrets.md")).expect("the page is there");
         let (sites, steps) = page.split_once("\n## Steps\n").expect("a heading for the steps");
         let (_, section) =
             sites.split_once(&format!("\n### {heading}\n")).expect("a section of that heading");

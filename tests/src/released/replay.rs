@@ -27,7 +27,7 @@ impl fmt::Display for Difference {
             f,
             "the {machine} machine, log entries {first} to {last}: {what}. A rule of a \
              released format changed, and nodes of two releases would not agree any more: put it behind \
-             the version gate (docs/formats.md)"
+             the version gate (docs/contribute/formats.md)"
         )
     }
 }

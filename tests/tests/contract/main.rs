@@ -1,4 +1,4 @@
-//! Holds every client to the rules of docs/promises.md, with real nodes, faults and load balancers.
+//! Holds every client to the rules of docs/reference/guarantees.md, with real nodes, faults and load balancers.
 //!
 //! `list.rs` has the scenarios, and `rules` what happens in them. All clients play a scenario side by
 //! side on one cluster; those on cache nodes are for the Redis protocol alone. A new client needs a

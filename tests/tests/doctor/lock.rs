@@ -434,7 +434,7 @@ async fn formats_and_pages() {
     assert!(refused.expect(64).stderr.contains("only `dsctl doctor` supports"), "{refused}");
     let list = dsctl::run("", &["doctor", "list", "-o", "json"]).await.ok();
     let items = list["items"].as_array().expect("a list").clone();
-    let guide = dsync_tests::source::root().join("docs/troubleshooting.md");
+    let guide = dsync_tests::source::root().join("docs/reference/findings.md");
     let guide = std::fs::read_to_string(guide).expect("the guide is there");
     for item in items {
         let text = |field: &str| item[field].as_str().expect("a text").to_owned();
@@ -442,7 +442,7 @@ async fn formats_and_pages() {
         let section = format!("### {id}\n\nChecks that {}. {}\n", text("title"), text("page"));
         assert!(
             guide.contains(&section),
-            "docs/troubleshooting.md has no such section:\n{section}"
+            "docs/reference/findings.md has no such section:\n{section}"
         );
         let page = dsctl::run("", &["doctor", "explain", &id.to_lowercase()]).await;
         assert!(page.expect(0).stdout.starts_with(&id), "{page}");

@@ -123,7 +123,7 @@ fn curl(metrics: &str, path: &str, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&[run.stdout, run.stderr].concat()).into_owned()
 }
 
-/// As docs/metrics.md has it.
+/// As docs/reference/metrics.md has it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_are_read_within_tls() {
     let cluster = closed(None).await;

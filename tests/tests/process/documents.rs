@@ -14,7 +14,7 @@ use dsync_tests::source::root;
 use super::readme::{command_name, quoted};
 
 /// In the order in which they are run. What breaks a node for a while comes last.
-const DOCUMENTS: [&str; 3] = ["docs/troubleshooting.md", "docs/cli.md", "docs/operations.md"];
+const DOCUMENTS: [&str; 3] = ["docs/reference/findings.md", "docs/clients/dsctl.md", "docs/operations.md"];
 /// Before a block for which something must be broken first: `manual` follows those.
 pub(super) const BROKEN: &str = "<!-- test: ";
 /// Nouns of `dsctl`, which stand alone in tables.

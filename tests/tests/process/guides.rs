@@ -20,7 +20,7 @@ fn reference(pages: &str) -> String {
 fn the_tutorial_goes_as_printed() {
     let mut terminal = Terminal::new();
     let mut started = BTreeSet::new();
-    for shown in shown(&(read("docs/tutorial.md") + &read("docs/doctor.md"))) {
+    for shown in shown(&(read("docs/start/tutorial.md") + &read("docs/operate/monitoring.md"))) {
         let command = shown.command.as_str();
         // The test itself starts what runs in the background, in order to give it free ports.
         let nodes = if let Some(each) = command.strip_prefix("for n in 1 2 3; do ") {

@@ -170,7 +170,7 @@ impl Kubernetes {
 
     /// Follows the lines of the page that begin with `kubectl`, below that heading.
     async fn follow(&mut self, heading: &str) {
-        let page = fs::read_to_string(root().join("docs/kubernetes.md")).unwrap();
+        let page = fs::read_to_string(root().join("docs/operate/kubernetes.md")).unwrap();
         // As the page tells those who run nine pods.
         let page = page.replace("dsync", "dsync-lock");
         let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();

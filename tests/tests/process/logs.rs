@@ -317,9 +317,9 @@ async fn a_line_is_as_old_as_the_clock_of_its_node_says() {
 #[test]
 fn every_event_is_in_the_documentation() {
     let mut text = String::new();
-    let file = File::open(root().join("docs/cli.md"));
+    let file = File::open(root().join("docs/clients/dsctl.md"));
     file.expect("it is there").read_to_string(&mut text).expect("it is a text");
     for event in NodeEvent::ALL {
-        assert!(text.contains(&format!("| `{event}` |")), "docs/cli.md has no {event}");
+        assert!(text.contains(&format!("| `{event}` |")), "docs/clients/dsctl.md has no {event}");
     }
 }

@@ -1,4 +1,4 @@
-//! The tables of commands and routes in `docs/commands.md` are made from the programs.
+//! The tables of commands and routes in `docs/reference/commands.md` are made from the programs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -12,7 +12,7 @@ use super::guides::{commands, flags_in_help};
 use super::readme::subcommands;
 use super::transcript::Terminal;
 
-const PAGE: &str = "docs/commands.md";
+const PAGE: &str = "docs/reference/commands.md";
 
 #[tokio::test]
 async fn the_reference_is_that_of_the_programs() {

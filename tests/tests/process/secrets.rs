@@ -1,4 +1,4 @@
-//! The secret is changed as docs/secrets.md says, by the commands that stand there, while clients work.
+//! The secret is changed as docs/operate/secrets.md says, by the commands that stand there, while clients work.
 //!
 //! `tests/tests/docker_secrets.rs` does the same in containers.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]

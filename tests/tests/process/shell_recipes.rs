@@ -1,4 +1,4 @@
-//! The recipes of `docs/locks.md`: each is run as it is, and does what the page says.
+//! The recipes of `docs/use/locks.md`: each is run as it is, and does what the page says.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -14,7 +14,7 @@ use super::documents::blocks;
 
 /// The recipes whose commands contain that, and a cluster with the scripts that they run.
 async fn desk(about: &str) -> (Cluster, String) {
-    let page = fs::read_to_string(root().join("docs/locks.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/use/locks.md")).unwrap();
     let (_, section) = page.split_once("\n## Recipes for scripts\n").unwrap();
     let (section, _) = section.split_once("\n## ").unwrap();
     let (found, _) = blocks(section);

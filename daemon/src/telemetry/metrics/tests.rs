@@ -41,7 +41,7 @@ fn every_metric_is_on_the_page_from_the_start() {
 
 #[test]
 fn every_metric_is_in_the_document_and_no_other() {
-    let document = include_str!("../../../../docs/metrics.md");
+    let document = include_str!("../../../../docs/reference/metrics.md");
     let metrics = Metrics::new();
     metrics.request(RequestKind::Push, Outcome(Ok(())), Duration::from_millis(1));
     let page = metrics.encode().unwrap();
@@ -57,10 +57,10 @@ fn every_metric_is_in_the_document_and_no_other() {
         .collect();
     let known: Vec<&str> = names.iter().filter_map(|name| name.strip_prefix("dsync_")).collect();
     for name in &known {
-        assert!(listed.contains(name), "dsync_{name} is not in docs/metrics.md");
+        assert!(listed.contains(name), "dsync_{name} is not in docs/reference/metrics.md");
     }
     for name in &listed {
-        assert!(known.contains(name), "docs/metrics.md names dsync_{name}: there is none");
+        assert!(known.contains(name), "docs/reference/metrics.md names dsync_{name}: there is none");
     }
 }
 

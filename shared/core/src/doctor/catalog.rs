@@ -36,7 +36,7 @@ pub enum Category {
 /// A check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Entry {
-    /// Stable name; also the anchor in `docs/troubleshooting.md`, in lower case.
+    /// Stable name; also the anchor in `docs/reference/findings.md`, in lower case.
     pub id: &'static str,
     /// Its category.
     pub category: Category,

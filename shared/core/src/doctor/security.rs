@@ -191,7 +191,7 @@ fn outlived(node: &NodeObservation) -> Option<Check> {
             .because(format!(
                 "it is derived from {secret}: anyone who has that secret can use Redis"
             ))
-            .fix("create the new one with dsctl init --redis-acl: docs/secrets.md has the steps"),
+            .fix("create the new one with dsctl init --redis-acl: docs/operate/secrets.md has the steps"),
     )
 }
 

@@ -308,7 +308,7 @@ fn load<S: LoadedScripts>(
     context: &Context<'_, S>,
 ) -> Result<(Script, String), Reply> {
     let refusal =
-        "dsync runs no scripts but those of well-known locks and caches: see docs/redis.md";
+        "dsync runs no scripts but those of well-known locks and caches: see docs/clients/redis.md";
     let script = recognise(text).ok_or_else(|| Reply::error(refusal))?;
     let digest = context.scripts.load(text, &script);
     Ok((script, digest))

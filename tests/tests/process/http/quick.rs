@@ -1,4 +1,4 @@
-//! The quick starts of docs/http.md, as they stand there.
+//! The quick starts of docs/clients/http.md, as they stand there.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what was not run belongs to the output")]
 
@@ -14,7 +14,7 @@ const ODD_ID: &str = r#"ann+news@example.org&a=%41#?/../\n"'$é:1"#;
 
 /// The block of code under a heading.
 fn block(heading: &str, language: &str) -> String {
-    let page = fs::read_to_string(root().join("docs/http.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/clients/http.md")).unwrap();
     let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
     let (_, code) = section.split_once(&format!("```{language}\n")).unwrap();
     code.split_once("\n```").unwrap().0.to_owned()

@@ -65,7 +65,7 @@ impl Kind {
             }
             _ => (
                 Code::InvalidArgument,
-                "change that setting, or that client: docs/sqs.md has what works",
+                "change that setting, or that client: docs/clients/sqs.md has what works",
             ),
         })
     }

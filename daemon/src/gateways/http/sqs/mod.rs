@@ -1,7 +1,7 @@
 //! Amazon SQS, in its JSON protocol: `POST` with `X-Amz-Target: AmazonSQS.ACTION`.
 //!
 //! A message is a job, its visibility timeout a lease, and its receipt handle a receipt. The access key is the
-//! token. The signature is not checked, because nodes keep only hashes of tokens. `docs/sqs.md` has all differences.
+//! token. The signature is not checked, because nodes keep only hashes of tokens. `docs/clients/sqs.md` has all differences.
 
 mod attributes;
 mod batch;
@@ -141,7 +141,7 @@ pub(super) async fn answer(
             error.reply()
         })
     } else {
-        let fix = "use an SDK that speaks JSON to SQS: docs/sqs.md";
+        let fix = "use an SDK that speaks JSON to SQS: docs/clients/sqs.md";
         note("SQS", "it uses the query protocol", (Code::InvalidArgument, fix));
         error::not_json()
     };
@@ -187,7 +187,7 @@ async fn act(call: Call<'_>) -> Result<Reply> {
         // Tags are for Amazon's bills. Libraries that set them would not start if they were refused.
         "TagQueue" | "UntagQueue" | "ListQueueTags" => queues::ignore_tags(&call).await,
         other => Err(Kind::Unsupported
-            .because(format!("dsync does not have the action {other}: see docs/sqs.md"))),
+            .because(format!("dsync does not have the action {other}: see docs/clients/sqs.md"))),
     };
     Ok(reply(document?).by(call.backend.served_by()))
 }

@@ -414,7 +414,7 @@ pub(super) const CHECKS: &[Entry] = &[
         75,
         "the password of Redis is derived from the current secret",
         "The secret was changed, but the users of Redis were not: anyone who has the old secret \
-         can still read and change jobs and cached values. docs/secrets.md has the steps to \
+         can still read and change jobs and cached values. docs/operate/secrets.md has the steps to \
          change both.",
     ),
 ];

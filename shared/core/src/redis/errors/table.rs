@@ -159,7 +159,7 @@ pub(super) const KNOWN: &[Entry] = &[
         "denies this node access",
         "give the user of the nodes (REDIS_USERNAME, or `default`) what the error names, as with \
          {cli} ACL SETUSER USER +@scripting, and the same in its ACL file; ACL LOG shows what was \
-         denied, and docs/queues.md lists the rights that it needs",
+         denied, and docs/use/queues.md lists the rights that it needs",
     ),
     entry(
         KnownError::Unauthenticated,
