@@ -1,5 +1,6 @@
 //! Reads Rust sources as the architecture test needs them: without comments, texts and test code.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// One source file of the workspace.
@@ -31,7 +32,7 @@ pub fn sources() -> Vec<Source> {
     paths
         .into_iter()
         .map(|path| {
-            let text = std::fs::read_to_string(&path).expect("a source file is UTF-8");
+            let text = fs::read_to_string(&path).expect("a source file is UTF-8");
             let code = blank_texts(&text);
             let mut product = blank_test_items(&code);
             if is_test_file(&path) {
@@ -44,7 +45,7 @@ pub fn sources() -> Vec<Source> {
 }
 
 fn collect(folder: &Path, into: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
             if path.file_name().is_some_and(|n| n != "target") {
@@ -192,6 +193,31 @@ fn item_end(code: &str, begin: usize) -> usize {
         }
     }
     code.len()
+}
+
+/// The pages in a folder of the manual and below it, sorted, as paths from the root.
+pub fn pages(folder: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    for entry in fs::read_dir(root().join(folder)).expect("the folder is there").flatten() {
+        let (file, path) =
+            (entry.path(), format!("{folder}/{}", entry.file_name().to_string_lossy()));
+        if file.is_dir() {
+            all.extend(pages(&path));
+        } else if file.extension().is_some_and(|end| end == "md") {
+            all.push(path);
+        }
+    }
+    all.sort();
+    all
+}
+
+/// The pages on operating whose blocks need nothing but nodes or Compose, as one text.
+pub fn procedures() -> String {
+    let read = |page| {
+        fs::read_to_string(root().join(format!("docs/operate/{page}.md")))
+            .expect("the page is there")
+    };
+    ["monitoring", "sizing", "backup", "upgrade", "members", "redis", "recovery"].map(read).concat()
 }
 
 #[cfg(test)]

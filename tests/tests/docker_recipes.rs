@@ -13,9 +13,9 @@ use tempfile::TempDir;
 /// The published ports, as `dsctl` has them by default.
 const ANY: &str = "";
 
-/// Follows a block of docs/operations.md, with the backup in `home`. Returns whether it succeeded, and what it said.
+/// Follows a block of docs/operate, with the backup in `home`. Returns whether it succeeded, and what it said.
 fn follow(compose: &Compose, home: &Path, name: &str) -> (bool, String) {
-    let page = fs::read_to_string(root().join("docs/operations.md")).expect("the page is there");
+    let page = dsync_tests::source::procedures();
     let begins = format!("<!-- test: {name} -->\n```sh\n");
     let commands = page.split_once(&begins).and_then(|(_, rest)| rest.split_once("```"));
     let (commands, _) = commands.expect("a block of commands");

@@ -191,7 +191,7 @@ fn keep_to_owner(dir: &Path) {
 /// same time.
 pub(super) const REJOIN: &str = "If the other nodes have a leader (`dsctl raft leader`), move \
      this node's data directory away and start the node again: it rejoins with a new raft id and \
-     copies their data. If they have no leader, leave the directory in place: docs/operations.md, \
+     copies their data. If they have no leader, leave the directory in place: docs/operate/recovery.md, \
      \"Damaged disks\"";
 
 /// The operating system's files.

@@ -36,7 +36,7 @@ impl Halt {
             Explanation::new(summary).of(Condition::Diverged).detail(cause).advise(
                 "Save what this node has (`dsctl raft snapshot save --from DATA_DIR FILE`). Then, while \
                  the other nodes have a leader, move this node's data directory away and start the \
-                 node again: docs/operations.md, \"Replicas that differ\"",
+                 node again: docs/operate/recovery.md, \"Replicas that differ\"",
             )
         };
         match self {

@@ -55,8 +55,9 @@ impl Problems {
                 Problem::failure("DS-RAFT-009", what.clone()).fix(FREE_SPACE)
             }
             ProblemKind::Snapshot | ProblemKind::Log => {
-                Problem::warning("DS-RAFT-012", what.clone())
-                    .fix("replace the disk of its DATA_DIR: docs/operations.md, \"Damaged disks\"")
+                Problem::warning("DS-RAFT-012", what.clone()).fix(
+                    "replace the disk of its DATA_DIR: docs/operate/recovery.md, \"Damaged disks\"",
+                )
             }
             ProblemKind::Packets => Problem::failure("DS-NET-009", what.clone()).fix(
                 "check the MTU of its machine and of its routes to the other nodes (ip link, \

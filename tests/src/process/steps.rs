@@ -36,7 +36,8 @@ impl Steps {
     /// # Panics
     /// If the page has other headings or steps.
     pub fn read(heading: &str) -> Self {
-        let page = fs::read_to_string(root().join("docs/operate/secrets.md")).expect("the page is there");
+        let page =
+            fs::read_to_string(root().join("docs/operate/secrets.md")).expect("the page is there");
         let (sites, steps) = page.split_once("\n## Steps\n").expect("a heading for the steps");
         let (_, section) =
             sites.split_once(&format!("\n### {heading}\n")).expect("a section of that heading");

@@ -1,4 +1,4 @@
-//! The table of clients by rules in docs/reference/guarantees.md says what the scenarios test.
+//! The table of clients by rules in tests/tests/contract/README.md says what the scenarios test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::list::scenarios;
 use crate::scenario::Scenario;
 
-const PAGE: &str = "docs/reference/guarantees.md";
+const PAGE: &str = "tests/tests/contract/README.md";
 const HEADING: &str = "| rule | ";
 const RULES: u8 = 13;
 

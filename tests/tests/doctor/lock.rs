@@ -439,7 +439,7 @@ async fn formats_and_pages() {
     for item in items {
         let text = |field: &str| item[field].as_str().expect("a text").to_owned();
         let id = text("id");
-        let section = format!("### {id}\n\nChecks that {}. {}\n", text("title"), text("page"));
+        let section = format!("## {id}\n\nChecks that {}. {}\n", text("title"), text("page"));
         assert!(
             guide.contains(&section),
             "docs/reference/findings.md has no such section:\n{section}"

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use dsync_tests::source::root;
+use dsync_tests::source::{pages, root};
 
 /// ARCHITECTURE.md is a map, not the country.
 const MAP_BYTES_MAX: usize = 11_000;
@@ -13,21 +13,13 @@ fn read(page: &str) -> String {
     fs::read_to_string(root().join(page)).unwrap()
 }
 
-/// Every page under `docs/`.
-fn manual() -> Vec<String> {
-    let files = fs::read_dir(root().join("docs")).unwrap();
-    let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    let names = names.filter(|name| name != "page.png");
-    let mut pages: Vec<_> = names.map(|name| format!("docs/{name}")).collect();
-    pages.sort();
-    pages
-}
-
 fn all_pages() -> Vec<String> {
     let at_the_top =
         ["README.md", "ARCHITECTURE.md", "SECURITY.md", "CHANGELOG.md", "CONTRIBUTING.md"]
             .map(str::to_owned);
-    at_the_top.into_iter().chain(manual()).collect()
+    let elsewhere =
+        ["examples/README.md", "shared/python/README.md", "tests/README.md"].map(str::to_owned);
+    at_the_top.into_iter().chain(elsewhere).chain(pages("docs")).collect()
 }
 
 /// The lines that are no part of a block of code.
@@ -120,11 +112,44 @@ fn the_tables_of_the_map_are_true_to_their_folders() {
 }
 
 #[test]
-fn the_readme_lists_every_page() {
-    let readme = read("README.md");
-    for page in manual() {
-        assert!(readme.contains(&format!("]({page})")), "README.md does not link to {page}");
+fn the_index_lists_every_page() {
+    let index = read("docs/README.md");
+    // The other files at the top only say where a page has gone, whose path released programs print.
+    for page in pages("docs").iter().filter_map(|page| page.strip_prefix("docs/")) {
+        assert!(
+            !page.contains('/') || index.contains(&format!("]({page})")),
+            "the index lacks {page}"
+        );
     }
+}
+
+#[test]
+fn no_written_page_is_long() {
+    for page in all_pages() {
+        let text = read(&page);
+        let is_generated = text.lines().take(3).any(|line| line.starts_with("Generated from"));
+        assert!(is_generated || text.len() <= 16_000, "{page} has {} bytes", text.len());
+    }
+}
+
+#[test]
+fn the_pages_that_programs_name_exist() {
+    let mut seen = 0;
+    for source in super::sources() {
+        for rest in source.product.split("docs/").skip(1) {
+            let Some((page, _)) = rest.split_once(".md").filter(|(page, _)| !page.contains(' '))
+            else {
+                continue;
+            };
+            assert!(
+                root().join(format!("docs/{page}.md")).exists(),
+                "{} names {page}",
+                source.path
+            );
+            seen += 1;
+        }
+    }
+    assert!(seen > 15, "only {seen} were found");
 }
 
 /// The headings of a page as links name them.

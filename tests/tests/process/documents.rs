@@ -9,12 +9,10 @@ use std::process::{Command, Output};
 
 use dsync_core::node::Role;
 use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
-use dsync_tests::source::root;
+use dsync_tests::source::{pages, procedures, root};
 
 use super::readme::{command_name, quoted};
 
-/// In the order in which they are run. What breaks a node for a while comes last.
-const DOCUMENTS: [&str; 3] = ["docs/reference/findings.md", "docs/clients/dsctl.md", "docs/operations.md"];
 /// Before a block for which something must be broken first: `manual` follows those.
 pub(super) const BROKEN: &str = "<!-- test: ";
 /// Nouns of `dsctl`, which stand alone in tables.
@@ -36,8 +34,8 @@ pub(super) fn blocks(text: &str) -> (Vec<Block>, String) {
             continue;
         };
         let inside: Vec<&str> = lines.by_ref().take_while(|line| *line != "```").collect();
-        // What a command prints.
-        if kind == "text" {
+        // What a command prints, and what `guides` runs.
+        if kind == "text" || kind == "console" {
             continue;
         }
         assert_eq!(kind, "sh", "what a block holds is said, and run");
@@ -111,8 +109,11 @@ async fn every_block_works_as_it_is() {
     let (first, _) = blocks(&fs::read_to_string(root().join("README.md")).unwrap());
     let first = first.iter().find(|block| block.commands.starts_with("dsctl")).unwrap();
     terminal.works(&first.commands);
-    for document in DOCUMENTS {
-        let (blocks, _) = blocks(&fs::read_to_string(root().join(document)).unwrap());
+    // What breaks a node for a while comes last.
+    for document in
+        [fs::read_to_string(root().join("docs/clients/dsctl.md")).unwrap(), procedures()]
+    {
+        let (blocks, _) = blocks(&document);
         assert!(!blocks.is_empty(), "{document} shows commands");
         for block in blocks.iter().filter(|block| !block.before.starts_with(BROKEN)) {
             terminal.works(&block.commands);
@@ -125,10 +126,8 @@ async fn every_block_works_as_it_is() {
 #[tokio::test]
 async fn every_command_that_is_named_is_there() {
     let mut seen = 0;
-    let pages = fs::read_dir(root().join("docs")).unwrap();
-    let pages = pages.map(|page| page.unwrap().path()).filter(|page| !page.ends_with("page.png"));
-    for page in pages.chain([root().join("README.md")]) {
-        let (document, text) = (page.display(), fs::read_to_string(&page).unwrap());
+    for document in pages("docs").into_iter().chain(["README.md".to_owned()]) {
+        let text = fs::read_to_string(root().join(&document)).unwrap();
         // Every other part is a block.
         let prose = text.split("\n```").step_by(2).collect::<String>();
         for quote in quoted(&prose) {

@@ -1,15 +1,14 @@
-//! The tutorial and the references of locks, queues and the cache: their commands print what they
-//! show, and the references have every flag.
+//! The tutorial and the guides to locks, queues and the cache: their commands print what they show.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 
-use super::readme::{quoted, subcommands};
+use super::readme::subcommands;
 use super::transcript::{Terminal, read, shown};
 
-/// Each noun of `dsctl`, and the pages of its reference.
-const REFERENCES: [(&str, &str); 3] =
-    [("lock", "locks"), ("queue", "queues jobs workers cron export"), ("cache", "cache")];
+/// The pages on each role.
+const REFERENCES: [&str; 3] =
+    ["use/locks", "use/queues use/jobs use/workers use/schedules", "use/cache"];
 
 /// The pages as one text, in which the title of each ends the section before it.
 fn reference(pages: &str) -> String {
@@ -43,42 +42,29 @@ fn the_tutorial_goes_as_printed() {
     assert_eq!(started.len(), 9, "three nodes of each role; restarts use the same command");
 }
 
+#[test]
+fn the_readme_goes_as_printed() {
+    let mut terminal = Terminal::new();
+    terminal.start_dev();
+    let all = shown(&read("README.md"));
+    assert_eq!(all.len(), 3, "a lock, a job and the doctor");
+    for shown in &all {
+        terminal.check(shown);
+    }
+}
+
 /// No reference touches the data of another, so they share a cluster and run side by side.
 #[test]
 fn the_references_go_as_printed_with_dsd_dev() {
     let mut terminal = Terminal::new();
     terminal.start_dev();
     std::thread::scope(|scope| {
-        for (_, page) in REFERENCES {
+        for page in REFERENCES {
             let (terminal, all) = (&terminal, shown(&reference(page)));
             assert!(all.len() > 5, "{page} has examples");
             scope.spawn(move || all.iter().for_each(|shown| terminal.check(shown)));
         }
     });
-}
-
-/// A command is described in the section whose heading names it.
-#[test]
-fn the_references_have_every_flag_and_no_other() {
-    let terminal = Terminal::new();
-    let mut seen = 0;
-    for (noun, page) in REFERENCES {
-        let text = reference(page);
-        let mut missing: BTreeSet<String> = commands(&terminal, noun).into_iter().collect();
-        for section in text.split("\n### ").skip(1) {
-            let section = section.split("\n## ").next().unwrap();
-            let heading = section.lines().next().unwrap();
-            let mut known = BTreeSet::new();
-            for command in quoted(heading) {
-                assert!(missing.remove(command), "{page}: `{command}` is unknown, or twice there");
-                known.extend(flags_in_help(&terminal.run(&format!("dsctl {command} --help")).1));
-            }
-            assert_eq!(flags_in_tables(section), known, "{page}: the flags of {heading}");
-            seen += known.len();
-        }
-        assert!(missing.is_empty(), "{page} has no heading for {missing:?}");
-    }
-    assert!(seen > 60, "only {seen} flags were found");
 }
 
 /// All commands that begin with these words.
@@ -98,11 +84,4 @@ pub(super) fn flags_in_help(help: &str) -> BTreeSet<String> {
         line.split([' ', ',']).filter(|word| !word.is_empty()).take_while(|w| w.starts_with('-'))
     });
     words.filter(|flag| !matches!(*flag, "-h" | "--help")).map(str::to_owned).collect()
-}
-
-/// The flags in the first column of tables.
-fn flags_in_tables(section: &str) -> BTreeSet<String> {
-    let cells = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
-    let words = cells.flat_map(quoted).filter_map(|code| code.split(' ').next());
-    words.filter(|word| word.starts_with('-')).map(str::to_owned).collect()
 }

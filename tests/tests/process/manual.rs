@@ -1,4 +1,4 @@
-//! The procedures of `docs/operations.md`, followed as they stand after the damage was done.
+//! The procedures of `docs/operate`, followed as they stand after the damage was done.
 //!
 //! What cannot be run here has an equivalent: `systemctl` stops and starts the test's own processes; the folders
 //! of the units and of Redis are the test's; `docker/redis-data` is told the port of the
@@ -19,7 +19,7 @@ use dsync_core::node::Role;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::{Node, send};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl};
-use dsync_tests::source::root;
+use dsync_tests::source::{procedures, root};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -44,7 +44,7 @@ const REDIS_RESTORED: &str = "Redis is restored";
 const REDIS_MOVED: &str = "Redis is moved";
 
 pub(super) fn page() -> String {
-    fs::read_to_string(root().join("docs/operations.md")).unwrap()
+    procedures() + &fs::read_to_string(root().join("docs/operate/secrets.md")).unwrap()
 }
 
 fn name_of(block: &Block) -> Option<String> {
@@ -67,8 +67,8 @@ fn every_procedure_is_followed() {
         names,
         [
             &[WRITTEN, FOUNDED, REDIS_SAVED, REDIS_RESTORED][..],
-            &[saved, restored, TOKEN, upgraded],
-            &[ADDED, REMOVED, REPLACED, REDIS_MOVED, MAJORITY, MAJORITY_OF_ALL, FORMED, RAISED]
+            &[saved, restored, upgraded, ADDED, REMOVED, REPLACED, REDIS_MOVED],
+            &[MAJORITY_OF_ALL, MAJORITY, FORMED, RAISED, TOKEN]
         ]
         .concat()
     );

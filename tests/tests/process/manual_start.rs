@@ -1,4 +1,4 @@
-//! "Start" of `docs/operations.md`, with its ports, on addresses of a network of the test's own.
+//! The nine nodes of `docs/operate/sizing.md`, with its ports, on addresses of a network of the test's own.
 
 use std::fs;
 
@@ -41,7 +41,8 @@ async fn nine_nodes_serve_from_the_file_on_the_page() {
         node.until_logged("dsctl cluster init").await;
     }
     shell(here, "", &steps(FOUNDED));
-    shell(here, "", &blocks[2].commands);
+    let check = blocks.iter().skip_while(|block| !block.before.contains(FOUNDED)).nth(1);
+    shell(here, "", &check.unwrap().commands);
     shell(here, "127.0.0.2:8001", "CLUSTER_SECRET_FILE=cluster.secret dsctl queue stats");
     shell(here, "", &steps(TOKEN));
 }

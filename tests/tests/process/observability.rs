@@ -44,7 +44,8 @@ async fn alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
 
 #[test]
 fn the_documentation_configures_prometheus_as_the_rules_need_it() {
-    let page = std::fs::read_to_string(root().join("docs/reference/metrics.md")).expect("the page is there");
+    let page = std::fs::read_to_string(root().join("docs/reference/metrics.md"))
+        .expect("the page is there");
     let config = page.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next());
     let config = config.expect("the page has a configuration");
     let file = tempfile::NamedTempFile::new().expect("the temporary folder is writable");

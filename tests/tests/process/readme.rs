@@ -5,33 +5,17 @@ use std::fs;
 use std::path::Path;
 
 use dsync_core::config::Key;
-use dsync_tests::source::root;
+use dsync_tests::source::{pages, root};
 
 use super::transcript::{Terminal, read};
 
-const PAGES: [&str; 17] = [
-    "README.md",
-    "docs/reference/configuration.md",
-    "docs/reference/commands.md",
-    "docs/start/tutorial.md",
-    "docs/use/locks.md",
-    "docs/use/queues.md",
-    "docs/use/jobs.md",
-    "docs/use/workers.md",
-    "docs/use/schedules.md",
-    "docs/operate/backup.md",
-    "docs/use/cache.md",
-    "docs/operate/monitoring.md",
-    "docs/reference/guarantees.md",
-    "docs/reference/performance.md",
-    "docs/operate/compose.md",
-    "docs/clients/rust.md",
-    "docs/operate/secrets.md",
-];
-
-/// All pages as one text, in which the title of each is a heading like the others.
+/// The pages for users as one text, in which the title of each is a heading like the others.
 fn readme() -> String {
-    PAGES.map(|page| format!("\n#{}", read(page))).concat()
+    let all = ["docs/reference", "docs/start", "docs/use"]
+        .into_iter()
+        .flat_map(pages)
+        .chain(["README.md".to_owned()]);
+    all.flat_map(|page| ["\n#".to_owned(), read(&page)]).collect()
 }
 
 #[test]
@@ -91,20 +75,6 @@ fn the_configuration_table_is_the_codes() {
         let value = if words.len() == 3 { words[1] } else { "" };
         assert_eq!((key, value), (key, default.as_str()), "{line}");
     }
-}
-
-#[test]
-fn the_exit_codes_are_the_programs() {
-    let (_, said) = Terminal::new().run("dsctl help exit-codes");
-    let known: Vec<(&str, &str)> = said
-        .lines()
-        .skip(1)
-        .map(|l| l.split_once(' ').unwrap())
-        .map(|(a, b)| (a, b.trim()))
-        .collect();
-    let rows = rows(&readme(), "Exit codes");
-    let written: Vec<_> = rows.iter().map(|row| (row[0].as_str(), row[1].as_str())).collect();
-    assert_eq!(written, known);
 }
 
 /// The words of a command that name it: before the first argument or flag.

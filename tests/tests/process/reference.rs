@@ -1,8 +1,9 @@
-//! The tables of commands and routes in `docs/reference/commands.md` are made from the programs.
+//! The pages on commands, routes and findings are made from the programs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 
+use dsync_core::doctor::catalog;
 use dsync_tests::process::Dev;
 use dsync_tests::process::web::ask;
 use dsync_tests::source::root;
@@ -12,31 +13,42 @@ use super::guides::{commands, flags_in_help};
 use super::readme::subcommands;
 use super::transcript::Terminal;
 
-const PAGE: &str = "docs/reference/commands.md";
-
 #[tokio::test]
 async fn the_reference_is_that_of_the_programs() {
-    let contract = ask(&Dev::start().lock, "GET /v1/openapi.json", b"").await;
-    let page = fs::read_to_string(root().join(PAGE)).unwrap();
-    let made = with_rows(&page, "| command | flags | description |", &command_rows());
-    let made = with_rows(
-        &made,
-        "| route | parameters | description |",
-        &route_rows(&contract.expect(200)),
+    let (_, codes) = Terminal::new().run("dsctl help exit-codes");
+    let codes = codes.lines().skip(1).filter_map(|line| line.split_once(' '));
+    let codes: Vec<_> =
+        codes.map(|(code, meaning)| format!("| {code} | {} |", meaning.trim())).collect();
+    let (commands, codes) = (command_rows().join("\n"), codes.join("\n"));
+    let text = format!(
+        "`dsctl COMMAND --help` explains each flag, with its default.\n\n\
+         | command | flags | description |\n|---|---|---|\n{commands}\n\n\
+         ## Exit codes\n\n| code | meaning |\n|---|---|\n{codes}\n"
     );
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        fs::write(root().join(PAGE), made).unwrap();
-        return;
-    }
-    let differing: Vec<_> = made.lines().filter(|row| !page.contains(row)).collect();
-    assert!(made == page, "{PAGE} is out of date; UPDATE_GOLDEN=1 rewrites it: {differing:#?}");
+    check("Commands", "dsctl --help", &text);
+
+    let contract = ask(&Dev::start().lock, "GET /v1/openapi.json", b"").await;
+    let routes = route_rows(&contract.expect(200)).join("\n");
+    let text = format!(
+        "That document has each parameter and answer, and [the guide](../clients/http.md) has examples.\n\n\
+         | route | parameters | description |\n|---|---|---|\n{routes}\n"
+    );
+    check("Routes", "/v1/openapi.json", &text);
+
+    let sections =
+        catalog().map(|it| format!("## {}\n\nChecks that {}. {}\n", it.id, it.title, it.page));
+    check("Findings", "dsctl doctor explain", &sections.collect::<Vec<_>>().join("\n"));
 }
 
-/// The page with other rows in the table that has this heading.
-fn with_rows(page: &str, heading: &str, rows: &[String]) -> String {
-    let (before, table) = page.split_once(heading).unwrap();
-    let (_, after) = table.split_once("\n\n").unwrap();
-    format!("{before}{heading}\n|---|---|---|\n{}\n\n{after}", rows.join("\n"))
+fn check(title: &str, source: &str, text: &str) {
+    let file = root().join(format!("docs/reference/{}.md", title.to_lowercase()));
+    let made = format!("# {title}\n\nGenerated from `{source}`: do not edit it.\n\n{text}");
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        fs::write(&file, &made).unwrap();
+    }
+    let page = fs::read_to_string(file).unwrap();
+    let differing: Vec<_> = made.lines().filter(|row| !page.contains(row)).collect();
+    assert!(made == page, "{title} is out of date; UPDATE_GOLDEN=1 rewrites it: {differing:#?}");
 }
 
 fn row(name: &str, options: impl Iterator<Item = String>, description: &str) -> String {

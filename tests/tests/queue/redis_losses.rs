@@ -91,7 +91,8 @@ async fn an_emptied_redis_is_missed_under_a_new_number_too() {
 #[tokio::test]
 async fn each_server_of_a_redis_cluster_is_missed_by_all_nodes() {
     let mut shards = Shards::start().await;
-    let page = fs::read_to_string(root().join("docs/use/queues.md")).unwrap().replace("\n  ", " ");
+    let page =
+        fs::read_to_string(root().join("docs/operate/redis.md")).unwrap().replace("\n  ", " ");
     let rights = page.split('`').find(|code| code.starts_with("ACL SETUSER")).unwrap();
     for server in &shards.servers {
         query::<String>(server, rights).unwrap();

@@ -77,7 +77,9 @@ async fn what_cannot_be_atomic_is_refused(client: &mut Resp) {
     assert!(client.ask("MSETNX x 1 y 1").await.contains("each key by itself"));
     assert!(client.call(["EVAL", RELEASE, "2", "x", "y", "v"]).await.contains("exactly one key"));
     for script in ["return 1", &RELEASE.replace("==", "~="), &format!("{RELEASE} return 1")] {
-        assert!(client.call(["EVAL", script, "1", "x", "v"]).await.contains("docs/clients/redis.md"));
+        assert!(
+            client.call(["EVAL", script, "1", "x", "v"]).await.contains("docs/clients/redis.md")
+        );
         assert!(client.call(["SCRIPT", "LOAD", script]).await.contains("docs/clients/redis.md"));
     }
     client.expect(&[("EXISTS x y", ":0"), ("SET x 1 IFEQ 0", "$-1"), ("SET x 1", "+OK")]).await;

@@ -33,7 +33,8 @@ pub(super) fn of_command(to: &dyn Authenticator, node: Option<&Node>, name: &[u8
     let is_name =
         name.len() <= NAME_MAX && name.iter().all(|c| c.is_ascii_alphabetic() || b"._".contains(c));
     let upper = if is_name { String::from_utf8_lossy(name).to_uppercase() } else { String::new() };
-    let unsupported = "docs/clients/redis.md has what works; give that program a Redis for the rest";
+    let unsupported =
+        "docs/clients/redis.md has what works; give that program a Redis for the rest";
     let (code, why, fix) = match text.split_once(' ') {
         _ if OPTIONAL.contains(&upper.as_str()) => return,
         _ if table::find(name).is_none() => {

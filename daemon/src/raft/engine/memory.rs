@@ -16,7 +16,7 @@ use crate::raft::types::RaftNode;
 
 /// Timeout of a request for a member's limit.
 const WITHIN: Duration = Duration::from_secs(1);
-const MAKE_ROOM: &str = "work off or purge what waits, dead letters too, or give the nodes more memory (MAX_MEMORY_BYTES): docs/operations.md, \"Memory\"";
+const MAKE_ROOM: &str = "work off or purge what waits, dead letters too, or give the nodes more memory (MAX_MEMORY_BYTES): docs/operate/sizing.md, \"Memory\"";
 
 /// What a node knows of the memory of its group.
 #[derive(Debug)]

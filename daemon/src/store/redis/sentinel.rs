@@ -21,7 +21,7 @@ const SENTINEL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Ends the error of a Sentinel that answers, but refuses this node.
 const SHUT: &str = "; a sentinel must have no password, or the same one as Redis \
-    (REDIS_PASSWORD), and permit what \"Failovers of Redis\" in docs/operations.md lists";
+    (REDIS_PASSWORD), and permit what \"Failovers of Redis\" in docs/operate/redis.md lists";
 
 /// Why a Sentinel has not answered a question.
 #[derive(Debug, thiserror::Error)]

@@ -60,7 +60,10 @@ fn every_metric_is_in_the_document_and_no_other() {
         assert!(listed.contains(name), "dsync_{name} is not in docs/reference/metrics.md");
     }
     for name in &listed {
-        assert!(known.contains(name), "docs/reference/metrics.md names dsync_{name}: there is none");
+        assert!(
+            known.contains(name),
+            "docs/reference/metrics.md names dsync_{name}: there is none"
+        );
     }
 }
 

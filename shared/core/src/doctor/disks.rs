@@ -31,7 +31,7 @@ pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
             "if DATA_DIR is relative, start them in the folder in which they ran before; else \
              restore the data that was moved away, or start the voters that are down; if neither \
              is possible, save the data of the other nodes (dsctl raft snapshot save --from \
-             DATA_DIR FILE) and restore it into a new cluster: docs/operations.md, \"A \
+             DATA_DIR FILE) and restore it into a new cluster: docs/operate/recovery.md, \"A \
              majority is gone\"",
         )
     };

@@ -101,7 +101,7 @@ fn of_redis(fix: &Fix, container: &ContainerObservation) -> Option<String> {
         // Started with that setting, Redis loads only its append-only file, which is old or missing.
         FixKind::RedisSetting { name, .. } if name == "appendonly" => Some(format!(
             "save its data (docker/redis-data --compose save FILE), set --appendonly yes in the \
-             command of {service} in the compose file, and restore the data: docs/operations.md, \
+             command of {service} in the compose file, and restore the data: docs/operate/backup.md, \
              \"Back up and restore\"; a restart alone would lose it"
         )),
         FixKind::RedisSetting { name, value } => Some(format!(

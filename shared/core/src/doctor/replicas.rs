@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::raft::Group;
 use super::{Check, Condition, list};
 
-const MANUAL: &str = "docs/operations.md, \"Replicas that differ\"";
+const MANUAL: &str = "docs/operate/recovery.md, \"Replicas that differ\"";
 
 /// How a node gets the state of the others; its own may be all that is left of some writes.
 pub(super) fn renew(name: &str) -> String {

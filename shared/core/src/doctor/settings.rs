@@ -195,7 +195,7 @@ fn versions(nodes: &[NodeObservation]) -> Option<Check> {
     Some(
         check
             .evidence(said)
-            .fix("start the later version on every node: docs/operations.md, \"Upgrade\""),
+            .fix("start the later version on every node: docs/operate/upgrade.md, \"Upgrade\""),
     )
 }
 

@@ -185,7 +185,7 @@ impl Obstacle {
         match self {
             Self::Paused { .. } => format!("`dsctl queue resume {name}`"),
             Self::MemoryFull { .. } => {
-                "purge dead letters, or give the nodes more memory: docs/operations.md, \"Memory\""
+                "purge dead letters, or give the nodes more memory: docs/operate/sizing.md, \"Memory\""
                     .to_owned()
             }
             Self::NoConsumer { .. } => format!(

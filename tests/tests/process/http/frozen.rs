@@ -113,7 +113,9 @@ async fn the_recipe_has_the_result_of_a_command_that_ends_while_a_renewal_hangs(
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let mut bash = Command::new("bash");
-    bash.args(["-c", KEEP, "keep"]).arg(root().join("docs/clients/http.md")).current_dir(cluster.folder());
+    bash.args(["-c", KEEP, "keep"])
+        .arg(root().join("docs/clients/http.md"))
+        .current_dir(cluster.folder());
     bash.args([&node.listen, &node.pid().unwrap().to_string()]);
     let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();
     node.signal(Signal::CONT);

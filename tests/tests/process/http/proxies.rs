@@ -19,7 +19,7 @@ use super::closed::{closed_plan, secret};
 const BOTH: [Balancer; 2] = [Balancer::Nginx, Balancer::Haproxy];
 
 fn manual() -> String {
-    fs::read_to_string(root().join("docs/clients/http.md")).unwrap()
+    fs::read_to_string(root().join("docs/operate/proxies.md")).unwrap()
 }
 
 fn addresses(cluster: &Cluster) -> Vec<String> {

@@ -60,7 +60,8 @@ pub(super) fn change(attributes: &Attributes) -> Result<SettingsChange> {
             _ if value.is_empty() || value.eq_ignore_ascii_case("false") => {}
             // Whoever sets a policy or a key relies on it.
             name => {
-                let text = format!("dsync does not have the attribute {name}: see docs/clients/sqs.md");
+                let text =
+                    format!("dsync does not have the attribute {name}: see docs/clients/sqs.md");
                 return Err(Kind::InvalidAttributeName.because(text));
             }
         }

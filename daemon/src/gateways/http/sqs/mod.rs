@@ -1,7 +1,7 @@
 //! Amazon SQS, in its JSON protocol: `POST` with `X-Amz-Target: AmazonSQS.ACTION`.
 //!
 //! A message is a job, its visibility timeout a lease, and its receipt handle a receipt. The access key is the
-//! token. The signature is not checked, because nodes keep only hashes of tokens. `docs/clients/sqs.md` has all differences.
+//! token. The signature is not checked, because nodes keep only hashes of tokens. `docs/clients/sqs.md` has the differences.
 
 mod attributes;
 mod batch;

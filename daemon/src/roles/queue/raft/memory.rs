@@ -93,8 +93,7 @@ impl RaftQueues {
 pub(super) async fn paused(wait: Duration, until: Instant) -> QueueReply {
     let left = until.saturating_duration_since(Instant::now());
     tokio::time::sleep(wait.min(left / 2).min(DELIVERY_EVERY)).await;
-    let why =
-        "the memory of the nodes is full of results and errors: see docs/operations.md, \"Memory\"";
+    let why = "the memory of the nodes is full of results and errors: see docs/operate/sizing.md, \"Memory\"";
     let popped = Popped { paused: Some(why.to_owned()), ..Popped::default() };
     QueueReply::Outcome { outcome: Outcome::Popped(popped), durability: Durability::Quorum }
 }

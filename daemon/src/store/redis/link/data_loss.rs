@@ -165,7 +165,7 @@ impl RedisLink {
                 let address = if at.is_empty() { address } else { at };
                 let fault = Fault::outage(KnownError::DataLost.at(address)).detail(
                     "it was emptied, started without its files, or is a different server; \
-                     \"Back up and restore\" in docs/operations.md explains how to restore a backup",
+                     \"Back up and restore\" in docs/operate/backup.md explains how to restore a backup",
                 );
                 tracing::error!(event = %NodeEvent::RedisEmptied, "{fault}");
                 fault

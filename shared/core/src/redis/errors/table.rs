@@ -34,7 +34,7 @@ pub(super) const KNOWN: &[Entry] = &[
         (&[], &[]),
         "has lost all its data",
         "if Redis was started in another folder or with another volume, start it with its earlier \
-         files (--dir); else restore a backup (\"Back up and restore\" in docs/operations.md); to \
+         files (--dir); else restore a backup (\"Back up and restore\" in docs/operate/backup.md); to \
          go on without its data, restart Redis with its present files",
     ),
     entry(
@@ -159,7 +159,7 @@ pub(super) const KNOWN: &[Entry] = &[
         "denies this node access",
         "give the user of the nodes (REDIS_USERNAME, or `default`) what the error names, as with \
          {cli} ACL SETUSER USER +@scripting, and the same in its ACL file; ACL LOG shows what was \
-         denied, and docs/use/queues.md lists the rights that it needs",
+         denied, and docs/operate/redis.md lists the rights that it needs",
     ),
     entry(
         KnownError::Unauthenticated,
