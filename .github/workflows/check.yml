@@ -31,7 +31,7 @@ jobs:
           - name: tests
             command: tests/run
           - name: licences
-            command: tests/tool deny && cargo deny check
+            command: tests/scripts/tool deny && cargo deny check
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
@@ -51,7 +51,7 @@ jobs:
       - name: The tag is the version
         run: grep -qx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: docker/package packages
-      - run: tests/packaged packages
+      - run: tests/suites/packaging/packaged packages
       - uses: actions/upload-artifact@v4
         with:
           name: packages

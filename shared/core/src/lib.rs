@@ -7,7 +7,7 @@
 // The code of `#[derive(Record)]` names this crate.
 extern crate self as dsync_core;
 
-// `tests/api` builds with `--cfg promised` to compare only the public API.
+// `tests/suites/api` builds with `--cfg promised` to compare only the public API.
 #[cfg_attr(promised, doc(hidden))]
 pub mod access;
 #[cfg_attr(promised, doc(hidden))]

@@ -1,7 +1,7 @@
 //! Everything that reads bytes from outside, each as a function of any bytes that panics when what it
 //! promises does not hold.
 //!
-//! `tests/fuzz/run` drives them with cargo-fuzz; `tests/tests/fuzz` replays `tests/fuzz/corpus` with every run of
+//! `tests/suites/fuzz/run` drives them with cargo-fuzz; `tests/tests/fuzz` replays `tests/suites/fuzz/corpus` with every run of
 //! the suite.
 
 mod cost;
@@ -47,5 +47,5 @@ pub const TARGETS: &[Target] = targets![
 
 /// The folder of inputs that are worth trying again, one folder for each reader.
 pub fn corpus() -> PathBuf {
-    crate::source::root().join("tests/fuzz/corpus")
+    crate::source::root().join("tests/suites/fuzz/corpus")
 }

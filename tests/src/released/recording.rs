@@ -98,7 +98,7 @@ fn file(release: &Path, name: &str) -> PathBuf {
 
 /// Where releases have what they left: a folder for each, named like its commit.
 pub fn folder() -> PathBuf {
-    source::root().join("tests/released")
+    source::root().join("tests/data/released")
 }
 
 /// The folders of all releases, which have their data too.
@@ -108,10 +108,10 @@ pub fn releases() -> Vec<PathBuf> {
 
 /// The folders with logs, at least one: those of releases, and of a format that is closed.
 pub fn recorded() -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder()).expect("tests/released is there");
+    let entries = fs::read_dir(folder()).expect("tests/data/released is there");
     let paths = entries.map(|entry| entry.expect("a folder can be listed").path());
     let mut releases: Vec<PathBuf> = paths.filter(|path| path.is_dir()).collect();
     releases.sort();
-    assert!(!releases.is_empty(), "tests/released is empty");
+    assert!(!releases.is_empty(), "tests/data/released is empty");
     releases
 }

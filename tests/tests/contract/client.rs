@@ -116,7 +116,8 @@ impl Client {
 
 /// It is installed at its first use, which needs the machine's own network.
 pub(crate) static PYTHON_WITH_REDIS: LazyLock<PathBuf> = LazyLock::new(|| {
-    let output = Command::new(root().join("tests/servers")).arg("redis-clients").output().unwrap();
+    let output =
+        Command::new(root().join("tests/scripts/servers")).arg("redis-clients").output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     PathBuf::from(String::from_utf8(output.stdout).unwrap().trim_end()).join("python")
 });

@@ -1,5 +1,5 @@
 //! What nodes say of durability, beside what the server does: `strace` sees its writes and syncs.
-//! The server is the one on PATH; `tests/servers` has others.
+//! The server is the one on PATH; `tests/scripts/servers` has others.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 

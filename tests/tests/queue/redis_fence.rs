@@ -1,5 +1,5 @@
 //! Format 3 in Redis: the keys are laid out anew under running nodes, and scripts leave a later format alone.
-//! `tests/upgraded` runs the scripts of the releases on them.
+//! `tests/suites/upgrade/upgraded` runs the scripts of the releases on them.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;

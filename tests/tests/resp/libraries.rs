@@ -1,5 +1,5 @@
 //! Client libraries, unchanged and with their default settings. Their programs are in
-//! `tests/redis_clients`.
+//! `tests/suites/redis_clients`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader, Write};
@@ -10,7 +10,7 @@ use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::source::root;
 use redis::{Commands, Value};
 
-/// Each Python program, after the name under which `tests/servers` has its libraries.
+/// Each Python program, after the name under which `tests/scripts/servers` has its libraries.
 const PROGRAMS: [(&str, &str); 9] = [
     ("redis-clients", "with_redis_py.py"),
     ("redis-py5", "with_redis_py.py"),
@@ -26,7 +26,7 @@ const PROGRAMS: [(&str, &str); 9] = [
 /// Without the tester's environment, which could name other libraries.
 fn interpreted(interpreter: &Path, program: &str) -> Command {
     let mut command = Command::new(interpreter);
-    command.arg(root().join("tests/redis_clients").join(program));
+    command.arg(root().join("tests/suites/redis_clients").join(program));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command
 }

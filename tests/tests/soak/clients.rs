@@ -136,7 +136,7 @@ fn visitors(group: &Group, lasts: Duration) -> Command {
     command.env_clear().env("PATH", binaries::path()).env("HOME", group.cluster.folder());
     command.env("PYTHONPATH", root().join("shared/python/src"));
     command.env("AWS_EC2_METADATA_DISABLED", "true");
-    command.arg("-B").arg(root().join("tests/soak/visitors.py")).arg(group.role.as_str());
+    command.arg("-B").arg(root().join("tests/suites/soak/visitors.py")).arg(group.role.as_str());
     command.args([group.cluster.endpoints(), lasts.as_secs().to_string()]);
     command
 }

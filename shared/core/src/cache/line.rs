@@ -11,7 +11,7 @@
 //! | M | exclusive, dirty | – | – |
 //! | `M_F` | exclusive, dirty | – | the dirty value |
 //!
-//! Three rules are easy to overlook. `tests/mutants` shows that the model checks each of them:
+//! Three rules are easy to overlook. `tests/suites/mutants` shows that the model checks each of them:
 //! - A pending miss remembers the highest grant number of all revocations it has seen. A grant with
 //!   that number or a lower one is not kept.
 //! - A reader that arrives after a revocation was acknowledged does not get an older grant's value.

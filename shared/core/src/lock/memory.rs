@@ -1,4 +1,4 @@
-//! The memory that the state of locks takes. `tests/rigs/memory.py` compares it with the resident size.
+//! The memory that the state of locks takes. `tests/suites/rigs/memory.py` compares it with the resident size.
 
 use super::machine::LockMachine;
 use super::state::{HeldGrant, Session, Ticket};

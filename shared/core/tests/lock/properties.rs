@@ -107,7 +107,7 @@ fn a_session_that_is_restored_twice_may_outlive_its_first_lease() {
 }
 
 /// The same histories each time, and the failure names every invariant that one of them breaks: so
-/// `tests/mutants` can require that a known bug is caught by the right one.
+/// `tests/suites/mutants` can require that a known bug is caught by the right one.
 #[test]
 fn fixed_histories_break_no_invariant() {
     let (mut runner, strategy) = (deterministic_runner(), history::history(120));

@@ -18,7 +18,7 @@ pub(super) fn run(folder: &Path, program: &str, arguments: &[&OsStr]) -> String 
         assert!(output.status.success(), "{command:?}: {text}");
         text
     };
-    let installed = printed(Command::new(root().join("tests/servers")).arg("openapi"));
+    let installed = printed(Command::new(root().join("tests/scripts/servers")).arg("openapi"));
     let bin = Path::new(installed.lines().next().unwrap());
     let mut command = Command::new(bin.canonicalize().unwrap().join(program));
     // Without the tester's proxies.
@@ -35,7 +35,7 @@ async fn a_generated_client_takes_a_lock_works_a_queue_and_uses_the_cache() {
         "generate --path openapi.json --meta none --output-path client --fail-on-warning";
     let generate: Vec<_> = generate.split(' ').map(OsStr::new).collect();
     run(folder.path(), "openapi-python-client", &generate);
-    let script = root().join("tests/openapi/generated_client.py");
+    let script = root().join("tests/suites/openapi/generated_client.py");
     let printed = run(folder.path(), "python", &[script.as_os_str(), OsStr::new(&dev.lock)]);
     assert_eq!(printed, "locks\nqueues\ncache\n");
 }

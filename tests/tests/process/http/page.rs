@@ -1,4 +1,4 @@
-//! The page, in a real browser. The tests are in `tests/page`, and start their own nodes.
+//! The page, in a real browser. The tests are in `tests/suites/page`, and start their own nodes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
@@ -8,7 +8,7 @@ use dsync_tests::source::root;
 
 fn passes(class: &str) {
     let mut command = Command::new("python3");
-    command.current_dir(root().join("tests/page")).args(["-B", "-m", "unittest"]);
+    command.current_dir(root().join("tests/suites/page")).args(["-B", "-m", "unittest"]);
     command.env("DSYNC_PROGRAMS", binaries::dsd().parent().unwrap());
     let output = command.arg(class).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

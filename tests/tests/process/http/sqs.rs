@@ -1,4 +1,4 @@
-//! The SQS protocol, with boto3 and Celery. Their programs are in `tests/sqs`.
+//! The SQS protocol, with boto3 and Celery. Their programs are in `tests/suites/sqs`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ use super::stores::{Nodes, Store};
 /// Without the tester's environment and files, which could name a real account.
 fn python() -> Command {
     let mut command = Command::new(python::with("sqs-clients"));
-    command.current_dir(root().join("tests/sqs")).env_clear();
+    command.current_dir(root().join("tests/suites/sqs")).env_clear();
     command.envs([("PYTHONDONTWRITEBYTECODE", "1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
     command.envs([("AWS_CONFIG_FILE", "/dev/null"), ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null")]);
     command

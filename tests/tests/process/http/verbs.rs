@@ -168,7 +168,7 @@ async fn every_verb_answers_the_same_through_dsctl_and_http() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("openapi.json"), contract.to_string()).unwrap();
     fs::write(folder.path().join("answers.json"), json!(responses).to_string()).unwrap();
-    let script = root().join("tests/openapi/validate.py");
+    let script = root().join("tests/suites/openapi/validate.py");
     let printed = super::generated::run(folder.path(), "python", &[script.as_os_str()]);
     assert_eq!(printed.trim(), responses.len().to_string());
     assert_complete(&contract, &responses);

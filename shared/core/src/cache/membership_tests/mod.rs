@@ -89,7 +89,7 @@ fn run(plan: &Plan) -> Result<u64, String> {
     }
 }
 
-/// Fewer plans miss `tests/mutants/cache-lost-view-ignored.patch`; `PROPTEST_CASES` for more of them.
+/// Fewer plans miss `tests/suites/mutants/cache-lost-view-ignored.patch`; `PROPTEST_CASES` for more of them.
 #[test]
 fn rights_of_two_views_never_overlap() {
     let given = Config::default();

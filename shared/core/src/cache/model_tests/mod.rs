@@ -231,7 +231,7 @@ fn two_nodes_that_write_back() {
     holds(&Setup { policy: WritePolicy::Back, ..setup(2, few(2, 4)) });
 }
 
-/// Each wrong assumption about the environment is found. `tests/mutants` has the bugs in the code.
+/// Each wrong assumption about the environment is found. `tests/suites/mutants` has the bugs in the code.
 #[test]
 fn bugs_are_found() {
     let lease = Budget { expiries: 1, ..few(1, 2) };

@@ -273,7 +273,7 @@ fn answers_that_are_lost() {
     holds(&setup(most), &[UNKNOWN, NOT]);
 }
 
-/// Each wrong assumption about the environment is found. `tests/mutants` has the bugs in the code.
+/// Each wrong assumption about the environment is found. `tests/suites/mutants` has the bugs in the code.
 #[test]
 fn bugs_are_found() {
     let views = Budget { views: 1, ..few(1, 2) };

@@ -1,0 +1,475 @@
+//! The procedures of `docs/operate`, followed as they stand after the damage was done.
+//!
+//! What cannot be run here has an equivalent: `systemctl` stops and starts the test's own processes; the folders
+//! of the units and of Redis are the test's; `docker/redis-data` is told the port of the
+//! test's server; `copytruncate` of logrotate is `cp` and `truncate`.
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
+
+use std::fs;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use dsync_core::node::Role;
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::node::{Node, send};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl};
+use dsync_tests::source::{procedures, root};
+use rustix::process::Signal;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::documents::{BROKEN, Block, blocks};
+
+pub(super) const WRITTEN: &str = "a file is written";
+pub(super) const FOUNDED: &str = "a cluster is founded";
+pub(super) const TOKEN: &str = "a token is created and revoked";
+const ADDED: &str = "members are added";
+const REMOVED: &str = "a member is removed";
+const REPLACED: &str = "a node is replaced";
+const MAJORITY: &str = "a majority is gone";
+pub(super) const MAJORITY_OF_ALL: &str = "a majority with all roles is gone";
+const FORMED: &str = "a new cluster is formed";
+const RAISED: &str = "versions are raised";
+const REDIS_SAVED: &str = "Redis is backed up";
+/// Followed in `tests/tests/docker_recipes.rs` and `tests/suites/upgrade/upgraded-in-compose`.
+const IN_COMPOSE: [&str; 3] =
+    ["Redis is backed up in Compose", "Redis is restored in Compose", "Compose is upgraded"];
+const REDIS_RESTORED: &str = "Redis is restored";
+const REDIS_MOVED: &str = "Redis is moved";
+
+pub(super) fn page() -> String {
+    procedures() + &fs::read_to_string(root().join("docs/operate/secrets.md")).unwrap()
+}
+
+fn name_of(block: &Block) -> Option<String> {
+    block.before.strip_prefix(BROKEN)?.strip_suffix(" -->").map(str::to_owned)
+}
+
+/// The commands of a procedure.
+pub(super) fn steps(name: &str) -> String {
+    let (blocks, _) = blocks(&page());
+    let found = blocks.into_iter().find(|block| name_of(block).as_deref() == Some(name));
+    found.unwrap_or_else(|| panic!("{name:?} is not on the page")).commands
+}
+
+#[test]
+fn every_procedure_is_followed() {
+    let (blocks, _) = blocks(&page());
+    let names: Vec<String> = blocks.iter().filter_map(name_of).collect();
+    let [saved, restored, upgraded] = IN_COMPOSE;
+    assert_eq!(
+        names,
+        [
+            &[WRITTEN, FOUNDED, REDIS_SAVED, REDIS_RESTORED][..],
+            &[saved, restored, upgraded, ADDED, REMOVED, REPLACED, REDIS_MOVED],
+            &[MAJORITY_OF_ALL, MAJORITY, FORMED, RAISED, TOKEN]
+        ]
+        .concat()
+    );
+}
+
+/// Runs commands in that folder as a shell does that stops at the first failure.
+pub(super) fn shell(folder: &Path, endpoints: &str, commands: &str) {
+    let mut shell = Command::new("timeout");
+    shell.args(["120", "sh", "-euc", commands]).current_dir(folder).env_clear();
+    shell.env("PATH", binaries::path()).env("HOME", folder);
+    if !endpoints.is_empty() {
+        shell.env("DSCTL_ENDPOINTS", endpoints);
+    }
+    let run = shell.stdin(Stdio::null()).output().unwrap();
+    let said = String::from_utf8_lossy(&[run.stdout, run.stderr].concat()).into_owned();
+    assert!(run.status.success(), "{}\n{commands}\n{said}", run.status);
+}
+
+/// What stands on the page for the nodes of a cluster.
+const NODES: &str = "10.0.0.1:8001,10.0.0.2:8001,10.0.0.3:8001";
+
+/// Follows a procedure at the machine of that node, with a context if there is one.
+async fn follow(cluster: &mut Cluster, at: usize, name: &str, changed: &[(&str, &str)]) {
+    let mut steps = steps(name);
+    for (from, to) in changed {
+        assert!(steps.contains(from), "{steps}");
+        steps = steps.replace(from, to);
+    }
+    for step in steps.lines() {
+        let words: Vec<&str> = step.split('#').next().unwrap().split_whitespace().collect();
+        match &words[..] {
+            [] => {}
+            ["systemctl", "stop" | "disable", ..] => {
+                let node = cluster.node(at);
+                if node.is_running() {
+                    node.signal(Signal::TERM);
+                    assert_eq!(node.exit_code(Duration::from_secs(30)).await, 0);
+                }
+            }
+            ["systemctl", "enable", ..] => {
+                // Another machine, with nothing on it.
+                let port = cluster.spare_port();
+                let node = cluster.node(at);
+                node.wipe();
+                node.move_to(port);
+                node.spawn();
+            }
+            ["systemctl", "start", ..] => cluster.node(at).spawn(),
+            _ => {
+                let data = cluster.node(at).data_dir.display().to_string();
+                let nodes = cluster.endpoints();
+                let step = step.replace("/var/lib/dsync/lock", &data).replace(NODES, &nodes);
+                let has_context = cluster.folder().join(".config").exists();
+                shell(cluster.folder(), if has_context { "" } else { &nodes }, &step);
+            }
+        }
+    }
+}
+
+/// The fencing token of its holder.
+async fn held(cluster: &Cluster) -> Value {
+    let mut show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
+    show["holders"][0]["token"].take()
+}
+
+#[tokio::test]
+async fn a_node_is_replaced_and_then_all_are_moved() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
+    let before = held(&cluster).await;
+    cluster.node(2).kill();
+    for at in [2, 0, 1, 2] {
+        let old = cluster.node(at).listen.clone();
+        follow(&mut cluster, at, REPLACED, &[]).await;
+        let new = cluster.node(at).listen.clone();
+        for other in cluster.nodes.iter().filter(|node| node.listen != new) {
+            other.edit(&old, &new);
+        }
+        assert_eq!(held(&cluster).await, before, "after node {at}");
+    }
+    // By the corrected files they find each other again.
+    cluster.kill_all();
+    cluster.spawn_all().await;
+    cluster.wait_for_convergence().await;
+    cluster.dsctl(&["lock", "acquire", "next", "--timeout", "20s"]).await.expect(0);
+    assert_eq!(held(&cluster).await, before);
+
+    // Under a name that nobody knows a node learns what to do.
+    cluster.node(2).kill();
+    cluster.node(2).wipe();
+    let name = cluster.node(2).name.clone();
+    cluster.node(2).edit(&format!("NODE_ID={name}\n"), "NODE_ID=node-lock-9\n");
+    cluster.node(2).spawn();
+    let told = "To replace a lost member instead, start this node with that member's NODE_ID";
+    let says = async || cluster.nodes.get(2)?.logged().contains(told).then_some(());
+    cluster.wait_until("it to be told its name", says).await;
+}
+
+/// Something that is acknowledged, and a look whether it is there.
+async fn put(cluster: &Cluster, role: Role) {
+    let put: &[&str] = match role {
+        Role::Lock => &["lock", "acquire", "kept", "--ttl", "1h"],
+        Role::Queue => &["queue", "push", "q", "kept", "--id", "kept"],
+        Role::Cache => &["cache", "set", "k", "kept"],
+    };
+    let done = async || (cluster.dsctl(put).await.code == 0).then_some(());
+    cluster.wait_until("the first change", done).await;
+}
+
+async fn is_there(cluster: &Cluster, role: Role) -> Option<()> {
+    let look: &[&str] = match role {
+        Role::Lock => &["lock", "show", "kept", "-o", "json"],
+        Role::Queue => &["queue", "peek", "q", "-o", "json"],
+        Role::Cache => &["cache", "get", "k", "-o", "json"],
+    };
+    let found = cluster.dsctl(look).await;
+    (found.code == 0 && found.stdout.contains("kept")).then_some(())
+}
+
+#[tokio::test]
+async fn one_node_of_each_role_becomes_three_others() {
+    for role in [Role::Lock, Role::Queue, Role::Cache] {
+        let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
+        let mut cluster =
+            Cluster::prepare(Plan { size: 4, role: Some(role), lines, ..Plan::default() });
+        let join = format!("JOIN={}", cluster.nodes[0].listen);
+        cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
+        cluster.node(0).spawn();
+        cluster.nodes[0].until_logged("dsctl cluster init").await;
+        follow(&mut cluster, 0, FOUNDED, &[]).await;
+        put(&cluster, role).await;
+        cluster.spawn_all().await;
+        let newcomers: Vec<_> = cluster.nodes[1..].iter().map(|node| node.listen.clone()).collect();
+        let (newcomers, first) = (newcomers.join(" "), cluster.node(0).name.clone());
+        let (lock, ours) = ("--role lock", &*format!("--role {role}"));
+        follow(
+            &mut cluster,
+            0,
+            ADDED,
+            &[("10.0.0.2:8001 10.0.0.3:8001", &newcomers), (lock, ours)],
+        )
+        .await;
+        follow(&mut cluster, 0, REMOVED, &[("lock-1", &first)]).await;
+        assert_eq!(cluster.node(0).exit_code(Duration::from_secs(30)).await, 77);
+        cluster
+            .wait_until("the data at the new nodes", async || is_there(&cluster, role).await)
+            .await;
+        let rest = newcomers.replace(' ', ",");
+        Diagnosis::with(&rest, &["doctor", "cluster", "health", "--wait", "30s"])
+            .await
+            .expect_healthy();
+    }
+}
+
+async fn a_majority_is_gone(role: Role) {
+    let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
+    let mut cluster =
+        Cluster::start_plan(Plan { role: Some(role), lines, ..Plan::default() }).await;
+    put(&cluster, role).await;
+    let context = format!("dsctl context add local -e {} --use", cluster.endpoints());
+    shell(cluster.folder(), "", &context);
+    if role == Role::Lock {
+        // From now on the context knows its cluster.
+        shell(cluster.folder(), "", "dsctl lock acquire other --ttl 1h");
+    }
+    cluster.wait_for_convergence().await;
+    for at in [1, 2] {
+        cluster.node(at).kill();
+        cluster.node(at).wipe();
+        cluster.node(at).spawn();
+    }
+    follow(&mut cluster, 0, MAJORITY, &[]).await;
+    let line = "dsctl lock raise-token ";
+    let others = [(line, "true "), ("--role lock", "--role queue")];
+    let skip: &[(&str, &str)] = if role == Role::Lock { &[] } else { &others };
+    follow(&mut cluster, 0, FORMED, skip).await;
+    assert!(is_there(&cluster, role).await.is_some(), "it is back");
+    if role == Role::Lock {
+        let next = cluster.dsctl(&["lock", "acquire", "next", "-o", "json"]).await.ok();
+        let token: u64 = next["token"].as_str().unwrap().parse().unwrap();
+        assert!(token > 1 << 50, "above all that the lost cluster gave: {token}");
+    }
+}
+
+#[tokio::test]
+async fn a_majority_of_the_lock_nodes_is_gone() {
+    a_majority_is_gone(Role::Lock).await;
+}
+
+#[tokio::test]
+async fn a_majority_of_the_queue_nodes_is_gone() {
+    a_majority_is_gone(Role::Queue).await;
+}
+
+/// With the line of the backup that the page has for them.
+#[tokio::test]
+async fn all_disks_of_the_cache_nodes_are_gone() {
+    let (role, lines) = (Some(Role::Cache), "STORE=raft\n".to_owned());
+    let mut cluster = Cluster::start_plan(Plan { role, lines, ..Plan::default() }).await;
+    put(&cluster, Role::Cache).await;
+    shell(
+        cluster.folder(),
+        "",
+        &format!("dsctl context add local -e {} --use", cluster.endpoints()),
+    );
+    let page = page();
+    let save = page.lines().find(|line| line.contains("save") && line.contains("--role cache"));
+    shell(cluster.folder(), &cluster.endpoints(), save.unwrap());
+    cluster.kill_all();
+    cluster.nodes.iter_mut().for_each(Node::wipe);
+    cluster.spawn_all().await;
+    let changed = [
+        ("dsctl lock raise-token ", "true "),
+        ("locks.snap", "values.snap"),
+        ("--role lock", "--role cache"),
+    ];
+    follow(&mut cluster, 0, FORMED, &changed).await;
+    assert!(is_there(&cluster, Role::Cache).await.is_some(), "it is back");
+
+    // Had there been no backup, this would do.
+    let version = async || {
+        let set = cluster.dsctl(&["cache", "set", "k", "new", "-o", "json"]).await.ok();
+        set["version"].as_str().unwrap().parse::<u64>().unwrap()
+    };
+    let before = version().await;
+    assert!(before > 1 << 50, "above all that the lost cluster gave: {before}");
+    shell(cluster.folder(), &cluster.endpoints(), &steps(RAISED));
+    assert!(version().await > before + 1);
+}
+
+/// Follows a procedure in the folder of the backup.
+async fn follow_redis(redis: &mut Redis, backup: &Path, name: &str) {
+    let script = root().join("docker/redis-data").display().to_string();
+    let steps = steps(name)
+        .replace("docker/redis-data", &script)
+        .replace("--user dsync", &format!("--user dsync -p {}", redis.port()))
+        .replace("/var/lib/redis", &redis.folder().display().to_string());
+    for step in steps.lines() {
+        match step {
+            "systemctl stop redis-server" => redis.kill9(),
+            "systemctl start redis-server" => redis.restart().await,
+            _ => shell(backup, "", step),
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_disk_of_redis_is_gone() {
+    // With users, as in Compose.
+    let secrets = tempfile::TempDir::new().unwrap();
+    let file = |name: &str| secrets.path().join(name).display().to_string();
+    let (secret, acl, password) =
+        (file("cluster.secret"), file("users.acl"), file("redis.password"));
+    let init = ["init", "--no-context", "--secret", &secret, "--redis-acl", &acl];
+    dsctl::run("", &init).await.expect(0);
+    let args = vec!["--aclfile".to_owned(), acl];
+    let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
+    let mut redis = Redis::start(plan).await;
+    let lines = format!(
+        "REDIS_HOST=127.0.0.1\nREDIS_PORT={}\nREDIS_USERNAME=dsync\nREDIS_PASSWORD_FILE={password}\n",
+        redis.port()
+    );
+    let of = |role, size| Plan { role: Some(role), size, lines: lines.clone(), ..Plan::default() };
+    let mut queue = Cluster::prepare(of(Role::Queue, 2));
+    let mut cache = Cluster::prepare(of(Role::Cache, 1));
+    queue.spawn_all().await;
+    cache.spawn_all().await;
+    put(&queue, Role::Queue).await;
+    put(&cache, Role::Cache).await;
+    let backup = queue.folder().to_owned();
+    fs::copy(password, backup.join("redis.password")).unwrap();
+    follow_redis(&mut redis, &backup, REDIS_SAVED).await;
+
+    // All is gone, and the snapshot alone does not bring it back.
+    redis.kill9();
+    for entry in fs::read_dir(redis.folder()).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
+    }
+    fs::copy(backup.join("redis.rdb"), redis.folder().join("dump.rdb")).unwrap();
+    // One is started anew meanwhile: it knows from its own disk.
+    queue.node(1).kill();
+    redis.restart().await;
+    queue.spawn_all().await;
+    for node in queue.nodes.iter().chain(&cache.nodes) {
+        let told = async || node.logged().contains("redis-emptied").then_some(());
+        queue.wait_until("it to miss everything", told).await;
+    }
+    let problems = async || {
+        let status = queue.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string();
+        status.contains("has lost all its data")
+    };
+    assert!(problems().await, "it is told to who asks");
+
+    follow_redis(&mut redis, &backup, REDIS_RESTORED).await;
+    queue.wait_until("the job", async || is_there(&queue, Role::Queue).await).await;
+    cache.wait_until("the value", async || is_there(&cache, Role::Cache).await).await;
+    queue.wait_until("nobody to miss it", async || (!problems().await).then_some(())).await;
+}
+
+/// A name that resolves to another server is out of reach of a test: the node is told the new port, as it is where
+/// `REDIS_HOST` has an address.
+#[tokio::test]
+async fn redis_is_moved() {
+    let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
+    let (old, new) = (Redis::start(plan.clone()).await, Redis::start(plan).await);
+    let [from, to] = [&old, &new].map(|redis| format!("REDIS_PORT={}\n", redis.port()));
+    let lines = format!("REDIS_HOST=127.0.0.1\n{from}");
+    let role = Some(Role::Queue);
+    let mut queue = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
+    queue.spawn_all().await;
+    put(&queue, Role::Queue).await;
+    let commands = steps(REDIS_MOVED)
+        .replace("docker/redis-data", &root().join("docker/redis-data").display().to_string())
+        .replace("old-redis:6379", &format!("localhost:{}", old.port()))
+        .replace("new-redis:6379", &format!("localhost:{}", new.port()));
+    shell(queue.folder(), "", &commands);
+    queue.node(0).kill();
+    queue.node(0).edit(&from, &to);
+    queue.spawn_all().await;
+    queue.wait_until("the job", async || is_there(&queue, Role::Queue).await).await;
+}
+
+/// A log is rotated, with the signal that other programs want for it, and its node goes on.
+#[tokio::test]
+async fn a_log_is_rotated() {
+    let text = page();
+    assert!(text.contains("    copytruncate\n") && text.contains(" 2>> /var/log/dsync/lock1.log"));
+    let lines = "LOG_LEVEL=off\n".to_owned();
+    let mut cluster = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
+    let log = cluster.node(0).log.clone();
+    let act = async |to: &str| {
+        cluster.dsctl(&["lock", "raise-token", "--to", to]).await.expect(0);
+        // It is written before the answer is.
+        fs::read_to_string(&log).unwrap()
+    };
+    let first = act("100").await;
+    let line = "admin action: lock raise-token 100";
+    assert!(first.contains(line) && first.contains("node{id=node-lock-1}"), "{first:?}");
+    shell(
+        cluster.folder(),
+        "",
+        "cp node-lock-1.log node-lock-1.log.1; truncate -s 0 node-lock-1.log",
+    );
+    cluster.nodes.first().unwrap().signal(Signal::HUP);
+    let second = act("200").await;
+    assert_eq!((second.lines().count(), first.lines().count()), (1, 1), "{first:?} {second:?}");
+    assert_eq!(cluster.stop_all().await, [0]);
+}
+
+/// A node in a terminal of util-linux `script`.
+struct OnTerminal {
+    script: Child,
+    node: u32,
+}
+
+impl Drop for OnTerminal {
+    fn drop(&mut self) {
+        drop(self.script.kill());
+        drop(self.script.wait());
+        if is_alive(self.node) {
+            send(self.node, Signal::KILL);
+        }
+    }
+}
+
+fn is_alive(pid: u32) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "dsd")
+}
+
+/// Nobody reads what it writes any more, and it serves all the same.
+#[tokio::test]
+async fn a_terminal_is_closed() {
+    let cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
+    let node = cluster.nodes.first().unwrap();
+    let inner = format!(
+        "sh -c 'echo $$ > pid; exec {} --env-file {} --node-type lock'",
+        binaries::dsd().display(),
+        node.env_file.display()
+    );
+    let mut script = Command::new("script");
+    script.args(["-qfc", &inner, "/dev/null"]).current_dir(cluster.folder()).env_clear();
+    script.env("PATH", binaries::path()).env("SHELL", "/bin/sh");
+    let script = script.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    let pid = async || fs::read_to_string(cluster.folder().join("pid")).ok()?.trim().parse().ok();
+    let pid: u32 = cluster.wait_until("the process", pid).await;
+    let mut terminal = OnTerminal { script, node: pid };
+    let take = async |lock: &str| dsctl::run(&node.listen, &["lock", "acquire", lock]).await.code;
+    cluster.wait_until("a leader", async || (take("one").await == 0).then_some(())).await;
+    terminal.script.kill().unwrap();
+    terminal.script.wait().unwrap();
+    // The signal comes by way of the kernel, and each of these writes a line.
+    for lock in ["two", "three", "four"] {
+        sleep(Duration::from_millis(200)).await;
+        assert_eq!(take(lock).await, 0);
+        dsctl::run(&node.listen, &["lock", "raise-token"]).await.expect(0);
+    }
+    send(pid, Signal::TERM);
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while is_alive(pid) {
+        assert!(Instant::now() < deadline, "it does not stop");
+        sleep(Duration::from_millis(50)).await;
+    }
+}

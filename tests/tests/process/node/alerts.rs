@@ -1,0 +1,332 @@
+//! Each shipped rule is raised by its fault, on real nodes, and by nothing else; and the dashboard shows what `dsctl`
+//! does.
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsd::raft::EngineOptions;
+use dsd::raft::fs::{Fs, SimFs};
+use dsync_core::node::Role;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::local::Local;
+use dsync_tests::process::node::{Node, http_get};
+use dsync_tests::process::rules::{STEP, Watch};
+use dsync_tests::process::{Cluster, Plan, Redis, dsctl};
+use dsync_tests::source::root;
+use rustix::process::Signal;
+use serde_json::Value;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+
+const NONE: [&str; 0] = [];
+
+#[track_caller]
+fn raised(watch: &Watch, expected: &[&str]) {
+    let expected: BTreeSet<String> = expected.iter().map(|name| (*name).to_owned()).collect();
+    assert_eq!(watch.alerts(), expected);
+}
+
+fn nodes(cluster: &Cluster) -> Vec<&Node> {
+    cluster.nodes.iter().collect()
+}
+
+/// A figure of a node.
+async fn metric(node: &Node, series: &str) -> f64 {
+    let page = http_get(&node.metrics, "/metrics").await;
+    let line = page.lines().find_map(|line| line.strip_prefix(series));
+    line.unwrap_or_else(|| panic!("no {series} in {page}")).trim().parse().unwrap()
+}
+
+/// The questions of the dashboard, by panel and by what is written beside the line.
+fn dashboard() -> BTreeMap<(String, String), String> {
+    let text = std::fs::read_to_string(root().join("docker/observability/grafana/dsync.json"));
+    let board: Value = serde_json::from_str(&text.unwrap()).unwrap();
+    let words = |value: &Value| value.as_str().unwrap().to_owned();
+    let panels = board["panels"].as_array().unwrap().iter();
+    let asked = panels.flat_map(|panel| {
+        let targets = panel["targets"].as_array().unwrap().iter();
+        targets.map(move |one| {
+            ((words(&panel["title"]), words(&one["legendFormat"])), words(&one["expr"]))
+        })
+    });
+    asked.collect()
+}
+
+#[test]
+fn every_rule_is_raised_by_a_test() {
+    let rules = std::fs::read_to_string(root().join("docker/observability/alerts.yml")).unwrap();
+    let names: Vec<&str> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    assert!(names.len() > 5, "{names:?}");
+    // Its counter is that of `dsctl cache lost`.
+    for name in names.into_iter().filter(|name| *name != "DsyncCacheLost") {
+        let tests = [include_str!("alerts.rs"), include_str!("../raft/replicas.rs")];
+        assert!(tests.iter().any(|test| test.contains(&format!("\"{name}\""))), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
+    let mut cluster = Cluster::start(3).await;
+    // A series begins with its first event, which no rate can tell.
+    for node in &cluster.nodes {
+        let lock = format!("first-at-{}", node.name);
+        dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
+    }
+    let mut watch = Watch::default();
+    watch.look(&nodes(&cluster)).await;
+    watch.look(&nodes(&cluster)).await;
+    // Asked at each node: two of three hand it on.
+    for (number, node) in (0..9).zip(cluster.nodes.iter().cycle()) {
+        let lock = format!("lock-{number}");
+        dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
+    }
+    cluster.dsctl(&["lock", "acquire", "lock-1", "--wait", "50ms", "--ttl", "1h"]).await.expect(75);
+    cluster.wait_for_convergence().await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    watch.look(&nodes(&cluster)).await;
+    raised(&watch, &NONE);
+    let board = dashboard();
+    let figure = |panel: &str, line: &str, label: &str| {
+        watch.figure(&board[&(panel.to_owned(), line.to_owned())], label)
+    };
+    let is = |found: f64, expected: f64, what: &str| {
+        assert!((found - expected).abs() < 0.001, "{what}: {found}, not {expected}");
+    };
+    is(figure("Leaders", "{{role}}", "role=\"lock\""), 1.0, "leaders");
+    is(figure("Locks granted", "granted", "") * STEP, 9.0, "locks granted");
+    is(figure("Locks granted", "timed out", "") * STEP, 1.0, "waits that ran out");
+    is(figure("Requests", "{{kind}}", "kind=\"acquire\"") * STEP, 10.0, "requests");
+    let list = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
+    let held = list["items"].as_array().unwrap().len();
+    is(figure("Locks", "locks", ""), f64::from(u32::try_from(held).unwrap()), "locks held");
+
+    // The leader lives, and can change nothing.
+    let leader = cluster.wait_for_leader().await.at;
+    for at in (0..3).filter(|at| *at != leader) {
+        cluster.node(at).kill();
+    }
+    let series = "dsync_raft_state{state=\"leader\"}";
+    let alone = async || (metric(&cluster.nodes[leader], series).await == 0.0).then_some(());
+    cluster.wait_until("the leader to count no more", alone).await;
+    watch.look(&nodes(&cluster)).await;
+    watch.look(&nodes(&cluster)).await;
+    raised(&watch, &["DsyncNoLeader", "DsyncNodeDown"]);
+    assert!(watch.figure(&board[&("Leaders".to_owned(), "{{role}}".to_owned())], "lock") < 0.5);
+
+    // Leaders that stand still for a while, as on a disk or a machine that is too slow.
+    cluster.spawn_all().await;
+    let leader = cluster.wait_for_leader().await.at;
+    watch.look(&nodes(&cluster)).await;
+    cluster.nodes[leader].signal(Signal::STOP);
+    let next = async || cluster.leader().await.filter(|next| next.at != leader);
+    cluster.wait_until("another leader", next).await;
+    cluster.nodes[leader].signal(Signal::CONT);
+    cluster.wait_for_convergence().await;
+    watch.look(&nodes(&cluster)).await;
+    raised(&watch, &["DsyncElections"]);
+    cluster.kill_all();
+    watch.look(&nodes(&cluster)).await;
+    watch.look(&nodes(&cluster)).await;
+    raised(&watch, &["DsyncNodeDown", "DsyncRoleDown"]);
+}
+
+fn run(redis: &Redis, words: &[&str]) {
+    let (name, arguments) = words.split_first().unwrap();
+    redis::cmd(name).arg(arguments).exec(&mut redis.connection()).unwrap();
+}
+
+#[tokio::test]
+async fn jobs_that_die_and_a_redis_that_is_full_or_gone() {
+    let mut cache = Nodes::start(true, false, "").await;
+    let redis = cache.redis.as_ref().unwrap();
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+    let plan = Plan { size: 2, role: Some(Role::Queue), lines, ..Plan::default() };
+    let mut queue = Cluster::prepare(plan);
+    queue.spawn_all().await;
+    let endpoints = queue.endpoints();
+    let ask = async |words: &[&str]| dsctl::run(&endpoints, words).await;
+    let pushed = async || (ask(&["queue", "push", "q", "first"]).await.code == 0).then_some(());
+    queue.wait_until("the first push", pushed).await;
+    let mut watch = Watch::default();
+    let look = async |watch: &mut Watch, queue: &Cluster, cache: &Nodes| {
+        // What is counted by the way is shown once a second.
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        watch.look(&queue.nodes.iter().chain(&cache.cluster.nodes).collect::<Vec<_>>()).await;
+    };
+    look(&mut watch, &queue, &cache).await;
+    look(&mut watch, &queue, &cache).await;
+    // Nobody wants it while its time lasts: that is what a time to live is for.
+    ask(&["queue", "push", "short", "x", "--ttl", "100ms"]).await.expect(0);
+    cache.at(0).set("k", "v").await.unwrap();
+    assert_eq!(cache.at(1).get("k").await.unwrap().as_deref(), Some("v"));
+    let died = async || {
+        let stats = ask(&["queue", "stats", "short", "-o", "json"]).await.ok();
+        (stats["dead"] == 1).then_some(())
+    };
+    queue.wait_until("the job to outlive its time", died).await;
+    look(&mut watch, &queue, &cache).await;
+    raised(&watch, &NONE);
+
+    ask(&["queue", "push", "bad", "x", "--max-attempts", "1"]).await.expect(0);
+    ask(&["queue", "work", "bad", "--drain", "--", "false"]).await;
+    look(&mut watch, &queue, &cache).await;
+    raised(&watch, &["DsyncDeadJobs"]);
+
+    // Cache nodes alone tell of it too.
+    let mut alone = Watch::default();
+    alone.look(&nodes(&cache.cluster)).await;
+    run(redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
+    let first = &cache.cluster.nodes[0];
+    let told = async || {
+        let ready = http_get(&first.metrics, "/readyz").await;
+        ready.contains("its Redis accepts no writes").then_some(ready)
+    };
+    let ready = cache.cluster.wait_until("a cache node to tell", told).await;
+    assert!(ready.starts_with("HTTP/1.1 200"), "what it has can be read: {ready}");
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    alone.look(&nodes(&cache.cluster)).await;
+    alone.look(&nodes(&cache.cluster)).await;
+    raised(&alone, &["DsyncRedisTakesNoWrites"]);
+    run(redis, &["CONFIG", "SET", "maxmemory", "0"]);
+    let well = async || http_get(&first.metrics, "/readyz").await.ends_with("ok\n").then_some(());
+    cache.cluster.wait_until("there to be room again", well).await;
+
+    cache.redis.as_mut().unwrap().kill9();
+    let serving = async || {
+        let mut sum = 0.0;
+        for node in &cache.cluster.nodes {
+            sum += metric(node, "dsync_cache_serving").await
+                + metric(node, "dsync_queue_redis_up").await;
+        }
+        (sum == 0.0).then_some(())
+    };
+    cache.cluster.wait_until("the cache to serve nothing", serving).await;
+    alone.look(&nodes(&cache.cluster)).await;
+    alone.look(&nodes(&cache.cluster)).await;
+    raised(&alone, &["DsyncCacheServesNothing", "DsyncRedisDown"]);
+}
+
+#[tokio::test]
+async fn strangers_that_call_again_and_again() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let mut watch = Watch::default();
+    watch.look(&[node]).await;
+    watch.look(&[node]).await;
+    for _ in 0..20 {
+        let mut stranger = TcpStream::connect(&node.listen).await.unwrap();
+        stranger.write_all(b"SSH-2.0-OpenSSH_9.6\r\n").await.unwrap();
+    }
+    let series = "dsync_connections_refused_total{why=\"foreign\"}";
+    let counted = async || (metric(node, series).await >= 20.0).then_some(());
+    cluster.wait_until("all of them to be counted", counted).await;
+    watch.look(&[node]).await;
+    raised(&watch, &["DsyncRefusesConnections"]);
+}
+
+/// The other rules could not tell the types of nodes apart, and would be silent.
+#[tokio::test]
+async fn a_target_whose_role_nobody_set() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let mut watch = Watch::default();
+    for _ in 0..3 {
+        let page = http_get(&node.metrics, "/metrics").await;
+        watch.add([((node.name.clone(), String::new()), Some(page))].into());
+    }
+    raised(&watch, &["DsyncNoRole"]);
+}
+
+#[tokio::test]
+async fn a_backlog_that_fills_the_memory() {
+    let cluster = Cluster::start_plan(super::memory::plan(1)).await;
+    let mut watch = Watch::default();
+    for _ in 0..3 {
+        watch.look(&nodes(&cluster)).await;
+    }
+    raised(&watch, &NONE);
+    super::memory::fill(&cluster).await;
+    let figure = async |name: &str| metric(&cluster.nodes[0], &format!("dsync_raft_{name} ")).await;
+    let is_full =
+        async || (figure("memory_bytes").await >= figure("memory_limit_bytes").await).then_some(());
+    cluster.wait_until("the metric to tell", is_full).await;
+    watch.look(&nodes(&cluster)).await;
+    watch.look(&nodes(&cluster)).await;
+    raised(&watch, &["DsyncMemoryNearlyFull"]);
+}
+
+/// The disks are simulated: nothing else makes a real one slow.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_is_slow() {
+    let disks = [SimFs::new(), SimFs::new(), SimFs::new()];
+    let given = disks.iter().map(|disk| -> Arc<dyn Fs> { Arc::new(disk.clone()) }).collect();
+    let local = Local::start_on(Role::Lock, EngineOptions::default(), given).await;
+    let slow = (local.leader().await + 1) % 3;
+    let mut watch = Watch::default();
+    let look = |watch: &mut Watch| {
+        let pages =
+            (0..3).map(|at| ((format!("node-{at}"), "lock".to_owned()), Some(local.metrics(at))));
+        watch.add(pages.collect());
+    };
+    let write = async || {
+        for number in 0..5 {
+            let name = format!("slow-{number}");
+            let endpoints = local.endpoints();
+            let take = ["lock", "acquire", &name, "--ttl", "1h"];
+            dsctl::run(&endpoints, &take).await.expect(0);
+            dsctl::run(&endpoints, &["lock", "release", &name]).await.expect(0);
+        }
+        local.converge().await;
+    };
+    look(&mut watch);
+    look(&mut watch);
+    write().await;
+    look(&mut watch);
+    raised(&watch, &NONE);
+    disks[slow].hang(Duration::from_millis(150));
+    write().await;
+    look(&mut watch);
+    raised(&watch, &["DsyncSlowDisk"]);
+    disks[slow].hang(Duration::ZERO);
+}
+
+/// These would take minutes or days to come about. The tests of the doctor show that nodes have such series.
+#[test]
+fn work_that_stays_stuck_and_what_is_running_out() {
+    let alerts = |bad: u64| {
+        let mut watch = Watch::default();
+        for step in 0..3 {
+            let (count, days) = (bad * step * 100, 60 - 50 * bad);
+            let page = format!(
+                "dsync_raft_state{{state=\"leader\"}} 1\ndsync_queue_warning{{queue=\"q\",reason=\"paused\"}} {bad}\n\
+                 dsync_lock_warnings {bad}\ndsync_raft_changing_members {bad}\ndsync_cache_store_keys 10\n\
+                 dsync_cache_store_evictions_total {count}\n\
+                 dsync_refusals_total{{protocol=\"http\",reason=\"denied\"}} {count}\n\
+                 dsync_certificate_left_seconds{{source=\"file\"}} {}\n",
+                days * 86_400
+            );
+            watch.add([(("n".to_owned(), "lock".to_owned()), Some(page))].into());
+        }
+        watch.alerts().into_iter().collect::<Vec<_>>()
+    };
+    assert_eq!(alerts(0), [""; 0]);
+    assert_eq!(
+        alerts(1),
+        [
+            "DsyncCacheTooSmall",
+            "DsyncCertificateExpires",
+            "DsyncLockStuck",
+            "DsyncMembersChanging",
+            "DsyncQueueStuck",
+            "DsyncRefusesClients"
+        ]
+    );
+}

@@ -1,0 +1,150 @@
+//! Nodes with a small budget. `tests/suites/rigs/memory.py` proves with containers that the budget holds.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync_core::node::Role;
+use dsync_core::queue::{Command, JobResult, Limits};
+use dsync_core::{Code, Fault};
+use dsync_tests::jobs::QueueTestClient;
+use dsync_tests::jobs::test_client::{job, receipts};
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::{Cluster, Plan, machines};
+
+/// Leaves 6.4 MiB for data.
+const SMALL: &str = "MAX_MEMORY_BYTES=16MiB";
+const LEASE: Duration = Duration::from_secs(600);
+
+pub(super) fn plan(size: usize) -> Plan {
+    Plan { size, role: Some(Role::Queue), lines: format!("STORE=raft\n{SMALL}"), ..Plan::default() }
+}
+
+/// Pushes jobs of 100 kB until one is refused; returns how many were accepted before.
+pub(super) async fn fill(cluster: &Cluster) -> (u64, Fault) {
+    let queue = QueueTestClient::new(cluster.client("producer"), "backlog");
+    let (mut count, mut refused) = (0, None);
+    while refused.is_none() && count < 1_000 {
+        let push = Command::Push { jobs: vec![job(&count.to_string(), vec![7; 100_000])] };
+        refused = queue.try_do(push, Duration::ZERO, None).await.err();
+        count += u64::from(refused.is_none());
+        // The memory is counted ten times a second.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    (count, refused.unwrap())
+}
+
+async fn drain(cluster: &Cluster) -> u64 {
+    let (queue, mut count) = (QueueTestClient::new(cluster.client("consumer"), "backlog"), 0);
+    loop {
+        let jobs = queue.pop(100, LEASE, Duration::ZERO).await;
+        if jobs.is_empty() {
+            return count;
+        }
+        queue.ack(receipts(&jobs)).await;
+        count += u64::try_from(jobs.len()).unwrap();
+    }
+}
+
+async fn is_named(cluster: &Cluster, node: &str, status: &str) {
+    let wanted = ("DS-RAFT-018".to_owned(), status.to_owned(), node.to_owned());
+    let look = async || {
+        Diagnosis::of(&cluster.endpoints()).await.findings().contains(&wanted).then_some(())
+    };
+    cluster.wait_until("the doctor to name the node", look).await;
+}
+
+#[tokio::test]
+async fn a_backlog_is_refused_with_the_reason_and_is_whole_after_a_crash() {
+    let mut cluster = Cluster::start_plan(plan(3)).await;
+    let (count, refused) = fill(&cluster).await;
+    assert!((50..80).contains(&count), "{count}: {refused:?}");
+    assert_eq!(refused.code, Code::LimitReached);
+    assert!(refused.message.starts_with("the memory of the nodes is full"), "{refused}");
+    is_named(&cluster, "node-queue-1", "fail").await;
+    cluster.kill_all();
+    cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    assert_eq!(drain(&cluster).await, count);
+    let push =
+        async || (cluster.dsctl(&["queue", "push", "next", "x"]).await.code == 0).then_some(());
+    cluster.wait_until("room", push).await;
+}
+
+#[tokio::test]
+async fn the_room_of_the_majority_counts_and_a_smaller_member_is_named() {
+    let mut cluster = Cluster::prepare(plan(3));
+    cluster.node(0).edit(SMALL, "MAX_MEMORY_BYTES=4MiB");
+    cluster.node(2).edit(SMALL, "MAX_MEMORY_BYTES=4GiB");
+    cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    let queue = QueueTestClient::new(cluster.client("producer"), "other");
+    queue.create([job("a", vec![7; 450_000])]).await;
+    queue.create([job("b", vec![7; 450_000])]).await;
+    is_named(&cluster, "node-queue-1", "warn").await;
+    let (count, _) = fill(&cluster).await;
+    assert!((40..80).contains(&count), "{count}");
+    is_named(&cluster, "node-queue-1", "fail").await;
+}
+
+#[tokio::test]
+async fn a_backlog_refuses_no_lock_and_no_key_in_the_same_process() {
+    let cluster = machines::start(1, SMALL).await;
+    let (count, refused) = fill(&cluster).await;
+    assert!((20..40).contains(&count), "{count}: {refused:?}");
+    cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h"]).await.expect(0);
+    cluster.dsctl(&["cache", "set", "a", "a"]).await.expect(0);
+}
+
+#[tokio::test]
+async fn results_that_fill_the_memory_stop_deliveries_and_lose_no_job() {
+    let cluster = Cluster::start_plan(plan(1)).await;
+    let queue = QueueTestClient::new(cluster.client("consumer"), "tasks");
+    queue.create((0..300).map(|number| job(&number.to_string(), "x"))).await;
+    let mut done = 0;
+    let paused = loop {
+        let pop = QueueTestClient::pop_command(rand::random(), 1, LEASE, false);
+        let popped = queue.popped(pop, Duration::ZERO).await;
+        let Some(receipt) = receipts(&popped.jobs).pop() else { break popped.paused };
+        queue.settle(Command::Complete { receipt, result: JobResult(vec![7; 60_000]) }).await;
+        done += 1;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert!(paused.unwrap().contains("full of results and errors"));
+    assert_eq!(queue.counts().await, [300 - done, 0, 0, 0]);
+    let some =
+        async || Some(queue.pop(9, LEASE, Duration::ZERO).await.len()).filter(|count| *count > 0);
+    assert_eq!(cluster.wait_until("a single delivery", some).await, 1);
+}
+
+#[tokio::test]
+async fn the_refusal_ends_by_itself_when_finished_jobs_are_forgotten() {
+    let lines = "STORE=raft\nMAX_MEMORY_BYTES=1MiB".to_owned();
+    let cluster = Cluster::start_plan(Plan { lines, ..plan(1) }).await;
+    let queue = QueueTestClient::new(cluster.client("producer"), "nightly");
+    queue.limit(Limits { dedup_ms: 16_000, ..Limits::default() }).await;
+    for round in 0.. {
+        let jobs = (0..100).map(|number| job(&format!("{round}-{number}"), "x")).collect();
+        if queue.try_do(Command::Push { jobs }, Duration::ZERO, None).await.is_err() {
+            break;
+        }
+        queue.ack(receipts(&queue.pop(100, LEASE, Duration::ZERO).await)).await;
+    }
+    let push =
+        async || (cluster.dsctl(&["queue", "push", "next", "x"]).await.code == 0).then_some(());
+    cluster.wait_until("room", push).await;
+}
+
+#[tokio::test]
+async fn the_backup_of_a_full_cluster_fits_an_empty_one_and_no_other() {
+    let full = Cluster::start_plan(plan(1)).await;
+    let (count, _) = fill(&full).await;
+    let file = full.folder().join("backup").display().to_string();
+    full.dsctl(&["raft", "snapshot", "save", &file]).await.expect(0);
+    let restore = ["raft", "snapshot", "restore", &file, "--yes"];
+    let refused = full.dsctl(&restore).await;
+    assert!(refused.expect(69).stderr.contains("no memory for this restore"), "{refused}");
+    assert_eq!(drain(&full).await, count);
+    let empty = Cluster::start_plan(plan(1)).await;
+    empty.dsctl(&restore).await.expect(0);
+    assert_eq!(drain(&empty).await, count);
+}
