@@ -409,7 +409,7 @@ impl Step<'_> {
                     self.ended(receipt);
                     self.known.tally.failures.0 += u64::from(is_failure);
                 }
-                self.known.tally.failures.1 = failure::summary(error);
+                self.known.tally.failures.1 = failure::masked(error);
             }
             Command::Extend { receipts, .. } => {
                 receipts.iter().zip(all).filter(is_valid).for_each(|(one, _)| self.heard(one));

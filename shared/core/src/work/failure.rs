@@ -3,6 +3,7 @@
 //! A worker states it as a commit message has its subject: one line, then an empty one, then the details. Only in
 //! other texts, such as what a program has printed, the line must be looked for.
 
+use crate::logs::mask;
 use crate::queue::JobView;
 use crate::text::abridged;
 
@@ -17,6 +18,11 @@ pub fn summary(error: &str) -> String {
     main_line(
         stated.filter(|line| !line.contains('\n') && !line.trim().is_empty()).unwrap_or(error),
     )
+}
+
+/// The summary without passwords. They are masked first, because a cut could remove what marks them.
+pub(super) fn masked(error: &str) -> String {
+    summary(&error.lines().map(mask).collect::<Vec<_>>().join("\n"))
 }
 
 /// The summary of the last error of a job, if it has one.

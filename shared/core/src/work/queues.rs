@@ -2,7 +2,6 @@
 
 use super::activity::Activity;
 use super::{Finding, Holder, Obstacle, QueueReport, WARN_AFTER_MS, failure};
-use crate::logs::mask;
 use crate::queue::{JobDetails, JobId, Overflow, QueueFacts, Settings, State, Stats};
 use crate::schedule::{Calendar, GRACE_MS, Record};
 
@@ -167,7 +166,7 @@ impl Examined<'_> {
         // A backlog that shrinks is healthy, unless the operator has said how long jobs may wait.
         let is_growing = activity.tally.is_growing() && activity.asked_ms_ago < self.patience();
         let is_late = |age: u64, still_ms: u64| {
-            let waited = age.saturating_sub(activity.tally.least_delay_ms.unwrap_or(0));
+            let waited = self.without_delay(age);
             age.min(still_ms) >= self.patience()
                 || waited >= self.patience() && (is_growing || facts.warn_after_ms.is_some())
         };
@@ -200,12 +199,17 @@ impl Examined<'_> {
         Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.warns_if(is_warning))
     }
 
+    /// How long a ready job of that age has waited. One that is younger than its delay was made to run early.
+    fn without_delay(&self, age_ms: u64) -> u64 {
+        age_ms.checked_sub(self.activity.tally.least_delay_ms.unwrap_or(0)).unwrap_or(age_ms)
+    }
+
     fn no_consumer(&self, oldest_ms: u64) -> Finding {
         let (last, waiting) = (self.activity.consumers.first(), self.stats.ready);
         let unasked = self.activity.asked_ms_ago;
         let for_ms = last.map_or(unasked, |last| last.seen_ms_ago.min(unasked));
         let usual = if self.is_first_try() { HOUR_MS } else { WARN_AFTER_MS };
-        let waited = oldest_ms.saturating_sub(self.activity.tally.least_delay_ms.unwrap_or(0));
+        let waited = self.without_delay(oldest_ms);
         let is_warning = for_ms.min(waited) >= self.facts.warn_after_ms.unwrap_or(usual);
         let (last, unused_queues) = (last.map(|last| last.name.clone()), Vec::new());
         Obstacle::NoConsumer { for_ms, waiting, last, unused_queues }.warns_if(is_warning)
@@ -275,18 +279,17 @@ impl Examined<'_> {
         let obstacle = Obstacle::JobsDie {
             dead,
             last_ms_ago: last.time_ms,
-            cause: mask(&failure::summary(last.cause.as_deref().unwrap_or_default())),
+            cause: failure::masked(last.cause.as_deref().unwrap_or_default()),
             // The output of the doctor ends up in tickets.
-            error: failure::of_job(last).as_deref().map(mask),
+            error: last.errors.last().map(|it| failure::masked(it)).filter(|it| !it.is_empty()),
         };
         Some(obstacle.warns_if(is_warning))
     }
 
     fn jobs_fail(&self) -> Option<Finding> {
         let (in_a_row, error) = self.activity.tally.failures.clone();
-        (in_a_row >= SEVERAL && self.live() > 0 && self.activity.tally.lately().delivered > 0).then(
-            || Obstacle::JobsFail { in_a_row, error: mask(&error) }.warns_if(in_a_row >= STREAK),
-        )
+        (in_a_row >= SEVERAL && self.live() > 0 && self.activity.tally.lately().delivered > 0)
+            .then(|| Obstacle::JobsFail { in_a_row, error }.warns_if(in_a_row >= STREAK))
     }
 
     fn full(&self) -> Option<Finding> {

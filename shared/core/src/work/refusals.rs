@@ -65,7 +65,10 @@ fn without_input(why: &str, protocol: &str) -> String {
     };
     let (before, rest) = why.split_at(at + 1);
     let (input, after) = rest.rsplit_once(quote).unwrap_or((rest, ""));
-    let is_word = protocol == "http" && input.len() <= WORD_MAX && !input.contains(' ');
+    let name = input.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(':');
+    let is_word = protocol == "http"
+        && input.len() <= WORD_MAX
+        && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
     if is_word { why.to_owned() } else { format!("{before}…{quote}{after}") }
 }
 
@@ -117,5 +120,16 @@ impl RefusalLog {
             Problem { since_ms, ..Problem::warning(REFUSED, what.fix(fix.as_str())) }
         });
         problems.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_input;
+
+    #[test]
+    fn a_host_is_shown_and_the_value_of_a_header_is_not() {
+        assert_eq!(without_input("no 'web.local:80' here", "http"), "no 'web.local:80' here");
+        assert_eq!(without_input("no 'X-Key:hunter9' here", "http"), "no '…' here");
     }
 }

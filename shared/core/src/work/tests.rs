@@ -278,3 +278,21 @@ fn a_first_job_may_take_long_and_so_may_the_first_worker_after_a_delay() {
     assert_eq!(work.warnings_after(9 * MINUTE), NONE);
     assert_eq!(work.warnings_after(MINUTE), ["busy"]);
 }
+
+#[test]
+fn no_cut_of_a_long_error_uncovers_a_password() {
+    for before in 0..300 {
+        let error = format!("{} postgres://app:QQQQ@db {}", "x".repeat(before), "y".repeat(300));
+        assert!(!super::failure::masked(&error).contains('Q'), "after {before}");
+    }
+}
+
+#[test]
+fn a_job_that_is_run_early_misses_its_worker() {
+    let mut work = Work::with_jobs(0);
+    let id = JobId::random(work.index.into());
+    work.push(1, 24 * 60 * MINUTE);
+    let change = crate::queue::JobChange::Reschedule { delay_ms: 0, at_ms: None };
+    work.run(&Command::ChangeJob { id, change });
+    assert_eq!(work.warnings_after(90 * MINUTE), ["no_consumer"]);
+}
