@@ -85,7 +85,7 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ("125", "`lock run` or `queue work` could not start the command"),
     ("126", "the command of `lock run` or `queue work` cannot be executed"),
     ("127", "the command of `lock run` or `queue work` was not found"),
-    ("128+n", "ended by signal n (130: Ctrl-C); with `lock run`, its command was"),
+    ("128+n", "signal n ended dsctl, or the command of `lock run` (130: Ctrl-C)"),
 ];
 
 impl Exit {

@@ -44,8 +44,8 @@ pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
         ))
         .of(Condition::DataLeftBehind { cluster })
         .advise(format!(
-            "stop all nodes that say so, then start this one with DATA_DIR={before} (a restart as \
-             it is goes on without)"
+            "stop all nodes that say so, then start this one with DATA_DIR={before} (otherwise, \
+             the next start goes on without that data)"
         ))
     })
 }

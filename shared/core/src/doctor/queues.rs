@@ -26,7 +26,7 @@ fn good(queues: &QueuesObservation) -> Option<Check> {
     let left = match (late, audited) {
         (Some(queue), 0) => {
             let text = format!(
-                "no queue was checked: {queue} has too many jobs to count them in a second; check \
+                "no queue was checked: the jobs of {queue} were not counted within a second; check \
                  it with dsctl queue audit {queue}"
             );
             return Some(Check::unknown("DS-QUEUE-001", text));

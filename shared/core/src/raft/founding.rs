@@ -64,7 +64,7 @@ pub fn plan(
         .filter_map(|it| Some(format!("{}: {}", it.address, it.hello.as_ref().err()?)));
     let silent: Vec<String> = silent.collect();
     if !silent.is_empty() {
-        let text = format!("{} reaches not all addresses of JOIN; {}", me.node, silent.join("; "));
+        let text = format!("{} cannot reach all addresses of JOIN; {}", me.node, silent.join("; "));
         return Err(Fault::unavailable(text)
             .hint("nothing was founded; start all of them: one that is down may have data"));
     }

@@ -343,7 +343,7 @@ pub struct QueueJobViewList {
     /// Name of the queue.
     queue: String,
     /// More jobs follow: ask again with `skip`.
-    more: bool,
+    pub(super) more: bool,
 }
 
 impl QueueJobViewList {
