@@ -176,6 +176,17 @@ impl WorkMetrics {
         }
     }
 
+    /// Gives each family a series, without which it is not on the page.
+    #[cfg(test)]
+    pub(super) fn fill(&self) {
+        for family in [&self.depth, &self.consumers, &self.warning] {
+            family.get_or_create(&Labels::new()).set(1);
+        }
+        self.oldest_job.get_or_create(&Labels::new()).set(1.0);
+        self.refusals(("http", "invalid"), 1);
+        self.certificate(true, 1);
+    }
+
     /// Counts a duration of a job.
     pub fn job(&self, time: Timing) {
         match time {

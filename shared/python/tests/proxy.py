@@ -128,8 +128,12 @@ class Proxy:
                 response = node.getresponse()
             except socket.timeout:
                 return _text(504, b"the server did not answer in time")
-            lines = [f"HTTP/1.1 {response.status} -", *(f"{name}: {value}" for name, value in response.getheaders())]
-            return "\r\n".join([*lines, "", ""]).encode() + response.read()
+            body, fields = response.read(), response.headers
+            if response.chunked:
+                del fields["Transfer-Encoding"]
+                fields["Content-Length"] = str(len(body))
+            lines = [f"HTTP/1.1 {response.status} -", *(f"{name}: {value}" for name, value in fields.items())]
+            return "\r\n".join([*lines, "", ""]).encode() + body
 
 
 def _bound(port: int) -> socket.socket:

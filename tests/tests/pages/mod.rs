@@ -135,8 +135,9 @@ fn no_written_page_is_long() {
 #[test]
 fn the_pages_that_programs_name_exist() {
     let mut seen = 0;
-    for source in super::sources() {
-        for rest in source.product.split("docs/").skip(1) {
+    for source in super::sources().iter().filter(|source| !source.product.is_empty()) {
+        let (text, _) = source.text.split_once("#[cfg(test)]").unwrap_or((&source.text, ""));
+        for rest in text.split("docs/").skip(1) {
             let Some((page, _)) = rest.split_once(".md").filter(|(page, _)| !page.contains(' '))
             else {
                 continue;

@@ -25,6 +25,7 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("shared/core/src/doctor/docker/nodes.rs", 1, "which key a refused setting names"),
     ("shared/core/src/doctor/docker/oddities.rs", 1, "which path or key a finding names"),
     ("shared/core/src/queue/redis/decode.rs", 1, "an outcome that this file has just made"),
+    ("shared/core/src/work/refusals.rs", 1, "the quotes in a message, to hide a client's input"),
     ("shared/ops/src/cluster/formats.rs", 1, "whether a text would be shown twice"),
     ("shared/ops/src/doctor/report.rs", 2, "whether a text would be shown twice"),
     ("shared/ops/src/node/reply.rs", 1, "a refused connection, to shorten it for a table"),

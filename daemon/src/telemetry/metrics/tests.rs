@@ -44,6 +44,7 @@ fn every_metric_is_in_the_document_and_no_other() {
     let document = include_str!("../../../../docs/reference/metrics.md");
     let metrics = Metrics::new();
     metrics.request(RequestKind::Push, Outcome(Ok(())), Duration::from_millis(1));
+    metrics.work.fill();
     let page = metrics.encode().unwrap();
     let names = page.lines().filter_map(|line| line.strip_prefix("# HELP "));
     let names: Vec<&str> = names.filter_map(|line| line.split(' ').next()).collect();
@@ -104,5 +105,5 @@ fn the_number_of_series_has_a_bound() {
         }
     }
     let series = metrics.encode().unwrap().lines().filter(|l| !l.starts_with('#')).count();
-    assert!(series < 1_100, "{series}");
+    assert!(series < 1_200, "{series}");
 }

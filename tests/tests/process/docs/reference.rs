@@ -21,7 +21,7 @@ async fn the_reference_is_that_of_the_programs() {
         codes.map(|(code, meaning)| format!("| {code} | {} |", meaning.trim())).collect();
     let (commands, codes) = (command_rows().join("\n"), codes.join("\n"));
     let text = format!(
-        "`dsctl COMMAND --help` explains each flag, with its default.\n\n\
+        "`dsctl COMMAND --help` explains each flag, with its default. `dsctl --help` has the global flags.\n\n\
          | command | flags | description |\n|---|---|---|\n{commands}\n\n\
          ## Exit codes\n\n| code | meaning |\n|---|---|\n{codes}\n"
     );

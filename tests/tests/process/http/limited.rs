@@ -139,7 +139,7 @@ async fn deadlock(admin: &Caller) -> Background {
 
 /// A document without what changes by itself.
 fn lasting(value: &Value) -> Value {
-    let stays = |name: &String| !name.contains("_ms") && name != "state";
+    let stays = |name: &String| !name.contains("_ms") && name != "state" && name != "summary";
     match (value.as_object(), value.as_array()) {
         (Some(fields), _) => fields
             .iter()

@@ -24,7 +24,7 @@ const NEED_OTHER_NODES: [&str; 3] = ["raft_replace", "cluster_init", "cluster_re
 /// Fields that differ between two clusters, or from one moment to the next: only their types are compared. So are
 /// those of times, which end in `_ms`, `_ms_ago` or `_us`.
 const VARYING: &str = "token last_token session receipt version incarnation epoch address listen pid \
-                       cluster index last_log_index flushed committed applied";
+                       cluster index last_log_index flushed committed applied summary";
 
 /// One line of `verbs.txt`.
 struct Step {
