@@ -1,4 +1,4 @@
-"""A plugin for pytest that runs LocalStack's test_sqs.py against the node at SQS_NODE, without LocalStack: see tests/suites/sqs-suite.
+"""A plugin for pytest that runs LocalStack's test_sqs.py against the node at SQS_NODE: see tests/suites/sqs-suite.
 
 It runs every test that is marked as validated at Amazon, also those that LocalStack skips, and with Amazon's times. A test is
 skipped at the moment when it creates a FIFO queue or turns to the query protocol. Each answer must be the recorded one,

@@ -103,6 +103,10 @@ async fn what_holds_jobs_back_is_named_and_freed(on_redis: bool) {
     Diagnosis::of(&queues.cluster.endpoints()).await.expect_healthy();
     assert_eq!(queues.reasons(&format!("show {odd}")).await, ["no_consumer"]);
 
+    limits_are_named_and_freed(&queues).await;
+}
+
+async fn limits_are_named_and_freed(queues: &Queues) {
     queues.fill("one", "--max-in-flight 1").await;
     queues.run("pop one --lease 24h").await;
     assert_eq!(queues.run("show one").await["consumers"][0]["name"], "dead-host");
@@ -153,6 +157,10 @@ async fn jobs_that_are_lost_or_repeated_are_named(on_redis: bool) {
     }
     queues.is_freed("full", ("full", "it is full at max jobs 3"), "max-jobs").await;
 
+    deaths_and_short_leases_are_named(&queues).await;
+}
+
+async fn deaths_and_short_leases_are_named(queues: &Queues) {
     queues.fill("bad", "").await;
     for job in queues.run("pop bad --max 3").await["items"].as_array().unwrap() {
         queues

@@ -40,7 +40,9 @@ async fn every_watch_tells_the_note_of_the_next_leader_after_an_outage() {
     let mut streamed = BufReader::new(stream).lines();
     line_with(&mut streamed, "id: ").await;
 
-    [1, 2].into_iter().for_each(|at| cluster.node(at).kill());
+    for at in [1, 2] {
+        cluster.node(at).kill();
+    }
     line_with(&mut remarks, "still watching").await;
     line_with(&mut streamed, ": unavailable").await;
     cluster.spawn_all().await;

@@ -292,7 +292,7 @@ async fn a_disk_without_inodes_is_named_while_the_node_runs_and_when_it_cannot_s
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let fill = || {
-        (0..200).for_each(|number| drop(std::fs::write(disk.join(format!("other-{number}")), "")))
+        (0..200).for_each(|number| drop(std::fs::write(disk.join(format!("other-{number}")), "")));
     };
     fill();
     assert!(Diagnosis::finding(&cluster, "inodes").await.1.contains("df -i"));
