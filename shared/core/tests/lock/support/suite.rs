@@ -260,6 +260,10 @@ fn victims(applied: &Applied) -> impl Iterator<Item = RequestKey> {
 
 /// Texts for people, and which of several cycles is shown, are not the reference's business.
 fn blur(applied: &mut Applied) {
+    // Only watchers and metrics read these, and the reference models the rules alone.
+    applied.notes.clear();
+    applied.held_ms.clear();
+    applied.waited_ms.clear();
     let settled = applied.settled.iter_mut().map(|(_, outcome)| outcome);
     for outcome in applied.outcomes.iter_mut().chain(settled) {
         match outcome {
