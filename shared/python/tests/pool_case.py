@@ -21,7 +21,7 @@ class PoolCase(Case):
 
     def start(self, *flags: str, function: str = "pool_jobs:handle") -> None:
         """Its jobs cannot be imported while the folder has the file `broken`."""
-        command = [sys.executable, "-B", "-m", "dsync_client", "work", function, "-q", self.name, "-e", NODES[0]]
+        command = [sys.executable, "-m", "dsync_client", "work", function, "-q", self.name, "-e", NODES[0]]
         command += ["--lease", str(LEASE), *flags]
         pipe, variables = subprocess.PIPE, {**os.environ, "BROKEN_IF": str(self.folder / "broken")}
         # Also if the tests run under `nohup`.

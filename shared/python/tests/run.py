@@ -26,7 +26,7 @@ def classes(module: str) -> list[str]:
 
 def passes(name: str) -> bool:
     variables = {**os.environ, "PYTHONPATH": os.pathsep.join([os.environ.get("PYTHONPATH", ""), str(FOLDER)])}
-    command = [sys.executable, "-B", "-m", "unittest", "-v", name]
+    command = [sys.executable, "-m", "unittest", "-v", name]
     ended = subprocess.run(command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     print(ended.stdout if ended.returncode else f"{name}: {' '.join(ended.stdout.splitlines()[-3:])}", flush=True)
     return ended.returncode == 0

@@ -13,7 +13,10 @@ fn the_python_client_passes_its_tests() {
     let mut ports = Ports::claim();
     let folder = root().join("shared/python");
     let output = Command::new("python3")
-        .args(["-B", "tests/run.py"])
+        .arg("tests/run.py")
+        // Compiling the client is half of each start of a worker.
+        .env_remove("PYTHONDONTWRITEBYTECODE")
+        .env("PYTHONPYCACHEPREFIX", concat!(env!("CARGO_TARGET_TMPDIR"), "/pycache"))
         .current_dir(&folder)
         .env("PYTHONPATH", folder.join("src"))
         .env("DSYNC_NODES", [&*dev.lock, &*dev.queue, &*dev.cache].join(","))
