@@ -60,7 +60,7 @@ soak() {
     tar -xf "$release" -C "$DSYNC_SOAK_FROM"
   fi
   [[ ${DSYNC_SOAK_FROM-} ]] || say "the soak begins with today's programs: DSYNC_SOAK_FROM can name a folder with those of a release"
-  cargo nextest run --release --workspace --test soak --test-threads 5
+  cargo nextest run --release --workspace --test soak --test-threads 6
 }
 
 # The load generator of tests/bench, which no other build has.

@@ -18,11 +18,17 @@ use dsync_tests::{jobs, load};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use super::backlog::fill_and_drain;
 use super::group::Group;
 
 const PATIENCE: Duration = Duration::from_millis(2_500);
 
 pub(super) struct Clients {
+    roles: Vec<RoleClients>,
+    backlog: Option<JoinHandle<usize>>,
+}
+
+struct RoleClients {
     library: Library,
     visitors: Option<JoinHandle<Run>>,
 }
@@ -37,8 +43,43 @@ enum Library {
 impl Clients {
     /// The other protocols join for `visit`. Nodes of the release do not speak all of them.
     pub(super) fn start(group: &Group, seed: u64, visit: Option<Duration>) -> Self {
+        let roles = group.roles.iter().map(|role| RoleClients::start(group, *role, seed, visit));
+        let backlog = || tokio::spawn(fill_and_drain(group.cluster.client("backlog"), seed));
+        Self { roles: roles.collect(), backlog: group.has_all_roles().then(backlog) }
+    }
+
+    fn locks(&self) -> Option<&load::Load> {
+        self.roles.iter().find_map(|role| {
+            if let Library::Locks(load) = &role.library { Some(load) } else { None }
+        })
+    }
+
+    pub(super) fn begin_fault(&self) -> Us {
+        self.locks().map_or(0, load::Load::begin)
+    }
+
+    /// Leases of locks last longer by the time of an outage, which their checker must know.
+    pub(super) async fn recovered(&self, group: &Group, fault: &str, begun: Us) {
+        if let Some(load) = self.locks() {
+            load.recovered(&group.cluster, fault, begun).await;
+        }
+    }
+
+    /// Checks the round, and leaves nothing of it in the cluster. Returns what was done.
+    pub(super) async fn judge(self, group: &Group) -> String {
+        let mut found =
+            futures::future::join_all(self.roles.into_iter().map(|role| role.judge(group))).await;
+        if let Some(backlog) = self.backlog {
+            found.push(format!("full after {} large jobs", backlog.await.unwrap()));
+        }
+        found.join("; ")
+    }
+}
+
+impl RoleClients {
+    fn start(group: &Group, role: Role, seed: u64, visit: Option<Duration>) -> Self {
         let cluster = &group.cluster;
-        let library = match group.role {
+        let library = match role {
             Role::Lock => {
                 let mix = load::Mix { pause_ms: 100, ..load::Mix::default() };
                 Library::Locks(load::Load::start(cluster, seed, mix, &[]))
@@ -52,23 +93,11 @@ impl Clients {
             }
             Role::Cache => values(&cluster.nodes, seed, visit.is_some()),
         };
-        let visitors = visit.map(|lasts| tokio::spawn(run_command(visitors(group, lasts))));
+        let visitors = visit.map(|lasts| tokio::spawn(run_command(visitors(group, role, lasts))));
         Self { library, visitors }
     }
 
-    pub(super) fn begin_fault(&self) -> Us {
-        if let Library::Locks(load) = &self.library { load.begin() } else { 0 }
-    }
-
-    /// Leases of locks last longer by the time of an outage, which their checker must know.
-    pub(super) async fn recovered(&self, group: &Group, fault: &str, begun: Us) {
-        if let Library::Locks(load) = &self.library {
-            load.recovered(&group.cluster, fault, begun).await;
-        }
-    }
-
-    /// Checks the round, and leaves nothing of it in the cluster. Returns what was done.
-    pub(super) async fn judge(self, group: &Group) -> String {
+    async fn judge(self, group: &Group) -> String {
         let visited = match self.visitors {
             Some(visitors) => visitors.await.unwrap().expect(0).stdout.clone(),
             None => String::new(),
@@ -131,12 +160,12 @@ fn values(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
 }
 
 /// Without the tester's environment and files, which could name a real account of AWS.
-fn visitors(group: &Group, lasts: Duration) -> Command {
+fn visitors(group: &Group, role: Role, lasts: Duration) -> Command {
     let mut command = Command::new(python::with("sqs-clients"));
     command.env_clear().env("PATH", binaries::path()).env("HOME", group.cluster.folder());
     command.env("PYTHONPATH", root().join("shared/python/src"));
     command.env("AWS_EC2_METADATA_DISABLED", "true");
-    command.arg("-B").arg(root().join("tests/suites/soak/visitors.py")).arg(group.role.as_str());
+    command.arg("-B").arg(root().join("tests/suites/soak/visitors.py")).arg(role.as_str());
     command.args([group.cluster.endpoints(), lasts.as_secs().to_string()]);
     command
 }
@@ -149,7 +178,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) async fn start(group: &Group) -> Option<Self> {
-        if group.role != Role::Queue {
+        if !group.roles.contains(&Role::Queue) {
             return None;
         }
         let before = Instant::now();

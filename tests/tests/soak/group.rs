@@ -1,25 +1,28 @@
-//! The nodes of one role, and what befalls them. The first node is never restarted after the upgrade, so that a leak would show.
+//! The nodes of one cluster, and what befalls them. The first node is never restarted after the upgrade, so that a leak would show.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, machines};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
+use super::backlog::BUDGET;
 use super::clients::Clients;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const EXIT_REMOVED: i32 = 77;
+/// Both are full from the first rounds on, so what grows after that is a leak.
+const SMALL_CACHE: &str = "CACHE_MEMORY_BYTES=1MiB\nCACHE_BYTES=2MiB";
 
 /// Three nodes that run, and one that takes the place of another now and then.
 pub(super) struct Group {
-    pub(super) role: Role,
+    pub(super) roles: Vec<Role>,
     pub(super) cluster: Cluster,
     redis: Option<Redis>,
     spare: usize,
@@ -28,18 +31,33 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) async fn start(role: Role, on_redis: bool, seed: u64) -> Self {
+    fn new(roles: Vec<Role>, cluster: Cluster, redis: Option<Redis>, seed: u64) -> Self {
+        let random = StdRng::seed_from_u64(seed);
+        Self { roles, cluster, redis, spare: 3, random, faults: BTreeMap::new() }
+    }
+
+    pub(super) async fn with_all_roles(seed: u64) -> Self {
+        let mut cluster = machines::prepare(4, 3, &format!("{SMALL_CACHE}\n{BUDGET}"));
+        let spare = cluster.nodes.pop();
+        machines::found(&mut cluster).await;
+        cluster.nodes.extend(spare);
+        Self::new(Role::ALL.to_vec(), cluster, None, seed)
+    }
+
+    pub(super) fn has_all_roles(&self) -> bool {
+        self.roles == Role::ALL
+    }
+
+    pub(super) async fn with_role(role: Role, on_redis: bool, seed: u64) -> Self {
         let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
         let redis = if on_redis { Some(Redis::start(plan).await) } else { None };
         let store = redis.as_ref().map_or("STORE=raft".to_owned(), |redis| {
             format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port())
         });
-        // Small, so that both are full from the first rounds on, and what grows after that is a leak.
-        let lines = format!("{store}\nCACHE_MEMORY_BYTES=1MiB\nCACHE_BYTES=2MiB");
+        let lines = format!("{store}\n{SMALL_CACHE}");
         let size = if on_redis { 3 } else { 4 };
         let cluster = Cluster::prepare(Plan { size, role: Some(role), lines, ..Plan::default() });
-        let random = StdRng::seed_from_u64(seed);
-        let mut group = Self { role, cluster, redis, spare: 3, random, faults: BTreeMap::new() };
+        let mut group = Self::new(vec![role], cluster, redis, seed);
         for at in 0..3 {
             group.cluster.node(at).program =
                 std::env::var_os("DSYNC_SOAK_FROM").map(|from| PathBuf::from(from).join("dsd"));
@@ -55,9 +73,12 @@ impl Group {
     }
 
     fn spawn(&mut self, at: usize) {
-        let others = self.members().filter(|other| *other != at);
-        let peers: Vec<_> = others.map(|other| &*self.cluster.nodes[other].advertise).collect();
-        self.cluster.nodes[at].list_peers(&peers);
+        // Their `JOIN` names the first node, which stays.
+        if !self.has_all_roles() {
+            let others = self.members().filter(|other| *other != at);
+            let peers: Vec<_> = others.map(|other| &*self.cluster.nodes[other].advertise).collect();
+            self.cluster.nodes[at].list_peers(&peers);
+        }
         self.cluster.node(at).spawn();
     }
 
@@ -81,7 +102,7 @@ impl Group {
             let status: Value = serde_json::from_str(&run.stdout).ok()?;
             let serving =
                 status["items"].as_array()?.iter().filter(|one| one["state"] == "serving");
-            (serving.count() == 3).then_some(())
+            (serving.count() == 3 * self.roles.len()).then_some(())
         };
         self.cluster.wait_until("three nodes to serve", serve).await;
     }
@@ -153,8 +174,12 @@ impl Group {
         let new = self.spare;
         self.spawn(new);
         for (verb, at) in [("add", new), ("remove", old)] {
-            let (name, role) = (&self.cluster.nodes[at].name, self.role);
-            self.dsctl(&format!("cluster {verb} {name} --role {role}")).await;
+            let node = &self.cluster.nodes[at];
+            let which = match self.roles[..] {
+                [role] => format!("{} --role {role}", node.name),
+                _ => node.name.clone(),
+            };
+            self.dsctl(&format!("cluster {verb} {which}")).await;
         }
         assert_eq!(self.cluster.node(old).exit_code(PATIENCE).await, EXIT_REMOVED);
         self.cluster.node(old).wipe();
@@ -171,7 +196,7 @@ impl Group {
 
     pub(super) async fn finish(self) {
         println!("faults: {:?}", self.faults);
-        if self.role == Role::Cache {
+        if self.roles.contains(&Role::Cache) {
             let evicted = self.dsctl("cache policy").await["evicted"].as_u64().unwrap();
             println!("{evicted} keys were evicted");
             assert!(evicted > 0);

@@ -2,10 +2,12 @@
 //!
 //! Each group of nodes lives through rounds of about a minute, whose histories are checked one by one. The first round is a
 //! rolling upgrade from the programs in `DSYNC_SOAK_FROM`; the others have kills, pauses and changes of members.
+//! One group has all roles in each process, which no release has, and a memory budget that each round reaches.
 //! `DSYNC_SOAK_MINUTES` is how long it lasts, and `DSYNC_SOAK_SEED` chooses the faults.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
+mod backlog;
 mod clients;
 mod group;
 
@@ -24,18 +26,25 @@ fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().unwrap())
 }
 
-async fn soak(role: Role, on_redis: bool) {
-    let end = Instant::now() + Duration::from_secs(number("DSYNC_SOAK_MINUTES", 30) * 60);
-    let seed = number("DSYNC_SOAK_SEED", 1);
-    let mut group = Group::start(role, on_redis, seed).await;
-    let clients = Clients::start(&group, seed, None);
+fn seed() -> u64 {
+    number("DSYNC_SOAK_SEED", 1)
+}
+
+async fn upgraded(role: Role, on_redis: bool) -> Group {
+    let mut group = Group::with_role(role, on_redis, seed()).await;
+    let clients = Clients::start(&group, seed(), None);
     group.upgrade(&clients).await;
     println!("upgrade: {}", clients.judge(&group).await);
+    group
+}
 
+async fn soak(start: impl Future<Output = Group>) {
+    let end = Instant::now() + Duration::from_secs(number("DSYNC_SOAK_MINUTES", 30) * 60);
+    let mut group = start.await;
     let schedule = Schedule::start(&group).await;
     let mut memory = Vec::new();
     for round in (1..).take_while(|_| Instant::now() + ROUND < end) {
-        let clients = Clients::start(&group, seed + round, Some(ROUND));
+        let clients = Clients::start(&group, seed() + round, Some(ROUND));
         group.disturb(&clients, Instant::now() + ROUND).await;
         let found = clients.judge(&group).await;
         memory.push(group.memory_mib());
@@ -76,25 +85,30 @@ fn a_leak_is_told_from_a_log_that_grows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks() {
-    soak(Role::Lock, false).await;
+    soak(upgraded(Role::Lock, false)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_on_raft() {
-    soak(Role::Queue, false).await;
+    soak(upgraded(Role::Queue, false)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_on_redis() {
-    soak(Role::Queue, true).await;
+    soak(upgraded(Role::Queue, true)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_on_raft() {
-    soak(Role::Cache, false).await;
+    soak(upgraded(Role::Cache, false)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_on_redis() {
-    soak(Role::Cache, true).await;
+    soak(upgraded(Role::Cache, true)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_roles_at_their_memory_budget() {
+    soak(Group::with_all_roles(seed())).await;
 }

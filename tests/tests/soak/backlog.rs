@@ -1,0 +1,71 @@
+//! A backlog that reaches the memory budget, and is worked off, while nodes fail.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dsync::Client;
+use dsync_core::Code;
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, JobId, NewJob, Outcome, Pushed};
+use dsync_tests::jobs::test_client::{job, receipts};
+use dsync_tests::jobs::{command, stats};
+use tokio::time::{Instant, sleep};
+
+/// With all roles, it leaves 10 MiB for jobs.
+pub(super) const BUDGET: &str = "MAX_MEMORY_BYTES=64MiB";
+const JOB_BYTES: usize = 100_000;
+/// Twice as many as fit.
+const JOBS_MAX: usize = 200;
+const CALL: Duration = Duration::from_secs(8);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Returns how many jobs were accepted before the refusal. Each of them was delivered.
+pub(super) async fn fill_and_drain(client: Client, round: u64) -> usize {
+    let queue = Name::parse("queue", "backlog").unwrap();
+    let accepted = fill(&client, &queue, round).await;
+    // The other clients, and the next fault, meet full nodes.
+    sleep(Duration::from_secs(8)).await;
+    let delivered = drain(&client, &queue).await;
+    assert!(accepted.is_subset(&delivered), "lost: {:?}", accepted.difference(&delivered));
+    assert!(!accepted.is_empty(), "the memory of the last backlog was not freed");
+    accepted.len()
+}
+
+async fn fill(client: &Client, queue: &Name, round: u64) -> BTreeSet<JobId> {
+    let mut accepted = BTreeSet::new();
+    loop {
+        assert!(accepted.len() < JOBS_MAX, "the budget does not hold");
+        let new = job(&format!("{round}-{}", accepted.len()), vec![7; JOB_BYTES]);
+        let (id, jobs) = (new.id.clone(), vec![NewJob { max_attempts: 0, ..new }]);
+        match command(client, queue, Command::Push { jobs }, CALL).await {
+            Ok(outcome) => {
+                let is_there =
+                    |all: &[_]| matches!(all, [Pushed::Created | Pushed::Duplicate { .. }]);
+                assert!(matches!(&outcome, Outcome::Pushed(all) if is_there(all)), "{outcome:?}");
+                accepted.insert(id);
+            }
+            Err(fault) if fault.code == Code::LimitReached => return accepted,
+            Err(fault) => assert!(fault.retryable, "{fault:?}"),
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn drain(client: &Client, queue: &Name) -> BTreeSet<JobId> {
+    let (mut delivered, end) = (BTreeSet::new(), Instant::now() + Duration::from_secs(120));
+    while stats(client, queue).await.is_none_or(|now| now.ready + now.delayed + now.leased > 0) {
+        assert!(Instant::now() < end, "the backlog cannot be worked off");
+        let (request, consumer) = (rand::random(), queue.clone());
+        let pop = Command::Pop { request, max: 5, lease_ms: 5_000, ack: false, consumer };
+        if let Ok(Outcome::Popped(popped)) = command(client, queue, pop, CALL).await {
+            delivered.extend(popped.jobs.iter().map(|job| job.receipt.id.clone()));
+            // If it fails, they come again.
+            drop(
+                command(client, queue, Command::Ack { receipts: receipts(&popped.jobs) }, CALL)
+                    .await,
+            );
+        }
+        sleep(PAUSE).await;
+    }
+    delivered
+}
