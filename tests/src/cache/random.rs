@@ -79,7 +79,8 @@ impl Random {
         self.rng.random_range(0..100) < percent
     }
 
-    fn below(&mut self, end: u64) -> u64 {
+    /// A number below this one.
+    pub fn below(&mut self, end: u64) -> u64 {
         self.rng.random_range(0..end)
     }
 

@@ -7,21 +7,20 @@ use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::format::Format;
 
-use super::covered::{Covered, THIRD, variants};
+use super::covered::{Covered, EPOCH_MS, FOURTH, THIRD, variants};
 use super::record::Source;
 use crate::cache::Random;
 use crate::cache::random::Now;
 
 variants! {
-    Command { Write Fence Replace TakeOver, since_3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence; never: BeginRemoval EndRemoval SetClock }
-    CommandResult { Written Fenced Full Is, since_3: NoRoom Evicted Claimed }
+    Command { Write Fence Replace TakeOver, since 3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence, since 4: BeginRemoval EndRemoval SetClock }
+    CommandResult { Written Fenced Full Is, since 3: NoRoom Evicted Claimed }
     Writer { Holder Home }
-    // No log of format 4 is recorded before its release.
-    WritePayload { Apply Put; never: Merged }
-    Action { Set Delete Increment, since_3: Edit }
+    WritePayload { Apply Put, since 4: Merged }
+    Action { Set Delete Increment, since 3: Edit }
     Condition { Always Absent Present Version }
     // `Full` and `NoRoom` are what a node makes of a `CommandResult`.
-    Outcome { Set Deleted Number Unmet NotANumber Overflow, since_3: StaleFence Superseded; never: Full NoRoom BeingRemoved PinsFull }
+    Outcome { Set Deleted Number Unmet NotANumber Overflow, since 3: StaleFence Superseded, since 4: BeingRemoved PinsFull; never: Full NoRoom }
 }
 
 /// What they ask, and what came of it.
@@ -43,11 +42,17 @@ impl Source for Values {
         let now = Now { epoch: machine.view().epoch, serving: machine.serving() };
         let mut commands = Vec::new();
         while self.random.chance(60) {
-            let is_new = self.format >= THIRD && self.random.chance(50);
-            let ask = if is_new { Random::ask_later } else { Random::ask };
-            if let StoreRequest::Do(command) =
-                ask(&mut self.random, now, |key: &Key| version(machine, key))
-            {
+            let version = |key: &Key| version(machine, key);
+            let request = if self.format >= FOURTH && self.random.chance(2) {
+                StoreRequest::Do(Command::SetClock(EPOCH_MS + self.random.below(2_000)))
+            } else if self.format >= FOURTH && self.random.chance(15) {
+                self.random.ask_latest(now, EPOCH_MS + machine.now_ms(), version)
+            } else if self.format >= THIRD && self.random.chance(50) {
+                self.random.ask_later(now, version)
+            } else {
+                self.random.ask(now, version)
+            };
+            if let StoreRequest::Do(command) = request {
                 commands.push(command);
             }
         }

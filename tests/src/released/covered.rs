@@ -6,32 +6,34 @@ use dsync_core::format::Format;
 
 /// Format 3.
 pub(super) const THIRD: Format = Format(3);
+/// Format 4.
+pub(super) const FOURTH: Format = Format(4);
+/// The time of day at the beginning of cluster time, about.
+pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
 
 /// An enum whose variants a log must have.
 pub trait Variants {
-    /// Those that it must have.
-    const ALL: &'static [&'static str];
-    /// Those that a log of format 3 must have besides.
-    const SINCE_3: &'static [&'static str];
+    /// Those that it must have, each from a format on.
+    const ALL: &'static [(Format, &'static str)];
     /// The variant that this is.
     fn variant(&self) -> &'static str;
 }
 
 /// Lists the variants of enums. One that is new does not compile before it stands here: either a log must
 /// have it, and the source of commands brings it about, or it stands behind `never:`, with the reason.
-/// Earlier formats do not have those behind `since_3:`.
+/// Earlier formats do not have those behind `since N:`.
 macro_rules! variants {
-    ($($type:ident { $($variant:ident)* $(, since_3: $($later:ident)*)? $(; never: $($never:ident)*)? })*) => { $(
+    ($($type:ident { $($variant:ident)* $(, since $since:literal: $($later:ident)*)* $(; never: $($never:ident)*)? })*) => { $(
         impl $crate::released::covered::Variants for $type {
-            const ALL: &'static [&'static str] =
-                &[$(concat!(stringify!($type), "::", stringify!($variant))),*];
-            const SINCE_3: &'static [&'static str] =
-                &[$($(concat!(stringify!($type), "::", stringify!($later))),*)?];
+            const ALL: &'static [(Format, &'static str)] = &[
+                $((Format::FIRST, concat!(stringify!($type), "::", stringify!($variant))),)*
+                $($((Format($since), concat!(stringify!($type), "::", stringify!($later))),)*)*
+            ];
 
             fn variant(&self) -> &'static str {
                 match self {
                     $($(Self::$later { .. } =>
-                        concat!(stringify!($type), "::", stringify!($later)),)*)?
+                        concat!(stringify!($type), "::", stringify!($later)),)*)*
                     $(Self::$variant { .. } =>
                         concat!(stringify!($type), "::", stringify!($variant)),)*
                     $($(Self::$never { .. } =>
@@ -60,8 +62,8 @@ impl Covered {
 
     /// Those of an enum that did not come, although that format has them.
     pub fn missing<T: Variants>(&self, format: Format) -> Vec<&'static str> {
-        let later = if format >= THIRD { T::SINCE_3 } else { &[] };
-        self.missing_of(&[T::ALL, later].concat())
+        let due = T::ALL.iter().filter(|(since, _)| format >= *since).map(|(_, name)| *name);
+        self.missing_of(&due.collect::<Vec<_>>())
     }
 
     /// Those of a list that did not come.

@@ -15,16 +15,15 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use self::takes::Taker;
-use super::covered::{Covered, THIRD, variants};
+use super::covered::{Covered, FOURTH, THIRD, variants};
 use super::record::Source;
 
 variants! {
     Command {
         OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
         Acknowledge RaiseToken Take,
-        since_3: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession;
-        // Its format is still open.
-        never: Lock
+        since 3: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession,
+        since 4: Lock
     }
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled
@@ -117,7 +116,12 @@ impl Source for Locks {
         keep_alives.extend(self.takers.iter().map(|one| one.session));
         keep_alives.retain(|_| self.rng.random_range(0..100) < 15);
         let count = self.one(&[0, 1, 1, 1, 2, 3]);
-        let requests = (0..count).map(|_| self.request()).collect();
+        let mut requests: Vec<_> = (0..count).map(|_| self.request()).collect();
+        for request in &mut requests {
+            if self.format >= FOURTH && self.chance(50) {
+                request.command = request.command.clone().into_current();
+            }
+        }
         Batch { settings, keep_alives, requests }
     }
 
@@ -132,7 +136,8 @@ impl Source for Locks {
             }
         }
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
-            self.took(request, outcome);
+            let command = request.command.clone().encoded_for(THIRD);
+            self.took(&Request { command, ..*request }, outcome);
             if let (Command::Renew { lock, token, .. }, Outcome::Renewed { .. }) =
                 (&request.command, outcome)
                 && self.foreign.iter().any(|held| held.token == *token && held.lock == *lock)

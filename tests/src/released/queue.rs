@@ -7,7 +7,7 @@ use dsync_core::queue::{
     WITH_ONCE,
 };
 
-use super::covered::{Covered, THIRD, variants};
+use super::covered::{Covered, EPOCH_MS, FOURTH, THIRD, variants};
 use super::record::Source;
 use crate::queue::Random;
 
@@ -15,21 +15,18 @@ variants! {
     Command {
         Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack
         Delete Once,
-        since_3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock;
-        // Their format is still open.
-        never: Enqueue Finish Adjust Postpone Abandon Fire Suspend
+        since 3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock,
+        since 4: Enqueue Finish Adjust Postpone Abandon Fire Suspend
     }
     // `LimitReached` takes ten thousand queues.
-    Outcome { Pushed Popped Settled Set Moved Invalid, since_3: JobChanged Swapped; never: LimitReached Awaited }
-    Pushed { Created Duplicate Refused, since_3: Replaced Follows StaleFence }
+    Outcome { Pushed Popped Settled Set Moved Invalid, since 3: JobChanged Swapped, since 4: Awaited; never: LimitReached }
+    Pushed { Created Duplicate Refused, since 3: Replaced Follows StaleFence }
     State { Ready Delayed Leased Dead Done }
     Settled { Done Dead Stale }
 }
 
 /// How many requests back one is repeated, at most.
 const SENT: u64 = 40;
-/// The time of day at the beginning of cluster time, about.
-const EPOCH_MS: u64 = 1_800_000_000_000;
 
 /// What they do to each queue, and what came of it.
 #[derive(Debug)]
@@ -77,8 +74,10 @@ impl Source for Jobs {
             } else if random.chance(4) {
                 let offset_ms = (EPOCH_MS + random.below(2_000)).cast_signed();
                 vec![Command::SetClock { offset_ms }]
-            } else {
+            } else if self.format < FOURTH {
                 random.commands_with_options(EPOCH_MS + machine.now_ms())
+            } else {
+                random.latest_commands(EPOCH_MS + machine.now_ms())
             };
             // Few ids are in use: once all of them are known, little happens.
             if random.below(60) == 0 {
