@@ -1,4 +1,5 @@
 //! A change reaches the backing store, and its answer does not reach the node.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
 use std::sync::Arc;
@@ -6,17 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::Effect;
-use dsync_core::cache::op::Condition;
+use dsync_core::cache::op::{Action, Condition, Outcome};
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::set_with;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use futures::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 const VALUE: &str = "the value whose answer is lost";
 
-/// Carries a connection to Redis. The first request with [`VALUE`] is executed, and then its connection ends.
+/// Carries a connection to a distant Redis. The first request with [`VALUE`] is executed, and then its connection ends.
 async fn carry(mut node: TcpStream, port: u16, was_lost: Arc<AtomicBool>) -> io::Result<()> {
     let mut redis = TcpStream::connect(("127.0.0.1", port)).await?;
     let (mut request, mut reply) = (vec![0; 1 << 20], vec![0; 1 << 20]);
@@ -38,19 +40,21 @@ async fn carry(mut node: TcpStream, port: u16, was_lost: Arc<AtomicBool>) -> io:
             count = redis.read(&mut reply) => {
                 let bytes = reply.get(..count?).filter(|bytes| !bytes.is_empty());
                 let Some(bytes) = bytes else { return Ok(()) };
+                tokio::time::sleep(Duration::from_millis(20)).await;
                 node.write_all(bytes).await?;
             }
         }
     }
 }
 
-#[tokio::test]
-async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
+async fn start(lines: &str, was_lost: Arc<AtomicBool>) -> Nodes {
     let redis = Redis::start(RedisPlan::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let lines =
-        format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", listener.local_addr().unwrap().port());
-    let (port, was_lost) = (redis.port(), Arc::new(AtomicBool::new(false)));
+    let lines = format!(
+        "REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n{lines}",
+        listener.local_addr().unwrap().port()
+    );
+    let port = redis.port();
     tokio::spawn(async move {
         while let Ok((node, _)) = listener.accept().await {
             tokio::spawn(carry(node, port, Arc::clone(&was_lost)));
@@ -60,10 +64,48 @@ async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
     cluster.spawn_all().await;
     let nodes = Nodes { cluster, redis: Some(redis) };
     nodes.all_serve(3).await;
+    nodes
+}
 
+#[tokio::test]
+async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
+    let nodes = start("", Arc::default()).await;
     let client = nodes.any();
     client.set("k", "old").await.unwrap();
     let changed = client.act("k", set_with(VALUE, Condition::Present, Some(1))).await;
     assert_eq!(changed.map_err(|fault| fault.effect).map(|it| it.outcome), Err(Effect::Unknown));
     assert_eq!(client.get("k").await.unwrap(), None, "it has replaced the old value");
+}
+
+#[tokio::test]
+async fn a_busy_node_with_write_back_loses_no_other_change() {
+    // An increment is only written back if the number gets no longer.
+    const FIRST: i64 = 1_000_000;
+    let lines = "WRITE_POLICY=back\nCACHE_MAX_DIRTY_MS=60000\nCACHE_LEASE_MS=6000\n";
+    let was_lost = Arc::<AtomicBool>::default();
+    let nodes = start(lines, Arc::clone(&was_lost)).await;
+    let (client, is_over) = (nodes.at(0), AtomicBool::new(false));
+    let keys: Vec<_> = (0..24).map(|number| format!("k{number}")).collect();
+    for key in &keys {
+        client.set(key, &FIRST.to_string()).await.unwrap();
+    }
+    let count = async |key: &String| {
+        let mut sum = FIRST;
+        while !is_over.load(Ordering::Relaxed) {
+            sum += 1;
+            let changed = client.act(key, Action::Increment { by: 1 }).await.unwrap();
+            assert_eq!(changed.outcome, Outcome::Number(sum), "{key}");
+            tokio::time::sleep(Duration::from_millis(rand::random_range(25..50))).await;
+        }
+        assert_eq!(nodes.at(1).get(key).await.unwrap(), Some(sum.to_string()), "{key}");
+    };
+    let lose_answers = async {
+        for round in 0..6 {
+            client.set(&format!("new{round}"), VALUE).await.unwrap();
+            assert!(was_lost.swap(false, Ordering::SeqCst));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        is_over.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(join_all(keys.iter().map(count)), lose_answers);
 }

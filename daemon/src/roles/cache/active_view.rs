@@ -26,6 +26,8 @@ pub(super) struct ActiveView {
     pub(super) closing: bool,
     /// It gives up its cache lines because the node stops.
     pub(super) leaving: bool,
+    /// How many sessions are about to end. The node writes through meanwhile, or a busy one would always have dirty keys.
+    pub(super) saving: usize,
     /// Like `until` once the node has served, and across changes of the view: those only make requests wait.
     up_until: u64,
     /// From the last heartbeat.

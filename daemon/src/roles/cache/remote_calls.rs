@@ -12,7 +12,7 @@ use dsync_core::cache::command::{
     Writer,
 };
 use dsync_core::cache::item::{Item, Session};
-use dsync_core::cache::line_events::{Change, Revocation, WriteResult};
+use dsync_core::cache::line_events::{Change, Revocation, WritePolicy, WriteResult};
 use dsync_core::cache::merge::{Merged, overwrites};
 use dsync_core::cache::op::{Key, Outcome, Value};
 use dsync_core::cache::store::hash_of;
@@ -156,7 +156,8 @@ impl Cache {
     ) -> R {
         let (result, work) = {
             let active = self.shared.active.read();
-            let policy = self.shared.config.write;
+            let policy =
+                if active.saving > 0 { WritePolicy::Through } else { self.shared.config.write };
             step(Ctx { now: self.now(), active: &active, policy, gives_up })
         };
         self.perform(work);
@@ -253,10 +254,9 @@ impl Cache {
         let wanted = || shared.table.awaits_write(&key, id);
         let (sent, written, repeated) = self.command_after(tried, command, wanted).await;
         if repeated {
-            Box::pin(self.save_dirty_keys(flush)).await;
             // An earlier copy may still be in transit, and would take effect after later changes.
             // Ending the session makes the home node fence it off before anybody else gets the key.
-            self.apply_hints(&key, session, CacheAnswer::Over);
+            Box::pin(self.end_session(&key, session, flush)).await;
         }
         let written = match written {
             Answered::Done(CommandResult::Written { item, outcome, ttl_ms }) => {
