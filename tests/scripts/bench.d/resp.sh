@@ -57,19 +57,19 @@ resp_turn() {
     awk -v what="round $round  $name ${*:3}" '{ printf "%s ops/s=%.0f p50=%.3fms cpu=%.2fus\n", what, $1, $2, $3 }'
 }
 
-# Redis and those of ours in turns, then the ratios of the medians. Usage: resp_compare 'NAME…' REQUESTS OPTION…
+# Redis, or the `baseline`, and those of ours in turns, then the ratios of the medians. Usage: resp_compare 'NAME…' REQUESTS OPTION…
 resp_compare() {
-  local ours name round column
+  local ours name round column baseline=${baseline:-redis}
   read -ra ours <<<"$1"
   rm -f "$work"/turns-*
   for round in $(seq "$rounds"); do
-    for name in redis "${ours[@]}"; do resp_turn "$name" "${@:2}"; done
+    for name in "$baseline" "${ours[@]}"; do resp_turn "$name" "${@:2}"; done
   done
   for name in "${ours[@]}"; do
     for column in 1 2 3; do
       cut -d' ' -f"$column" "$work/turns-$name" | median
-      cut -d' ' -f"$column" "$work/turns-redis" | median
-    done | paste -s | awk -v what="${*:3}  $name/redis" '
+      cut -d' ' -f"$column" "$work/turns-$baseline" | median
+    done | paste -s | awk -v what="${*:3}  $name/$baseline" '
       function ratio(a, b) { return b > 0 ? sprintf("%.2fx", a / b) : "unknown" }
       { printf "ratio    %s rate %s (medians %.0f and %.0f), p50 %s (%.3f and %.3f ms), CPU a request %s (%.2f and %.2f us)\n",
           what, ratio($1, $2), $1, $2, ratio($3, $4), $3, $4, ratio($5, $6), $5, $6 }'
