@@ -1,5 +1,6 @@
 //! `dsctl lock run`.
 
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use dsync::oneshot_acquire::{AcquireRequest, WAITING};
@@ -7,6 +8,7 @@ use dsync_core::Code;
 use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, LockSpec};
 use dsync_core::name::Name;
 use rustix::process::Signal;
+use tokio::time::timeout;
 
 use crate::child::{self, Child, SpawnOptions};
 use crate::ctx::random_id;
@@ -29,6 +31,8 @@ const SHORT_GRACE: Duration = Duration::from_millis(500);
 const REVOKED_MARGIN: Duration = Duration::from_millis(300);
 /// Time between two checks of the clock, which continues while the machine is suspended.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for the runtime to report a signal that has arrived.
+const SIGNAL_LAG: Duration = Duration::from_millis(1);
 /// Minimum time for the release at the end.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the locks are requested again after a loss.
@@ -210,7 +214,7 @@ async fn supervise(
             status = child.wait() => {
                 let status = status?;
                 if ending == ChildEnd::No {
-                    if child.was_stopped(status) {
+                    if was_stopped(&mut child, status, signals).await {
                         outlast(ctx, &child, held, &renewer, grace).await;
                     }
                     return Ok(child::exit_of(status));
@@ -235,6 +239,14 @@ async fn supervise(
             () = tokio::time::sleep(pause.min(POLL_INTERVAL)) => {}
         }
     }
+}
+
+/// Systemd signals dsctl and the command together, and the end of the command may be noticed first.
+async fn was_stopped(child: &mut Child, status: ExitStatus, signals: &mut Signals) -> bool {
+    if let Ok(signal) = timeout(SIGNAL_LAG, signals.next_ending()).await {
+        child.pass_on(signal);
+    }
+    child.was_stopped(status)
 }
 
 /// Keeps the locks until all that the command has started has ended: a script ends at once, while its workers may need time.

@@ -128,3 +128,18 @@ async fn no_turn_is_skipped_in_the_pause_after_a_loss() {
         dsctl lock run l -n -E 0 -- echo free";
     assert_eq!(shell.run(text).await.expect(0).stdout, "free\n");
 }
+
+#[tokio::test]
+async fn a_signal_counts_although_the_command_has_ended_before_it_is_noticed() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("worker"), WORKER).unwrap();
+    let job = "trap \"exit 1\" TERM; echo $$ > pid; sh worker & wait";
+    let text = format!(
+        "dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1 & run=$!
+        until [ -e began ]; do sleep 0.05; done; pid=$(cat pid); kill -STOP $run
+        until grep -q ') T' /proc/$run/stat; do sleep 0.05; done; kill $run $pid
+        until grep -q ') Z' /proc/$pid/stat; do sleep 0.05; done
+        kill -CONT $run; wait $run; echo next >> log; cat log; kill -KILL -- -$pid"
+    );
+    assert_eq!(shell.run(&text).await.stdout, "worker\nnext\n");
+}
