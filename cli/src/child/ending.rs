@@ -38,6 +38,11 @@ impl Child {
         was_asked || signal_of(status).is_some()
     }
 
+    /// Whether processes are left in its group.
+    pub(crate) fn has_rest(&self) -> bool {
+        self.test().is_ok()
+    }
+
     /// Asks the remaining processes to end, and kills them after `grace`, or when `is_lost` says so.
     pub(crate) async fn end_rest(&self, grace: Duration, is_lost: impl Fn() -> bool) {
         let (begun, mut asked) = (Instant::now(), BTreeSet::new());

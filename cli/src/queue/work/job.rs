@@ -268,6 +268,20 @@ async fn ended_with_us(status: ExitStatus, stage: &mut watch::Receiver<Stage>) -
     ending.contains(&signal) && tokio::time::timeout(SAME_SIGNAL, ends).await.is_ok()
 }
 
+/// A command that handles such a signal may end with any code, and before the processes that it has started.
+async fn failed_at_stop(
+    child: &Child,
+    status: ExitStatus,
+    stage: &mut watch::Receiver<Stage>,
+) -> bool {
+    if status.success() {
+        return false;
+    }
+    let patience = if child.has_rest() { SAME_SIGNAL } else { Duration::ZERO };
+    let ends = stage.wait_for(|stage| *stage != Stage::Take);
+    tokio::time::timeout(patience, ends).await.is_ok()
+}
+
 /// Waits until the command ends, or stops it.
 async fn watch_over(
     ctx: &Ctx,
@@ -287,7 +301,7 @@ async fn watch_over(
     };
     let grace = match ended {
         End::Itself(status) => {
-            if child.was_stopped(status) {
+            if child.was_stopped(status) || failed_at_stop(child, status, &mut stage).await {
                 child.end_rest(args.grace, is_lost).await;
             }
             return Ok(ended);

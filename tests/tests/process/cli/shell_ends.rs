@@ -143,3 +143,14 @@ async fn a_signal_counts_although_the_command_has_ended_before_it_is_noticed() {
     );
     assert_eq!(shell.run(&text).await.stdout, "worker\nnext\n");
 }
+
+#[tokio::test]
+async fn the_workers_of_a_job_that_fails_during_a_stop_end_before_its_retry() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("worker"), WORKER).unwrap();
+    shell.run("dsctl queue push q x").await.expect(0);
+    let job = "trap \"exit 1\" TERM; echo $$ > pid; sh worker & wait";
+    let command = format!("dsctl queue work q --grace 30s -- sh -c '{job}' >/dev/null 2>&1");
+    let run = shell.run(&stopped(&command, "kill $run $(cat pid)")).await;
+    assert_eq!(run.stdout, "worker\nnext\n", "{run}");
+}
