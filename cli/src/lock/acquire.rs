@@ -105,7 +105,7 @@ async fn release_unprinted(
 async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit> {
     let mut renewer =
         LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
-    ctx.out.note("held until interrupted");
+    ctx.out.note_aside("held until interrupted".to_owned());
     let end = loop {
         let now = ctx.net().boot_time();
         let kept = renewer.now().until(held, None, now);

@@ -291,13 +291,15 @@ impl Worker<'_> {
             return self.give_back();
         }
         let note = "taking no more jobs; waiting for running commands (signal again to end them)";
-        self.ctx.out.note(note);
+        // Waiting for stderr would stop the renewals, but not the commands.
+        self.ctx.out.note_aside(note.to_owned());
         self.stage.send_replace(Stage::Finish);
         self.stops_at = self.args.stop_timeout.and_then(|time| Instant::now().checked_add(time));
     }
 
     fn give_back(&mut self) {
-        self.ctx.out.note("stopping the running commands and returning their jobs to the queue");
+        let note = "stopping the running commands and returning their jobs to the queue";
+        self.ctx.out.note_aside(note.to_owned());
         self.stage.send_replace(Stage::GiveBack);
         self.stops_at = None;
     }

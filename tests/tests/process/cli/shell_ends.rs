@@ -154,3 +154,15 @@ async fn the_workers_of_a_job_that_fails_during_a_stop_end_before_its_retry() {
     let run = shell.run(&stopped(&command, "kill $run $(cat pid)")).await;
     assert_eq!(run.stdout, "worker\nnext\n", "{run}");
 }
+
+#[tokio::test]
+async fn a_worker_whose_log_is_not_read_still_supervises_after_a_signal() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("worker"), WORKER).unwrap();
+    let text = "dsctl queue push q x >/dev/null; mkfifo pipe; exec 7<>pipe
+        dd if=/dev/zero of=pipe bs=4096 oflag=nonblock
+        dsctl queue work q --grace 30s --stop-timeout 0 -- sh worker >/dev/null 2>pipe 7<&- &
+        until [ -e began ]; do sleep 0.05; done; kill $!
+        until [ -s log ]; do sleep 0.05; done; exec 7<&-; wait; cat log";
+    assert_eq!(shell.run(text).await.stdout, "worker\n");
+}
