@@ -30,6 +30,8 @@ const TRY_AGAIN: u8 = 75;
 /// Time between TERM and KILL for a command whose lease was lost, because another consumer may have
 /// the job.
 const SHORT_GRACE: Duration = Duration::from_millis(500);
+/// Time between two looks at the lease of a command that was asked to end.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much later than its command the worker may receive the same signal.
 const SAME_SIGNAL: Duration = Duration::from_millis(200);
 /// Time for settling a job after a second signal.
@@ -316,7 +318,18 @@ async fn watch_over(
     };
     let asked = tokio::time::Instant::now();
     child.signal(Signal::TERM);
-    if tokio::time::timeout(grace, child.wait()).await.is_err() {
+    // The grace may be longer than the lease.
+    let loss = async {
+        while !is_lost() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        tokio::time::sleep(SHORT_GRACE).await;
+    };
+    let has_ended = tokio::select! {
+        waited = tokio::time::timeout(grace, child.wait()) => waited.is_ok(),
+        () = loss => false,
+    };
+    if !has_ended {
         child.kill();
         child.wait().await?;
     }

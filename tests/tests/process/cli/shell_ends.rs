@@ -166,3 +166,15 @@ async fn a_worker_whose_log_is_not_read_still_supervises_after_a_signal() {
         until [ -s log ]; do sleep 0.05; done; exec 7<&-; wait; cat log";
     assert_eq!(shell.run(text).await.stdout, "worker\n");
 }
+
+#[tokio::test]
+async fn a_lost_lease_ends_the_grace_of_a_stop() {
+    let job = "trap \"touch asked\" TERM; touch began; while :; do sleep 0.1; done";
+    let text = format!(
+        "dsctl queue push q x --id j >/dev/null
+        dsctl queue work q --lease 10s --grace 1h --stop-timeout 0 -- sh -c '{job}' >/dev/null 2>&1 &
+        until [ -e began ]; do sleep 0.05; done; kill $!; until [ -e asked ]; do sleep 0.05; done
+        dsctl queue job force-release q j --reason stuck; wait $!"
+    );
+    Shell::start().run(&text).await.expect(0);
+}
