@@ -132,6 +132,7 @@ fn prepare(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> 
     starting.args(arguments).envs(options.variables.iter().map(|(name, value)| (name, value)));
     if options.group {
         starting.process_group(0);
+        system::ignore_terminal_stops(&mut starting);
     }
     system::before_exec(&mut starting, options.deadline);
     Ok(starting)

@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io;
 use std::ptr;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid};
@@ -34,6 +35,24 @@ pub(super) fn before_exec(command: &mut Command, deadline: Option<Duration>) {
                 Some(deadline) if now >= deadline => Err(io::Error::from_raw_os_error(TOO_LATE)),
                 _ => Ok(()),
             }
+        });
+    }
+}
+
+/// Keeps the terminal from stopping dsctl, as timeout(1) does. It stops a whole pipeline if one part
+/// uses it from the background, and a command in another group would run on without renewals. The
+/// command gets these signals as dsctl has inherited them.
+pub(super) fn ignore_terminal_stops(command: &mut Command) {
+    static INHERITED: OnceLock<[(libc::c_int, libc::sighandler_t); 2]> = OnceLock::new();
+    // SAFETY: signal takes plain numbers, and is async-signal-safe. dsctl has no handlers for these two.
+    unsafe {
+        let ignore = |signal| (signal, libc::signal(signal, libc::SIG_IGN));
+        let inherited = *INHERITED.get_or_init(|| [libc::SIGTTIN, libc::SIGTTOU].map(ignore));
+        command.pre_exec(move || {
+            for (signal, action) in inherited {
+                libc::signal(signal, action);
+            }
+            Ok(())
         });
     }
 }

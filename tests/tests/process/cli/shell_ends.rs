@@ -178,3 +178,9 @@ async fn a_lost_lease_ends_the_grace_of_a_stop() {
     );
     Shell::start().run(&text).await.expect(0);
 }
+
+#[tokio::test]
+async fn the_terminal_does_not_stop_dsctl_while_its_command_runs() {
+    let text = "set -m; dsctl lock run l -- sh -c 'kill -TTIN $PPID; kill -TTOU $PPID' & wait $!";
+    Shell::start().run(text).await.expect(0);
+}
