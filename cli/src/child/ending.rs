@@ -22,7 +22,7 @@ const TO_DIE: Duration = Duration::from_secs(2);
 
 /// The signal of which a command has died, or says so as shells do: by 128 and its number.
 pub(super) fn signal_of(status: ExitStatus) -> Option<Signal> {
-    let ending = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::KILL, Signal::TERM];
+    let ending = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::KILL, Signal::PIPE, Signal::TERM];
     let crashes = [Signal::ILL, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::SEGV];
     let is_told = |signal: &Signal| status.code() == Some(128 + signal.as_raw());
     let told = || ending.into_iter().chain(crashes).find(is_told);

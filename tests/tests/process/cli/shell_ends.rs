@@ -28,6 +28,7 @@ async fn whichever_signal_ends_a_command_its_workers_end_before_the_release() {
         ("echo $$ > pid; sh worker & wait", "kill -KILL $(cat pid)"),
         ("trap \"exit 143\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
         ("trap \"exit 139\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+        ("trap \"exit 141\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
     ] {
         let command = format!("dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1");
         let run = shell.run(&stopped(&command, stop)).await;
