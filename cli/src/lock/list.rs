@@ -28,7 +28,7 @@ impl Execute for List {
 }
 
 impl Watched for lock::List {
-    async fn list(&self, ctx: &Ctx) -> Result<()> {
+    async fn list(&mut self, ctx: &Ctx) -> Result<()> {
         ctx.out.show_next(&self.clone().run(ctx).await?.view())
     }
 

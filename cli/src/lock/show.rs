@@ -30,7 +30,11 @@ impl Execute for Show {
         if !self.watch {
             return self.verb.execute(ctx).await;
         }
-        follow(ctx, LockWithSessions { name: self.verb.name, sessions: BTreeSet::new() }).await
+        follow(
+            ctx,
+            LockWithSessions { name: self.verb.name, sessions: BTreeSet::new(), has_listed: false },
+        )
+        .await
     }
 }
 
@@ -38,6 +42,7 @@ impl Execute for Show {
 struct LockWithSessions {
     name: Name,
     sessions: BTreeSet<SessionId>,
+    has_listed: bool,
 }
 
 impl LockWithSessions {
@@ -50,8 +55,19 @@ impl LockWithSessions {
 }
 
 impl Watched for LockWithSessions {
-    async fn list(&self, ctx: &Ctx) -> Result<()> {
-        let Some(lock) = find(ctx, &self.name).await? else { return Ok(()) };
+    async fn list(&mut self, ctx: &Ctx) -> Result<()> {
+        let found = find(ctx, &self.name).await?;
+        // After missed events, silence would mean that the last holder still has it.
+        let free = std::mem::replace(&mut self.has_listed, true).then(|| LockView {
+            name: self.name.clone(),
+            mode: None,
+            holders: Vec::new(),
+            waiters: Vec::new(),
+            delay: None,
+            more_holders: 0,
+            more_waiters: 0,
+        });
+        let Some(lock) = found.or(free) else { return Ok(()) };
         ctx.out.show_next(&Lock::read(ctx, &lock).await.view())
     }
 
@@ -91,7 +107,8 @@ mod tests {
 
     #[test]
     fn only_what_concerns_the_lock_is_wanted() {
-        let mut concerned = LockWithSessions { name: name("x"), sessions: BTreeSet::new() };
+        let mut concerned =
+            LockWithSessions { name: name("x"), sessions: BTreeSet::new(), has_listed: false };
         let expired = |session| {
             event(EventKind::SessionExpired { session: SessionId(session), owner: name("a@x") })
         };

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// The locks that are watched.
 pub(super) trait Watched {
     /// Prints how they stand.
-    async fn list(&self, ctx: &Ctx) -> Result<()>;
+    async fn list(&mut self, ctx: &Ctx) -> Result<()>;
     /// Whether to print this event.
     fn wants(&mut self, event: &Event) -> bool;
     /// Called before each wait.

@@ -184,3 +184,14 @@ async fn tables_fit_a_terminal_of_80_columns_and_programs_get_all() {
     let plain = "script -qec 'stty cols 40; dsctl lock show deploy/prod -o plain' /dev/null";
     assert_eq!(shell.run(plain).await.stdout.split('\t').count(), 11);
 }
+
+#[tokio::test]
+async fn a_watch_that_has_missed_events_says_that_the_lock_is_free() {
+    // A restore makes watchers list again.
+    let text = "dsctl lock acquire l --ttl 5m >/dev/null
+        dsctl lock show l --watch -o json > seen 2>/dev/null &
+        until [ -s seen ]; do sleep 0.05; done; dsctl lock release l
+        dsctl raft snapshot save locks; dsctl restore locks --yes
+        until grep -qF '\"holders\":[]' seen; do sleep 0.05; done; kill $!";
+    Shell::start().run(text).await.expect(0);
+}
