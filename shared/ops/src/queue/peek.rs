@@ -114,7 +114,7 @@ impl Peek {
         }
         let more = items.len() > max;
         items.truncate(max);
-        Ok(QueueJobViewList { items, queue: self.queue.to_string(), more })
+        Ok(QueueJobViewList { items, queue: self.queue.to_string(), more }.noted(backend))
     }
 
     /// One page of the jobs in a state, and whether more follow.
@@ -167,7 +167,7 @@ pub(super) async fn jobs(
         // An empty state is not the same as a missing queue.
         get(backend, queue).await?;
     }
-    Ok(QueueJobViewList::of(queue, &all, more))
+    Ok(QueueJobViewList::of(queue, &all, more).noted(backend))
 }
 
 /// True if only the beginning of the payload is there.
@@ -343,13 +343,21 @@ pub struct QueueJobViewList {
     /// Name of the queue.
     queue: String,
     /// More jobs follow: ask again with `skip`.
-    pub(super) more: bool,
+    more: bool,
 }
 
 impl QueueJobViewList {
     /// The document of these jobs.
     pub fn of(queue: &Name, jobs: &[JobView], more: bool) -> Self {
         Self { items: jobs.iter().map(JobSummary::of).collect(), queue: queue.to_string(), more }
+    }
+
+    /// Says if jobs are left out, which a table or a list of names does not show.
+    fn noted(self, backend: &dyn Backend) -> Self {
+        if self.more {
+            backend.note("there are more: raise --max");
+        }
+        self
     }
 
     /// Fills the columns of a table that are not plain fields.

@@ -195,3 +195,18 @@ async fn a_watch_that_has_missed_events_says_that_the_lock_is_free() {
         until grep -qF '\"holders\":[]' seen; do sleep 0.05; done; kill $!";
     Shell::start().run(text).await.expect(0);
 }
+
+#[tokio::test]
+async fn a_list_of_jobs_says_when_it_ends_at_its_maximum() {
+    let shell = Shell::start();
+    let text = "seq 6 | dsctl queue push q --lines && dsctl queue pop q --max 2 --lease 1h &&
+        dsctl queue reject q $(dsctl queue pop q --max 2 --lease 1h -o name) --error bad";
+    shell.run(text).await.expect(0);
+    for list in ["peek q", "peek q --state leased", "dlq list q"] {
+        for max in [1, 2] {
+            let run = shell.run(&format!("dsctl queue {list} --max {max} -o name")).await;
+            assert_eq!(run.stdout.lines().count(), max, "{run}");
+            assert_eq!(run.stderr.contains("there are more"), max == 1, "{run}");
+        }
+    }
+}

@@ -68,7 +68,6 @@ impl Answer for QueueDeadLetterList {
         blank
             .into_iter()
             .chain(lines)
-            .chain(self.jobs.more.then(|| "There are more: raise --max.".to_owned()))
             .fold(View::from(document).table(table).named("id"), View::note)
     }
 }
