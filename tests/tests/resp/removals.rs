@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
+use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::process::resp::frame;
+use dsync_tests::process::resp::{Resp, frame};
+use dsync_tests::process::{Cluster, Plan};
 use futures::future::join_all;
 use rustix::process::Signal;
 use tokio::time::timeout;
@@ -129,6 +131,43 @@ async fn the_end_of_a_long_pipeline_is_seen_while_its_beginning_stalls_on_redis(
         Ok(7),
         "it still stalls"
     );
+}
+
+/// Such a delete cannot tell a lock that was taken meanwhile from an older one.
+async fn a_late_delete_only_evicts(is_passed_on: bool) {
+    let mut nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
+    let lines = format!("CLUSTER_ADDRESSES={}", nodes.cluster.endpoints());
+    let plan = Plan { size: 1, role: Some(Role::Lock), lines, ..Plan::default() };
+    let other = Cluster::start_plan(plan).await;
+    let keys = fill(&nodes, "k", 30).await;
+    let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
+    let keys: Vec<_> = keys.iter().zip(homes).filter(|it| it.1 != 2).map(|it| it.0).collect();
+    let (stalls, lock, value) = (keys[0], keys[1], keys[2]);
+    let take = [format!("DEL {lock}"), format!("SET {lock} mine NX EX 600")];
+    assert_eq!(at(&nodes, 1).await.pipeline(&take).await, [":1", "+OK"]);
+    nodes.at(2).get(stalls).await.unwrap();
+    nodes.cluster.node(2).kill();
+
+    let (cluster, between) =
+        if is_passed_on { (&other, "ECHO x") } else { (&nodes.cluster, "FLUSHDB") };
+    let (address, read) = (&cluster.nodes[0].listen, format!("GET {value}"));
+    let serves = async || (Resp::open(address).await.ask(&read).await == "$1 7").then_some(());
+    cluster.wait_until("a way to the cache", serves).await;
+    let (set, del) = (format!("SET {stalls} x"), format!("DEL {lock} {value}"));
+    let commands = [set.as_str(), "SELECT 1", between, "SELECT 0", del.as_str()];
+    drop(timeout(SECOND, Resp::open(address).await.pipeline(&commands)).await);
+    until(&nodes, &read, "$-1").await;
+    assert_eq!(at(&nodes, 1).await.ask(&format!("EXPIRE {lock} 600")).await, ":1");
+}
+
+#[tokio::test]
+async fn a_delete_that_is_passed_on_without_its_caller_takes_no_lock_on_redis() {
+    a_late_delete_only_evicts(true).await;
+}
+
+#[tokio::test]
+async fn a_delete_behind_a_flush_without_its_caller_takes_no_lock_on_redis() {
+    a_late_delete_only_evicts(false).await;
 }
 
 /// Unlike `DBSIZE`, it counts the keys that are being removed.

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, Changed, KeyRequest, RequestHeader};
-use dsync_core::cache::edit::Edit;
+use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Usage;
 use dsync_core::cache::op::{Condition, Key, Outcome};
 use dsync_core::resp::batch::{Batch, KeySteps};
@@ -63,6 +63,8 @@ pub(super) struct Store<'a> {
     /// Maximum number of keys in progress.
     pub(super) together: usize,
     pub(super) caller: Caller<'a>,
+    /// The client has gone, and its commands have waited for a flush since.
+    pub(super) is_behind: bool,
 }
 
 pub(super) fn unexpected() -> Failure {
@@ -151,18 +153,28 @@ impl Store<'_> {
         Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment })
     }
 
-    pub(super) async fn change(mut self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
-        let mut within = ANSWER_TIMEOUT;
+    pub(super) async fn change(mut self, key: &Key, mut edit: Edit) -> Result<Changed, Failure> {
+        let (mut within, mut is_late) = (ANSWER_TIMEOUT, false);
         if edit.deletes() && self.caller.is_gone() {
             // Only the way to a cache node takes time.
-            within = if self.node.access.cache_state().is_some() { Duration::ZERO } else { GLANCE };
+            let is_cache = self.node.access.cache_state().is_some();
+            within = if is_cache { Duration::ZERO } else { GLANCE };
+            is_late = (self.is_behind || !is_cache) && edit.condition == Condition::Always;
             self.caller = Caller::Ignored;
+        }
+        if is_late {
+            // The cache spares only what is set after it got the delete. By now the key may be another client's lock.
+            edit.kind = EditKind::Remove { up_to: u64::MAX, if_evictable: true };
         }
         let request = KeyRequest::Do { changes: vec![(key.clone(), edit.into())] };
         let CacheReply::Done(mut all) = self.ask(request, within).await? else {
             return Err(unexpected());
         };
-        Ok(all.pop().ok_or_else(unexpected)??)
+        let changed = all.pop().ok_or_else(unexpected)??;
+        if is_late && matches!(changed.outcome, Outcome::Unmet(_)) {
+            return Err(Failure::Unknown("it was given up".to_owned()));
+        }
+        Ok(changed)
     }
 
     /// The replies to the steps of a plan; `None`: nothing was done, and the key must be read.
