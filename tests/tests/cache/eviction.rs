@@ -38,7 +38,7 @@ async fn keeps_what_is_read_and_locks(nodes: &Nodes) {
     assert_eq!(writer.usage().await.unwrap().policy, Policy::Evict);
     let (hot, cold, locks) = (names("hot", 20), names("cold", 20), names("lock", 20));
     set_all(&writer, &[hot.clone(), cold.clone()].concat(), &Set::new(vec![0; 3_000])).await;
-    set_all(&writer, &locks, &Set::new("me").if_absent().ttl(HOUR)).await;
+    set_all(&writer, &locks, &Set::new("me").if_absent().ttl(30 * 24 * HOUR)).await;
     writer.clone().fenced(Token(7)).set("fenced", vec![0; 3_000]).await.unwrap();
     for _ in 0..5 {
         present(&reader, &hot).await;
@@ -120,8 +120,8 @@ async fn sessions_are_ordinary_values(nodes: &Nodes) {
     let (cache, session) = (nodes.client(0), Set::new("lang=en").ttl(HOUR));
     let (pinned, users) = (cache.usage().await.unwrap().pinned_bytes, names("user", 20));
     set_all(&cache, &users, &Set::new(vec![0; 300]).ttl(HOUR)).await;
-    for visitors in names("visitor", 3_000).chunks(100) {
-        let (saved, anonymous) = visitors.split_at(50);
+    let of_django = names(":1:django.contrib.sessions.cache", 1_500);
+    for (saved, anonymous) in names("visitor", 1_500).chunks(50).zip(of_django.chunks(50)) {
         set_all(&cache, anonymous, &session.clone().if_absent().ttl(14 * 24 * HOUR)).await;
         set_all(&cache, saved, &session.clone().if_absent()).await;
         set_all(&cache, saved, &session).await;

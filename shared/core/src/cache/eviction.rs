@@ -21,8 +21,10 @@ use super::op::Key;
 
 /// Maximum size of a value that may be a lock.
 pub const LOCK_BYTES_MAX: usize = 128;
-/// Maximum time for which a lock is taken: a week. Django creates a session in the same way, for two.
-pub const LOCK_TTL_MAX_MS: u64 = 7 * 24 * 3_600_000;
+/// Django creates a session as a lock is taken, and may never write it again. Its key contains this.
+pub(super) const SESSION_NAME: &str = "django.contrib.sessions.cache";
+/// With less time to live, such a key may be a lock that is named after a session.
+pub(super) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
 /// Beyond this share of the limit, a cache that evicts takes no new lock or fence.
 pub const PINNED_PERCENT: u64 = 50;
 /// Eviction begins at this share of the limit,

@@ -75,6 +75,23 @@ fn a_plain_write_ends_a_pin_once_the_upgrade_is_finished() {
 }
 
 #[test]
+fn a_lock_is_pinned_for_any_time_and_a_session_of_django_is_not() {
+    let (session, day) = (":1:django.contrib.sessions.cacheabc", 86_400_000);
+    for (format, key, ttl_ms, is_pinned) in [
+        (4, "monthly", 30 * day, true),
+        (4, session, day, false),
+        (4, session, 30_000, true),
+        (3, session, day, true),
+    ] {
+        let mut bench = Bench::serving(1);
+        bench.machine.set_format(Format(format));
+        let take = set(value("1", &[]), Condition::Absent, Some(ttl_ms));
+        bench.run(by(key, Writer::Home(1), 1, take));
+        assert_eq!(bench.machine.usage(0).pinned_bytes > 0, is_pinned, "{format}, {key}, {ttl_ms}");
+    }
+}
+
+#[test]
 fn in_doubt_a_late_delete_takes_a_value_but_no_lock() {
     let delete = Op { request: 1, action: Action::Delete { condition: Condition::Always } };
     for (condition, sure, left) in

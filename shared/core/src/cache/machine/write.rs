@@ -4,7 +4,7 @@ use super::BackingMachine;
 use crate::cache::backing::WriteDecision;
 use crate::cache::command::{CommandResult, EVICTING, WriteId, WritePayload, Writer};
 use crate::cache::edit::{Edit, EditKind, WITH_EDITS};
-use crate::cache::eviction::{LOCK_TTL_MAX_MS, PINNED_PERCENT, Policy};
+use crate::cache::eviction::{PINNED_PERCENT, Policy, SESSION_NAME, SESSION_TTL_MIN_MS};
 use crate::cache::item::{Expiry, Item};
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
@@ -200,7 +200,8 @@ impl BackingMachine {
         let is_taken = matches!(edit.kind, EditKind::Set(_))
             && edit.condition == Condition::Absent
             && (self.format < WITH_REMOVALS
-                || self.records.ttl_ms(self.now_ms, record) <= Some(LOCK_TTL_MAX_MS));
+                || self.records.ttl_ms(self.now_ms, record) < Some(SESSION_TTL_MIN_MS)
+                || !key.as_str().contains(SESSION_NAME));
         let ends_pin = self.format >= WITH_REMOVALS && edit.replaces();
         let is_lock =
             record.could_be_lock() && (is_taken || (!ends_pin && self.records.traits(key).is_lock));

@@ -75,7 +75,9 @@ pub const fn script(request: &StoreRequest) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cache::eviction::{LOCK_BYTES_MAX, LOCK_TTL_MAX_MS, PINNED_PERCENT};
+    use crate::cache::eviction::{
+        LOCK_BYTES_MAX, PINNED_PERCENT, SESSION_NAME, SESSION_TTL_MIN_MS,
+    };
     use crate::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
     use crate::cache::records::GONE_MS;
     use crate::cache::removal::REMOVALS_MAX;
@@ -87,7 +89,8 @@ mod tests {
         for line in [
             format!("PINNED_PERCENT = {PINNED_PERCENT}\n"),
             format!("REMOVALS_MAX = {REMOVALS_MAX}\n"),
-            format!("LOCK_TTL_MAX_MS = {LOCK_TTL_MAX_MS}\n"),
+            format!("SESSION_NAME = '{SESSION_NAME}'\n"),
+            format!("SESSION_TTL_MIN_MS = {SESSION_TTL_MIN_MS}\n"),
             format!("GONE_MS = {GONE_MS}\n"),
             format!("FENCE_MS = {FENCE_MS}\n"),
             format!("INVALIDATIONS_MAX = {INVALIDATIONS_MAX}\n"),

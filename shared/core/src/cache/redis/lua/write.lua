@@ -1,7 +1,8 @@
 -- Writes of one key.
 
 local GONE_MS = 60000
-local LOCK_TTL_MAX_MS = 604800000
+local SESSION_NAME = 'django.contrib.sessions.cache'
+local SESSION_TTL_MIN_MS = 3600000
 local WRITE_ARGUMENTS = 15
 local argv = ARGV
 
@@ -91,7 +92,8 @@ local function plan(length, new_tags)
   new.old_bytes, new.was_pinned = bytes, was_lock
   -- Nobody knows on which condition a key of an earlier format was set.
   if present and not z then was_lock = time_left() >= 0 and call('HSTRLEN', record, 'v') <= LOCK_BYTES_MAX end
-  local is_taken = edit.kind == 'S' and edit.condition == 'a' and (format < 4 or (new.at or now) - now <= LOCK_TTL_MAX_MS)
+  local is_taken = edit.kind == 'S' and edit.condition == 'a'
+    and (format < 4 or (new.at or now) - now < SESSION_TTL_MIN_MS or not find(key, SESSION_NAME, 1, true))
   local is_renewed = was_lock and not (edit.replaces and format >= 4)
   new.is_lock = edit.kind ~= 'L' and new.at and length <= LOCK_BYTES_MAX and (is_taken or is_renewed)
   if ((new.is_lock and not present) or edit.is_new_fence) and are_pins_full(key, edit.limit) then return answer('Q') end
