@@ -31,8 +31,8 @@ const FILE: &str = "identity";
 /// Names that can be in a data directory. Any other name means that it belongs to something else.
 const OURS: [&str; 6] = ["identity", "identity.tmp", "lock", "log", "snapshots", "lost+found"];
 /// Prefixes of names with varying endings: a generated name, the journal of a cache node, the
-/// last used Redis, and the clusters of other roles.
-const BEGIN: [&str; 4] = ["node_id", "cache-dirty", "store", "clusters"];
+/// last used Redis, the clusters of other roles, and the access tokens.
+const BEGIN: [&str; 5] = ["node_id", "cache-dirty", "store", "clusters", "stored-tokens"];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -255,6 +255,17 @@ fn a_refused_directory_is_left_as_it_was() {
     assert_eq!(RealFs.list(folder.path()).unwrap(), ["dump.rdb"]);
 }
 
+/// The survivor of a lost majority keeps them, and so does a node that moves from Redis to Raft.
+#[test]
+fn a_directory_with_only_tokens_is_a_new_one() {
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["stored-tokens", "stored-tokens.tmp"] {
+        std::fs::write(folder.path().join(name), b"x").unwrap();
+    }
+    let opened = Identity::open(Arc::new(RealFs), folder.path(), "a", Role::Lock, 1, 0).unwrap();
+    assert_eq!((opened.starts(), opened.cluster()), (1, None));
+}
+
 /// The folders above a new data directory may have been made a moment before.
 #[test]
 fn a_power_cut_after_a_first_start_leaves_the_folders_above() {
