@@ -130,15 +130,9 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     if args.goal != Goal::AllUp {
         return Ok(met);
     }
-    // No directory has a lost voter whose address another node has taken.
-    let groups = group::groups(ctx, args.of.role()).await.unwrap_or_default();
-    let leaders = groups.iter().filter_map(|group| verdict::leader(group).ok());
-    let is_asked = |name: &String| replies.iter().any(|one| one.known.label() == name);
-    if let Some((name, ..)) = leaders.flat_map(|it| &it.voters).find(|(name, ..)| !is_asked(name)) {
-        let text =
-            format!("{met}, but not the voter {name}: start it, or `dsctl cluster remove {name}`");
-        return Err(Fault::unavailable(text));
-    }
+    let groups = group::groups(ctx, args.of.role()).await.map_err(dsync_ops::Error::into_fault)?;
+    check_voters(&groups, &replies)
+        .map_err(|why| Fault::unavailable(format!("{met}, but {why}")))?;
     // They may not exist yet, or no longer, so they are not waited for.
     let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
     // Beside a node with all roles, nothing is expected at the default ports of other roles.
@@ -152,6 +146,24 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
         return Ok(met);
     }
     Ok(format!("{met}; nothing has answered yet at {}", unheard.join(", ")))
+}
+
+/// Whether all voters are among these nodes. A lost one whose address another node has taken is not, and only
+/// its leader can tell: so a leader that has not answered in time is no success. Pure.
+fn check_voters(
+    groups: &[Group],
+    replies: &[NodeReply<NodeInfo>],
+) -> std::result::Result<(), String> {
+    let is_asked = |name: &String| replies.iter().any(|one| one.known.label() == name);
+    for group in groups.iter().filter(|group| !group.elsewhere && !group.replies.is_empty()) {
+        let voters = &verdict::leader(group)?.voters;
+        if let Some((name, ..)) = voters.iter().find(|(name, ..)| !is_asked(name)) {
+            return Err(format!(
+                "not the voter {name}: start it, or `dsctl cluster remove {name}`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The nodes of a role. Nodes that have never answered are included, because their role is unknown.
@@ -225,6 +237,25 @@ mod tests {
         assert_eq!(missing, "2 of 3 nodes serve; node-lock-3: connection refused");
         assert_eq!(judge(Goal::AllUp, &replies[..2]).unwrap(), "2 of 2 nodes serve");
         assert!(judge(Goal::AllUp, &[]).is_err());
+    }
+
+    #[test]
+    fn all_are_up_only_if_a_leader_has_named_its_voters() {
+        let replies = sample::replies();
+        let group = |answer| Group {
+            role: Role::Lock,
+            replies: vec![NodeReply { known: replies[0].known.clone(), answer }],
+            elsewhere: false,
+        };
+        let mut leader = dsync_ops::raft::sample::status("node-lock-1");
+        (leader.state, leader.quorum_ack_age_ms) = ("leader".to_owned(), Some(5));
+        let led = [group(Ok(leader))];
+        assert_eq!(check_voters(&led, &replies), Ok(()));
+        assert!(check_voters(&led, &replies[..2]).unwrap_err().contains("the voter node-lock-3"));
+        let silent = group(Err(Fault::unavailable("no time is left")));
+        let on_redis = Group { elsewhere: true, ..silent.clone() };
+        assert!(check_voters(&[silent], &replies[..2]).is_err());
+        assert_eq!(check_voters(&[on_redis], &replies), Ok(()));
     }
 
     #[test]
