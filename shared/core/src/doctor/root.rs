@@ -30,6 +30,8 @@ const RISKS: u8 = 55;
 const FIXES: usize = 3;
 /// Lines of evidence that a root cause repeats.
 const EVIDENCE: usize = 3;
+/// The way out if the nodes that a majority needs cannot be mended.
+const RECOVERY: &str = "only if a majority of the disks is lost for good: docs/operate/recovery.md, \"A majority is gone\"";
 
 /// What a finding is about, which is not always the node that has seen it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,6 +172,11 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
         if !fixes.contains(&fix) {
             fixes.push(fix);
         }
+    }
+    let fails = |id: &str| checks.iter().any(|it| it.id == id && it.status == Status::Fail);
+    // A cluster that has not formed has nothing to recover, and the fix for empty disks names that page itself.
+    if fails("DS-RAFT-002") && !fails("DS-RAFT-004") && root.id != "DS-RAFT-013" {
+        fixes.push(RECOVERY.to_owned());
     }
     let effects = checks.iter().filter(|check| explains(observed, root, check));
     Some(RootCause {

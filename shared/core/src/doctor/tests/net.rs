@@ -23,6 +23,7 @@ fn two_stopped_nodes() {
     let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-2"));
     let root = report.root_cause.as_ref().unwrap();
     assert_eq!(root.summary, "lock-2 (h:8002) is down; likewise lock-3");
+    assert!(root.fix.starts_with("start lock-2") && root.fix.contains("recovery.md"), "{root:?}");
     let ids: Vec<&str> = findings(&report).iter().map(|(id, _)| *id).collect();
     assert_eq!(ids, ["DS-NET-002", "DS-NET-002", "DS-RAFT-001", "DS-RAFT-002", "DS-WRITE-001"]);
 }
