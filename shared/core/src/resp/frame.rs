@@ -164,9 +164,21 @@ impl Decoder {
         self.cut
     }
 
+    fn name<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
+        self.spans.first().and_then(|name| bytes.get(name.clone())).unwrap_or_default()
+    }
+
+    /// Whether the next argument can be cut out. It then counts against no limit, so only commands that copy no
+    /// stand-in may have several.
+    fn can_cut(&self, bytes: &[u8]) -> bool {
+        let copies_none =
+            ["mset", "del", "unlink", "watch"].iter().any(|it| is(self.name(bytes), it));
+        !self.spans.is_empty() && (self.cut.is_none() || copies_none)
+    }
+
     /// Whether the command changes each of its keys by itself, and its next argument is a key.
     fn can_end_part(&self, bytes: &[u8]) -> bool {
-        let name = self.spans.first().and_then(|name| bytes.get(name.clone())).unwrap_or_default();
+        let name = self.name(bytes);
         let is_between_pairs = self.left.is_multiple_of(2) && self.spans.len() % 2 == 1;
         is(name, "del") || is(name, "unlink") || (is(name, "mset") && is_between_pairs)
     }
@@ -203,7 +215,7 @@ impl Decoder {
             };
             let begin = self.at + length;
             let end = begin + size + 2;
-            if size > ARGUMENT_MAX && !self.spans.is_empty() && begin + CUT_BYTES <= COMMAND_MAX {
+            if size > ARGUMENT_MAX && self.can_cut(bytes) && begin + CUT_BYTES <= COMMAND_MAX {
                 self.spans.push(CUT_OUT);
                 self.cut.get_or_insert(size);
                 (self.left, self.at, self.cutting) = (self.left - 1, begin, size + 2);

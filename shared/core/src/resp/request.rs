@@ -56,7 +56,8 @@ impl Request {
     /// The request for a command of which an argument of this length was [cut out](super::frame::Decoder::cut).
     #[must_use]
     pub fn with_cut(mut self, length: usize) -> Self {
-        let mut is_handled = matches!(self, Self::Control(_));
+        let mut is_handled =
+            matches!(&self, Self::Control(it) if !matches!(it, Control::Subscribe(_)));
         if let Self::Keys(command) = &mut self {
             for (_, step) in &mut command.steps {
                 if let Step::TooLong(bytes) = step {

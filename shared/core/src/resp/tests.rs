@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::batch::{Batch, KeyCommand};
+use super::frame::{ARGUMENT_MAX, Decoder, Frame};
 use super::key_commands::key_command;
 use super::plan::{Held, after_reading, ending_at, without_reading};
 use super::reply::{Failure, Reply};
@@ -148,6 +149,33 @@ fn a_caller_through_a_published_port_is_no_neighbour() {
     let is = |caller: &str| is_neighbour(caller.parse().unwrap(), [172, 18, 0, 5].into(), &routes);
     assert!(["172.18.0.9", "::ffff:172.18.0.9", "127.0.0.1", "::1"].into_iter().all(is));
     assert!(!["172.18.0.1", "172.18.0.5", "192.168.65.1"].into_iter().any(is));
+}
+
+#[test]
+fn a_command_that_copies_its_arguments_is_refused_at_the_second_long_one() {
+    let size = ARGUMENT_MAX + 1;
+    let pairs = format!("$1\r\nk\r\n${size}\r\n{}\r\n", "x".repeat(size)).repeat(2);
+    for (name, wanted) in [("INFO", [None, Some(1)]), ("MSET", [Some(5), Some(1)])] {
+        let mut bytes = format!("*5\r\n$4\r\n{name}\r\n{pairs}PING\r\n").into_bytes();
+        let (mut decoder, mut words) = (Decoder::default(), Vec::new());
+        while !bytes.is_empty() {
+            let used = match decoder.decode(&bytes).unwrap() {
+                Frame::Command(length) => {
+                    words.push(Some(decoder.arguments(&bytes).count()));
+                    0..length
+                }
+                Frame::TooLong(length, _) => {
+                    words.push(None);
+                    0..length
+                }
+                Frame::Skip(length) => 0..length,
+                Frame::Cut(range) => range,
+                Frame::Part(_) | Frame::Partial(_) => break,
+            };
+            bytes.drain(used);
+        }
+        assert_eq!(words, wanted, "{name}");
+    }
 }
 
 proptest! {
