@@ -36,6 +36,8 @@ pub(crate) const TOGETHER: usize = 64;
 const TOGETHER_FIRST: usize = 4;
 /// A request stops waiting for a loader so long before its time is over.
 const LAST_LOOK: Duration = Duration::from_millis(500);
+/// Maximum size of the prefixes of a flush: the reply to each heartbeat has those of all removals.
+const PREFIXES_BYTES: usize = 4 * 1024;
 
 impl CacheRole {
     /// Answers a request that was [widened](CacheRequest::widened).
@@ -327,6 +329,12 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
     let CacheRequest::Key(request) = request else { return Ok(()) };
     let count = match request {
         KeyRequest::Get { keys, .. } => keys.len(),
+        KeyRequest::Flush { prefixes, .. }
+            if prefixes.iter().map(String::len).sum::<usize>() > PREFIXES_BYTES =>
+        {
+            let text = format!("the prefixes of a flush have more than {PREFIXES_BYTES} bytes");
+            return Err(Fault::new(Code::InvalidArgument, text).hint("invalidate them one by one"));
+        }
         KeyRequest::Flush { prefixes, .. } => prefixes.len().max(1),
         KeyRequest::Do { changes } => {
             changes.iter().try_for_each(|(_, action)| check_stored(action))?;
@@ -356,4 +364,20 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_has_many_prefixes_or_long_ones_but_not_both() {
+        let refusal = |count: usize, bytes: usize| {
+            let prefixes = vec!["x".repeat(bytes); count];
+            let flush = KeyRequest::Flush { prefixes, outside: None, is_async: false };
+            admit(&CacheRequest::Key(flush)).err().map(|fault| fault.code)
+        };
+        assert_eq!([refusal(KEYS_MAX, 16), refusal(2, 1_024)], [None, None]);
+        assert_eq!(refusal(KEYS_MAX, 1_024), Some(Code::InvalidArgument));
+    }
 }
