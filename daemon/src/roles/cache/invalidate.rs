@@ -206,6 +206,7 @@ impl Cache {
     ) -> Result<(), Fault> {
         let (mut after, end) = (None, Instant::now() + INVALIDATE);
         loop {
+            let _turn = self.shared.removals.pages.acquire().await;
             // Not the caller's time: deletions that it cuts short would take effect, and not be counted.
             let until = end.min(Instant::now() + BUDGET);
             let query = if self.has_loads() {

@@ -9,14 +9,14 @@ use std::time::Duration;
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{Command, CommandResult, KeyView};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome, Value};
-use dsync_core::cache::removal::{Removal, Scope, WITH_REMOVALS, covers};
+use dsync_core::cache::removal::{REMOVALS_MAX, Removal, Scope, WITH_REMOVALS, covers};
 use dsync_core::cache::session::with_margin;
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{HeartbeatReply, Member, News, View};
 use dsync_core::error::Fault;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::BUDGET;
@@ -27,12 +27,24 @@ use crate::task::{join_few, spawn};
 const LATE_COPIES: Duration = Duration::from_secs(60);
 
 /// The removals at this node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Removals {
     /// The ids of those that it works on.
     running: Mutex<BTreeSet<u64>>,
     /// When the last heartbeat was sent that has been answered, and the view that it has found.
     heard: watch::Sender<Option<(Instant, View)>>,
+    /// A turn for each page of keys that is being deleted. This work outlives its callers, so their limits do not bound it.
+    pub(super) pages: Semaphore,
+}
+
+impl Default for Removals {
+    fn default() -> Self {
+        Self {
+            running: Mutex::default(),
+            heard: watch::Sender::default(),
+            pages: Semaphore::new(REMOVALS_MAX),
+        }
+    }
 }
 
 /// A removal that this node works on.

@@ -198,6 +198,22 @@ mod seldom {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn invalidations_of_the_same_keys() {
+        let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
+        let pairs = (0..3_000).flat_map(|at| [format!("k{at}"), "x".to_owned()]);
+        let mut client = Resp::open(nodes.entry()).await;
+        assert_eq!(client.call(["MSET".to_owned()].into_iter().chain(pairs)).await, "+OK");
+        // It has no id by which the node would join those of different connections.
+        let flush =
+            KeyRequest::Flush { prefixes: vec!["k".to_owned()], outside: None, is_async: false };
+        let request = |_| NodeRequest::Cache {
+            head: RequestHeader::default(),
+            request: CacheRequest::Key(flush.clone()),
+        };
+        flood(&nodes, Role::Cache, "flush", own(request)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn one_pop_again_and_again() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         for ack in [false, true] {
