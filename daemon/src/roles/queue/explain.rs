@@ -1,6 +1,7 @@
 //! Gathers what [`dsync_core::work`] needs to explain queues, for every store.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{Explain, Explained, QueueReply};
@@ -162,6 +163,10 @@ async fn survey(
     prefixes: Option<&[String]>,
     until: Instant,
 ) -> Result<Survey, Fault> {
+    let turn = Arc::clone(&host.service().surveys).acquire_owned();
+    let _turn = tokio::time::timeout_at(until, turn)
+        .await
+        .map_err(|_| Fault::unavailable("too many clients check all queues at once"))?;
     let is_meant = |name: &Name| {
         let name = name.as_str();
         !is_probe(name) && prefixes.is_none_or(|all| all.iter().any(|one| name.starts_with(one)))

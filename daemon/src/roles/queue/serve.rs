@@ -6,6 +6,7 @@ use std::time::Duration;
 use dsync_core::error::Fault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::activity::Activities;
@@ -14,6 +15,9 @@ use super::pops::{Pop, Pops, Store};
 use super::waiting::Waiting;
 use crate::telemetry::Metrics;
 
+/// Surveys that run at the same time. Each keeps a list of all queues, which no budget counts.
+const SURVEYS: usize = 4;
+
 /// Executes the commands of clients in a store.
 #[derive(Debug, Clone)]
 pub(super) struct QueueService<S> {
@@ -21,12 +25,14 @@ pub(super) struct QueueService<S> {
     pub(super) waiting: Waiting,
     pops: Pops,
     pub(super) activities: Activities,
+    pub(super) surveys: Arc<Semaphore>,
     pub(super) metrics: Arc<Metrics>,
 }
 
 impl<S: Store> QueueService<S> {
     pub(super) fn new(store: S, waiting: Waiting, metrics: Arc<Metrics>) -> Self {
-        Self { store, waiting, pops: Pops::default(), activities: Activities::new(), metrics }
+        let (activities, surveys) = (Activities::new(), Arc::new(Semaphore::new(SURVEYS)));
+        Self { store, waiting, pops: Pops::default(), activities, surveys, metrics }
     }
 
     /// Counts an executed command.

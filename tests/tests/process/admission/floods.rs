@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheRequest, KeyRequest, NodeRequest, QueueRequest, RequestHeader};
+use dsync::api::{CacheRequest, Explain, KeyRequest, NodeRequest, QueueRequest, RequestHeader};
 use dsync_core::cache::op::Key;
 use dsync_core::node::Role;
 use dsync_core::queue::Command;
@@ -211,6 +211,19 @@ mod seldom {
             request: CacheRequest::Key(flush.clone()),
         };
         flood(&nodes, Role::Cache, "flush", own(request)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn surveys_of_many_queues() {
+        let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
+        for at in 0..2_000 {
+            ask(nodes.entry(), &format!("POST /v1/queue/push/{at:0200}"), b"x").await.expect(201);
+        }
+        let request = |_| NodeRequest::Queue {
+            head: RequestHeader::default(),
+            request: QueueRequest::Explain(Explain::All { prefixes: None }),
+        };
+        flood(&nodes, Role::Queue, "survey", own(request)).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
