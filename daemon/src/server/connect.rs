@@ -13,7 +13,7 @@ use dsync::net::local::{adopt, local_address};
 use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
-use dsync::transport::serve::{ConnectionLimits, Link};
+use dsync::transport::serve::{ConnectionLimits, FIRST_REQUEST, Link};
 use dsync_core::node::Role;
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
@@ -347,13 +347,18 @@ async fn first_bytes<N, P>(shared: &Shared<N, P>, link: &mut Link) -> io::Result
             None => std::future::pending().await,
         }
     };
+    let stopped = async {
+        tokio::time::sleep(FIRST_REQUEST).await;
+        shared.stop.cancelled().await;
+    };
     tokio::select! {
+        biased;
         read = stream.read_buf(leftover) => match read? {
             0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection")),
             _ => Ok(true),
         },
         () = idle => Err(io::Error::new(io::ErrorKind::TimedOut, "no message since the greeting")),
-        () = shared.stop.cancelled() => Ok(false),
+        () = stopped => Ok(false),
     }
 }
 

@@ -31,7 +31,7 @@ use crate::peer::{PeerRequest, PeerResponse};
 
 /// How long a stopping node waits for the first request of a connection that it has just greeted. That request is
 /// probably on its way, and without an answer its caller could not know that nothing was done.
-const FIRST_REQUEST: Duration = Duration::from_millis(250);
+pub const FIRST_REQUEST: Duration = Duration::from_millis(250);
 
 /// Answers the requests of one connection.
 ///
