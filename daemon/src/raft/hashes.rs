@@ -20,8 +20,8 @@ struct Work {
     next: Option<(u64, Encode)>,
     /// Index of the last frozen state.
     frozen: u64,
-    /// The applied index at the last check.
-    seen: u64,
+    /// The applied index at the last check; `None` while the node starts.
+    seen: Option<u64>,
     /// When a state was last frozen because no more entries came.
     idle_at: Option<Instant>,
 }
@@ -40,14 +40,18 @@ impl Hashes {
     pub(super) fn applied(&self, index: u64, before_ms: u64, machine: &dyn AnyMachine) {
         if begins_period(before_ms, machine.now_ms(), || machine.weight()) {
             let mut work = self.work.lock();
-            (work.next, work.frozen) = (Some((index, machine.frozen())), index);
+            // Nothing is hashed during a start, so the state would stay in memory beside all that the rest of the
+            // log puts in its place.
+            if work.seen.is_some() {
+                (work.next, work.frozen) = (Some((index, machine.frozen())), index);
+            }
         }
     }
 
     /// Called every few seconds: freezes a state that has not changed since the last call.
     pub(super) fn look(&self, index: u64, machine: &dyn AnyMachine) {
         let mut work = self.work.lock();
-        let is_idle = std::mem::replace(&mut work.seen, index) == index;
+        let is_idle = work.seen.replace(index) == Some(index);
         if !is_idle || work.frozen == index || work.next.is_some() {
             return;
         }

@@ -219,3 +219,16 @@ async fn a_snapshot_without_room_is_put_off_and_told() {
     assert!(machine.try_create_snapshot_builder(true).await.is_some());
     assert!(shared.snapshots.store.current().unwrap().is_some(), "the one before is there");
 }
+
+#[test]
+fn no_earlier_state_is_kept_while_a_start_applies_the_log() {
+    let (hashes, machine) = (Hashes::default(), Nothing::default());
+    let in_another_period = |index| {
+        hashes.applied(index, u64::MAX, &machine);
+        hashes.hash(true);
+        hashes.compared.lock().own().count()
+    };
+    assert_eq!(in_another_period(1), 0);
+    hashes.look(1, &machine);
+    assert_eq!(in_another_period(2), 1);
+}
