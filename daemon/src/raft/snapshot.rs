@@ -260,7 +260,14 @@ impl SnapshotStore {
     /// Writes a state to a temporary file while it is encoded.
     pub(super) fn write_state(&self, meta: &SnapshotMeta, state: &Encode) -> io::Result<Written> {
         let mut draft = self.draft(meta)?;
-        state(&mut Each(|piece: &[u8]| Ok(draft.put(piece)?)))?;
+        state(&mut Each(|piece: &[u8]| -> io::Result<()> {
+            // Backups and other roles may have counted on the same space. A log that finds none stops the node.
+            let bytes = u64::try_from(piece.len()).unwrap_or(u64::MAX);
+            if self.space().is_some_and(|space| !space.takes(bytes)) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            Ok(draft.put(piece)?)
+        }))?;
         Ok(draft.close()?)
     }
 

@@ -188,3 +188,13 @@ fn damage_after_the_check_keeps_the_last_piece_back() {
     assert_ne!(fifth.next(4).unwrap(), b"the ");
     assert!(matches!(fifth.next(100), Err(SnapshotError::Damaged { .. })));
 }
+
+#[test]
+fn a_state_that_is_being_written_leaves_space_for_the_log() {
+    let fs = SimFs::new();
+    let store = open(&fs);
+    fs.limit(100_000);
+    let state: Encode = Box::new(|to| (0..99).try_for_each(|_| to.write_all(&[7; 1_000])));
+    let error = store.write_state(&SnapshotMeta::default(), &state).unwrap_err();
+    assert_eq!((error.kind(), files(&fs).len()), (io::ErrorKind::StorageFull, 0));
+}
