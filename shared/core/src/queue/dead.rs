@@ -22,6 +22,7 @@ impl Queue {
         self.order.ends = std::mem::take(&mut order.ends);
         self.order.result_bytes = order.result_bytes;
         self.order.alarms = std::mem::take(&mut order.alarms);
+        self.order.schedule_memory = order.schedule_memory;
         self.purged_leases.iter().for_each(|(token, lease)| self.order.groups.hold(*token, lease));
         let count = u64::try_from(jobs.len()).unwrap_or(u64::MAX);
         self.totals.purged += count;

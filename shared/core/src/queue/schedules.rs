@@ -9,6 +9,7 @@ use super::{
     BATCH_BYTES_MAX, JobId, Outcome, PushItem, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
     ScheduleSwap, StoredSchedule,
 };
+use crate::memory::allocated;
 
 /// Maximum number of schedules on one page.
 pub(super) const SCHEDULES_PAGE: usize = 100;
@@ -21,6 +22,13 @@ pub(super) const NO_ROOM: &str = "the queue is full";
 /// Why a schedule was not added, in both stores.
 pub(super) fn too_many_text() -> String {
     format!("the queue has {SCHEDULES_MAX} schedules already")
+}
+
+impl StoredSchedule {
+    /// The memory that it takes. The definition has the payload of its jobs.
+    pub(super) fn memory(&self) -> u64 {
+        2_048 + allocated(self.definition.len())
+    }
 }
 
 impl Queue {
@@ -45,10 +53,14 @@ impl Queue {
         if let Some(Pushed::Refused(_) | Pushed::StaleFence(_)) = pushed {
             return Outcome::LimitReached(NO_ROOM.to_owned());
         }
-        if let Some(next_ms) = self.extra.schedules.remove(name).and_then(|old| old.next_ms) {
-            self.order.alarms.remove(&(next_ms, name.clone()));
+        if let Some(old) = self.extra.schedules.remove(name) {
+            self.order.schedule_memory -= old.memory();
+            if let Some(next_ms) = old.next_ms {
+                self.order.alarms.remove(&(next_ms, name.clone()));
+            }
         }
         if let Some(new) = new {
+            self.order.schedule_memory += new.memory();
             self.order.alarms.extend(new.next_ms.map(|next_ms| (next_ms, name.clone())));
             self.extra.schedules.insert(name.clone(), Arc::new(new.clone()));
         }
@@ -85,4 +97,31 @@ fn page<'a>(all: impl Iterator<Item = (&'a JobId, &'a Arc<StoredSchedule>)>) -> 
         items.push((name.clone(), StoredSchedule::clone(stored)));
     }
     QueryResult::Schedules { items, more: false }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::name::Name;
+    use crate::queue::{Batch, Command, QueueMachine, Request};
+    use crate::raft::LogPosition;
+
+    #[test]
+    fn a_schedule_counts_with_its_payload() {
+        let mut machine = QueueMachine::new();
+        let mut after = |command| {
+            let requests = vec![Request { queue: Name::parse("queue", "q").unwrap(), command }];
+            machine.apply(LogPosition { index: 1, term: 1, t_ms: 0 }, &Batch { requests });
+            assert_eq!(QueueMachine::restore(machine.frozen()).unwrap().memory(), machine.memory());
+            machine.memory()
+        };
+        let swap = |expected, stamp, bytes| {
+            let new = Some(StoredSchedule { stamp, next_ms: None, definition: vec![7; bytes] });
+            let name = JobId::parse("report").unwrap();
+            Command::SwapSchedule(Box::new(ScheduleSwap { name, expected, new, job: None }))
+        };
+        assert!(after(swap(None, 1, 60_000)) > 60_000);
+        assert!(after(Command::Purge) > 60_000);
+        assert!(after(swap(Some(1), 2, 10)) < 10_000);
+    }
 }

@@ -112,6 +112,7 @@ pub(super) struct Indexes {
     pub(super) result_bytes: u64,
     /// The schedules by when they need attention.
     pub(super) alarms: BTreeSet<(u64, JobId)>,
+    pub(super) schedule_memory: u64,
 }
 
 /// Jobs by their ids, and the bytes of their payloads.
@@ -269,6 +270,7 @@ impl Queue {
         order.result_bytes = ends.values().map(StoredEnd::bytes).sum();
         let alarms = schedules.iter().filter_map(|(name, one)| Some((one.next_ms?, name.clone())));
         order.alarms = alarms.collect();
+        order.schedule_memory = schedules.values().map(|one| one.memory()).sum();
         self.purged_leases.iter().for_each(|(token, lease)| order.groups.hold(*token, lease));
         self.order = order;
     }
@@ -368,15 +370,14 @@ impl Queue {
 
     /// The memory that it takes, and how much of that deliveries have added: results and errors.
     pub(super) fn memory(&self) -> (u64, u64) {
-        let Indexes { live, letters, done_memory, result_bytes, .. } = &self.order;
-        let QueueExtra { ends, schedules, fences, .. } = &self.extra;
+        let Indexes { live, letters, done_memory, result_bytes, schedule_memory, .. } = &self.order;
+        let QueueExtra { ends, fences, .. } = &self.extra;
         // The allocator rounds a result up by a quarter at most.
         let results = of_records(ends.len(), 320) + result_bytes + result_bytes / 4;
         let added = results + live.memory.1 + letters.memory.1;
-        let records =
-            [(1, 2_048), (self.pops.len(), 240), (schedules.len(), 2_048), (fences.len(), 160)];
+        let records = [(1, 2_048), (self.pops.len(), 240), (fences.len(), 160)];
         let records: u64 = records.into_iter().map(|(count, each)| of_records(count, each)).sum();
-        (live.memory.0 + letters.memory.0 + done_memory + records + added, added)
+        (live.memory.0 + letters.memory.0 + done_memory + schedule_memory + records + added, added)
     }
 
     /// Number of jobs that count for `max_jobs`.
