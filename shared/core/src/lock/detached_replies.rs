@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::memory::of_outcome;
 use super::{Outcome, RequestKey};
 use crate::tree::Tree;
 use crate::tunable_limit::TunableLimit;
@@ -20,12 +21,17 @@ pub(super) struct DetachedReplies {
     by_key: Tree<RequestKey, (u64, Outcome)>,
     #[serde(skip)]
     by_age: BTreeSet<(u64, RequestKey)>,
+    /// Of the outcomes in that index.
+    #[serde(skip)]
+    memory: u64,
 }
 
 impl DetachedReplies {
     /// Saves an outcome; replaces an earlier one of the same key.
     pub(super) fn keep(&mut self, now_ms: u64, key: RequestKey, outcome: Outcome) {
-        if let Some((since, _)) = self.by_key.insert(key, (now_ms, outcome)) {
+        self.memory += of_outcome(&outcome);
+        if let Some((since, earlier)) = self.by_key.insert(key, (now_ms, outcome)) {
+            self.memory = self.memory.saturating_sub(of_outcome(&earlier));
             self.by_age.remove(&(since, key));
         }
         self.by_age.insert((now_ms, key));
@@ -44,8 +50,15 @@ impl DetachedReplies {
                 break;
             }
             self.by_age.pop_first();
-            self.by_key.remove(&key);
+            if let Some((_, outcome)) = self.by_key.remove(&key) {
+                self.memory = self.memory.saturating_sub(of_outcome(&outcome));
+            }
         }
+    }
+
+    /// The memory of all outcomes.
+    pub(super) const fn memory(&self) -> u64 {
+        self.memory
     }
 
     /// Number of saved outcomes.
@@ -60,7 +73,7 @@ impl DetachedReplies {
 
     /// A copy without the index by age.
     pub(super) fn canonical(&self) -> Self {
-        Self { by_key: self.by_key.clone(), by_age: BTreeSet::new() }
+        Self { by_key: self.by_key.clone(), ..Self::default() }
     }
 
     /// Adds the `wanted` outcomes of another state, unless their keys exist here. Call
@@ -70,7 +83,7 @@ impl DetachedReplies {
         other: Self,
         wanted: impl Fn(&RequestKey, &mut Outcome) -> bool,
     ) {
-        self.by_age.clear();
+        (self.by_age, self.memory) = (BTreeSet::new(), 0);
         for (key, (since, mut outcome)) in other.by_key {
             if wanted(&key, &mut outcome) && !self.by_key.contains_key(&key) {
                 self.by_key.insert(key, (since, outcome));
@@ -80,7 +93,7 @@ impl DetachedReplies {
 
     /// Changes the time of every outcome. Call [`reindex`](Self::reindex) afterwards.
     pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
-        self.by_age.clear();
+        (self.by_age, self.memory) = (BTreeSet::new(), 0);
         for (since, _) in self.by_key.values_mut() {
             *since = moved(*since);
         }
@@ -89,12 +102,15 @@ impl DetachedReplies {
     /// Rebuilds the index by age.
     pub(super) fn reindex(&mut self) {
         self.by_age = self.by_key.iter().map(|(key, (since, _))| (*since, *key)).collect();
+        self.memory = self.by_key.values().map(|(_, outcome)| of_outcome(outcome)).sum();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lock::{Grant, Mode, Token};
+    use crate::name::Name;
 
     #[test]
     fn forgets_by_age_and_by_number() {
@@ -112,5 +128,20 @@ mod tests {
         }
         kept.prune(8);
         assert_eq!((kept.len(), kept.get(&key(1))), (REMEMBER_MAX.get(), None));
+    }
+
+    #[test]
+    fn an_outcome_counts_with_all_its_grants() {
+        let lock = Name::parse("lock", &"x".repeat(100)).unwrap();
+        let grant = Grant { lock, mode: Mode::Exclusive, token: Token(1), count: 1 };
+        let mut kept = DetachedReplies::default();
+        kept.keep(0, RequestKey::Detached(1), Outcome::Timeout);
+        kept.keep(0, RequestKey::Detached(1), Outcome::Granted(vec![grant; 64]));
+        assert!(kept.memory() > 6_400);
+        let mut read = kept.canonical();
+        read.reindex();
+        assert_eq!(read, kept);
+        kept.prune(REMEMBER_MS);
+        assert_eq!(kept.memory(), 0);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::machine::LockMachine;
 use super::state::{HeldGrant, Session, Ticket};
+use super::{CycleStep, Outcome};
 use crate::memory::{SHARED, allocated, of_records};
 use crate::name::Name;
 
@@ -30,10 +31,33 @@ impl Ticket {
     }
 }
 
+/// The memory of a list whose items have names. A state that was read from a snapshot shares none of them.
+fn of_list<T>(items: &[T], names: impl Fn(&T) -> u64) -> u64 {
+    allocated(size_of_val(items)) + items.iter().map(names).sum::<u64>()
+}
+
+/// The memory of a remembered outcome.
+pub(super) fn of_outcome(outcome: &Outcome) -> u64 {
+    let of_step = |it: &CycleStep| of_name(&it.waiter) + of_name(&it.lock) + of_name(&it.holder);
+    let list = if let Outcome::Granted(grants) | Outcome::Taken { grants, .. } = outcome {
+        of_list(grants, |grant| of_name(&grant.lock))
+    } else if let Outcome::WouldBlock { holders, .. } | Outcome::NotHolder { current: holders } =
+        outcome
+    {
+        of_list(holders, |holder| of_name(&holder.owner))
+    } else if let Outcome::Deadlock(steps) = outcome {
+        of_list(steps, of_step)
+    } else {
+        0
+    };
+    // The least is enough for a text, or for one item with a short name.
+    240 + list.max(120)
+}
+
 impl LockMachine {
     /// The memory that it takes.
     pub fn memory(&self) -> u64 {
         let state = &self.state;
-        self.counted + of_records(state.locks.len(), 260) + of_records(state.remembered.len(), 360)
+        self.counted + of_records(state.locks.len(), 260) + state.remembered.memory()
     }
 }
