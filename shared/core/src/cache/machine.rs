@@ -4,6 +4,8 @@
 //! Deterministic: nodes that apply the same log have the same state, byte by byte. It behaves like
 //! the scripts of [`redis`](super::redis), except for the differences described there.
 
+use std::ops::Bound;
+
 use serde::{Deserialize, Serialize};
 
 use super::backing::WriteFence;
@@ -16,6 +18,7 @@ use super::op::{Key, Value};
 use super::records::Records;
 use super::removal::{REMOVALS_MAX, Removal, Scope, WITH_REMOVALS};
 use super::view::{News, View};
+use crate::doctor::{PROBE_NAME, is_probe};
 use crate::format::Format;
 use crate::name::Name;
 use crate::raft::LogPosition;
@@ -84,9 +87,14 @@ impl BackingMachine {
         self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
     }
 
-    /// Number of keys at the time of the last entry.
+    /// Number of keys at the time of the last entry, without those of the doctor, which no listing shows.
     pub fn keys(&self) -> u64 {
-        self.records.count(self.now_ms)
+        let all = self.records.by_key.range_from::<str>(Bound::Included(PROBE_NAME));
+        let probes =
+            all.take_while(|(key, _)| key.as_str().starts_with(PROBE_NAME)).filter(|(key, _)| {
+                is_probe(key.as_str()) && self.records.get(self.now_ms, key).is_some()
+            });
+        self.records.count(self.now_ms).saturating_sub(u64::try_from(probes.count()).unwrap_or(0))
     }
 
     /// Size of all keys, as counted for the limit.

@@ -300,4 +300,14 @@ mod tests {
         assert!(machine.frozen().head.gone.is_shared_with(&machine.records.gone));
         assert!(machine.frozen().head.records.is_shared_with(&machine.records.by_key));
     }
+
+    #[test]
+    fn the_keys_of_the_doctor_do_not_count_as_restored() {
+        let mut machine = BackingMachine::new();
+        for key in ["a", "dsync:doctor/one", "dsync:doctor/two", "dsync:doctors"] {
+            let record = Record { version: 1, ..Record::default() };
+            machine.records.put(Key::parse("key", key).unwrap(), &record, Traits::default());
+        }
+        assert_eq!(machine.restore_backup(machine.frozen(), 0).unwrap().keys(), 2);
+    }
 }
