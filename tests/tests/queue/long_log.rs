@@ -48,11 +48,18 @@ async fn a_log_is_cut_by_its_bytes() {
     for number in 0..JOBS {
         producer.push(Job::new(vec![number; SIZE])).await.unwrap();
     }
+    let passing = Producer::new(&client, "trailers").unwrap();
+    let taker = Consumer::new(&client, "trailers", ConsumerOptions::new("test")).unwrap();
     let deadline = Instant::now() + ELECTION_PATIENCE;
     while status(&client).await.is_none_or(|status| status.purged < u64::from(JOBS) / 2) {
         assert!(Instant::now() < deadline, "nothing was removed: {:?}", status(&client).await);
+        // A log may be as large as its snapshot, so these jobs alone need not be enough. This makes the log longer,
+        // and the state no larger.
+        passing.push(Job::new(vec![0; SIZE])).await.unwrap();
+        taker.next(ELECTION_PATIENCE).await.unwrap().unwrap().ack().await.unwrap();
         sleep(Duration::from_millis(100)).await;
     }
+    drop(taker);
     node.stop().await;
 
     let node = start(port, &folder).await;
