@@ -264,7 +264,7 @@ impl Child {
     /// Sends a signal to the process group, or only to the command if it has no group of its own.
     /// It reaches a stopped command too.
     pub(crate) fn signal(&mut self, signal: Signal) {
-        let asks_to_end = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT].contains(&signal);
+        let asks_to_end = crate::signals::ENDING.contains(&signal);
         if asks_to_end || signal == Signal::KILL {
             self.note_family();
             self.stop_signal = self.stop_signal.filter(|one| *one == Signal::TERM).or(Some(signal));

@@ -9,19 +9,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
-/// Signals that `lock run` passes on.
-const FORWARDED: [Signal; 7] = [
-    Signal::INT,
-    Signal::TERM,
-    Signal::HUP,
-    Signal::QUIT,
-    Signal::USR1,
-    Signal::USR2,
-    Signal::WINCH,
-];
-
 /// Signals that end a program.
-const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+pub(crate) const ENDING: [Signal; 5] =
+    [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::ALARM];
+
+/// Signals that tell a program something, such as to open its log again.
+const TELLING: [Signal; 3] = [Signal::USR1, Signal::USR2, Signal::WINCH];
 
 /// Receives signals one by one.
 #[derive(Debug)]
@@ -37,15 +30,15 @@ impl Signals {
         Self::of(&ENDING)
     }
 
-    /// Receives the signals that end a program, and ignores Ctrl-Z: a command in its own process
-    /// group would continue, but nobody would renew its lease.
+    /// Receives the signals that end a program, and ignores Ctrl-Z, USR1 and USR2: a command in its own
+    /// process group would continue, but nobody would renew its lease.
     pub(crate) fn ending_not_stopping() -> Result<Self> {
-        Self::of(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::TSTP])
+        Self::forwarded(false)
     }
 
     /// Receives all signals that are passed on. Without `stopping`, Ctrl-Z is ignored.
     pub(crate) fn forwarded(stopping: bool) -> Result<Self> {
-        let mut signals = FORWARDED.to_vec();
+        let mut signals = [&ENDING[..], &TELLING].concat();
         signals.extend((!stopping).then_some(Signal::TSTP));
         Self::of(&signals)
     }

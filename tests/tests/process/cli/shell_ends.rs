@@ -28,6 +28,7 @@ async fn whichever_signal_ends_a_command_its_workers_end_before_the_release() {
         ("echo $$ > pid; sh worker & wait", "kill -KILL $(cat pid)"),
         ("trap \"exit 143\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
         ("trap \"exit 139\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+        ("setsid sh worker & wait", "kill -ALRM $run"),
         ("trap \"exit 141\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
     ] {
         let command = format!("dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1");
@@ -183,5 +184,12 @@ async fn a_lost_lease_ends_the_grace_of_a_stop() {
 #[tokio::test]
 async fn the_terminal_does_not_stop_dsctl_while_its_command_runs() {
     let text = "set -m; dsctl lock run l -- sh -c 'kill -TTIN $PPID; kill -TTOU $PPID' & wait $!";
+    Shell::start().run(text).await.expect(0);
+}
+
+#[tokio::test]
+async fn a_worker_outlives_the_signals_of_a_log_rotation() {
+    let text = "dsctl queue push q x
+        dsctl queue work q --max-jobs 1 -- sh -c 'kill -USR1 $PPID; kill -USR2 $PPID'";
     Shell::start().run(text).await.expect(0);
 }
