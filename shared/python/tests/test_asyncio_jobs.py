@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 import threading
 from typing import cast
@@ -10,7 +11,7 @@ from typing import cast
 from proxy import Fault, once
 from support import LEASE, LONG, NODES, AsyncCase, awaited, eventually
 
-from dsync_client import JobCancelled, JobTimedOut, NewJob, QueueFull, Reject, Retry
+from dsync_client import JobCancelled, JobLost, JobTimedOut, NewJob, QueueFull, Reject, Retry
 from dsync_client.aio import AsyncClient, AsyncJob
 
 
@@ -33,6 +34,17 @@ class Jobs(AsyncCase):
         await eventually(lambda: "leased" in self.counts())
         task.cancel()
         await asyncio.wait([task])
+        self.assertEqual(self.counts(), {"ready": 1})
+
+    @awaited
+    async def test_a_block_that_swallows_its_cancellation_has_not_done_its_job(self) -> None:
+        self.queue.push("x")
+        with self.assertRaises(JobLost):
+            async with (await self.aio.queue(self.name).pop(lease=LEASE))[0] as job:
+                # As after an outage: the lease is over here, but not at the nodes.
+                job._lost.set()
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.sleep(LONG)
         self.assertEqual(self.counts(), {"ready": 1})
 
     @awaited

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from datetime import datetime, timedelta, timezone
 
@@ -155,6 +156,27 @@ class Stops(ById):
             self.assertTrue(self.queue.cancel("a") and self.status().cancelling)
             self.assertTrue(job.lost.wait(LONG) and job.cancelled)
         self.assertEqual((self.status().state, self.counts()), ("cancelled", {}))
+
+    def test_a_handler_that_returns_at_a_loss_has_not_done_its_job(self) -> None:
+        runs: list[str] = []
+
+        def handle(job: Job) -> str:
+            runs.append(job.id)
+            if runs.count(job.id) == 1:
+                # As after an outage: the lease is over here, but not at the nodes.
+                job._lost.set()
+            with contextlib.suppress(dsync.JobLost):
+                if job.id == "checks":
+                    job.check()
+                if job.id != "looks" or not job.lost.is_set():
+                    return "all"
+            return "a part"
+
+        ids = ["looks", "checks", "goes-on"]
+        self.queue.push_many([NewJob("x", id=id, max_attempts=1) for id in ids])
+        self.queue.work(handle, lease=LEASE, results=True, drain=True)
+        self.assertEqual([self.queue.result(id, wait=0) for id in ids], [b"all"] * 3)
+        self.assertEqual([runs.count(id) for id in ids], [2, 2, 1])
 
     def test_progress_finds_it_cancelled(self) -> None:
         def handle(job: Job) -> None:
