@@ -187,6 +187,10 @@ class Stops(ById):
         self.queue.work(handle, lease=LEASE, drain=True)
         self.assertEqual((self.status().state, self.counts()), ("cancelled", {}))
 
+    def test_a_header_that_can_be_no_time_limit_is_ignored(self) -> None:
+        self.queue.push("x", headers={"dsync-timeout-ms": "9" * 400})
+        self.assertIsNone(self.queue.pop()[0].time_limit)
+
     def test_the_time_limit_fails_it(self) -> None:
         self.queue.push("x", id="a", time_limit=timedelta(seconds=1), max_attempts=1)
         with self.assertRaises(dsync.JobTimedOut), self.queue.pop(lease=LEASE)[0] as job:
