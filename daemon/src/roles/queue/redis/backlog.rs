@@ -1,6 +1,7 @@
 //! The commands that wait for Redis, and how they become calls of the script.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::error::Fault;
@@ -21,6 +22,8 @@ const CALL_BYTES: usize = 512 * 1024;
 pub(super) const BACKLOG: usize = 4_096;
 /// The least size that a call counts for in the [`Window`]: Redis may sync its disk for each.
 const COUNTED_MIN: usize = 8 * 1024;
+/// Longest wait of a command that must take effect only once: half the time for which Redis knows a repetition.
+const ONCE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(super) type CommandResult = Result<(Outcome, Durability), Fault>;
 
@@ -28,6 +31,7 @@ pub(super) struct Job {
     pub(super) command: Command,
     pub(super) size: usize,
     pub(super) durability: Option<Durability>,
+    pub(super) submitted: Instant,
     /// Of a pop.
     pub(super) deadline: Option<Instant>,
     pub(super) reply: oneshot::Sender<CommandResult>,
@@ -112,6 +116,18 @@ impl Window {
 }
 
 impl Job {
+    /// Refuses it if it has waited so long, as in a node that was paused, that another node may have carried it out
+    /// and Redis may have forgotten that. It would then undo what was done since.
+    pub(super) fn unless_overdue(self, now: Instant) -> Option<Self> {
+        let waited = now.saturating_duration_since(self.submitted);
+        if waited > ONCE_WAIT_MAX && matches!(self.command, Command::Once { .. }) {
+            let fault = Fault::unavailable("the command has waited too long for Redis");
+            drop(self.reply.send(Err(fault)));
+            return None;
+        }
+        Some(self)
+    }
+
     /// Whether it may take hundreds of calls, which other commands shall not wait for.
     pub(super) fn is_long(&self) -> bool {
         dsync_core::queue::redis::is_long(&self.command)
@@ -128,4 +144,24 @@ pub(super) fn too_many(queue: &Name) -> Fault {
         "{BACKLOG} commands for queue {queue} are already waiting for Redis; this one was refused"
     );
     Fault::unavailable(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_not_sent_when_redis_may_have_forgotten_its_repetition() {
+        let (queue, submitted) = (Name::parse("queue", "q").unwrap(), Instant::now());
+        let refusal = |command: Command, waited: Duration| {
+            let (command, (reply, mut answer)) = (command.once(&queue, 1), oneshot::channel());
+            let job = Job { command, size: 0, durability: None, submitted, deadline: None, reply };
+            let is_refused = job.unless_overdue(submitted + waited).is_none();
+            is_refused.then(|| answer.try_recv().unwrap().unwrap_err())
+        };
+        let known_for = Command::Purge.known_for();
+        assert!(refusal(Command::Purge, known_for / 2).unwrap().retryable);
+        assert_eq!(refusal(Command::Purge, Duration::from_secs(1)), None);
+        assert_eq!(refusal(Command::ack(Vec::new()), known_for), None);
+    }
 }

@@ -118,8 +118,9 @@ impl Dispatch {
         (durability, deadline): (Option<Durability>, Option<Instant>),
     ) -> CommandResult {
         let (reply, answer) = oneshot::channel();
-        let size = command.size();
-        self.ask(queue, DispatchRequest::Do(Job { command, size, durability, deadline, reply }))?;
+        let (size, submitted) = (command.size(), Instant::now());
+        let job = Job { command, size, durability, submitted, deadline, reply };
+        self.ask(queue, DispatchRequest::Do(job))?;
         answer.await.unwrap_or_else(|_| Err(Fault::unknown("the command was abandoned")))
     }
 
@@ -445,8 +446,11 @@ async fn write(
 
 type Replies = Vec<oneshot::Sender<CommandResult>>;
 
+/// The commands that are sent now, and where their answers go.
 fn split(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
-    jobs.into_iter().map(|job| (job.command, job.reply)).unzip()
+    let now = Instant::now();
+    let timely = jobs.into_iter().filter_map(|job| job.unless_overdue(now));
+    timely.map(|job| (job.command, job.reply)).unzip()
 }
 
 /// The answer for each command. If Redis is full, pushes are refused.
