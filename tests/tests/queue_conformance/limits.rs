@@ -92,3 +92,18 @@ pub(crate) async fn a_rate_and_many_who_wait(place: &Deployment) {
     assert!(took >= Duration::from_millis(850), "{took:?}");
     assert!(took < Duration::from_secs(1) + SLACK, "{took:?}");
 }
+
+pub(crate) async fn jobs_with_many_headers_fit_into_their_replies(place: &Deployment) {
+    let [one, two, _] = place.hands();
+    let headers: Vec<_> = (100..290).map(|name| (name.to_string(), "x".to_owned())).collect();
+    for part in 0..10 {
+        let new = |at| NewJob { headers: headers.clone(), ..job(&format!("{part}-{at}"), "") };
+        one.create((0..100).map(new)).await;
+    }
+    let mut left = 1_000;
+    while left > 0 {
+        let taken = two.pop(1_000, LONG, NONE).await.len();
+        assert!(taken > 0, "{left} are missing");
+        left -= taken;
+    }
+}

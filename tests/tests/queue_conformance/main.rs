@@ -59,7 +59,8 @@ suite! {
         expired_in_its_time dead_letters_are_moved dead_letters_are_purged;
     control: paused_and_resumed purged deleted a_node_less limits_are_kept
         settings_at_the_same_time_all_stay;
-    limits: a_full_queue_refuses a_full_queue_drops_the_oldest rate_and_jobs_in_flight a_rate_and_many_who_wait;
+    limits: a_full_queue_refuses a_full_queue_drops_the_oldest rate_and_jobs_in_flight a_rate_and_many_who_wait
+        jobs_with_many_headers_fit_into_their_replies;
     waiting: a_push_at_another_node_wakes first_come_first_served
         who_goes_away_takes_nothing_along;
     views: looks_show_what_is_there counts_follow_a_job queues_are_listed_by_name

@@ -21,6 +21,8 @@ pub(super) struct PopOptions<'a> {
 
 /// The first format in which a pop itself checks the time to live of a job.
 const WITH_STRICT_TTL: Format = Format(3);
+/// The most that a byte of headers takes in a reply, where each name and value comes with its length.
+pub(super) const HEADER_WEIGHT: usize = 3;
 
 impl Queue {
     pub(super) fn pop(&mut self, step: &mut Step<'_>, options: &PopOptions<'_>) -> Popped {
@@ -53,7 +55,7 @@ impl Queue {
                 // immediately.
                 break;
             }
-            let size = self.jobs.get(no).map_or(0, Job::bytes);
+            let size = self.jobs.get(no).map_or(0, |job| job.reply_bytes(step.format));
             if !taken.is_empty() && bytes + size > BATCH_BYTES_MAX {
                 break;
             }
@@ -235,10 +237,10 @@ impl Job {
         (now == token).then_some(until_ms)
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    fn reply_bytes(&self, format: Format) -> usize {
         let headers: usize =
             self.rare.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-        self.payload.len() + headers
+        self.payload.len() + headers * if format >= WITH_GENERATIONS { HEADER_WEIGHT } else { 1 }
     }
 
     fn delivery(&self, token: u64, lease_ms: u64, now: u64) -> Delivery {

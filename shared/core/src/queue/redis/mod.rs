@@ -147,6 +147,7 @@ mod tests {
             format!("NAMES_MAX = {PARTITION_QUEUES_MAX}\n"),
             format!("SWEEP_MAX = {}\n", SWEEP_MAX.get()),
             format!("BATCH_BYTES_MAX = {BATCH_BYTES_MAX}\n"),
+            format!("HEADER_WEIGHT = latest and {} ", crate::queue::pop::HEADER_WEIGHT),
             format!("ERRORS_KEPT = {ERRORS_KEPT}\n"),
             format!("DEAD_MAX = {DEAD_MAX}\n"),
             format!("MOVED_JOBS = {SETTLED_TOGETHER}\n"),

@@ -6,6 +6,8 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   local MARKS_MAX = WORK_MAX / 2
   -- The limit of the headers of a job.
   local HEADERS_MAX = 8192
+  -- The most that a byte of headers takes in a reply.
+  local HEADER_WEIGHT = latest and 3 or 1
   -- After this time an answer is kept only while one of its jobs is leased.
   local POP_MEMORY_MS = 60000
   local HEAD_FROM_LIFE = '>I6I1I4I2'
@@ -188,6 +190,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       local life, _, size, headers = unpackb(HEAD_FROM_LIFE, pool.records[at], 13)
       -- The sweep has not come to it yet: the consumer is told to ask again at once.
       if life > 0 and life <= now then return end
+      headers = headers * HEADER_WEIGHT
       if not first and size + headers > room then return end
       pool.next = at + 1
       if not extras or need('extra').deliver(pool.ids[at], pool.records[at], pool.marks[at], refused) then
