@@ -284,6 +284,9 @@ impl Delivered {
     /// Waits until the work must stop: the lease is lost, so that another consumer may have the
     /// job, or the job was cancelled or is past its time limit. See [`Self::stop_reason`].
     ///
+    /// A handler that stops for this must return an error: `Ok` says that the job is done, and the
+    /// nodes may still accept that.
+    ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) {
