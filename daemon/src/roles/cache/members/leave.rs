@@ -12,7 +12,10 @@ use super::{Members, SOON};
 use crate::task::join_few;
 
 /// How long a node that has left still forwards requests. Busy clients move to the node that answers, and so have no
-/// change on the way when this one closes its connections. Write-through only.
+/// change on the way when this one closes its connections.
+///
+/// Not with write-back: the others would have dirty keys again when this node hands over the lead of the store, and a
+/// write whose answer is lost in that ends their sessions.
 const HAND_OVER: Duration = Duration::from_millis(200);
 /// How often a stopping node tries to leave the view.
 const LEAVE_TRIES: usize = 5;
