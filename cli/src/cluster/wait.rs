@@ -149,14 +149,17 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
 }
 
 /// Whether all voters are among these nodes. A lost one whose address another node has taken is not, and only
-/// its leader can tell: so a leader that has not answered in time is no success. Pure.
+/// its group can tell: so a group that has not answered in time is no success. Pure.
 fn check_voters(
     groups: &[Group],
     replies: &[NodeReply<NodeInfo>],
 ) -> std::result::Result<(), String> {
     let is_asked = |name: &String| replies.iter().any(|one| one.known.label() == name);
     for group in groups.iter().filter(|group| !group.elsewhere && !group.replies.is_empty()) {
-        let voters = &verdict::leader(group)?.voters;
+        // The leader may be out of reach, if it is no endpoint and the roles do not know each other.
+        let answers = group.replies.iter().flat_map(|one| &one.answer);
+        let newest = answers.max_by_key(|status| status.applied);
+        let voters = &verdict::leader(group).or_else(|why| newest.ok_or(why))?.voters;
         if let Some((name, ..)) = voters.iter().find(|(name, ..)| !is_asked(name)) {
             return Err(format!(
                 "not the voter {name}: start it, or `dsctl cluster remove {name}`"
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn all_are_up_only_if_a_leader_has_named_its_voters() {
+    fn all_are_up_only_if_each_group_has_named_its_voters() {
         let replies = sample::replies();
         let group = |answer| Group {
             role: Role::Lock,
@@ -252,6 +255,9 @@ mod tests {
         let led = [group(Ok(leader))];
         assert_eq!(check_voters(&led, &replies), Ok(()));
         assert!(check_voters(&led, &replies[..2]).unwrap_err().contains("the voter node-lock-3"));
+        let follower = [group(Ok(dsync_ops::raft::sample::status("node-lock-1")))];
+        assert_eq!(check_voters(&follower, &replies), Ok(()));
+        assert!(check_voters(&follower, &replies[..2]).unwrap_err().contains("node-lock-3"));
         let silent = group(Err(Fault::unavailable("no time is left")));
         let on_redis = Group { elsewhere: true, ..silent.clone() };
         assert!(check_voters(&[silent], &replies[..2]).is_err());
