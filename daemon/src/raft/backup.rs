@@ -156,7 +156,12 @@ impl Transfers {
     ) -> Result<String, Fault> {
         let (id, done, until) = (upload.id, upload.done, Instant::now() + within);
         if upload.offset == 0 {
-            self.into.take(id).await?.begin(Chunks::default());
+            let slot = self.into.take_alone(id).await?;
+            if engine.has_pieces() {
+                // Those of an interrupted restore would stay in memory beside this whole backup.
+                before_the_end(until, engine.restore(Piece::default())).await?;
+            }
+            slot.begin(Chunks::default());
         }
         let bytes = self.collect(upload)?;
         engine.check_room_for(bytes)?;

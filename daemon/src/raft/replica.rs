@@ -314,6 +314,11 @@ impl Replica {
         self.machine.weight().saturating_add(backup)
     }
 
+    /// True if it has a part of a backup.
+    pub(super) fn has_pieces(&self) -> bool {
+        self.restoring.pieces.len() > 0
+    }
+
     /// The memory that it takes.
     pub(super) fn memory(&self) -> u64 {
         let backup = u64::try_from(self.restoring.pieces.len()).unwrap_or(u64::MAX);

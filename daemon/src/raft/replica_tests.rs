@@ -119,6 +119,19 @@ fn a_restore_that_nobody_goes_on_with_is_dropped() {
     }
 }
 
+#[test]
+fn an_empty_beginning_leaves_nothing_of_an_interrupted_restore() {
+    for format in [Format::FIRST, Format::LATEST] {
+        let mut replica = replica(format);
+        let before = bytes_of(replica.frozen());
+        let piece = Piece { id: 7, offset: 0, data: Bytes::from_static(b"abc"), done: None };
+        apply(&mut replica, 0, Kind::Restore, &piece).unwrap();
+        assert!(replica.has_pieces());
+        apply(&mut replica, 0, Kind::Restore, &Piece::default()).unwrap();
+        assert_eq!((replica.has_pieces(), bytes_of(replica.frozen())), (false, before));
+    }
+}
+
 /// A node that starts from a snapshot of the entry before applies the last piece again.
 #[test]
 fn a_restore_goes_on_after_a_snapshot_between_its_pieces() {

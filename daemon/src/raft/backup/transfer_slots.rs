@@ -46,25 +46,35 @@ impl<T: Send + 'static> TransferSlots<T> {
     /// Takes a slot for the transfer with that id. If all are taken, waits until one is free, or
     /// its transfer has been idle for a few seconds.
     pub(super) async fn take(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
+        let busy = || Fault::unavailable(format!("{SLOTS} backups are already being transferred"));
+        self.take_one_of(SLOTS, id).await.ok_or_else(busy)
+    }
+
+    /// The same for a restore: the memory has room for only one, and so has the log.
+    pub(super) async fn take_alone(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
+        self.take_one_of(1, id)
+            .await
+            .ok_or_else(|| Fault::unavailable("another restore is running"))
+    }
+
+    async fn take_one_of(&self, slots: usize, id: u64) -> Option<TransferSlot<T>> {
         let until = Instant::now() + PREEMPT_AFTER;
         loop {
             let now = Instant::now();
-            if self.try_take(id) {
-                return Ok(TransferSlot { all: self.clone(), id });
+            if self.try_take(slots, id) {
+                return Some(TransferSlot { all: self.clone(), id });
             }
             if now > until {
-                return Err(Fault::unavailable(format!(
-                    "{SLOTS} backups are already being transferred"
-                )));
+                return None;
             }
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 
-    fn try_take(&self, id: u64) -> bool {
+    fn try_take(&self, slots: usize, id: u64) -> bool {
         let mut all = self.0.lock();
         all.remove(&id);
-        if all.len() >= SLOTS {
+        if all.len() >= slots {
             let idle = all
                 .iter()
                 .filter(|(_, one)| one.data.is_some() && one.touched.elapsed() >= PREEMPT_AFTER);
@@ -163,5 +173,17 @@ mod tests {
         fourth.begin(4);
         tokio::time::sleep(IDLE_TIMEOUT * 2).await;
         assert!(slots.end(4).is_none(), "nobody asks for it");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restore_replaces_an_abandoned_one_and_no_running_one() {
+        let slots = TransferSlots::default();
+        slots.take_alone(1).await.unwrap().begin(1);
+        slots.take_alone(2).await.unwrap().begin(2);
+        assert!(slots.end(1).is_none());
+        let replicated = slots.end(2).unwrap();
+        assert!(slots.take_alone(3).await.unwrap_err().message.contains("another restore"));
+        drop(replicated);
+        slots.take_alone(3).await.unwrap();
     }
 }

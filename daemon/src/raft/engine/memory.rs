@@ -84,6 +84,11 @@ impl Core {
         Err(Fault::new(Code::LimitReached, text).hint(MAKE_ROOM))
     }
 
+    /// True if the state has a part of a backup.
+    pub(in crate::raft) fn has_pieces(&self) -> bool {
+        self.inner.shared.machine.lock().has_pieces()
+    }
+
     /// Refuses a backup whose state takes at least so much memory, unless that fits beside the running one.
     ///
     /// # Errors

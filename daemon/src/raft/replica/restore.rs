@@ -18,8 +18,8 @@ pub(in crate::raft) fn restore_id(wall_ms: u64, random: u64) -> u64 {
     unique_numbers::of_clock(wall_ms) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
 }
 
-/// A piece of a backup in the log.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// A piece of a backup in the log. The default is an empty beginning, which drops all earlier pieces.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Piece {
     /// See `restore_id`. Before format 3, only its whole seconds are taken for the time.
     pub id: u64,
