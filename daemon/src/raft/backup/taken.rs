@@ -6,9 +6,11 @@ use dsync::api::AdminReply;
 use dsync::backup::Header;
 use dsync_core::Code;
 use dsync_core::error::Fault;
+use dsync_core::memory::Usage;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::failed;
+use super::transfer_slots::SLOTS;
 use crate::raft::chunks::Chunks;
 use crate::raft::encode::{self, Each, Encode};
 use crate::raft::engine::Core;
@@ -56,6 +58,11 @@ fn wide(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
+/// True if every slot can have this backup in memory. An estimate would lack headers, errors and schedules.
+fn fits(memory: Usage, backup: &Encode) -> io::Result<bool> {
+    Ok(memory.survives(encode::length(backup)?.saturating_mul(wide(SLOTS))))
+}
+
 /// The bytes of a backup.
 #[derive(Debug)]
 pub(super) enum Taken {
@@ -71,7 +78,7 @@ impl Taken {
         if let Ok(Ok(written)) = engine.spool(&backup) {
             return Ok(Self::OnDisk(written));
         }
-        if !engine.memory().takes(estimate) {
+        if !fits(engine.memory(), &backup.state).map_err(|error| failed(&error))? {
             let text = "neither the disk nor the memory of the leader has room for a backup";
             return Err(Fault::new(Code::LimitReached, text).hint(
                 "free space on the disk of its DATA_DIR, or stop a node and use `--from DATA_DIR`",
@@ -108,5 +115,17 @@ impl Taken {
             }
         };
         Ok(AdminReply::Snapshot { id, total, data })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_in_memory_leaves_room_for_one_beside_it() {
+        let memory = Usage { used: 400, own: 800, limit: 800 };
+        let of = |bytes: usize| fits(memory, &encode::encode_later(vec![7_u8; bytes])).unwrap();
+        assert_eq!([of(290), of(400)], [true, false]);
     }
 }
