@@ -25,9 +25,12 @@ def test_a_task_that_ends_after_its_time_limit_has_succeeded_once(queue: str, dr
     assert signals() == [{"id": result.id, "status": "SUCCESSFUL", "differences": []}]
 
 
-def test_a_time_limit_cancels_a_coroutine(queue: str, drain: Drain, signals: Signals, dsync: Client, tmp_path: Path) -> None:
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_time_limit_cancels_a_coroutine(
+    queue: str, drain: Drain, signals: Signals, dsync: Client, tmp_path: Path, returns: bool
+) -> None:
     dsync.queue(queue).create(max_attempts=1)
-    result = task("awaits_for_ever", queue).enqueue(str(tmp_path / "cleaned"))
+    result = task("awaits_for_ever", queue).enqueue(str(tmp_path / "cleaned"), returns)
     drain("--time-limit", "0.5")
     assert (tmp_path / "cleaned").exists() and fresh(result).errors[0].exception_class is JobTimedOut
     assert signals() == [{"id": result.id, "status": "FAILED", "differences": []}]

@@ -52,9 +52,12 @@ def sleeps(seconds: float) -> str:
 
 
 @task
-async def awaits_for_ever(file: str) -> None:
+async def awaits_for_ever(file: str, returns: bool = False) -> None:
     try:
         await asyncio.sleep(600)
+    except asyncio.CancelledError:
+        if not returns:
+            raise
     finally:
         Path(file).write_text(str(os.getpid()))
 
