@@ -156,6 +156,7 @@ impl Job {
             let successor = extra.successor.as_ref().map_or(0, |next| next.size() + 256);
             pushed += WITH_OPTIONS
                 + [size_of::<Extra>(), group, successor].map(allocated).iter().sum::<u64>();
+            pushed += extra.successor.as_ref().map_or(0, |next| of_headers(&next.job.headers));
             added += extra.progress.as_deref().map_or(0, text);
         }
         (pushed, added)
@@ -256,10 +257,10 @@ impl OptionalFields for Job {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::queue::{JobOptions, Submission};
 
-    #[test]
-    fn a_job_that_waits_has_one_small_record() {
-        let new = NewJob {
+    fn plain() -> NewJob {
+        NewJob {
             id: JobId::random(7),
             payload: vec![0; 200],
             headers: Vec::new(),
@@ -268,8 +269,22 @@ mod tests {
             ttl_ms: 0,
             max_attempts: 5,
             backoff: Backoff::default(),
-        };
-        let job = Job::new(new, 1, JobState::Ready { order: 1 }, None);
+        }
+    }
+
+    #[test]
+    fn a_successor_counts_with_the_memory_of_its_headers() {
+        let headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
+        let (job, state) = (NewJob { headers, ..plain() }, JobState::Ready { order: 1 });
+        let alone = Job::new(job.clone(), 1, state.clone(), None);
+        let successor = Some(Arc::new(Submission { job, options: JobOptions::default() }));
+        let extra = Box::new(Extra { successor, ..Extra::default() });
+        assert!(Job::new(plain(), 1, state, Some(extra)).memory().0 > alone.memory().0);
+    }
+
+    #[test]
+    fn a_job_that_waits_has_one_small_record() {
+        let job = Job::new(plain(), 1, JobState::Ready { order: 1 }, None);
         let read: Job = postcard::from_bytes(&postcard::to_allocvec(&job).unwrap()).unwrap();
         assert!(job.rare.0.is_none() && read.rare.0.is_none());
         assert_eq!((&read, job.memory(), size_of::<Job>()), (&job, (480, 0), 96));
