@@ -111,8 +111,7 @@ async fn deletes_outlive_their_callers_and_take_no_later_value_on_redis() {
 }
 
 /// The lease is so long that the pipeline stalls until the end of the test.
-#[tokio::test]
-async fn the_end_of_a_long_pipeline_is_seen_while_its_beginning_stalls_on_redis() {
+async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
     let mut keys = fill(&nodes, "k", 30).await.into_iter();
     let (stalls, mut last) = (keys.next().unwrap(), keys.next().unwrap());
@@ -121,8 +120,15 @@ async fn the_end_of_a_long_pipeline_is_seen_while_its_beginning_stalls_on_redis(
     }
     nodes.at(2).get(&stalls).await.unwrap();
     nodes.cluster.nodes[2].signal(Signal::STOP);
-    let padding = format!("ECHO {}", "x".repeat(200_000));
-    swallow(&nodes, &[format!("SET {stalls} x"), padding, format!("DEL {last} {last}")]).await;
+    let (set, mut rival) = (format!("SET {stalls} x"), at(&nodes, 0).await);
+    let mut commands: Vec<String> = if has_rival {
+        drop(timeout(SECOND / 2, rival.pipeline(&[set.as_str(), "ECHO x"].repeat(3))).await);
+        (0..100).flat_map(|_| [set.clone(), "ECHO x".to_owned()]).collect()
+    } else {
+        vec![set, format!("ECHO {}", "x".repeat(200_000))]
+    };
+    commands.push(format!("DEL {last} {last}"));
+    swallow(&nodes, &commands).await;
     until(&nodes, &format!("GET {last}"), "$-1").await;
     let mut stored = redis::cmd("HGET");
     stored.arg(format!("dsync:{{dsync-cache}}:k:{stalls}")).arg("v");
@@ -131,6 +137,16 @@ async fn the_end_of_a_long_pipeline_is_seen_while_its_beginning_stalls_on_redis(
         Ok(7),
         "it still stalls"
     );
+}
+
+#[tokio::test]
+async fn the_end_of_a_long_pipeline_is_seen_while_its_beginning_stalls_on_redis() {
+    a_stalled_pipeline_hands_over_its_delete(false).await;
+}
+
+#[tokio::test]
+async fn a_pipeline_without_its_caller_waits_for_no_other_client_on_redis() {
+    a_stalled_pipeline_hands_over_its_delete(true).await;
 }
 
 /// Such a delete cannot tell a lock that was taken meanwhile from an older one.

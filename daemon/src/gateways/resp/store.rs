@@ -51,6 +51,20 @@ impl Caller<'_> {
             Self::Ignored => false,
         }
     }
+
+    /// Waits only as long as the caller does: the deletes behind this would be late, and take newer values.
+    async fn wait_for<T>(self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let done = match self {
+            Self::Waits(gone) => tokio::select! {
+                biased;
+                () = gone.cancelled() => None,
+                done = work => Some(done),
+            },
+            Self::Gone => None,
+            Self::Ignored => Some(work.await),
+        };
+        done.ok_or_else(|| Failure::Unknown("it was given up".to_owned()))
+    }
 }
 
 /// The cache, with the rights of one client.
@@ -98,16 +112,7 @@ impl Store<'_> {
     ) -> Result<CacheReply, Failure> {
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
         let asking = std::pin::pin!(self.node.ask(request.into(), &head, Instant::now() + within));
-        let answer = match self.caller {
-            Caller::Waits(gone) => tokio::select! {
-                biased;
-                () = gone.cancelled() => None,
-                answer = asking => Some(answer),
-            },
-            Caller::Gone => None,
-            Caller::Ignored => Some(asking.await),
-        };
-        Ok(answer.ok_or_else(|| Failure::Unknown("it was given up".to_owned()))??.reply)
+        Ok(self.caller.wait_for(asking).await??.reply)
     }
 
     /// How full the backing store is, if that is `wanted` and it answers at once.
@@ -182,7 +187,7 @@ impl Store<'_> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
         let changed = if let Some(moment) = plan.moment {
             Some(Box::pin(self.change_until(key, edit, moment)).await)
-        } else if plan::overwrites(&edit) {
+        } else if plan::overwrites(&edit) && !self.caller.is_gone() {
             let is_made =
                 |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
             self.common.overwrites.set(key, Box::pin(self.change(key, edit)), is_made).await
@@ -312,7 +317,7 @@ impl Store<'_> {
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 && turn.is_none() {
                 let waiting = tokio::time::timeout(ANSWER_TIMEOUT, self.common.turn(key));
-                turn = waiting.await.map_err(|_| Failure::Contended)?;
+                turn = self.caller.wait_for(waiting).await?.map_err(|_| Failure::Contended)?;
             } else if attempt > 2 {
                 // The rivals are at other nodes.
                 tokio::time::sleep(Duration::from_micros(rand::random_range(0..attempt * 500)))
