@@ -165,6 +165,35 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     ))
 }
 
+/// Ends a token that was taken out of a file. The nodes may read other copies of that.
+pub(super) async fn revoke_of_file(token: &Entry, ctx: &Ctx) -> Result<()> {
+    let name = &token.name;
+    let again = format!("run `dsctl token revoke {name}`");
+    let doubt =
+        |why: &str| Failure::new(Code::Timeout, format!("{name} may still be accepted: {why}"));
+    match send(&ClusterTokens::of([], [token.revocation()]), ctx).await {
+        // It is left alone: it may be the successor, or the file may be for another cluster.
+        Ok(all) if all.accepted.entries().any(|one| one.name == *name) => {
+            return Err(doubt("the nodes have another token of that name than the file had")
+                .hint(format!("to end that too, {again}")));
+        }
+        // Nodes of an earlier version store nothing, but the check asks them.
+        Ok(all) if all.count + all.earlier().len() <= all.failures.len() - all.earlier().len() => {
+            return Err(doubt(&format!("only {} have stored it", all.counted()))
+                .hint(format!("start or mend {}, and {again}", all.missing())));
+        }
+        // No failure, because a file can be prepared without a cluster.
+        Err(failure) if !matches!(failure.fault.code, Code::Conflict | Code::Incompatible) => {
+            let why = &failure.fault.message;
+            ctx.out.note(&format!(
+                "no node was told ({why}): unless they read this very file, {again}"
+            ));
+        }
+        Ok(_) | Err(_) => {}
+    }
+    revoked::check(token, ctx).await
+}
+
 /// Ends every token of that name, also those in the files of nodes.
 pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     let before = send(&ClusterTokens::default(), ctx).await?;

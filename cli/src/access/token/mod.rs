@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use dsync::secure::Token;
 use dsync_core::Code;
-use dsync_core::access::{ClusterTokens, Entry, Right, TokenList, check_name, scoped_tokens_file};
+use dsync_core::access::{Entry, Right, TokenList, check_name, scoped_tokens_file};
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
@@ -57,10 +57,7 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             ctx.out.show(&view::tokens(&list, human::since_1970().as_secs()))?;
         }
         Verb::Revoke { name, file: Some(file) } => {
-            let token = take_out(&name, &file)?;
-            // The nodes that read the file pass it on too, and the check tells which have not heard of it.
-            drop(cluster::send(&ClusterTokens::of([], [token.revocation()]), ctx).await);
-            revoked::check(&token, ctx).await?;
+            cluster::revoke_of_file(&take_out(&name, &file)?, ctx).await?;
         }
         Verb::Revoke { name, file: None } => cluster::revoke(&name, ctx).await?,
     }
@@ -98,8 +95,9 @@ fn take_out(name: &str, file: &Path) -> Result<Entry> {
     let mut list = listed(file)?;
     let Some(token) = list.revoke(name) else {
         let text = format!("{} has no token {name:?}", file.display());
-        return Err(Failure::new(Code::NotFound, text)
-            .hint("`dsctl token list --file FILE` lists its tokens"));
+        return Err(Failure::new(Code::NotFound, text).hint(
+            "`dsctl token list --file FILE` lists its tokens; without --file, the nodes are asked",
+        ));
     };
     write(file, &list)?;
     Ok(token)

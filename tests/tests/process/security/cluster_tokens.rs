@@ -152,6 +152,24 @@ async fn a_token_that_is_revoked_in_one_file_comes_back_by_no_other() {
 }
 
 #[tokio::test]
+async fn a_revocation_in_a_file_is_no_success_beside_a_namesake_or_at_a_minority() {
+    let mut cluster = machines::start(3, &closed()).await;
+    let file = cluster.folder().join("tokens").display().to_string();
+    for name in ["ci", "bot"] {
+        create("", name, &["--file", &file]).await;
+    }
+    let namesake = create(&cluster.endpoints(), "ci", &[]).await;
+    let revoke = cluster.dsctl(&["token", "revoke", "ci", "--file", &file]).await;
+    assert!(revoke.expect(75).stderr.contains("another token of that name"), "{revoke}");
+    assert!(first_answer(&cluster.nodes[0], &namesake).await);
+
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    let revoke = cluster.dsctl(&["token", "revoke", "bot", "--file", &file]).await;
+    assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
+}
+
+#[tokio::test]
 async fn what_one_node_is_told_reaches_the_others() {
     let (cluster, files, token) = with_copies_of_a_file().await;
     let list = TokenList::parse(&fs::read_to_string(&files[0]).unwrap()).unwrap();
