@@ -39,6 +39,8 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
         return Ok((None, "none: this cluster keeps no tokens".to_owned()));
     };
     if !origins(ctx).iter().any(|line| text.contains(line)) {
+        // A TOKENS_FILE outlasts the secret, and may still have a revoked token.
+        merge(&list.only_revocations(), ctx).await?;
         return Ok((
             None,
             "none: they were saved under another secret; create new ones".to_owned(),

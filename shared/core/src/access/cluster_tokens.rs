@@ -74,6 +74,12 @@ impl ClusterTokens {
         self.entries.values()
     }
 
+    /// The list without its tokens, which lets nobody in.
+    #[must_use]
+    pub fn only_revocations(&self) -> Self {
+        Self::of([], self.revoked.iter().copied())
+    }
+
     /// Whether it has neither tokens nor revocations.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.revoked.is_empty()
@@ -161,6 +167,13 @@ mod tests {
         let old = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
         assert_eq!(ClusterTokens::default().with_file(&old), old);
         assert_eq!(ClusterTokens::of([], revocations([1])).with_file(&old).entries, []);
+    }
+
+    #[test]
+    fn the_revocations_of_a_list_end_tokens_and_bring_none() {
+        let saved = ClusterTokens::of([entry(2, Right::Admin)], revocations([1]));
+        let file = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
+        assert_eq!(saved.only_revocations().with_file(&file).entries, []);
     }
 
     #[test]
