@@ -24,8 +24,10 @@ const TO_DIE: Duration = Duration::from_secs(2);
 pub(super) fn signal_of(status: ExitStatus) -> Option<Signal> {
     let ending = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::KILL, Signal::PIPE, Signal::TERM];
     let crashes = [Signal::ILL, Signal::ABORT, Signal::BUS, Signal::FPE, Signal::SEGV];
+    let limits = [Signal::ALARM, Signal::XCPU, Signal::XFSZ, Signal::SYS];
+    let others = [Signal::TRAP, Signal::USR1, Signal::USR2];
     let is_told = |signal: &Signal| status.code() == Some(128 + signal.as_raw());
-    let told = || ending.into_iter().chain(crashes).find(is_told);
+    let told = || ending.into_iter().chain(crashes).chain(limits).chain(others).find(is_told);
     status.signal().and_then(Signal::from_named_raw).or_else(told)
 }
 
@@ -35,7 +37,8 @@ impl Child {
         // Many programs take HUP as the order to read their settings again.
         let was_asked =
             self.stop_signal.is_some_and(|signal| signal != Signal::HUP || !status.success());
-        was_asked || signal_of(status).is_some()
+        // Real-time signals have no name.
+        was_asked || status.signal().is_some() || signal_of(status).is_some()
     }
 
     /// Whether processes are left in its group.

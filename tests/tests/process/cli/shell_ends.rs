@@ -30,6 +30,8 @@ async fn whichever_signal_ends_a_command_its_workers_end_before_the_release() {
         ("trap \"exit 139\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
         ("setsid sh worker & wait", "kill -ALRM $run"),
         ("trap \"exit 141\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+        ("trap \"exit 152\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
+        ("echo $$ > pid; sh worker & wait", "kill -RTMIN+3 $(cat pid)"),
     ] {
         let command = format!("dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1");
         let run = shell.run(&stopped(&command, stop)).await;
