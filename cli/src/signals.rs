@@ -25,9 +25,9 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Receives the signals that end a program.
+    /// Receives the signals that end a program, but for ALRM: without a command to stop, dsctl may die of it.
     pub(crate) fn ending() -> Result<Self> {
-        Self::of(&ENDING)
+        Self::of(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])
     }
 
     /// Receives the signals that end a program, and ignores Ctrl-Z, USR1 and USR2: a command in its own

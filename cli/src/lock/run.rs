@@ -16,7 +16,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{human, ids};
 use crate::settings::LOCK_IDS;
-use crate::signals::{Signals, interrupted};
+use crate::signals::{Signals, exit_of, interrupted};
 use crate::verbs::Execute;
 
 use super::args::Run;
@@ -52,6 +52,9 @@ async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
     }
     loop {
         let ended = once(&args, ctx, &mut signals).await;
+        if signals.ended_by() == Some(Signal::ALARM) {
+            return Ok(exit_of(Signal::ALARM));
+        }
         let Err(failure) = &ended else { return ended };
         if let Some(code) = args.common.skip_exit_code.filter(|_| failure.busy) {
             ctx.out.detail(&failure.fault.message);
@@ -234,7 +237,10 @@ async fn supervise(
                     lost
                 });
             }
-            signal = signals.next() => child.pass_on(signal),
+            signal = signals.next() => {
+                // An alarm is a time limit, and many programs ignore it.
+                if signal == Signal::ALARM { child.kill() } else { child.pass_on(signal) }
+            }
             () = renewer.changed() => {}
             () = tokio::time::sleep(pause.min(POLL_INTERVAL)) => {}
         }

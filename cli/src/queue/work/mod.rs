@@ -286,7 +286,8 @@ impl Worker<'_> {
     }
 
     fn interrupted(&mut self, signal: Signal) {
-        if *self.stage.borrow() != Stage::Take {
+        // An alarm is a time limit, and comes only once.
+        if *self.stage.borrow() != Stage::Take || signal == Signal::ALARM {
             self.signal = Some(signal);
             return self.give_back();
         }

@@ -28,7 +28,6 @@ async fn whichever_signal_ends_a_command_its_workers_end_before_the_release() {
         ("echo $$ > pid; sh worker & wait", "kill -KILL $(cat pid)"),
         ("trap \"exit 143\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
         ("trap \"exit 139\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
-        ("setsid sh worker & wait", "kill -ALRM $run"),
         ("trap \"exit 141\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
         ("trap \"exit 152\" TERM; echo $$ > pid; sh worker & wait", "kill $(cat pid)"),
         ("echo $$ > pid; sh worker & wait", "kill -RTMIN+3 $(cat pid)"),
@@ -194,4 +193,18 @@ async fn a_worker_outlives_the_signals_of_a_log_rotation() {
     let text = "dsctl queue push q x
         dsctl queue work q --max-jobs 1 -- sh -c 'kill -USR1 $PPID; kill -USR2 $PPID'";
     Shell::start().run(text).await.expect(0);
+}
+
+#[tokio::test]
+async fn an_alarm_ends_dsctl_and_also_a_command_that_ignores_it() {
+    let shell = Shell::start();
+    let job = "trap '' ALRM; setsid sleep 600 & echo $! > pid; kill -ALRM $PPID; wait";
+    fs::write(shell.folder().join("job"), job).unwrap();
+    let text = "dsctl queue push q x >/dev/null
+        for verb in 'lock run l' 'queue work q'; do
+            dsctl $verb -- sh job >/dev/null 2>&1; echo $?; kill -0 $(cat pid) && echo left
+        done
+        dsctl lock acquire k --keepalive > held & until [ -s held ]; do sleep 0.05; done
+        kill -ALRM $!; wait $!; echo $?";
+    assert_eq!(shell.run(text).await.stdout, "142\n142\n142\n");
 }
