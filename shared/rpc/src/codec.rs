@@ -50,7 +50,7 @@ pub const FRAME_MAX_PEER: usize = 16 * 1024 * 1024;
 /// Messages of at least this size are long: the receiver may first reserve memory for them.
 pub const LONG: usize = 64 * 1024;
 /// Maximum number of names and other texts in a request: a thousand jobs with 64 headers each have fewer.
-const TEXTS_MAX: usize = 140_000;
+pub(crate) const TEXTS_MAX: usize = 140_000;
 /// Maximum timeout of a request, whatever it asks for.
 pub const DEADLINE_MAX_S: u64 = 600;
 /// Minimum timeout in nanoseconds, so that a handler can still return an answer that is ready.

@@ -150,6 +150,8 @@ mod tests {
         let many = (0..400).map(|_| NewJob { headers: headers(2_000).collect(), ..job(100) });
         let mixed = (0..400).map(|at| job(at * 37 % 9_000));
         for batch in batches(many.chain(mixed)) {
+            let texts: usize = batch.iter().map(|job| 2 + 2 * job.headers.len()).sum();
+            assert!(texts < crate::codec::TEXTS_MAX, "{texts}");
             let command = Command::basic_push(batch);
             check(&command).unwrap();
             assert!(postcard::to_stdvec(&command).unwrap().len() < FRAME_MAX_CLIENT - 1_024);

@@ -45,7 +45,9 @@ impl Default for Backoff {
 impl NewJob {
     /// Approximate size in a log entry.
     pub fn size(&self) -> usize {
-        let headers: usize = self.headers.iter().map(|(n, v)| n.len() + v.len() + 4).sum();
+        // A node also limits the number of texts in a request, which short headers would pass first.
+        let headers: usize =
+            self.headers.iter().map(|(n, v)| (n.len() + v.len() + 4).max(16)).sum();
         self.payload.len() + headers + self.id.as_str().len() + 64
     }
 
