@@ -15,7 +15,7 @@ use super::Security;
 use crate::raft::fs::{Fs as _, RealFs, read_all, replace};
 use crate::task::join_few;
 
-/// Released nodes take a name with this beginning for one of their own, so they can be started in the folder again.
+/// Released nodes ignore it beside their own files, and refuse a folder that has nothing else.
 const FILE: &str = "stored-tokens";
 /// Interval at which `TOKENS_FILE` is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
