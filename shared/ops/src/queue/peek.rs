@@ -114,7 +114,7 @@ impl Peek {
         }
         let more = items.len() > max;
         items.truncate(max);
-        Ok(QueueJobViewList { items, queue: self.queue.to_string(), more }.noted(backend))
+        Ok(QueueJobViewList { items, queue: self.queue.to_string(), more })
     }
 
     /// One page of the jobs in a state, and whether more follow.
@@ -167,7 +167,7 @@ pub(super) async fn jobs(
         // An empty state is not the same as a missing queue.
         get(backend, queue).await?;
     }
-    Ok(QueueJobViewList::of(queue, &all, more).noted(backend))
+    Ok(QueueJobViewList::of(queue, &all, more))
 }
 
 /// True if only the beginning of the payload is there.
@@ -352,12 +352,9 @@ impl QueueJobViewList {
         Self { items: jobs.iter().map(JobSummary::of).collect(), queue: queue.to_string(), more }
     }
 
-    /// Says if jobs are left out, which a table or a list of names does not show.
-    fn noted(self, backend: &dyn Backend) -> Self {
-        if self.more {
-            backend.note("there are more: raise --max");
-        }
-        self
+    /// Says below the table if jobs are left out.
+    pub(super) fn noted(&self, view: View) -> View {
+        if self.more { view.note("There are more: raise --max.") } else { view }
     }
 
     /// Fills the columns of a table that are not plain fields.
@@ -401,7 +398,7 @@ impl Answer for QueueJobViewList {
         } else {
             "BYTES,STATE,PRIORITY"
         };
-        View::from(document).table(table.look(spare, Look::Spare)).named("id")
+        self.noted(View::from(document).table(table.look(spare, Look::Spare)).named("id"))
     }
 }
 

@@ -204,9 +204,10 @@ async fn a_list_of_jobs_says_when_it_ends_at_its_maximum() {
     shell.run(text).await.expect(0);
     for list in ["peek q", "peek q --state leased", "dlq list q"] {
         for max in [1, 2] {
-            let run = shell.run(&format!("dsctl queue {list} --max {max} -o name")).await;
-            assert_eq!(run.stdout.lines().count(), max, "{run}");
-            assert_eq!(run.stderr.contains("there are more"), max == 1, "{run}");
+            let table = shell.run(&format!("dsctl queue {list} --max {max} -o table")).await;
+            assert_eq!(table.stdout.contains("There are more"), max == 1, "{table}");
+            let plain = shell.run(&format!("dsctl queue {list} --max {max} -o plain 2>&1")).await;
+            assert_eq!(plain.stdout.lines().count(), max, "{plain}");
         }
     }
 }

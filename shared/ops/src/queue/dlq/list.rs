@@ -65,9 +65,7 @@ impl Answer for QueueDeadLetterList {
         };
         let lines: Vec<String> = document.records().iter().filter_map(why).collect();
         let blank = lines.first().map(|_| String::new());
-        blank
-            .into_iter()
-            .chain(lines)
-            .fold(View::from(document).table(table).named("id"), View::note)
+        let view = View::from(document).table(table).named("id");
+        self.jobs.noted(blank.into_iter().chain(lines).fold(view, View::note))
     }
 }
