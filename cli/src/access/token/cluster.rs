@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, TokenChange};
+use dsync::api::{AdminReply, AdminRequest, NodeInfo, TokenChange};
 use dsync_core::Code;
 use dsync_core::access::{ClusterTokens, Entry, TokenList, check_name};
 use dsync_ops::cluster::survey::processes;
-use dsync_ops::node::NodeReply;
+use dsync_ops::node::{NodeRef, NodeReply, NodeRoute};
 use dsync_ops::{Backend as _, Served};
 use futures::future::join_all;
 use serde_json::json;
@@ -78,22 +78,42 @@ impl Answers {
     }
 }
 
+/// Asks one of the nodes. If the roles do not know each other, only some endpoints can forward to it.
+async fn ask_node(
+    known: &NodeRef,
+    request: AdminRequest,
+    nodes: &[NodeReply<NodeInfo>],
+    ctx: &Ctx,
+) -> Result<Served<AdminReply>> {
+    let route = ctx.route_to(known);
+    let mut served = ctx.admin_within(&route, request.clone(), EACH).await;
+    for through in nodes {
+        let is_unknown = served.as_ref().is_err_and(|error| error.fault.code == Code::NotFound);
+        if is_unknown && through.answer.is_ok() && route.target.is_some() {
+            let direct = ctx.route_to(&through.known).direct;
+            let other = NodeRoute { direct, target: route.target.clone(), role: route.role };
+            served = ctx.admin_within(&other, request.clone(), EACH).await;
+        }
+    }
+    served.map_err(Failure::from)
+}
+
 /// Adds to the list of every node; with an empty one it only reads.
 ///
 /// # Errors
 /// No node has done so. `Conflict`: they have no secret. `Incompatible`: they run an earlier version.
 pub(crate) async fn send(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
     let list = if more.is_empty() { String::new() } else { more.print() };
+    ctx.renew_time();
+    let (nodes, mut all) = (processes(ctx).await?, Answers::default());
     let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
         answer.as_ref().map_err(Clone::clone)?;
         let request = AdminRequest::Tokens(TokenChange { list: list.clone() });
-        let Served { reply, by } = ctx.admin_within(&ctx.route_to(known), request, EACH).await?;
+        let Served { reply, by } = ask_node(known, request, &nodes, ctx).await?;
         let AdminReply::Tokens(report) = reply else { return Err(unexpected(&by)) };
         let parse = |text| ClusterTokens::parse(text).map_err(|_| unexpected(&by));
         Ok((parse(&report.list)?, parse(&report.accepted)?))
     };
-    ctx.renew_time();
-    let (nodes, mut all) = (processes(ctx).await?, Answers::default());
     for (one, answer) in nodes.iter().zip(join_all(nodes.iter().map(ask)).await) {
         match answer {
             Ok((list, accepted)) => {

@@ -223,6 +223,25 @@ async fn nor_is_one_of_which_an_endpoint_would_never_hear() {
 }
 
 #[tokio::test]
+async fn one_endpoint_of_each_role_reaches_all_nodes() {
+    let of = |size, role| Plan {
+        size,
+        role: Some(role),
+        lines: closed() + "STORE=raft",
+        ..Plan::default()
+    };
+    let locks = Cluster::start_plan(of(3, Role::Lock)).await;
+    let jobs = Cluster::start_plan(of(1, Role::Queue)).await;
+    let endpoints = format!("{},{}", jobs.endpoints(), locks.nodes[0].listen);
+    let file = locks.folder().join("tokens").display().to_string();
+    // Which endpoint forwards is left to chance.
+    for _ in 0..6 {
+        create("", "ci", &["--file", &file]).await;
+        dsctl::run(&endpoints, &["token", "revoke", "ci", "--file", &file]).await.expect(0);
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_cannot_store_says_so_and_revokes_all_the_same() {
     let cluster = machines::start(1, &closed()).await;
     let (node, endpoints) = (&cluster.nodes[0], cluster.endpoints());
