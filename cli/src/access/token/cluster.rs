@@ -209,6 +209,13 @@ pub(super) async fn revoke_of_file(token: &Entry, ctx: &Ctx) -> Result<()> {
                 "no node was told ({why}): unless they read this very file, {again}"
             ));
         }
+        // The check does not count them.
+        Ok(all) if !all.strangers.is_empty() => {
+            let silent = all.strangers.join(", ");
+            ctx.out.note(&format!(
+                "nothing answers at {silent}: a node there may accept {name} until it reads this file"
+            ));
+        }
         Ok(_) | Err(_) => {}
     }
     revoked::check(token, ctx).await

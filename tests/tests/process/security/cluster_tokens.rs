@@ -216,6 +216,11 @@ async fn nor_is_one_of_which_an_endpoint_would_never_hear() {
     jobs.kill_all();
     let revoke = dsctl::run(&endpoints, &["token", "revoke", "ci"]).await;
     assert!(revoke.expect(75).stderr.contains(&jobs.endpoints()), "{revoke}");
+    // With a file, it is only a warning.
+    let file = locks.folder().join("tokens").display().to_string();
+    create("", "bot", &["--file", &file]).await;
+    let revoke = dsctl::run(&endpoints, &["token", "revoke", "bot", "--file", &file]).await;
+    assert!(revoke.expect(0).stderr.contains(&jobs.endpoints()), "{revoke}");
     jobs.spawn_all().await;
     assert!(first_answer(&jobs.nodes[0], &token).await);
     dsctl::run(&endpoints, &["token", "revoke", "ci"]).await.expect(0);
