@@ -149,6 +149,24 @@ async fn a_pipeline_without_its_caller_waits_for_no_other_client_on_redis() {
     a_stalled_pipeline_hands_over_its_delete(true).await;
 }
 
+#[tokio::test]
+async fn a_pipeline_without_its_caller_waits_for_no_memory_on_redis() {
+    let nodes = Nodes::start(true, false, "WRITE_STALL_MS=60000\n").await;
+    let (keys, value) = (fill(&nodes, "k", 21).await, "x".repeat(500_000));
+    for key in &keys[1..] {
+        assert_eq!(at(&nodes, 0).await.ask(&format!("SET {key} {value}")).await, "+OK");
+    }
+    let read = format!("MGET {}", keys[1..].join(" "));
+    let mut slow = join_all((0..9).map(|_| at(&nodes, 0))).await;
+    for client in &mut slow {
+        client.send(&frame(read.split(' '))).await;
+    }
+    nodes.cluster.nodes[0].until_logged("the memory for the replies of clients is used up").await;
+    // After a wait in vain, the rest of a transaction would not run.
+    swallow(&nodes, &["MULTI", read.as_str(), "DEL k0", "EXEC"].map(str::to_owned)).await;
+    until(&nodes, "GET k0", "$-1").await;
+}
+
 /// Such a delete cannot tell a lock that was taken meanwhile from an older one.
 async fn a_late_delete_only_evicts(is_passed_on: bool) {
     let mut nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;

@@ -217,7 +217,13 @@ impl Connection {
         let memory = (bytes > UNCOUNTED).then(|| self.batch_memory.account().share());
         if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
             self.run_batch().await?;
-            if !memory.grow(bytes, usize::MAX, PATIENCE).await {
+            let growing = memory.grow(bytes, usize::MAX, PATIENCE);
+            let has_room = memory.try_grow(bytes) || {
+                let has_come = Box::pin(attend(&mut self.wire, false, growing)).await?;
+                self.session.is_behind |= self.wire.gone.is_cancelled();
+                has_come
+            };
+            if !has_room {
                 return Ok((self.session.refuse(Failure::Crowded.reply()), None));
             }
         }

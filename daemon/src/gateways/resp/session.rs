@@ -45,9 +45,9 @@ pub(super) struct Session {
     pub(super) kept: Share,
     /// Tells the connection whose token it must end with.
     caller: watch::Sender<Option<Node>>,
-    gone: CancellationToken,
+    pub(super) gone: CancellationToken,
     /// See [`Store::is_behind`].
-    is_behind: bool,
+    pub(super) is_behind: bool,
     sentinel: Sentinel,
     /// For the name of a key in the cache.
     name: String,

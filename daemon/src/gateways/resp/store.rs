@@ -53,7 +53,7 @@ impl Caller<'_> {
     }
 
     /// Waits only as long as the caller does: the deletes behind this would be late, and take newer values.
-    async fn wait_for<T>(self, work: impl Future<Output = T>) -> Result<T, Failure> {
+    pub(super) async fn wait_for<T>(self, work: impl Future<Output = T>) -> Result<T, Failure> {
         let done = match self {
             Self::Waits(gone) => tokio::select! {
                 biased;
@@ -77,7 +77,7 @@ pub(super) struct Store<'a> {
     /// Maximum number of keys in progress.
     pub(super) together: usize,
     pub(super) caller: Caller<'a>,
-    /// The client has gone, and its commands have waited for a flush since.
+    /// The client has gone, and its commands have waited for a flush or for memory since.
     pub(super) is_behind: bool,
 }
 
@@ -91,8 +91,8 @@ fn try_grow(share: &Share, bytes: usize) -> bool {
 }
 
 /// Waits for that memory.
-async fn grow(share: &Share, bytes: usize) -> Result<(), Failure> {
-    if try_grow(share, bytes) || share.grow(bytes, REPLIES_MAX, PATIENCE).await {
+async fn grow(share: &Share, bytes: usize, caller: Caller<'_>) -> Result<(), Failure> {
+    if try_grow(share, bytes) || caller.wait_for(share.grow(bytes, REPLIES_MAX, PATIENCE)).await? {
         return Ok(());
     }
     let is_too_long = share.account().holds() + bytes > REPLIES_MAX;
@@ -102,7 +102,7 @@ async fn grow(share: &Share, bytes: usize) -> Result<(), Failure> {
 impl Store<'_> {
     /// Takes the memory for a further part of the replies.
     pub(super) async fn keep(self, bytes: usize) -> Result<(), Failure> {
-        grow(self.kept, bytes).await
+        grow(self.kept, bytes, self.caller).await
     }
 
     pub(super) async fn ask(
@@ -296,7 +296,7 @@ impl Store<'_> {
             }
             drop(plan);
             room.shrink_to(0);
-            Box::pin(grow(room, bytes)).await?;
+            Box::pin(grow(room, bytes, self.caller)).await?;
         }
     }
 

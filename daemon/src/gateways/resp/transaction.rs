@@ -254,10 +254,12 @@ impl Session {
         let is_counted = matches!(request, Request::Listing(..));
         let reply = self.answer(request).await;
         let bytes = if is_counted { 0 } else { reply.bytes() };
-        if self.kept.try_grow(bytes) || self.kept.grow(bytes, usize::MAX, PATIENCE).await {
+        if self.kept.try_grow(bytes) {
             return reply;
         }
-        self.reply_for(Err(Failure::Crowded))
+        let growing = self.kept.grow(bytes, usize::MAX, PATIENCE);
+        let grown = Caller::Waits(&self.gone).wait_for(growing).await;
+        self.reply_for(grown.and_then(|has_room| has_room.then_some(reply).ok_or(Failure::Crowded)))
     }
 
     /// Whether the rest of a transaction is not run. After one wait in vain, each of its commands would wait.
