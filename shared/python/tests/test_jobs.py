@@ -42,6 +42,11 @@ class Pushes(Case):
         self.queue.ack(jobs)
         self.assertEqual(self.counts(), {"acked": 1104})
 
+    def test_a_batch_with_many_headers_can_be_forwarded(self) -> None:
+        job = dsync.NewJob("x", headers={str(at): "" for at in range(720)})
+        for node in NODES[:2]:
+            self.assertEqual(len(Client(node, timeout=LONG).queue(self.name).push_many([job] * 100)), 100)
+
     def test_a_full_queue_is_told_at_once(self) -> None:
         proxy = self.proxy()
         queue = Client(proxy.address).queue(self.name)
