@@ -128,6 +128,8 @@ fn limits_are_checked() {
     let mut large = every(HOUR, Missed::All);
     large.job.job.payload = vec![0; PAYLOAD_MAX];
     assert_eq!(code(large.clone()), None);
+    large.job.job.headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
+    assert_eq!(code(large.clone()), None);
     large.job.job.payload.push(0);
     assert_eq!(code(large), Some(Code::LimitReached));
 }
