@@ -343,18 +343,13 @@ pub struct QueueJobViewList {
     /// Name of the queue.
     queue: String,
     /// More jobs follow: ask again with `skip`.
-    more: bool,
+    pub(super) more: bool,
 }
 
 impl QueueJobViewList {
     /// The document of these jobs.
     pub fn of(queue: &Name, jobs: &[JobView], more: bool) -> Self {
         Self { items: jobs.iter().map(JobSummary::of).collect(), queue: queue.to_string(), more }
-    }
-
-    /// Says below the table if jobs are left out.
-    pub(super) fn noted(&self, view: View) -> View {
-        if self.more { view.note("There are more: raise --max.") } else { view }
     }
 
     /// Fills the columns of a table that are not plain fields.
@@ -398,7 +393,7 @@ impl Answer for QueueJobViewList {
         } else {
             "BYTES,STATE,PRIORITY"
         };
-        self.noted(View::from(document).table(table.look(spare, Look::Spare)).named("id"))
+        View::from(document).table(table.look(spare, Look::Spare)).named("id")
     }
 }
 

@@ -197,17 +197,15 @@ async fn a_watch_that_has_missed_events_says_that_the_lock_is_free() {
 }
 
 #[tokio::test]
-async fn a_list_of_jobs_says_when_it_ends_at_its_maximum() {
+async fn a_list_of_dead_letters_says_when_it_ends_at_its_maximum() {
     let shell = Shell::start();
-    let text = "seq 6 | dsctl queue push q --lines && dsctl queue pop q --max 2 --lease 1h &&
+    let text = "seq 2 | dsctl queue push q --lines &&
         dsctl queue reject q $(dsctl queue pop q --max 2 --lease 1h -o name) --error bad";
     shell.run(text).await.expect(0);
-    for list in ["peek q", "peek q --state leased", "dlq list q"] {
-        for max in [1, 2] {
-            let table = shell.run(&format!("dsctl queue {list} --max {max} -o table")).await;
-            assert_eq!(table.stdout.contains("There are more"), max == 1, "{table}");
-            let plain = shell.run(&format!("dsctl queue {list} --max {max} -o plain 2>&1")).await;
-            assert_eq!(plain.stdout.lines().count(), max, "{plain}");
-        }
+    for max in [1, 2] {
+        let table = shell.run(&format!("dsctl queue dlq list q --max {max} -o table")).await;
+        assert_eq!(table.stdout.contains("There are more"), max == 1, "{table}");
+        let plain = shell.run(&format!("dsctl queue dlq list q --max {max} -o plain 2>&1")).await;
+        assert_eq!(plain.stdout.lines().count(), max, "{plain}");
     }
 }

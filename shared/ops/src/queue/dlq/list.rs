@@ -65,7 +65,10 @@ impl Answer for QueueDeadLetterList {
         };
         let lines: Vec<String> = document.records().iter().filter_map(why).collect();
         let blank = lines.first().map(|_| String::new());
-        let view = View::from(document).table(table).named("id");
-        self.jobs.noted(blank.into_iter().chain(lines).fold(view, View::note))
+        blank
+            .into_iter()
+            .chain(lines)
+            .chain(self.jobs.more.then(|| "There are more: raise --max.".to_owned()))
+            .fold(View::from(document).table(table).named("id"), View::note)
     }
 }
