@@ -283,7 +283,9 @@ fn change_snapshot(folder: &Path) {
 
 /// Three nodes of which a follower is down, and has a snapshot with something in it. Returns its place.
 async fn with_a_snapshot(role: Role) -> (Local, usize) {
-    let engine = EngineOptions { snapshot_every: 8, ..EngineOptions::default() };
+    // A leader that has cut its log would send its own snapshot, and so undo the change.
+    let kept_bytes = Some(usize::MAX);
+    let engine = EngineOptions { snapshot_every: 8, kept_bytes, ..EngineOptions::default() };
     let mut local = Local::start(role, engine).await;
     write(&local, role, WRITTEN).await;
     let written = local.converge().await[0].applied;
