@@ -16,8 +16,10 @@ use super::{golden, golden_queue};
 /// The last format without records.
 const EARLIER: Format = Format(3);
 
+/// Those of the formats without records.
 fn recorded_batches<B: DeserializeOwned>(machine: &str) -> Vec<B> {
     let logs = recorded().into_iter().map(|release| Recording::read(&release, machine));
+    let logs = logs.filter(|log| Format(log.format) <= EARLIER);
     let entries = logs.flat_map(|log| log.parts).flat_map(|part| part.entries);
     let batch = |asked| {
         let Input::Batch(bytes) = asked else { return None };
