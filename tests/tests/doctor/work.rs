@@ -4,6 +4,7 @@
 use std::process::Command;
 
 use dsync_core::node::Role;
+use dsync_tests::jobs::wait_for_ring;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Background, Cluster, Plan, Redis, RedisPlan, clock, dsctl};
@@ -34,6 +35,10 @@ impl Queues {
                 .then_some(())
         };
         cluster.wait_until("the latest format", latest).await;
+        if redis.is_some() {
+            // Until they agree, two nodes may report one queue.
+            wait_for_ring(&cluster, cluster.nodes.len()).await;
+        }
         Self { cluster, _redis: redis }
     }
 
