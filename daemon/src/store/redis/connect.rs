@@ -298,6 +298,7 @@ pub(super) async fn connect(
             format!("{REDIS_AT}{address} may lose data: {found}; or set REDIS_ALLOW_UNSAFE=true");
         return Err(refused(kind.at(address), text));
     }
+    check_scripts(&mut wire, &address).await?;
     let identify = async {
         let store = losses::number(&mut wire, known.number, seed | 1).await?;
         RedisResult::Ok((store, losses::home(&wire).await?, history::promotion(&mut wire).await?))
@@ -314,6 +315,14 @@ pub(super) async fn connect(
     let standing = standing.map_err(|error| not_now(&address, &error))?;
     let standing = standing.map_err(|layout| unknown_layout(&address, &layout))?;
     Ok(CheckedConnection { wire, address, server, store, home, promotion, standing })
+}
+
+/// Fails if the server lacks `EVALSHA`. A real call would not tell: Redis quotes its binary arguments in the
+/// error, which the client library then cannot read.
+async fn check_scripts(wire: &mut RedisConnection, address: &str) -> Result<(), CannotConnect> {
+    let Err(error) = redis::cmd("EVALSHA").exec_async(wire).await else { return Ok(()) };
+    let kind = classify(address, &error).fault.redis().map(|failure| failure.kind);
+    if kind == Some(KnownError::MissingCommand) { Err(not_now(address, &error)) } else { Ok(()) }
 }
 
 /// Information about the server; for several servers, the weakest values.
