@@ -49,8 +49,8 @@ pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
 pub const FRAME_MAX_PEER: usize = 16 * 1024 * 1024;
 /// Messages of at least this size are long: the receiver may first reserve memory for them.
 pub const LONG: usize = 64 * 1024;
-/// Maximum number of names and other texts in a request: a thousand jobs with 64 headers each have fewer.
-pub(crate) const TEXTS_MAX: usize = 140_000;
+/// Maximum number of names and other texts in a request: a full batch of the shortest headers has fewer.
+pub(crate) const TEXTS_MAX: usize = 400_000;
 /// Maximum timeout of a request, whatever it asks for.
 pub const DEADLINE_MAX_S: u64 = 600;
 /// Minimum timeout in nanoseconds, so that a handler can still return an answer that is ready.

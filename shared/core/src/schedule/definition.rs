@@ -114,10 +114,9 @@ impl Schedule {
                         a rule for an id that exists";
             return Err(Fault::new(Code::InvalidArgument, text));
         }
-        for (what, bytes, max) in [
-            ("payload", job.payload.len(), PAYLOAD_MAX),
-            ("job", self.job.size() - job.padding(), JOB_MAX),
-        ] {
+        for (what, bytes, max) in
+            [("payload", job.payload.len(), PAYLOAD_MAX), ("job", self.job.size(), JOB_MAX)]
+        {
             if bytes > max {
                 let text =
                     format!("the {what} of the schedule has {bytes} bytes, the limit is {max}");

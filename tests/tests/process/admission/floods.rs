@@ -303,7 +303,9 @@ mod seldom {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let mut one = job("a", "");
         one.headers = (0..2_000).map(|at| (format!("{at:x}"), String::new())).collect();
-        let push = Command::Push { jobs: vec![one; 6] };
-        flood(&nodes, Role::Lock, "push", own(|_| of_queue(push.clone()))).await;
+        let push = |jobs| of_queue(Command::Push { jobs: vec![one.clone(); jobs] });
+        flood(&nodes, Role::Lock, "push", own(|_| push(6))).await;
+        flood(&nodes, Role::Queue, "full batches", own(|at| push(if at < 3 { 99 } else { 1 })))
+            .await;
     }
 }

@@ -46,12 +46,7 @@ impl NewJob {
     /// Approximate size in a log entry.
     pub fn size(&self) -> usize {
         let headers: usize = self.headers.iter().map(|(n, v)| n.len() + v.len() + 4).sum();
-        self.payload.len() + headers + self.padding() + self.id.as_str().len() + 64
-    }
-
-    /// What short headers count beyond their bytes, because a node also limits the number of texts in a request.
-    pub(crate) fn padding(&self) -> usize {
-        self.headers.iter().map(|(n, v)| 12_usize.saturating_sub(n.len() + v.len())).sum()
+        self.payload.len() + headers + self.id.as_str().len() + 64
     }
 
     /// Passes the parts that distinguish it from other jobs, with this number for when it is due.
