@@ -72,3 +72,15 @@ async fn with_queue_nodes() {
 async fn with_cache_nodes() {
     each_error_of(Role::Cache, 7).await;
 }
+
+#[tokio::test]
+async fn a_client_is_told_why_the_nodes_never_connected() {
+    let redis = redis(&["--rename-command", "EVALSHA", "hidden"]).await;
+    let mut cluster = nodes(Role::Queue, Some(&redis));
+    cluster.spawn_all().await;
+    let is_told = async || {
+        let run = cluster.dsctl(&["queue", "push", "mails", "x"]).await;
+        run.stderr.contains("lacks a command").then_some(())
+    };
+    cluster.wait_until("a push to name the cause", is_told).await;
+}

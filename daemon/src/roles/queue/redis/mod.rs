@@ -384,7 +384,9 @@ impl RedisQueues {
         }
         // A new store raises its format by itself, within moments.
         if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
-            return Err(self.link.silent(Fault::unavailable, "is not ready yet"));
+            let early = || self.link.silent(Fault::unavailable, "is not ready yet");
+            // Whatever keeps this node from Redis, another one may reach it.
+            return Err(Fault { retryable: true, ..self.link.problem().unwrap_or_else(early) });
         }
         Err(super::needs_upgrade(spec))
     }
