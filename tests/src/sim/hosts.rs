@@ -176,8 +176,11 @@ impl Hosts {
             },
             limits: Limits::default(),
             engine: EngineOptions::default(),
-            // The id of a cluster has its format in place of the lowest byte.
-            seed: self.seed.wrapping_mul(31).wrapping_add(number + (u64::from(at == STRAY) << 32)),
+            // Outsiders found their own clusters, whose ids must differ above the lowest byte: that is the format.
+            seed: self
+                .seed
+                .wrapping_mul(31)
+                .wrapping_add(number << if at < GATEWAY { 0 } else { 32 }),
             started_ms: 0,
         };
         let life = self.lives.get(at).cloned().unwrap_or_default();
