@@ -12,9 +12,9 @@ with_server() {
   DSYNC_FAILOVERS=20 store_on "$folder" -E "$store"
 }
 
-# With Raft's own checks of its invariants, which take most of the instructions of a commit.
+# With Raft's own checks of its invariants. They compute for hours, so the longer build of `dist` pays.
 simulate() {
-  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} cargo nextest run --release --workspace --test sim -E "$1" \
+  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} cargo nextest run --cargo-profile dist --workspace --test sim -E "$1" \
     --config=profile.release.package.{openraft,validit}.debug-assertions=true
 }
 
