@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import unittest
 
 from dsync_client import Error
@@ -10,22 +11,39 @@ from dsync_client._request import post
 from dsync_client._retry import Attempt, Attempts, Limits, Silence
 
 
-def attempts_of_a_push(*, is_frozen: bool) -> list[Attempt]:
-    """At one address that never answers: it is frozen, or closes each connection at once."""
-    attempts, made, now = Attempts(post("queue/push", "q"), Limits(TIMEOUT), 1, 0, 0.0), [], 0.0
+def attempts_of_a_push(*, closed: float, patience: float = 2.0, latency: float = 0.0) -> list[Attempt]:
+    """At one address that never answers: it closes so many connections at once, and is frozen afterwards."""
+    attempts, now = Attempts(post("queue/push", "q"), Limits(TIMEOUT, patience), 1, 0, 0.0, latency), 0.0
+    made: list[Attempt] = []
     try:
         while True:
             made.append(attempt := attempts.next(now))
+            is_frozen = len(made) > closed
             now += attempt.pause + (attempt.limit if is_frozen else 0.0)
-            attempts.ended(Silence("proxy", "no answer", sent=True), now)
+            attempts.ended(Silence("proxy", "no answer", sent=True, timed_out=is_frozen), now)
     except Error:
         return made
 
 
 class Pauses(unittest.TestCase):
     def test_an_attempt_that_has_timed_out_is_repeated_at_once(self) -> None:
-        self.assertEqual([one.pause for one in attempts_of_a_push(is_frozen=True)], [0.0] * 6)
+        self.assertEqual({one.pause for one in attempts_of_a_push(closed=0)}, {0.0})
 
     def test_attempts_that_fail_at_once_back_off(self) -> None:
-        pauses = [round(one.pause, 3) for one in attempts_of_a_push(is_frozen=False)]
+        pauses = [round(one.pause, 3) for one in attempts_of_a_push(closed=math.inf)]
         self.assertEqual(pauses[:8], [0.0, 0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0])
+
+
+class TimeLimits(unittest.TestCase):
+    def test_short_attempts_for_a_frozen_node_alternate_with_long_ones_for_a_slow_node(self) -> None:
+        limits = [one.limit for one in attempts_of_a_push(closed=0)]
+        self.assertEqual(limits, [2, 0.5, 0.5, 0.5, 0.5, 2, 4, 1, 1, 1, 1, 1])
+
+    def test_only_a_timeout_makes_attempts_shorter(self) -> None:
+        self.assertEqual([one.limit for one in attempts_of_a_push(closed=6)][:7], [2, 2, 2, 4, 4, 4, 8])
+
+    def test_on_a_slow_line_each_attempt_has_time_for_an_answer(self) -> None:
+        self.assertEqual([one.limit for one in attempts_of_a_push(closed=0, latency=1.2)][:5], [2, 2, 2, 4, 4])
+
+    def test_a_short_limit_is_not_split(self) -> None:
+        self.assertEqual([one.limit for one in attempts_of_a_push(closed=0, patience=0.75)][:4], [0.75, 0.75, 0.75, 1.5])
