@@ -107,8 +107,9 @@ async fn values_by_the_redis_protocol() {
     let mget = frame(["MGET".to_owned()].into_iter().chain(keys()));
     flood(&nodes, Role::Queue, "MGET", mget.clone()).await;
     // Afterwards one client gets all of them.
-    let mut client = Resp::open(&nodes.of(Role::Queue).listen).await;
     super::wait_until("the whole reply", async || {
+        // A command can time out behind what is left of the flood, and that ends its connection.
+        let mut client = Resp::open(&nodes.of(Role::Queue).listen).await;
         client.send(&mget).await;
         client.reply().await.starts_with("*64 $500000").then_some(())
     })
