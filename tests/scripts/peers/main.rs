@@ -2,7 +2,7 @@
 //! one operation, all on one thread.
 
 use std::error::Error;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::stream::{Config, RetentionPolicy};
@@ -10,6 +10,7 @@ use clap::{Parser, ValueEnum};
 use etcd_client::LockOptions;
 use futures::StreamExt as _;
 use futures::future::try_join_all;
+use tokio::time::Instant;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
