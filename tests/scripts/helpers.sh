@@ -2,7 +2,7 @@
 
 # The baseline of the API check, and where upgrades begin.
 # shellcheck disable=SC2034 # the other scripts use it
-latest_release=c9788df
+latest_release=06bee12
 
 say() { printf '== %s (%d s)\n' "$*" "$SECONDS" >&2; }
 

@@ -28,7 +28,7 @@ impl Format {
     /// The level of nodes that announce none.
     pub const FIRST: Self = Self(1);
     /// The highest level that this program supports.
-    pub const LATEST: Self = Self(4);
+    pub const LATEST: Self = Self(5);
 
     /// Checks that this program supports the level.
     ///
@@ -221,6 +221,6 @@ mod tests {
     fn a_later_level_is_refused_by_name() {
         assert_eq!(Format::LATEST.check(), Ok(Format::LATEST));
         let why = Format(Format::LATEST.0 + 1).check().unwrap_err();
-        assert!(why.contains("uses format 5") && why.contains("up to 4: run the later"), "{why}");
+        assert!(why.contains("uses format 6") && why.contains("up to 5: run the later"), "{why}");
     }
 }

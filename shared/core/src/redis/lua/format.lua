@@ -1,7 +1,7 @@
 -- The beginning of every script: it follows the format of the keys that it works on, whatever its caller
 -- believes, and leaves those of a later format alone. See `fence.rs`.
 
-local FORMAT_MAX = 4
+local FORMAT_MAX = 5
 -- How all keys begin that have the hash tag of KEYS[1].
 local slot = string.match(KEYS[1], '^.-}:') or 'dsync:{' .. KEYS[1] .. '}:'
 local format = tonumber(redis.call('GET', slot .. 'format')) or 0
