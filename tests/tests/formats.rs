@@ -1,6 +1,7 @@
 //! How a record is added: the example of `docs/contribute/formats.md`, driven by the real engine.
 //!
 //! The page shows parts of this file word for word; the last test holds it to that.
+//! The example borrows `Rule::Take` of format 2 from the locks, where real code would add its own rule.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
@@ -20,21 +21,18 @@ use dsd::raft::{
 };
 use dsd::telemetry::Metrics;
 use dsync_core::config::{LimitsConfig, Timers};
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::raft::LogPosition;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// The format that brings `Take`, and the rule that a stock is never below 0.
-const WITH_TAKE: Format = Format(2);
-
 /// One log entry. Append only: a variant's place is its number on disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 enum Command {
     Change(i64),
-    Take(i64), // since WITH_TAKE
+    Take(i64), // since Rule::Take
 }
 
 /// How many there are, and how many were taken.
@@ -43,7 +41,7 @@ struct Stock {
     format: Format,
     now_ms: u64,
     count: i64,
-    taken: i64, // since WITH_TAKE
+    taken: i64, // since Rule::Take
 }
 
 impl Machine for Stock {
@@ -62,17 +60,17 @@ impl Machine for Stock {
             }
         }
         // Nodes of the earlier version do not do this: it waits until there are none.
-        if self.format >= WITH_TAKE {
+        if self.format.has(Rule::Take) {
             self.count = self.count.max(0);
         }
         self.count
     }
 
     fn frozen(&self) -> Encode {
-        if self.format < WITH_TAKE {
-            encode_later((1_u16, self.now_ms, self.count))
-        } else {
+        if self.format.has(Rule::Take) {
             encode_later((2_u16, self.now_ms, self.count, self.taken))
+        } else {
+            encode_later((1_u16, self.now_ms, self.count))
         }
     }
 
@@ -115,8 +113,11 @@ fn read_stock(from: &mut Source, format: Format) -> io::Result<(u64, i64, i64)> 
 
 /// Takes some out of the stock.
 async fn take(engine: &Engine<Stock>, count: i64) -> i64 {
-    let command =
-        if engine.format() >= WITH_TAKE { Command::Take(count) } else { Command::Change(-count) };
+    let command = if engine.format().has(Rule::Take) {
+        Command::Take(count)
+    } else {
+        Command::Change(-count)
+    };
     engine.propose(&command).await.unwrap()
 }
 
@@ -184,8 +185,8 @@ async fn a_record_and_a_rule_wait_for_their_format() {
     let node = start(folder.path(), Format::FIRST).await;
     assert_eq!(node.engine.format(), Format::FIRST);
     assert_eq!(take(&node.engine, 3).await, -3, "as the earlier version does it");
-    node.group.set_format(WITH_TAKE, Duration::from_secs(30)).await.unwrap();
-    assert_eq!(node.engine.format(), WITH_TAKE);
+    node.group.set_format(Rule::Take.since(), Duration::from_secs(30)).await.unwrap();
+    assert_eq!(node.engine.format(), Rule::Take.since());
     assert_eq!(node.engine.propose(&Command::Change(10)).await.unwrap(), 7);
     for _ in 0..8 {
         take(&node.engine, 1).await;
@@ -196,7 +197,7 @@ async fn a_record_and_a_rule_wait_for_their_format() {
     // The log and its snapshot say the format.
     let node = start(folder.path(), Format::FIRST).await;
     assert_eq!(node.engine.propose(&Command::Change(0)).await.unwrap(), 0);
-    assert_eq!(node.engine.format(), WITH_TAKE);
+    assert_eq!(node.engine.format(), Rule::Take.since());
     assert_eq!(node.engine.peek(|stock| (stock.count, stock.taken)), (0, 8));
     node.group.shutdown().await;
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::net::Net;
-use dsync::peer::WITH_LEFT;
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::{Condition, ExitReport, Explanation};
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Role};
 use dsync_core::released_texts::doctor::STOPPED;
@@ -56,7 +55,12 @@ impl ShutdownNotice {
     pub async fn leave(&self, known: Vec<DirectoryEntry>) {
         let others = known.into_iter().filter(|entry| entry.node != self.node);
         let to: Vec<String> = others.map(|entry| entry.address).collect();
-        self.send(&to, Explanation::new(STOPPED).of(Condition::Stopped), WITH_LEFT).await;
+        self.send(
+            &to,
+            Explanation::new(STOPPED).of(Condition::Stopped),
+            Rule::LeaveNotices.since(),
+        )
+        .await;
     }
 
     async fn send(&self, to: &[String], reason: Explanation, since: Format) {

@@ -6,9 +6,8 @@ use std::time::Duration;
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
 use dsync_core::doctor::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::node::same_node;
-use dsync_core::record::WITH_RECORDS;
 use dsync_core::{Code, Effect};
 use futures::future::join;
 use tokio::time::Instant;
@@ -154,7 +153,8 @@ impl NodeService {
     }
 
     async fn tokens(&self, list: String) -> Result<AdminReply, Fault> {
-        let may_create = self.parts.storage.format().is_none_or(|format| format >= WITH_RECORDS);
+        let may_create =
+            self.parts.storage.format().is_none_or(|format| format.has(Rule::ClusterTokens));
         self.security()?.change_tokens(&list, may_create).await.map(AdminReply::Tokens)
     }
 

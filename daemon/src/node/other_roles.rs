@@ -7,7 +7,7 @@ use dsync::api::{AdminReply, NodeAnswer, RequestHeader, ServiceRequest};
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::Rule;
 use dsync_core::node::{Clusters, Role, Way};
 use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
@@ -18,8 +18,6 @@ use crate::cluster::directory::Nodes;
 use crate::raft::fs::{Fs, read_all, replace};
 use crate::task::join_few;
 
-/// The first format in which a node stays with the cluster that it has served.
-const WITH_SERVED: Format = Format(4);
 /// Maximum number of nodes of another role that are tried for one request.
 const ELSEWHERE_MAX: usize = 5;
 const FILE: &str = "clusters";
@@ -56,7 +54,7 @@ impl NodeService {
     }
 
     fn may_choose(&self) -> bool {
-        self.parts.storage.format().is_none_or(|format| format >= WITH_SERVED)
+        self.parts.storage.format().is_none_or(|format| format.has(Rule::ServedClusters))
     }
 
     /// Follows the clusters of the other roles, and stores them if they have changed, which blocks.

@@ -8,7 +8,8 @@
 use std::time::Duration;
 
 use dsync::PeerConnection;
-use dsync::peer::{Landmark, LogId, RaftCall, RaftReply, Vote, WITH_COMMITTED};
+use dsync::peer::{Landmark, LogId, RaftCall, RaftReply, Vote};
+use dsync_core::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::released_texts::doctor::CONTRADICTED;
 
@@ -30,7 +31,7 @@ impl Core {
         id: RaftId,
         link: &PeerConnection,
     ) -> Result<(), String> {
-        if link.format() < WITH_COMMITTED {
+        if !link.format().has(Rule::LogConflictDetection) {
             return Ok(());
         }
         let call = RaftCall::Committed(self.last_committed());

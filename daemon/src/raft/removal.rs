@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use dsync::peer::{Acquaintance, RaftCall, RaftReply};
 use dsync_core::doctor::{Explanation, Fix};
+use dsync_core::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::raft::formation::PeerAnswer;
-use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
+use dsync_core::raft::roster::{Intent, Roster};
 use tokio_util::sync::CancellationToken;
 
 use super::engine::{Core, ProposeError};
@@ -64,7 +65,7 @@ impl Core {
         if cluster.is_none() || self.roster().changes() == 0 && is_in_touch {
             return;
         }
-        let able = peers.iter().filter(|peer| peer.format >= WITH_ROSTER);
+        let able = peers.iter().filter(|peer| peer.format.has(Rule::MembershipChanges));
         let hellos = able.filter_map(|peer| Some((peer, peer.hello.as_ref().ok()?)));
         let others = hellos
             .filter(|(_, it)| it.cluster == cluster && it.raft_id != self.transport().raft_id());
@@ -87,7 +88,7 @@ impl Core {
             None => transport.dial(id, member, false, WITHIN).await,
         };
         if let (Ok(link), Ok(to)) = (link, transport.destination(id))
-            && link.format() >= WITH_ROSTER
+            && link.format().has(Rule::MembershipChanges)
             && let Ok(Ok(RaftReply::Roster(told))) =
                 link.raft(to, RaftCall::Roster(self.knows(id)), WITHIN).await
         {

@@ -10,11 +10,11 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::raft::LogPosition;
-use dsync_core::raft::roster::{Intent, Roster, WITH_ROSTER};
-use dsync_core::record::{Appendix, WITH_RECORDS};
-use dsync_core::unique_numbers::{Origin, SECOND_BITS, WITH_ORIGIN};
+use dsync_core::raft::roster::{Intent, Roster};
+use dsync_core::record::Appendix;
+use dsync_core::unique_numbers::{Origin, SECOND_BITS};
 use serde::{Deserialize, Serialize};
 
 use super::chunks::Chunks;
@@ -42,9 +42,9 @@ pub(super) enum Kind {
     Restore,
     /// The [`Format`] that it activates. Nodes of the first format stop at this entry.
     Format,
-    /// An [`Origin`], and after it the data of another entry. Since [`WITH_ORIGIN`].
+    /// An [`Origin`], and after it the data of another entry. Since [`Rule::Origin`].
     Origin,
-    /// An [`Intent`]. Since [`WITH_ROSTER`].
+    /// An [`Intent`]. Since [`Rule::MembershipChanges`].
     Intent,
 }
 
@@ -134,8 +134,8 @@ impl Replica {
     /// True if the log itself contains the active format, or it is the first one; and the origin, if
     /// that format has one.
     pub(super) fn is_told(&self) -> bool {
-        (self.is_told || self.format == Format::FIRST)
-            && (self.has_origin() || self.format < WITH_ORIGIN)
+        (self.is_told || !self.format.has(Rule::FormatInLog))
+            && (self.has_origin() || !self.format.has(Rule::Origin))
     }
 
     /// True once an origin was applied.
@@ -157,7 +157,7 @@ impl Replica {
 
     /// Applies a membership.
     pub(super) fn note(&mut self, members: &Membership) {
-        if self.format >= WITH_ROSTER {
+        if self.format.has(Rule::MembershipChanges) {
             let names = members.nodes().map(|(id, member)| (*id, member.node.as_str()));
             Arc::make_mut(&mut self.roster).note(names, members.get_joint_config());
         }
@@ -182,8 +182,8 @@ impl Replica {
     pub(super) fn step(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Step> {
         let unreadable = |error| invalid(unreadable(at.index, &error));
         // The sender has gone.
-        let is_over =
-            self.format > Format::FIRST && at.t_ms > self.piece_ms.saturating_add(PIECE_REST_MS);
+        let is_over = self.format.has(Rule::RestoreTimeout)
+            && at.t_ms > self.piece_ms.saturating_add(PIECE_REST_MS);
         if is_over {
             self.restoring = Arc::default();
         }
@@ -236,7 +236,7 @@ impl Replica {
 
     /// The answer to a piece of a backup.
     fn answer(&mut self, at: LogPosition, done: Result<u64, String>) -> Response {
-        if self.format > Format::FIRST {
+        if self.format.has(Rule::RestoreTimeout) {
             self.piece_ms = self.piece_ms.max(at.t_ms);
         }
         Response::Restore(done)
@@ -258,7 +258,11 @@ impl Replica {
         }
         if let Some(checksum) = piece.done {
             let seconds = (piece.id >> 32) << SECOND_BITS;
-            let floor = if self.format >= WITH_ORIGIN { piece.id >> RANDOM_BITS } else { seconds };
+            let floor = if self.format.has(Rule::RestoreFollowsClock) {
+                piece.id >> RANDOM_BITS
+            } else {
+                seconds
+            };
             let read = self.machine.backup_reader(at, floor);
             return Ok(Some(Backup { before: begun, last: piece.data, checksum, read }));
         }
@@ -295,13 +299,13 @@ impl Replica {
         Box::new(move |to| {
             to.write_all(&preface(format)?)?;
             restoring.write(to)?;
-            if format > Format::FIRST {
+            if format.has(Rule::RestoreTimeout) {
                 write(&piece_ms, to)?;
             }
-            if format >= WITH_ORIGIN {
+            if format.has(Rule::Origin) {
                 write(&(origin, &*roster), to)?;
             }
-            if format >= WITH_RECORDS {
+            if format.has(Rule::Records) {
                 write(&Appendix::of([&*roster]).map_err(io::Error::other)?, to)?;
             }
             machine(to)
@@ -350,7 +354,7 @@ impl Replica {
         by: Snapshot,
     ) -> io::Result<AnyState> {
         self.enter(by.format)?;
-        (self.is_told, self.is_loading) = (by.format > Format::FIRST, false);
+        (self.is_told, self.is_loading) = (by.format.has(Rule::FormatInLog), false);
         let former = self.machine.replace_by(last.map_or(0, LogId::index), by.state)?;
         self.machine.set_format(self.format);
         (self.restoring, self.piece_ms) = (Arc::new(by.restoring), by.piece_ms);
@@ -380,10 +384,10 @@ pub(super) fn read(mut from: Source, state: Read<AnyState>) -> io::Result<Snapsh
     let (format, restore) = read_preface(&mut from)?;
     format.check().map_err(invalid)?;
     let restoring = Restoring::read(restore, &mut from)?;
-    let piece_ms = if format > Format::FIRST { from.decode("snapshot")? } else { 0 };
+    let piece_ms = if format.has(Rule::RestoreTimeout) { from.decode("snapshot")? } else { 0 };
     let (origin, mut roster) =
-        if format >= WITH_ORIGIN { from.decode("snapshot")? } else { (None, Roster::default()) };
-    if format >= WITH_RECORDS {
+        if format.has(Rule::Origin) { from.decode("snapshot")? } else { (None, Roster::default()) };
+    if format.has(Rule::Records) {
         from.decode::<Appendix>("snapshot")?.add_to([&mut roster]).map_err(invalid)?;
     }
     let state = state(&mut from)?;

@@ -1,6 +1,7 @@
 //! Tests of the replicated state: snapshots and entries of each format.
 
 use dsync_core::cache::machine::BackingMachine;
+use dsync_core::format::Rule;
 use dsync_core::lock::LockMachine;
 use dsync_core::{cache, lock};
 
@@ -183,9 +184,9 @@ fn entries_begin_with_the_number_of_their_kind() {
 /// Several entries may be on their way with an origin, also of several leaders.
 #[test]
 fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
-    let cluster = dsync_core::node::ClusterId::formed_at(WITH_ORIGIN, 0x700);
-    let mut replica = replica(WITH_ORIGIN);
-    apply(&mut replica, 0, Kind::Format, &WITH_ORIGIN).unwrap();
+    let cluster = dsync_core::node::ClusterId::formed_at(Rule::Origin.since(), 0x700);
+    let mut replica = replica(Rule::Origin.since());
+    apply(&mut replica, 0, Kind::Format, &Rule::Origin.since()).unwrap();
     assert!(!replica.is_told());
     for base in [5_000, 9_000] {
         let tick = encode(Kind::Command, &lock::Batch::default()).unwrap();

@@ -15,9 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use dsync::peer::{LogRange, RaftCall, RaftReply, WITH_STANDING};
+use dsync::peer::{LogRange, RaftCall, RaftReply};
 use dsync::{PeerConnection, peer};
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::node::RaftId;
 use dsync_core::raft::disk_space::VoterDiskSpace;
 use dsync_core::raft::replicas::{Contradictions, Terms};
@@ -322,7 +322,7 @@ impl Core {
         let members = metrics.membership_config.membership().nodes();
         let others = members.filter(|(id, member)| {
             let format = formats.get(&member.node).copied().unwrap_or(Format::FIRST);
-            **id != me && format >= WITH_STANDING
+            **id != me && format.has(Rule::RollbackDetection)
         });
         let all = others.map(|(id, member)| async move {
             let calls = async {
@@ -350,7 +350,7 @@ impl Core {
             Some(link) => link,
             None => self.transport().dial(id, member, false, WITHIN).await?,
         };
-        if link.format() >= WITH_STANDING {
+        if link.format().has(Rule::RollbackDetection) {
             let (has, kept) = self.extents();
             let short = self.peer_reports().is_short();
             let call = RaftCall::Standing { has, kept, short };

@@ -9,14 +9,15 @@
 //!   down.
 //! - G3 A new cluster starts at the lowest level that its nodes announced when it formed.
 //!
-//! `docs/contribute/formats.md` explains how to add a record.
+//! [`Rule`] lists what each format introduces. `docs/contribute/formats.md` explains how to add a rule.
+
+mod upgrade;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Code, Fault};
-use crate::node::Role;
+pub use self::upgrade::{Member, Upgrade};
 
 /// A format level.
 ///
@@ -29,6 +30,12 @@ impl Format {
     pub const FIRST: Self = Self(1);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(5);
+
+    /// Whether `rule` holds in this format.
+    #[doc(hidden)]
+    pub const fn has(self, rule: Rule) -> bool {
+        self.0 >= rule.since().0
+    }
 
     /// Checks that this program supports the level.
     ///
@@ -59,162 +66,289 @@ impl fmt::Display for Format {
     }
 }
 
-/// A member of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    /// Its role.
-    pub role: Role,
-    /// NODE_ID, or the address if it is unknown.
-    pub node: String,
-    /// Its address.
-    pub address: String,
-    /// Version of its program.
-    pub version: Option<String>,
-    /// The level that it last announced; `None`: it was never reached.
-    pub format: Option<Format>,
-    /// True if it answers now.
-    pub up: bool,
-}
-
-/// Progress of an upgrade of one role.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Upgrade {
-    /// The role.
-    pub role: Role,
-    /// The active level.
-    pub in_force: Format,
-    /// The highest level that the reporting node supports.
-    pub latest: Format,
-    /// The latest level is activated automatically, because the cluster is new.
-    pub by_itself: bool,
-    /// All members of the cluster.
-    pub members: Vec<Member>,
-}
-
-impl Upgrade {
-    /// True if the active level is the highest known one.
-    pub fn is_finished(&self) -> bool {
-        self.in_force >= self.latest
-    }
-
-    /// True if an operator must finish the upgrade.
-    pub fn is_left_open(&self) -> bool {
-        !self.is_finished() && !self.by_itself
-    }
-
-    /// The members that prevent the end of the upgrade, with reasons.
-    pub fn missing(&self) -> Vec<String> {
-        if self.is_finished() {
-            return Vec::new();
+/// Defines [`Rule`] from a table of formats and the rules that each one introduces.
+macro_rules! rules {
+    ($($format:expr => { $($(#[$doc:meta])+ $rule:ident,)* })+) => {
+        /// A record or a behavior that a format introduces, and that all later formats keep.
+        ///
+        /// Rules are never stored or sent, so they can be renamed and reordered. The format of a
+        /// released rule must not change, because logs would then replay to other states.
+        #[doc(hidden)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Rule {
+            $($($(#[$doc])+ $rule,)*)+
         }
-        self.members.iter().filter_map(|member| member.lacks(self.latest)).collect()
-    }
 
-    /// The members that run although they do not support the active level, with reasons.
-    #[doc(hidden)]
-    pub fn left_behind(&self) -> Vec<String> {
-        let known = self.members.iter().filter(|member| member.up && member.format.is_some());
-        known.filter_map(|member| member.lacks(self.in_force)).collect()
-    }
-
-    /// Checks that the upgrade can be finished.
-    ///
-    /// # Errors
-    /// `Conflict`: some members have not announced the latest level; the text lists them.
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<(), Fault> {
-        let missing = self.missing();
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let Self { role, latest, .. } = self;
-        let missing = missing.join("; ");
-        let text =
-            format!("format {latest} of the {role} nodes cannot be activated yet: {missing}");
-        Err(Fault::new(Code::Conflict, text)
-            .hint("start this version on each of them, then finish the upgrade"))
-    }
-
-    /// The level at which the upgrade ends. It is above `latest` if the reporting node is one of
-    /// those that are still to be replaced.
-    #[doc(hidden)]
-    pub fn goal(&self) -> Format {
-        self.members.iter().filter_map(|member| member.format).fold(self.latest, Format::max)
-    }
-}
-
-impl Member {
-    fn lacks(&self, latest: Format) -> Option<String> {
-        let node = &self.node;
-        match self.format {
-            Some(format) if format >= latest => None,
-            Some(format) => {
-                let state = if self.up { "runs" } else { "is down, and last ran" };
-                Some(format!(
-                    "{node} {state} an earlier version, which supports only format {format}"
-                ))
+        impl Rule {
+            /// The first format that has this rule.
+            pub const fn since(self) -> Format {
+                match self {
+                    $($(Self::$rule => $format,)*)+
+                }
             }
-            None if self.up => Some(format!("{node} has not announced its format")),
-            None => Some(format!("{node} is down and has not announced its format")),
+
+            /// Returns the rule whose variant has this name.
+            pub(crate) fn from_name(name: &str) -> Option<Self> {
+                match name {
+                    $($(stringify!($rule) => Some(Self::$rule),)*)+
+                    _ => None,
+                }
+            }
         }
+    };
+}
+
+rules! {
+    Format(2) => {
+        // Nodes and Raft
+        /// Nodes report the progress of an upgrade, and finish it on request.
+        UpgradeRequests,
+        /// A cluster id contains the format at which the cluster was formed.
+        FormatInClusterId,
+        /// The identity file has a header that nodes of format 1 refuse.
+        FormatInIdentity,
+        /// The log and the snapshots record the active format.
+        FormatInLog,
+        /// A partly uploaded backup is discarded when its sender stops sending.
+        RestoreTimeout,
+        /// Nodes compare the extents of their logs to detect a rolled-back disk.
+        RollbackDetection,
+        /// A node tells its peers why it stops or cannot start.
+        ShutdownNotices,
+        /// Restored jobs and cache keys keep the remaining times that they had in the backup.
+        RestoreKeepsTimeLeft,
+
+        // Locks
+        /// A client can acknowledge replies while it still waits for earlier ones.
+        Acknowledge,
+        /// An administrator can raise the next fencing token.
+        RaiseToken,
+        /// One command opens a session and acquires locks in it.
+        Take,
+        /// A session that drops saved replies still accepts earlier requests that arrive late.
+        LateSessionRequests,
+        /// A wounded holder keeps its grant if the older request has given up.
+        LiftWounds,
+        /// A restore keeps the grants of live clients.
+        RestoreMergesLocks,
+        /// The lock state records which clusters its sessions come from.
+        LockHistory,
+
+        // Queues
+        /// Queue commands can carry a key by which retries are deduplicated.
+        Once,
+        /// Each queue that has due work gets a share of a sweep.
+        FairSweep,
+        /// A pop is remembered for a limited time, even if its lease is longer.
+        BoundedPopMemory,
+        /// A push to a queue that is above its limit drops two jobs instead of one.
+        ShrinkToLimit,
+        /// A new dead letter removes the oldest ones if there are too many or they are too old.
+        TrimDeadLetters,
+        /// A list of ready jobs in Redis may begin with stale entries.
+        StaleListHeads,
+
+        // Cache
+        /// The id of a cache write depends on its content as well as on its request.
+        DerivedWriteIds,
+        /// A cache node can reach the leader of the backing store through another node.
+        RelayedStoreCalls,
+        /// A write to a full cache removes expired keys before it is refused.
+        SweepWhenFull,
+        /// Restored versions continue above those of other clusters that had the same backup.
+        RestoreVersionFloor,
     }
+
+    Format(3) => {
+        // Nodes and Raft
+        /// The log records the origin of a cluster, whose counters can start from the clock.
+        Origin,
+        /// A restore advances tokens, receipts and versions according to the clock.
+        RestoreFollowsClock,
+        /// Members can be added, removed and moved to another address.
+        MembershipChanges,
+        /// Nodes compare hashes of their states.
+        StateHashes,
+        /// A node announces a requested stop, which earlier nodes would report as a failure.
+        LeaveNotices,
+        /// A node reports its own problems, and probes a role as a client would.
+        NodeReports,
+        /// The data in Redis refuses the scripts of earlier formats.
+        RedisFence,
+        /// The promotion of a Redis replica begins a new run, even with the same run id.
+        RedisPromotions,
+
+        // Locks
+        /// Each level of a grant is one session, with its own lease and its own release.
+        Levels,
+        /// A take states that its client renews the session, whatever the session's description.
+        SelfRenewingTake,
+        /// A session can be closed after a delay.
+        CloseLater,
+        /// Deadlock detection and wound-wait follow the requests of nested commands.
+        NestedDeadlocks,
+        /// A waiting nested command is checked again when the levels of an enclosing command change.
+        NestedWaiters,
+        /// The lease reported to a take does not exceed the maximum hold time of its grants.
+        LeaseWithinMaxHold,
+        /// A grant has a note and an age.
+        GrantNotes,
+        /// An acquire can have a note and a short lease while it waits, and a take can use an open session.
+        AcquireOptions,
+        /// A restore deducts the time since the last log entry from running leases.
+        RestoreAgesLeases,
+        /// A restore identifies a lost grant by its lock and token, not by the token alone.
+        LostGrantsByLock,
+        /// A backup of an unnamed cluster is recognized when it is restored again.
+        NamedBackupSources,
+
+        // Queues
+        /// A job can have options, such as a group.
+        JobOptions,
+        /// A consumer can report the progress and the result of a job.
+        JobResults,
+        /// A single job can be changed or cancelled by its id.
+        JobChanges,
+        /// Jobs can be looked up and scanned with their details.
+        JobQueries,
+        /// A queue has settings, such as a default lease.
+        QueueSettings,
+        /// A queue has fences, which an administrator can clear.
+        QueueFences,
+        /// Queues know the time of day.
+        QueueClock,
+        /// Schedules push jobs at set times.
+        Schedules,
+        /// The receipt of an ack is remembered even if the deduplication window is short.
+        RememberReceipts,
+        /// At the maximum number of queues, an unused queue is removed to make room for a new one.
+        ForgetSpareQueues,
+        /// A job records when it was leased.
+        LeaseStartTime,
+        /// A pop never delivers an expired job that the sweep has not removed yet.
+        StrictJobTtl,
+        /// A command that moved no jobs is deduplicated too, so that its retry moves none.
+        RememberEmptyMoves,
+
+        // Cache
+        /// A cache change can be an edit, with a condition, an expiry and a fence.
+        CacheEdits,
+        /// The cache accepts long keys.
+        LongKeys,
+        /// The store records invalidations, so that it can refuse the result of an outdated load.
+        CacheLoads,
+        /// The cache has an eviction policy, and pins keys that may be locks.
+        Eviction,
+    }
+
+    Format(4) => {
+        // Nodes and Raft
+        /// Commands and snapshots contain records, which can gain optional fields.
+        Records,
+        /// An error carries its cause as data.
+        ErrorCauses,
+        /// Node reports, probes and exit reasons are sent as data instead of text.
+        StructuredReports,
+        /// Access tokens are managed by the cluster.
+        ClusterTokens,
+        /// An operator can found a cluster with a request.
+        ClusterInit,
+        /// A node can have all roles, so a request can name the role that it is for.
+        AllRoles,
+        /// A node stays with the cluster that it has served until an operator accepts another.
+        ServedClusters,
+        /// A node stops if a majority has another state, instead of only reporting the difference.
+        HaltWhenOutvoted,
+        /// Nodes compare their last committed entries.
+        LogConflictDetection,
+        /// Nodes tell each other how much memory the state may take.
+        MemoryBudgets,
+        /// The roster records rivals of members, and the addresses of removed members.
+        Rivals,
+
+        // Locks
+        /// A take that opens a session can have a note and a maximum hold time.
+        TakeOptions,
+        /// Lock events include their notes and times of day.
+        EventDetails,
+
+        // Queues
+        /// A caller can wait for the end of one push of a job id, even if the id is pushed again.
+        Generations,
+        /// A leased job that is replaced, or cancelled with its successor, counts as cancelled.
+        SupersededJobs,
+        /// A remembered job id records whether the job was cancelled or had a result.
+        MarkStoredEnds,
+        /// At the limit of stored job ends, the new end is never the one that is dropped.
+        KeepNewestEnd,
+        /// The first jobs of a group have its places, by one order of admitted and waiting jobs.
+        OneOrderPerGroup,
+        /// When a leased job returns to its group, a waiting job that comes before it is admitted.
+        AdmitAfterReturn,
+        /// A job that is rescheduled for later gives up its place in its group.
+        RescheduleLeavesGroup,
+        /// A purged job keeps its place in its group until its lease ends.
+        PurgeKeepsPlaces,
+        /// A full queue can drop jobs that wait for a place in their group.
+        DropWaitingJobs,
+        /// A pop is remembered for as long as one of its jobs is leased.
+        RememberLeasedPops,
+        /// A job records the receipt of its first expired lease.
+        RememberExpiredLease,
+        /// Headers count several times their length toward the size limit of a pop's reply.
+        WeightedHeaders,
+        /// A command can change single settings of a queue.
+        AdjustSettings,
+        /// A released job can wait before it is delivered again.
+        DelayedRelease,
+        /// The jobs of a pop can be given back even if the pop was retried.
+        AbandonPop,
+        /// One request acknowledges jobs and pops the next ones.
+        AckAndPop,
+        /// A queue records when it was paused, and by whom.
+        PauseDetails,
+        /// Nodes explain why a queue is stuck.
+        QueueObstacles,
+        /// An export lists every job that exists from its first page to its last.
+        CompleteExports,
+        /// A scheduled job can have a time to live that applies after a redrive.
+        ScheduleRedriveTtl,
+        /// A cron expression can have a step without a range, as in `0/5`.
+        CronStepsWithoutRange,
+
+        // Cache
+        /// Cache nodes send batches of calls to home nodes and to the backing store.
+        CacheBatches,
+        /// Several changes of one key can be merged into one write.
+        MergedWrites,
+        /// Accepted deletes and flushes are completed later if they are interrupted.
+        DurableRemovals,
+        /// A key can expire at a time of day.
+        AbsoluteExpiry,
+        /// The reply to a heartbeat includes the store's pending removals and counters.
+        HeartbeatNews,
+        /// The store counts the keys that have expired.
+        CountExpiredKeys,
+        /// Pinned keys and fences may use only a share of the cache.
+        PinnedShare,
+        /// A long-lived Django session is not pinned, although it is created like a lock.
+        UnpinnedWebSessions,
+        /// A plain write that replaces a pinned key unpins it.
+        OverwriteEndsPin,
+    }
+
+    Format(5) => {}
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn member(node: &str, format: Option<u16>, up: bool) -> Member {
-        let format = format.map(Format);
-        let (role, node, address) = (Role::Lock, node.to_owned(), String::new());
-        Member { role, node, address, version: None, format, up }
-    }
-
-    fn upgrade(in_force: Format, members: Vec<Member>) -> Upgrade {
-        let (role, latest) = (Role::Lock, Format(2));
-        Upgrade { role, in_force, latest, by_itself: false, members }
-    }
-
     #[test]
-    fn everyone_must_have_announced_the_level_and_whoever_did_may_be_down() {
-        let ready = vec![member("a", Some(2), true), member("b", Some(2), false)];
-        assert_eq!(upgrade(Format(1), ready.clone()).missing(), [""; 0]);
-        let more = [member("c", Some(1), true), member("d", Some(1), false)];
-        let more = more.into_iter().chain([member("e", None, false), member("f", Some(3), true)]);
-        let all = upgrade(Format(1), ready.into_iter().chain(more).collect());
-        assert!(all.is_left_open());
-        assert!(!Upgrade { by_itself: true, ..all.clone() }.is_left_open());
-        assert_eq!(
-            all.missing(),
-            [
-                "c runs an earlier version, which supports only format 1",
-                "d is down, and last ran an earlier version, which supports only format 1",
-                "e is down and has not announced its format",
-            ]
-        );
-    }
-
-    #[test]
-    fn a_finished_upgrade_lacks_nobody() {
-        let done = upgrade(Format(2), vec![member("e", None, false)]);
-        assert!(done.is_finished() && !done.is_left_open() && done.missing().is_empty());
-    }
-
-    #[test]
-    fn who_runs_below_the_active_level_is_left_behind() {
-        let fine =
-            [member("a", Some(2), true), member("b", Some(1), false), member("c", None, true)];
-        let all =
-            upgrade(Format(2), fine.into_iter().chain([member("d", Some(1), true)]).collect());
-        assert_eq!(all.left_behind(), ["d runs an earlier version, which supports only format 1"]);
-        assert_eq!(Upgrade { in_force: Format(1), ..all }.left_behind(), [""; 0]);
-    }
-
-    #[test]
-    fn the_goal_is_the_highest_level_of_any_member() {
-        let members = vec![member("a", Some(2), true), member("b", None, false)];
-        assert_eq!(upgrade(Format(1), members).goal(), Format(2));
-        assert_eq!(upgrade(Format(2), vec![member("a", Some(3), false)]).goal(), Format(3));
+    fn a_rule_holds_from_its_format_on() {
+        let holds = [1, 2, 3, 4].map(|number| Format(number).has(Rule::Levels));
+        assert_eq!(holds, [false, false, true, true]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{Code, Fault};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::{NAME_MAX, Name};
 
 mod clusters;
@@ -88,10 +88,10 @@ impl ClusterId {
     /// Creates the id of a cluster that is formed at that format, from random bits.
     #[doc(hidden)]
     pub fn formed_at(format: Format, seed: u64) -> Self {
-        if format <= Format::FIRST {
-            Self(seed | 1)
-        } else {
+        if format.has(Rule::FormatInClusterId) {
             Self(seed & !0xff | u64::from(format.0) << 1)
+        } else {
+            Self(seed | 1)
         }
     }
 

@@ -37,9 +37,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::Format;
 
-/// The first format that has records.
-pub const WITH_RECORDS: Format = Format(4);
-
 /// A struct that can gain optional fields; see [the module](self).
 pub trait Record {
     /// The first format that has all optional fields that are set.

@@ -14,9 +14,6 @@ use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::redis::errors::{KnownError, RedisFailure};
 
-/// The first format whose errors have causes.
-pub const WITH_CAUSES: Format = Format(4);
-
 /// Follows the name of a node that is cut off. Gateways do not retry then.
 pub(crate) const CUT_OFF: &str = "has no connection to a majority";
 /// Follows the number of keys that an invalidation has deleted. `dsctl` goes on while it grows.

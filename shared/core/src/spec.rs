@@ -21,8 +21,8 @@ pub struct Spec {
     pub kind: RequestKind,
     /// Whether a client may send it again after a lost answer.
     pub idempotency: Idempotency,
-    /// The first format whose nodes can read it. A new request has [`Format::LATEST`], written as a
-    /// number, unless that format is closed (`docs/contribute/formats.md`).
+    /// The first format whose nodes can read it. A new request takes it from a new
+    /// [`Rule`](crate::format::Rule) of the unreleased format (`docs/contribute/formats.md`).
     pub since: Format,
     /// It leaves a line in the audit log.
     pub is_audited: bool,

@@ -7,11 +7,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::node::ClusterId;
-
-/// Since this format, a cluster has an [`Origin`], and a [`Restore`] always follows the clock.
-pub const WITH_ORIGIN: Format = Format(3);
 
 /// The clock has a second in these lowest bits of its number.
 pub const SECOND_BITS: u32 = 20;
@@ -69,7 +66,7 @@ impl Restore {
     }
 
     fn follows_clock(self) -> bool {
-        self.format >= WITH_ORIGIN && self.clock > 0
+        self.format.has(Rule::RestoreFollowsClock) && self.clock > 0
     }
 }
 
@@ -95,7 +92,7 @@ pub struct Origin {
 impl Origin {
     /// The origin of a cluster at this time. One formed at an earlier format keeps its counters.
     pub fn new(cluster: ClusterId, from: CountFrom, wall_ms: u64) -> Self {
-        let is_new = cluster.format() >= WITH_ORIGIN && from == CountFrom::Clock;
+        let is_new = cluster.format().has(Rule::Origin) && from == CountFrom::Clock;
         Self { cluster, base: if is_new { of_clock(wall_ms) } else { 0 } }
     }
 }
@@ -124,21 +121,33 @@ mod tests {
     fn restores_of_a_backup_that_is_ahead_are_as_far_apart_as_their_times() {
         let now = of_clock(NOW_MS);
         for last in [now + 100 * SECOND, now + GAP, 1 << 52, EXACT_MAX - 2 * GAP] {
-            let [first, second] = [0, 60].map(|late| at(WITH_ORIGIN, late).after(last).unwrap());
+            let [first, second] = [0, 60]
+                .map(|late| at(Rule::RestoreFollowsClock.since(), late).after(last).unwrap());
             assert_eq!(second, first + 60 * SECOND, "{last}");
             assert!(first >= last + GAP && second < EXACT_MAX.min(last + GAP + STEP), "{last}");
         }
-        assert_eq!(at(WITH_ORIGIN, 1).after(now), Some(now + SECOND), "the clock has passed it");
-        assert_eq!(at(WITH_ORIGIN, 0).after(1 << 53), Some((1 << 53) + GAP), "none is exact");
-        assert_eq!(at(WITH_ORIGIN, 0).after(u64::MAX), None);
+        assert_eq!(
+            at(Rule::RestoreFollowsClock.since(), 1).after(now),
+            Some(now + SECOND),
+            "the clock has passed it"
+        );
+        assert_eq!(
+            at(Rule::RestoreFollowsClock.since(), 0).after(1 << 53),
+            Some((1 << 53) + GAP),
+            "none is exact"
+        );
+        assert_eq!(at(Rule::RestoreFollowsClock.since(), 0).after(u64::MAX), None);
     }
 
     #[test]
     fn a_backup_that_is_restored_again_in_one_cluster_adds_no_step() {
         let last = of_clock(NOW_MS) + GAP;
-        let first = at(WITH_ORIGIN, 0).after_both(last, 0);
-        assert_eq!(at(WITH_ORIGIN, 1).after_both(last, first + 9), first + SECOND);
-        assert_eq!(at(WITH_ORIGIN, 1).after_both(last, 1 << 52), 1 << 52);
+        let first = at(Rule::RestoreFollowsClock.since(), 0).after_both(last, 0);
+        assert_eq!(
+            at(Rule::RestoreFollowsClock.since(), 1).after_both(last, first + 9),
+            first + SECOND
+        );
+        assert_eq!(at(Rule::RestoreFollowsClock.since(), 1).after_both(last, 1 << 52), 1 << 52);
     }
 
     #[test]
@@ -155,8 +164,8 @@ mod tests {
     #[test]
     fn only_a_new_cluster_begins_at_the_clock() {
         let base = |format, from| Origin::new(ClusterId::formed_at(format, 7), from, NOW_MS).base;
-        assert_eq!(base(WITH_ORIGIN, CountFrom::Clock), of_clock(NOW_MS));
-        assert_eq!(base(WITH_ORIGIN, CountFrom::One), 0);
+        assert_eq!(base(Rule::Origin.since(), CountFrom::Clock), of_clock(NOW_MS));
+        assert_eq!(base(Rule::Origin.since(), CountFrom::One), 0);
         assert_eq!([1, 2].map(|format| base(Format(format), CountFrom::Clock)), [0, 0]);
     }
 }

@@ -37,7 +37,7 @@ pub use queue::{
 };
 pub use request::{Affinity, RoleRequest, Rules, ServiceRequest};
 #[doc(hidden)]
-pub use target::{WITH_ALL_ROLES, target_of};
+pub use target::target_of;
 #[doc(hidden)]
 pub use tokens::{TokenChange, TokenNews, TokenReport};
 

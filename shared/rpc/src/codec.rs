@@ -26,8 +26,8 @@ use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut, BytesMut};
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
-use dsync_core::released_texts::{self, WITH_CAUSES};
+use dsync_core::format::{Format, Rule};
+use dsync_core::released_texts::{self};
 use dsync_core::{Code, Effect};
 use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
@@ -129,11 +129,12 @@ impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
     fn encode(&mut self, mut item: Response<Resp>, to: &mut BytesMut) -> io::Result<()> {
         let mut fields = fields_in(&mut item).map(std::mem::take).unwrap_or_default();
         fields.cause = fault_in(&mut item).and_then(|fault| fault.cause.take());
-        let written = if fields == ReplyFields::default() || self.peer_format < WITH_CAUSES {
-            put(&item, self.frame_max, to)
-        } else {
-            put(&(&item, fields), self.frame_max, to)
-        };
+        let written =
+            if fields == ReplyFields::default() || !self.peer_format.has(Rule::ErrorCauses) {
+                put(&item, self.frame_max, to)
+            } else {
+                put(&(&item, fields), self.frame_max, to)
+            };
         let fault = match written {
             Ok(()) => return Ok(()),
             Err(PutError::TooLarge(size)) => Fault {
@@ -252,10 +253,10 @@ fn response<Resp: DeserializeOwned + Reply>(
         postcard::take_from_bytes(bytes).map_err(|error| undecodable(&error))?;
     let mut fields = if rest.is_empty() { ReplyFields::default() } else { whole(rest)? };
     if let Some(fault) = fault_in(&mut response) {
-        fault.cause = if peer_format < WITH_CAUSES {
-            released_texts::cause_of(&fault.clone().into()).map(Box::new)
-        } else {
+        fault.cause = if peer_format.has(Rule::ErrorCauses) {
             fields.cause.take()
+        } else {
+            released_texts::cause_of(&fault.clone().into()).map(Box::new)
         };
     }
     if let Some(place) = fields_in(&mut response) {

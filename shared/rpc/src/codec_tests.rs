@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use dsync_core::error::Cause;
+use dsync_core::format::Rule;
 use proptest::prelude::*;
 
 use super::*;
@@ -195,15 +196,16 @@ fn cut_off() -> Cause {
 
 #[test]
 fn a_cause_arrives_whatever_the_message_says() {
-    let frame = error_frame(Fault::unavailable("any words").because(cut_off()), WITH_CAUSES);
+    let frame =
+        error_frame(Fault::unavailable("any words").because(cut_off()), Rule::ErrorCauses.since());
     assert!(frame.ends_with(&[1, 1, 5, 1, 1, 2, b'n', b'1']), "{frame:?}");
-    assert_eq!(cause_in(frame, WITH_CAUSES), Some(cut_off()));
+    assert_eq!(cause_in(frame, Rule::ErrorCauses.since()), Some(cut_off()));
 }
 
 #[test]
 fn only_the_texts_of_released_peers_are_read() {
-    let frame = error_frame(Fault::unavailable(cut_off().to_string()), WITH_CAUSES);
-    assert_eq!(cause_in(frame.clone(), WITH_CAUSES), None);
+    let frame = error_frame(Fault::unavailable(cut_off().to_string()), Rule::ErrorCauses.since());
+    assert_eq!(cause_in(frame.clone(), Rule::ErrorCauses.since()), None);
     assert_eq!(cause_in(frame, Format(3)), Some(cut_off()));
 }
 
@@ -219,7 +221,8 @@ fn a_released_peer_gets_the_exported_answer_and_nothing_after_it() {
 
 #[test]
 fn a_cause_of_a_later_version_is_skipped() {
-    let mut body = error_frame(Fault::unavailable("any words"), WITH_CAUSES).split_off(HEADER);
+    let mut body =
+        error_frame(Fault::unavailable("any words"), Rule::ErrorCauses.since()).split_off(HEADER);
     // Two fields: a cause with the number 100, and one with the tag 2.
     body.extend_from_slice(&[2, 1, 2, 1, 100, 2, 1, 7]);
     assert_eq!(cause_in(framed(&body), Format(5)), None);

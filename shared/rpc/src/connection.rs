@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
-    NodeClient, QueueReply, QueueRequest, RequestHeader, ServiceRequest, WITH_ALL_ROLES,
+    NodeClient, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use crate::codec::{ClientCodec, FRAME_MAX_CLIENT, FRAME_MAX_PEER};
 use crate::dial::{ConnectError, Greeted, dial, whole_ms};
@@ -210,7 +210,7 @@ impl NodeConnection {
         mut request: R,
         limit: Duration,
     ) -> Result<NodeAnswer<R::Reply>, CallError> {
-        if self.format() < WITH_ALL_ROLES {
+        if !self.format().has(Rule::AllRoles) {
             head.take_role();
         }
         if request.spec().since > self.format() {

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dsync_core::doctor::LookUp;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 pub use dsync_core::public_api::Class;
 use dsync_core::released_texts::doctor as released;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
-use crate::api::{DialReport, WITH_ALL_ROLES};
+use crate::api::DialReport;
 use crate::greet::{Line, read_line};
 pub use crate::net::absolute::with_absolute_names;
 pub use crate::net::of_role::of_role;
@@ -207,7 +207,7 @@ async fn greet(
             let greeting = parse_greeting(&line)?;
             vouch(&stream, &greeting)?;
             let format = format_of(&line).map_err(|error| senseless(&error))?;
-            if net.role().is_some() && format < WITH_ALL_ROLES {
+            if net.role().is_some() && !format.has(Rule::AllRoles) {
                 return Err((Class::WrongCluster, MIXED.to_owned(), Some(greeting.id)));
             }
             Ok(Greeted { stream, leftover: buffer, greeting, format })

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+#[cfg(doc)]
+use dsync_core::format::Rule;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::replicas::StateHash;
@@ -32,7 +33,7 @@ pub trait Peer {
     async fn raft(to: Destination, call: RaftCall) -> Result<RaftReply, Fault>;
     /// A call between cache nodes.
     async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, Fault>;
-    /// Reports why a node stops or cannot start. Since [`WITH_STANDING`].
+    /// Reports why a node stops or cannot start. Since [`Rule::ShutdownNotices`].
     async fn ends(words: ShutdownReason) -> Result<(), Fault>;
     /// The same as data. Since format 4.
     async fn exits(exit: ExitReport) -> Result<(), Fault>;
@@ -78,9 +79,6 @@ impl From<ShutdownReason> for ExitReport {
         Self { node: node.to_string(), role, address, ms_ago: 0, reason: exit_reason(&why) }
     }
 }
-
-/// Nodes of earlier formats would report a requested stop as a failure.
-pub const WITH_LEFT: Format = Format(3);
 
 /// The receiver of a call. Other nodes refuse it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,7 +221,7 @@ pub enum RaftCall {
         /// The entry that it must have first.
         last: Option<LogId>,
     },
-    /// How far the sender's log reaches. Since [`WITH_STANDING`].
+    /// How far the sender's log reaches. Since [`Rule::RollbackDetection`].
     Standing {
         /// The end of its log.
         has: LogRange,
@@ -232,13 +230,13 @@ pub enum RaftCall {
         /// Its disk is nearly full.
         short: bool,
     },
-    /// Asks for the latest hashes of the receiver's state. Since [`WITH_HASHES`].
+    /// Asks for the latest hashes of the receiver's state. Since [`Rule::StateHashes`].
     Hashes,
     /// What the sender knows of the receiver. Since format 3.
     Roster(Acquaintance),
-    /// The last entry that the sender has committed. Since [`WITH_COMMITTED`].
+    /// The last entry that the sender has committed. Since [`Rule::LogConflictDetection`].
     Committed(Option<Landmark>),
-    /// Asks how much memory the state may take at the receiver. Since [`WITH_MEMORY`].
+    /// Asks how much memory the state may take at the receiver. Since [`Rule::MemoryBudgets`].
     Memory,
     /// `Hashes` with those of the sender, so that both learn of a difference. Since format 4.
     Compare(Vec<StateHash>),
@@ -264,15 +262,6 @@ pub struct Acquaintance {
     /// The other one was removed.
     pub is_removed: bool,
 }
-
-/// The first format whose nodes know `Standing` and `ends`.
-pub const WITH_STANDING: Format = Format(2);
-/// The first format whose nodes know `Hashes`.
-pub const WITH_HASHES: Format = Format(3);
-/// The first format whose nodes know `Committed`.
-pub const WITH_COMMITTED: Format = Format(4);
-/// The first format whose nodes answer [`RaftCall::Memory`].
-pub const WITH_MEMORY: Format = Format(4);
 
 /// Raft's replies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -35,7 +35,7 @@ impl std::fmt::Debug for Differential {
 impl Differential {
     /// With nothing in them.
     pub fn new(server: &Redis) -> Self {
-        Self::with(server, COMMANDS)
+        Self::with(server, &COMMANDS)
     }
 
     /// With another script of commands.

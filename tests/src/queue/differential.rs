@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
@@ -249,7 +249,7 @@ impl<'a> Differential<'a> {
             Query::Audit { queue: queue() },
             Query::Details { queue: queue() },
         ];
-        if self.machine.format() >= dsync_core::work::WITH_OBSTACLES {
+        if self.machine.format().has(Rule::QueueObstacles) {
             all.push(Query::Facts { queue: queue(), group: None, lately_ms: 1_000 });
         }
         all

@@ -29,7 +29,7 @@ impl std::fmt::Debug for Scripts {
 impl Scripts {
     /// Loads the scripts. One call does all of a command, as a step of the machine does: nodes ask again for the rest.
     pub fn load(server: &Redis) -> Self {
-        Self::load_these(server, &unbounded(COMMANDS), READS)
+        Self::load_these(server, &unbounded(&COMMANDS), READS)
     }
 
     /// Loads others.

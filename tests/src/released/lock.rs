@@ -5,10 +5,10 @@ mod third;
 
 use std::collections::BTreeSet;
 
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::lock::{
     Applied, Batch, Command, EventKind, GROUP_MAX, LockMachine, LockSpec, Mode, Outcome, Policy,
-    Request, RequestKey, SessionId, Settings, Token, WITH_TAKE,
+    Request, RequestKey, SessionId, Settings, Token,
 };
 use dsync_core::name::Name;
 use rand::rngs::StdRng;
@@ -258,7 +258,7 @@ impl Locks {
         self.serial += 1;
         let seq = self.serial;
         let (key, command) = match self.rng.random_range(0..100) {
-            _ if self.format < WITH_TAKE => self.of_a_program(),
+            _ if !self.format.has(Rule::Take) => self.of_a_program(),
             0..=44 => self.of_a_shell(),
             45..=49 => (self.detached(), self.about_the_past()),
             _ => self.of_a_program(),
@@ -320,7 +320,7 @@ impl Locks {
     fn command(&mut self, session: SessionId) -> Command {
         let kind = self.rng.random_range(0..100);
         match kind {
-            0..=5 if self.format >= WITH_TAKE => {
+            0..=5 if self.format.has(Rule::Take) => {
                 let awaited = (self.serial.saturating_sub(20)..self.serial).collect::<Vec<_>>();
                 Command::Acknowledge { awaited: self.late(&awaited).into_iter().collect() }
             }

@@ -1,10 +1,9 @@
 //! Producers and consumers of a few queues.
 
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Applied, Batch, Command, Outcome, Pushed, QueueMachine, Receipt, Request, Settled, State,
-    WITH_ONCE,
 };
 
 use super::covered::{Covered, EPOCH_MS, FOURTH, THIRD, variants};
@@ -86,7 +85,7 @@ impl Source for Jobs {
                 *random = Random::new(self.seed);
             }
             for command in commands {
-                if self.format < WITH_ONCE || random.chance(50) {
+                if !self.format.has(Rule::Once) || random.chance(50) {
                     requests.push(request(command));
                     continue;
                 }

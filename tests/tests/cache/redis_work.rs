@@ -46,7 +46,7 @@ fn sign() -> StoreRequest {
 async fn a_heartbeat_sweeps_by_work_and_not_by_keys() {
     for tags in [TAGS_MAX, 0] {
         let server = Redis::start(RedisPlan::default()).await;
-        let mut both = serving(&server, &metered(COMMANDS));
+        let mut both = serving(&server, &metered(&COMMANDS));
         // The hour passes for all of them at once.
         let mut over = redis::pipe();
         for id in 1..=2_400 {
@@ -75,7 +75,7 @@ async fn a_heartbeat_sweeps_by_work_and_not_by_keys() {
 #[tokio::test]
 async fn values_and_versions_outlast_the_fence_and_a_later_format_is_left_alone() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut both = serving(&server, COMMANDS);
+    let mut both = serving(&server, &COMMANDS);
     let get = StoreRequest::Look(Query::Get(name("1")));
     both.ask(&set(1, 1)).unwrap();
     fence_all(both.connection(), Format::LATEST);
@@ -93,7 +93,7 @@ async fn values_and_versions_outlast_the_fence_and_a_later_format_is_left_alone(
 #[tokio::test]
 async fn an_increment_whose_id_cannot_be_stored_is_undone() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut both = serving(&server, COMMANDS);
+    let mut both = serving(&server, &COMMANDS);
     let add = |id| {
         let write = WritePayload::Apply(Op { request: id, action: Action::Increment { by: 1 } });
         StoreRequest::Do(Command::Write { key: name("n"), by: Writer::Home(1), id, write })

@@ -41,7 +41,7 @@ fn delivered(
 #[tokio::test]
 async fn not_by_redis() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut scripts = Scripts::load_these(&server, COMMANDS, READS);
+    let mut scripts = Scripts::load_these(&server, &COMMANDS, READS);
     for (count, bytes) in [(5_000, 1), (100, 100_000)] {
         let queue = Name::parse("queue", &format!("of-{count}")).unwrap();
         let run =

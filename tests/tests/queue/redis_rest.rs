@@ -27,7 +27,7 @@ struct Bench {
 impl Bench {
     async fn start() -> Self {
         let server = Redis::start(RedisPlan::default()).await;
-        let scripts = Scripts::load_these(&server, COMMANDS, READS);
+        let scripts = Scripts::load_these(&server, &COMMANDS, READS);
         let queue = Name::parse("queue", "rest").unwrap();
         Self { scripts, queue, now: 1_700_000_000_000, _server: server }
     }
@@ -72,7 +72,8 @@ impl Bench {
     /// Carries out a command while a worker rejects what each call has brought back.
     fn run_against_a_worker(&mut self, command: &Command) -> (Vec<Outcome>, Vec<JobId>) {
         let mut load = redis::cmd("SCRIPT");
-        let sha: String = load.arg("LOAD").arg(COMMANDS).query(self.scripts.connection()).unwrap();
+        let sha: String =
+            load.arg("LOAD").arg(COMMANDS.as_str()).query(self.scripts.connection()).unwrap();
         let (queue, mut result) = (self.queue.clone(), Vec::new());
         let mut calls = Calls::new(Format::LATEST, &queue, std::slice::from_ref(command));
         loop {

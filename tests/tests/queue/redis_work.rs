@@ -40,7 +40,7 @@ fn jobs(numbers: Range<usize>, bytes: usize, ttl_ms: u64) -> Vec<NewJob> {
 impl Bench {
     async fn start() -> Self {
         let server = Redis::start(RedisPlan::default()).await;
-        let scripts = Scripts::load_these(&server, &metered(COMMANDS), &metered(READS));
+        let scripts = Scripts::load_these(&server, &metered(&COMMANDS), &metered(READS));
         let queue = Name::parse("queue", "work").unwrap();
         let mut bench =
             Self { scripts, queue, now: 1_700_000_000_000, requests: 0, _server: server };
@@ -188,7 +188,8 @@ async fn a_push_that_was_broken_off_is_completed_by_its_repetition() {
     bench.drop_above(1_000);
     let push = [bench.named(Command::Push { jobs: jobs(0..1_000, 2, 0) })];
     let connection = bench.scripts.connection();
-    let sha: String = redis::cmd("SCRIPT").arg("LOAD").arg(COMMANDS).query(connection).unwrap();
+    let sha: String =
+        redis::cmd("SCRIPT").arg("LOAD").arg(COMMANDS.as_str()).query(connection).unwrap();
     let mut calls = Calls::new(Format::LATEST, &bench.queue, &push);
     for _ in 0..2 {
         let value = evalsha(&sha, &calls.call(Some(bench.now))).query(connection).unwrap();

@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::*;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::*;
 use dsync_core::raft::LogPosition;
@@ -281,7 +281,7 @@ fn log_entries_and_snapshots() {
         .map(|command| Request { queue: name("q"), command });
     let batch = Batch { requests: requests.collect() };
     let mut machine = QueueMachine::new();
-    machine.set_format(WITH_ONCE);
+    machine.set_format(Rule::Once.since());
     machine.apply(LogPosition { index: 1, term: 1, t_ms: 1_000 }, &batch);
     let again = Batch {
         requests: vec![Request {
@@ -293,7 +293,7 @@ fn log_entries_and_snapshots() {
     let bytes = postcard::to_stdvec(&machine.frozen()).unwrap();
     let snapshot: Snapshot = postcard::from_bytes(&bytes).unwrap();
     let mut restored = QueueMachine::restore(snapshot).unwrap();
-    restored.set_format(WITH_ONCE);
+    restored.set_format(Rule::Once.since());
     assert_eq!(restored, machine);
     let entry = hex(&postcard::to_stdvec(&batch).unwrap());
     insta::assert_snapshot!([entry, hex(&bytes)].join("\n"));

@@ -1,10 +1,9 @@
 //! Commands that are records mean the same as those which they supersede, in both directions.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::lock::{self, Acquire, LockMachine, LockSpec, Mode, NewSession, Requester};
 use dsync_core::queue;
-use dsync_core::record::WITH_RECORDS;
 use dsync_core::spec::Idempotency;
 use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Recording, recorded};
@@ -34,7 +33,7 @@ fn a_lock_command_is_translated_back_to_itself() {
         let current = command.clone().into_current();
         assert!(!matches!(current, dsync_core::superseded_lock_command!()), "{command:?}");
         assert_eq!((current.spec(), current.locks()), (command.spec(), command.locks()));
-        assert_eq!(current.clone().encoded_for(WITH_RECORDS), current);
+        assert_eq!(current.clone().encoded_for(Rule::Records.since()), current);
         assert_eq!(current.encoded_for(command.spec().since), command);
     }
 }
@@ -47,7 +46,7 @@ fn a_queue_command_is_translated_back_to_itself() {
         assert!(!matches!(current.plain(), dsync_core::superseded_queue_command!()), "{command:?}");
         assert_eq!((current.spec(), current.items()), (command.spec(), command.items()));
         assert_eq!(current.may_repeat(), current.spec().idempotency != Idempotency::NotIdempotent);
-        assert_eq!(current.clone().encoded_for(WITH_RECORDS), current);
+        assert_eq!(current.clone().encoded_for(Rule::Records.since()), current);
         assert_eq!(current.encoded_for(command.spec().since), command);
     }
 }
@@ -93,7 +92,7 @@ fn a_take_that_opens_its_session_has_a_note_and_a_longest_hold_from_format_4() {
     let plain = Acquire::new(vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }], requester);
     let take = Acquire { waiting_ttl_ms: 5_000, max_hold_ms: 9_000, note: "n".into(), ..plain };
     let command = lock::Command::from(take);
-    assert_eq!(command.spec().since, WITH_RECORDS);
+    assert_eq!(command.spec().since, Rule::Records.since());
     assert_eq!(command.clone().encoded_for(EARLIER), command, "no earlier command has all of it");
 
     let key = lock::RequestKey::Detached(1);

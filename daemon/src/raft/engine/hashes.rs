@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use dsync::PeerConnection;
-use dsync::peer::{RaftCall, RaftReply, WITH_HASHES};
+use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::doctor::{Condition, Explanation};
-use dsync_core::format::Format;
+use dsync_core::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::raft::replicas::StateHash;
 use dsync_core::released_texts::doctor::state_differs;
@@ -15,9 +15,6 @@ use crate::raft::halt::Halt;
 
 /// Timeout of a request for hashes.
 const WITHIN: Duration = Duration::from_secs(1);
-/// The format from which a node stops if a majority has another state. While nodes are upgraded to it, such a
-/// difference is only reported.
-const WITH_HALT: Format = Format(4);
 
 impl Core {
     /// Hashes the state if that is due, without waiting for it. Called every few seconds.
@@ -60,15 +57,15 @@ impl Core {
         id: RaftId,
         link: &PeerConnection,
     ) -> Result<(), String> {
-        if link.format() < WITH_HASHES {
+        if !link.format().has(Rule::StateHashes) {
             return Ok(());
         }
         // This node may stop at what it finds. The others must have found the same by then, or nobody could name it.
         let sent = self.hashes();
-        let call = if link.format() < WITH_HALT {
-            RaftCall::Hashes
-        } else {
+        let call = if link.format().has(Rule::HaltWhenOutvoted) {
             RaftCall::Compare(sent.clone())
+        } else {
+            RaftCall::Hashes
         };
         let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
         let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
@@ -77,7 +74,7 @@ impl Core {
         self.compare(id, &theirs);
         let voters: Vec<RaftId> = self.metrics().membership_config.voter_ids().collect();
         let outvoted = self.inner.shared.hashes.compared.lock().outvoted_at(&voters);
-        if let Some(index) = outvoted.filter(|_| self.format() >= WITH_HALT) {
+        if let Some(index) = outvoted.filter(|_| self.format().has(Rule::HaltWhenOutvoted)) {
             self.halt(Halt::Outvoted(format!("their hashes agree at log index {index}")));
         }
         Ok(())

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use dsync::PeerConnection;
-use dsync::peer::{RaftCall, RaftReply, WITH_MEMORY};
+use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::memory::{Shortage, Usage};
 use dsync_core::node::RaftId;
 use dsync_core::vec_map::VecMap;
@@ -61,7 +62,7 @@ impl Core {
         id: RaftId,
         link: &PeerConnection,
     ) -> Result<(), String> {
-        if link.format() < WITH_MEMORY || self.memory().own == u64::MAX {
+        if !link.format().has(Rule::MemoryBudgets) || self.memory().own == u64::MAX {
             return Ok(());
         }
         let told = link.raft(self.transport().destination(id)?, RaftCall::Memory, WITHIN).await;

@@ -3,7 +3,7 @@
 use std::num::ParseIntError;
 
 use dsync::peer::LogRange;
-use dsync_core::format::Format;
+use dsync_core::format::Rule;
 use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::raft::replicas::Terms;
 use dsync_core::vec_map::VecMap;
@@ -42,7 +42,7 @@ pub(super) struct Stored {
 pub(super) fn encode(stored: &Stored) -> String {
     let Stored { node, role, raft_id, cluster, starts, incarnation, log, seen, terms, halted } =
         stored;
-    let later = cluster.is_some_and(|cluster| cluster.format() > Format::FIRST);
+    let later = cluster.is_some_and(|cluster| cluster.format().has(Rule::FormatInIdentity));
     let head = if later { LATER } else { FORMAT };
     let cluster = cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
     let log = log.map_or_else(String::new, |log| format!("log={log}\n"));

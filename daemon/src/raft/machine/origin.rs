@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use dsync_core::unique_numbers::{CountFrom, Origin, WITH_ORIGIN};
+use dsync_core::format::Rule;
+use dsync_core::unique_numbers::{CountFrom, Origin};
 
 use super::Shared;
 use crate::raft::engine::ProposeError;
@@ -20,7 +21,7 @@ impl Shared {
         entry: Vec<u8>,
         from: CountFrom,
     ) -> Result<Vec<u8>, ProposeError> {
-        if self.has_origin.load(Ordering::Relaxed) || self.format() < WITH_ORIGIN {
+        if self.has_origin.load(Ordering::Relaxed) || !self.format().has(Rule::Origin) {
             return Ok(entry);
         }
         if self.machine.lock().has_origin() {

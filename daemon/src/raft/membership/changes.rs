@@ -8,12 +8,12 @@ use std::time::Duration;
 use dsync_core::Code;
 use dsync_core::doctor::{Problem, is_loopback};
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::raft::admission::Admission;
 use dsync_core::raft::change::{Hindrance, MemberList, Pending, Seat, Seats, Step};
 use dsync_core::raft::formation::PeerAnswer;
-use dsync_core::raft::roster::WITH_ROSTER;
 use openraft::ChangeMembers;
 use openraft::raft::Precondition;
 use tokio::time::Instant;
@@ -117,9 +117,10 @@ impl Members {
         let (format, mut advice) = (self.engine.format(), Vec::new());
         if matches!(wanted, Wanted::Nothing) {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
-        } else if format < WITH_ROSTER {
+        } else if !format.has(Rule::MembershipChanges) {
             let text = format!(
-                "members can be changed from format {WITH_ROSTER} on; this cluster has {format}"
+                "members can be changed from format {} on; this cluster has {format}",
+                Rule::MembershipChanges.since()
             );
             return Err(Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"));
         } else {
@@ -331,6 +332,10 @@ impl Members {
                 (hello.raft_id, RaftNode { node: old.node.clone(), address: peer.address.clone() })
             })
         };
-        peers.iter().filter(|_| self.engine.format() >= WITH_ROSTER).filter_map(moved).collect()
+        peers
+            .iter()
+            .filter(|_| self.engine.format().has(Rule::MembershipChanges))
+            .filter_map(moved)
+            .collect()
     }
 }

@@ -9,10 +9,11 @@ use std::time::Duration;
 use dsync_core::Code;
 use dsync_core::doctor::{Explanation, Problem};
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId, Standing};
 use dsync_core::raft::formation::{self, PeerAnswer};
-use dsync_core::raft::roster::{Intent, WITH_RIVALS};
+use dsync_core::raft::roster::Intent;
 use openraft::ChangeMembers;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -111,7 +112,7 @@ impl Members {
         let (members, roster) = (self.members(), self.engine.roster());
         let mut rivals =
             self.namesakes().into_iter().filter(|one| one.is_proven && !roster.is_rival(one.id));
-        if let Some(rival) = rivals.next().filter(|_| self.engine.format() >= WITH_RIVALS) {
+        if let Some(rival) = rivals.next().filter(|_| self.engine.format().has(Rule::Rivals)) {
             return Some(MembershipFix::Rival(rival.id, rival.node));
         }
         let answered = peers.iter().filter_map(|p| p.hello.as_ref().ok());

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 
 use super::{Chunks, Restoring, Source, invalid};
 
@@ -25,7 +25,7 @@ const EMPTY_STATE: [u8; 64] = [0; 64];
 /// The start of a snapshot, by which nodes of the first format refuse it. They read it as an empty
 /// restore, the version of the machine's snapshot, and an empty state, and ignore the rest.
 pub(super) fn preface(format: Format) -> io::Result<Vec<u8>> {
-    if format == Format::FIRST {
+    if !format.has(Rule::FormatInLog) {
         return Ok(Vec::new());
     }
     let none = Restoring { id: NO_RESTORE, pieces: Chunks::default() };

@@ -13,8 +13,9 @@ use std::time::Duration;
 use dsync::api::Changed;
 use dsync::peer::CacheCall;
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
-use dsync_core::cache::removal::{WITH_REMOVALS, late_deletes};
+use dsync_core::cache::removal::late_deletes;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -104,7 +105,7 @@ impl Cache {
     pub(super) fn accept(&self, key: Key, op: Op) -> Accepted<'_> {
         let is_promised = op.action.value().is_none()
             && op.action.edit().deletes()
-            && self.shared.backing.format() >= WITH_REMOVALS
+            && self.shared.backing.format().has(Rule::DurableRemovals)
             && self.shared.active.read().cannot_serve(self.now()).is_none();
         let bound = is_promised.then(|| match op.action.edit().condition {
             Condition::Version(known) => Bound {

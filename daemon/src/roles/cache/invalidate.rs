@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use dsync::api::{CacheReply, CacheRequest, INVALIDATION_KNOWN, NodeAnswer, RequestHeader};
 use dsync_core::Effect;
 use dsync_core::cache::command::{Command, KeyView, PAGE_MAX, Query, Selector};
-use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::view::Member;
 use dsync_core::config::Store;
 use dsync_core::error::{Cause, Fault};
+use dsync_core::format::Rule;
 use futures::StreamExt as _;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -166,7 +166,8 @@ impl CacheRole {
 impl Cache {
     /// A node learns the format of Redis late, and its scripts follow the store.
     fn has_loads(&self) -> bool {
-        self.shared.backing.format() >= WITH_EDITS || self.shared.backing.store() == Store::Redis
+        self.shared.backing.format().has(Rule::CacheLoads)
+            || self.shared.backing.store() == Store::Redis
     }
 
     /// `recorded` is told if the store has taken it as a [removal](super::removals).

@@ -18,10 +18,11 @@ use dsync::peer::{CacheAnswer, HomeCall};
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::item::Item;
 use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
-use dsync_core::cache::merge::{Merged, WITH_BATCHES, can_merge};
+use dsync_core::cache::merge::{Merged, can_merge};
 use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
 use dsync_core::cache::view::News;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -315,7 +316,8 @@ impl Cache {
     /// With write-back, a node answers single changes by itself, and would have to send merged ones to the store.
     fn merges(&self) -> bool {
         let shared = &*self.shared;
-        shared.config.write == WritePolicy::Through && shared.backing.format() >= WITH_BATCHES
+        shared.config.write == WritePolicy::Through
+            && shared.backing.format().has(Rule::MergedWrites)
     }
 
     /// Tries a change once.

@@ -13,11 +13,11 @@ use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::membership::{Membership, MembershipAction};
 use dsync_core::cache::view::{Member, View, partition_of};
 use dsync_core::doctor::{Explanation, Fix, Problem};
+use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
 use dsync_core::released_texts::doctor::OTHER_STORE;
 use dsync_core::tunable_limit::TunableLimit;
-use dsync_core::unique_numbers::WITH_ORIGIN;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -344,7 +344,7 @@ impl Members {
             return Some(0);
         }
         // In Raft, the origin and restores have set them by the clock, and they must not outrun it.
-        let is_set = self.cache.shared.backing.format() >= WITH_ORIGIN;
+        let is_set = self.cache.shared.backing.format().has(Rule::Origin);
         Some(if is_set { view.skip_unwritten() } else { view.skip() })
     }
 

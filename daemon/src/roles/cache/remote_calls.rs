@@ -20,7 +20,7 @@ use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
 use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::Rule;
 use dsync_core::name::Name;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -173,7 +173,7 @@ impl Cache {
                 }
                 Work::Write { key, id, change: Change::Apply(change), session }
                     // In the first format, an id may be that of a write with another value.
-                    if overwrites(&change.op.action) && self.shared.backing.format() > Format::FIRST =>
+                    if overwrites(&change.op.action) && self.shared.backing.format().has(Rule::DerivedWriteIds) =>
                 {
                     self.send_to_store(key, Errand::Overwrite { id, change, session });
                 }

@@ -9,11 +9,12 @@ use std::time::Duration;
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{Command, CommandResult, KeyView};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome, Value};
-use dsync_core::cache::removal::{REMOVALS_MAX, Removal, Scope, WITH_REMOVALS, covers};
+use dsync_core::cache::removal::{REMOVALS_MAX, Removal, Scope, covers};
 use dsync_core::cache::session::with_margin;
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{HeartbeatReply, Member, News, View};
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -114,7 +115,7 @@ impl Cache {
         // Such nodes give versions by themselves, which do not tell what came first.
         let writes_back = shared.me.writes_back
             || shared.active.read().view.members.iter().any(|one| one.writes_back);
-        if writes_back || shared.backing.format() < WITH_REMOVALS {
+        if writes_back || !shared.backing.format().has(Rule::DurableRemovals) {
             return Ok(None);
         }
         let (id, by) = (hash_of(0, &(request, scope)), shared.me.node.clone());

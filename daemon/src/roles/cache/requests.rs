@@ -16,7 +16,7 @@ use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
 use dsync_core::cache::removal::{Scope, covers};
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
@@ -220,7 +220,7 @@ impl CacheRole {
         until: Instant,
     ) -> Vec<Result<Changed, Fault>> {
         // Nodes of the first format do not derive ids, and may get a repetition with this one.
-        let named = self.cache.shared.backing.format() > Format::FIRST;
+        let named = self.cache.shared.backing.format().has(Rule::DerivedWriteIds);
         let op = |request, action| {
             if named { Op::named(request, action) } else { Op { request, action } }
         };

@@ -10,7 +10,6 @@ use std::time::Duration;
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::command::{Query, QueryResult};
-use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::eviction::{
     Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, sample, victims,
 };
@@ -18,6 +17,7 @@ use dsync_core::cache::op::{Key, Op};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::work::Turnover;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -97,7 +97,7 @@ impl Cache {
         let (shared, mut rounds) = (&*self.shared, 0_u64);
         loop {
             drop(tokio::time::timeout(LOOK, shared.room.wanted.notified()).await);
-            if shared.backing.format() >= WITH_EDITS && !self.is_leaving() {
+            if shared.backing.format().has(Rule::Eviction) && !self.is_leaving() {
                 self.make_room(&mut rounds).await;
             }
         }

@@ -7,10 +7,11 @@ use dsync::peer::{CacheAnswer, CacheCall, HomeAnswer, HomeCall};
 use dsync_core::Effect;
 use dsync_core::cache::item::{Right, Session};
 use dsync_core::cache::line_events::Grant;
-use dsync_core::cache::merge::{Merged, WITH_BATCHES};
+use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::Member;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -87,7 +88,7 @@ impl Cache {
             Some(((home, is_change), size, letter))
         });
         // Earlier versions know no batches.
-        let most = if self.shared.backing.format() < WITH_BATCHES { 1 } else { BATCH_MAX };
+        let most = if self.shared.backing.format().has(Rule::CacheBatches) { BATCH_MAX } else { 1 };
         for ((home, _), letters) in batches(addressed, most) {
             if let Some(home) = active.view.members.get(home).cloned() {
                 spawn(self.clone().send_batch(home, epoch, letters));
@@ -174,11 +175,11 @@ impl Cache {
     }
 
     fn call_of(&self, epoch: u64, calls: Vec<HomeCall>) -> CacheCall {
-        match (&calls[..], self.shared.backing.format() < WITH_BATCHES) {
-            ([HomeCall::Line(key, session, right)], true) => {
+        match (&calls[..], self.shared.backing.format().has(Rule::CacheBatches)) {
+            ([HomeCall::Line(key, session, right)], false) => {
                 CacheCall::Line { session: *session, key: key.clone(), right: *right }
             }
-            ([HomeCall::Execute(key, Merged { op, earlier: 0 })], true) => {
+            ([HomeCall::Execute(key, Merged { op, earlier: 0 })], false) => {
                 CacheCall::Execute { epoch, key: key.clone(), op: op.clone() }
             }
             _ => CacheCall::Batch { epoch, calls },

@@ -13,9 +13,8 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest, NodeAnswer, RequestHeader};
 use dsync_core::config::NodeConfig;
 use dsync_core::error::Fault;
-use dsync_core::lock::{
-    Batch, Command, Outcome, Request, RequestKey, Settings, WITH_LEVELS, check,
-};
+use dsync_core::format::Rule;
+use dsync_core::lock::{Batch, Command, Outcome, Request, RequestKey, Settings, check};
 use dsync_core::logs::NodeEvent;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
@@ -127,7 +126,7 @@ impl LockRole {
             self.engine().check_room()?;
         }
         let mut change = request.clone();
-        if self.engine().format() >= WITH_LEVELS {
+        if self.engine().format().has(Rule::SelfRenewingTake) {
             change.command = change.command.with_keeper_named();
         }
         let mut reply = self.propose(Change::Do(change), until).await.map_err(|f| {

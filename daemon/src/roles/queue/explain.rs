@@ -8,10 +8,11 @@ use dsync::api::{Explain, Explained, QueueReply};
 use dsync_core::Code;
 use dsync_core::doctor::is_probe;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_core::work::{
-    Activity, ActivityReport, Obstacle, QueueReport, Survey, WARN_AFTER_MS, WITH_OBSTACLES, explain,
+    Activity, ActivityReport, Obstacle, QueueReport, Survey, WARN_AFTER_MS, explain,
 };
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
@@ -71,7 +72,7 @@ pub(super) async fn figures(host: &impl Explains, until: Instant) -> Option<Queu
     let mut all = list(host, until).await.ok()?;
     let unlisted = all.len().saturating_sub(SURVEYED);
     all.truncate(SURVEYED);
-    let explained = if host.format() >= WITH_OBSTACLES { all.as_slice() } else { &[] };
+    let explained = if host.format().has(Rule::QueueObstacles) { all.as_slice() } else { &[] };
     let mut reports = reports(host, explained, until).await.ok()?.into_iter();
     let queues = all.into_iter().map(|stats| (stats, reports.next().flatten())).collect();
     Some(QueueFigures { queues, unlisted: count(unlisted) })

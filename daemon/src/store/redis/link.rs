@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use dsync_core::Effect;
 use dsync_core::config::Redis;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, data_id};
 use dsync_core::redis::errors::KnownError;
@@ -42,9 +42,6 @@ use self::durable_write::Durable;
 pub use self::durable_write::{CONFIRM, Written};
 use self::slot_migration::with_absent;
 
-/// The format from which a promotion begins a new run. Released nodes know only the run id, and all nodes
-/// must agree.
-const WITH_PROMOTIONS: Format = Format(3);
 /// How long replicas have to confirm what was written as a failover began.
 const REPLICATED_MS: u64 = 200;
 
@@ -348,7 +345,8 @@ impl RedisLink {
     }
 
     fn run_of(&self, met: &CheckedConnection) -> String {
-        let promotion = if self.format() >= WITH_PROMOTIONS { met.promotion.as_str() } else { "" };
+        let promotion =
+            if self.format().has(Rule::RedisPromotions) { met.promotion.as_str() } else { "" };
         format!("{}{promotion}", met.home)
     }
 

@@ -8,13 +8,9 @@ use super::item::{Changed, Expiry, Item};
 use super::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
 };
-use super::removal::WITH_REMOVALS;
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::lanes::Priority;
 use crate::{Code, Fault};
-
-/// Since this format the cache has [`Edit`]s, long keys, loads, fences and eviction.
-pub const WITH_EDITS: Format = Format(3);
 
 /// A change of a key, in the general form that every [`Action`] can be given.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -131,8 +127,9 @@ impl Action {
     pub fn since(&self) -> Format {
         let Self::Edit(edit) = self else { return Format::FIRST };
         match (&edit.kind, edit.expiry) {
-            (EditKind::Remove { .. }, _) | (_, Expiry::At(_)) => WITH_REMOVALS,
-            _ => WITH_EDITS,
+            (EditKind::Remove { .. }, _) => Rule::DurableRemovals.since(),
+            (_, Expiry::At(_)) => Rule::AbsoluteExpiry.since(),
+            _ => Rule::CacheEdits.since(),
         }
     }
 

@@ -10,16 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use super::backing::WriteFence;
 use super::command::{Command, CommandResult, PAGE_MAX, Query, QueryResult, Selector, Size};
-use super::edit::WITH_EDITS;
 use super::eviction::{Policy, Usage};
 use super::item::Item;
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::{Key, Value};
 use super::records::Records;
-use super::removal::{REMOVALS_MAX, Removal, Scope, WITH_REMOVALS};
+use super::removal::{REMOVALS_MAX, Removal, Scope};
 use super::view::{News, View};
 use crate::doctor::{PROBE_NAME, is_probe};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::raft::LogPosition;
 use crate::tunable_limit::TunableLimit;
@@ -83,7 +82,7 @@ impl BackingMachine {
     /// changes nothing.
     pub fn begin(&mut self, origin: Origin) {
         self.gate.took(origin.base);
-        let is_new = origin.cluster.format() >= WITH_EDITS;
+        let is_new = origin.cluster.format().has(Rule::Eviction);
         self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
     }
 
@@ -182,7 +181,7 @@ impl BackingMachine {
             left -= 1;
         }
         let results = batch.commands.iter().map(|command| self.execute_command(command)).collect();
-        if self.format < WITH_REMOVALS {
+        if !self.format.has(Rule::CountExpiredKeys) {
             // Its snapshots lack the count, so replicas would differ.
             self.records.expired = 0;
         }
@@ -285,7 +284,7 @@ impl BackingMachine {
             Command::TakeOver { epoch, skip } => {
                 let before = self.gate.versions();
                 let serves = *epoch == self.view.epoch && self.gate.take_over(*epoch, *skip);
-                if self.gate.versions() > before && self.format >= WITH_EDITS {
+                if self.gate.versions() > before && self.format.has(Rule::CacheLoads) {
                     self.invalidations.cover_all(self.gate.versions());
                 }
                 CommandResult::Is(serves)

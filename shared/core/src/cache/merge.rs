@@ -9,10 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::edit::{Edit, EditKind};
 use super::item::{Changed, Expiry, Item, Operation};
 use super::op::{Action, Condition, Op, Outcome, Value};
-use crate::format::Format;
-
-/// Since this format, nodes send each other batches and [`Merged`] changes.
-pub const WITH_BATCHES: Format = Format(4);
 
 /// Maximum number of changes in a write.
 const MERGED_MAX: usize = 256;

@@ -10,12 +10,8 @@ use super::command::Selector;
 use super::edit::{Edit, EditKind};
 use super::op::{KEY_MAX, Op, Tag};
 use super::view::View;
-use crate::format::Format;
 use crate::name::Name;
 
-/// Since this format the store has removals, moments and a share for pins, and answers heartbeats with
-/// [`News`](super::view::News).
-pub const WITH_REMOVALS: Format = Format(4);
 /// Maximum number of removals that the store remembers: the reply to each heartbeat has them all.
 pub const REMOVALS_MAX: usize = 64;
 

@@ -7,7 +7,6 @@ use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::backing::WriteFence;
-use super::edit::WITH_EDITS;
 use super::eviction::Policy;
 use super::machine::BackingMachine;
 use super::marks::{Invalidations, Mark, Marks};
@@ -16,10 +15,10 @@ use super::records::{Record, Records, Tombstone, Traits};
 use super::removal::Removal;
 use super::view::{Member, View};
 use crate::fault::{Code, Fault};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::raft::moved;
-use crate::record::{Appendix, WITH_RECORDS};
+use crate::record::Appendix;
 use crate::tree::Tree;
 use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
@@ -33,10 +32,6 @@ const FIRST_VERSION: u32 = 1;
 /// Added to the versions when a backup is restored and the clock does not help, so that versions
 /// assigned after the backup are never used again.
 pub const RESTORE_GAP: u64 = 1_000_000_000;
-/// Since this format, restored keys keep their remaining time to live.
-const WITH_TIME_LEFT: Format = Format(2);
-/// Since this format, versions continue above those of other clusters that had the same backup.
-const WITH_FLOOR: Format = Format(2);
 /// Upper bound for counters in a snapshot. Larger ones are impossible, and would leave too few
 /// numbers.
 const COUNTED_MAX: u64 = u64::MAX / 2;
@@ -128,7 +123,7 @@ impl<'de> Deserialize<'de> for Snapshot {
 impl BackingMachine {
     /// Freezes the current state, to be encoded while the machine continues.
     pub fn frozen(&self) -> Snapshot {
-        let tail = (self.format >= WITH_EDITS).then(|| Tail {
+        let tail = (self.format.has(Rule::CacheEdits)).then(|| Tail {
             policy: self.policy,
             evicted: self.evicted,
             traits: self.records.traits.clone(),
@@ -152,8 +147,8 @@ impl BackingMachine {
     /// The version of snapshots in the active format.
     fn version(&self) -> u32 {
         match self.format {
-            format if format >= WITH_RECORDS => SNAPSHOT_VERSION,
-            format if format >= WITH_EDITS => TAIL_VERSION,
+            format if format.has(Rule::Records) => SNAPSHOT_VERSION,
+            format if format.has(Rule::CacheEdits) => TAIL_VERSION,
             _ => FIRST_VERSION,
         }
     }
@@ -229,7 +224,7 @@ impl BackingMachine {
             return Err(Fault::new(Code::Incompatible, text));
         }
         let mut machine = Self::restore(backup)?;
-        if self.format >= WITH_EDITS {
+        if self.format.has(Rule::Eviction) {
             // Keys that were safe from eviction when they were saved stay so.
             machine.policy.get_or_insert_default();
         }
@@ -246,14 +241,14 @@ impl BackingMachine {
             back: here.back || there.back,
         };
         machine.view = view;
-        let clock = if self.format >= WITH_FLOOR { floor } else { 0 };
+        let clock = if self.format.has(Rule::RestoreVersionFloor) { floor } else { 0 };
         let restore = Restore { format: self.format, clock, gap: RESTORE_GAP };
         machine.gate.shut(restore.after_both(machine.gate.versions(), self.gate.versions()));
-        if self.format >= WITH_EDITS {
+        if self.format.has(Rule::CacheLoads) {
             machine.invalidations.cover_all(machine.gate.versions());
         }
         machine.index = self.index;
-        if self.format >= WITH_TIME_LEFT {
+        if self.format.has(Rule::RestoreKeepsTimeLeft) {
             // Remaining times stay the same, even if this cluster has been running for a different
             // time.
             machine.records.move_times(moved(machine.now_ms, self.now_ms));

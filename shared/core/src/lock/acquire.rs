@@ -5,8 +5,9 @@ use super::machine::{LockMachine, Step};
 use super::state::{Ticket, TicketLease, TicketLock, TicketOptions, TicketStatus};
 use super::{
     Acquire, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, RequestKey, Requester,
-    SessionId, WITH_LEVELS,
+    SessionId,
 };
+use crate::format::Rule;
 use crate::name::Name;
 
 /// A request whose session is known.
@@ -46,7 +47,7 @@ impl LockMachine {
     ) -> Outcome {
         let RequestKey::Session { session, seq } = key else { return Outcome::SessionExpired };
         // So each level of a grant that commands share is one session.
-        if self.format >= WITH_LEVELS && self.has_ancestors(session) {
+        if self.format.has(Rule::Levels) && self.has_ancestors(session) {
             let text = "a Take with ids makes no other request in its session: send another Take";
             return Outcome::Invalid(text.to_owned());
         }

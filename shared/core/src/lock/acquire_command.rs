@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, LockSpec, Policy, WITH_LEVELS, WITH_NOTES, WITH_TAKE};
-use crate::format::Format;
+use super::{Command, LockSpec, Policy};
+use crate::format::{Format, Rule};
 use crate::name::Name;
-use crate::record::{OptionalFields, Record, WITH_RECORDS};
+use crate::record::{OptionalFields, Record};
 
 /// Requests one lock, or a group of which all or none are granted.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -95,10 +95,12 @@ impl Acquire {
         let has_options = self.max_hold_ms > 0 || !self.note.is_empty();
         self.since().max(match &self.requester {
             Requester::Owner { .. } if self.waiting_ttl_ms == 0 => Format::FIRST,
-            Requester::Owner { .. } | Requester::Take { session: None, .. } => WITH_NOTES,
-            Requester::Take { .. } if has_options => WITH_RECORDS,
-            Requester::Take { self_renewing: true, .. } => WITH_LEVELS,
-            Requester::Take { .. } => WITH_TAKE,
+            Requester::Owner { .. } | Requester::Take { session: None, .. } => {
+                Rule::AcquireOptions.since()
+            }
+            Requester::Take { .. } if has_options => Rule::TakeOptions.since(),
+            Requester::Take { self_renewing: true, .. } => Rule::SelfRenewingTake.since(),
+            Requester::Take { .. } => Rule::Take.since(),
         })
     }
 

@@ -8,14 +8,12 @@ use super::snapshot::Snapshot;
 use super::state::{Lock, LostGrant, State};
 use super::{Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
 use crate::fault::{Code, Fault};
-use crate::format::Format;
+use crate::format::Rule;
 use crate::name::Name;
 use crate::raft::LogPosition;
 use crate::raft::moved;
-use crate::unique_numbers::{Origin, Restore, WITH_ORIGIN};
+use crate::unique_numbers::{Origin, Restore};
 
-/// Since this format, a restore takes no locks from live clients.
-pub(super) const WITH_MERGE: Format = Format(2);
 /// Number of tokens and session ids to skip after a restore if the clock does not help: more than
 /// can have been issued since the backup.
 const RESTORE_GAP: u64 = 1 << 32;
@@ -64,7 +62,7 @@ impl Snapshot {
         let session = SessionId(skip(state.last_session.0, "session id")?);
         let token = token.max(running.state.last_token);
         let session = session.max(running.state.last_session);
-        if running.format >= WITH_MERGE {
+        if running.format.has(Rule::RestoreMergesLocks) {
             let merged = std::mem::take(state).merge_with(running, (token, session));
             return Ok(Self::of(running.format, State { index: 0, term: 0, ..merged }));
         }
@@ -91,7 +89,7 @@ impl LockMachine {
         if state.history.name == 0 {
             state.history.name = origin.cluster.0;
         }
-        if origin.cluster.format() > Format::FIRST {
+        if origin.cluster.format().has(Rule::LockHistory) {
             // All sessions that it has opened were opened under its name.
             state.history.taken_in.entry(NAMELESS).or_default();
         }
@@ -109,14 +107,14 @@ impl LockMachine {
         floor: u64,
     ) -> Result<Self, Fault> {
         let mut running = self.outline();
-        if self.format >= WITH_ORIGIN {
+        if self.format.has(Rule::RestoreAgesLeases) {
             // The time since the last entry has passed for the leases that run here. So there is
             // nothing left for `begin_at` to move.
             running.state.now_ms = running.state.now_ms.max(at.t_ms);
         }
         let mut machine = Self::restore(backup.restored_from_backup(&running, floor)?)?;
         machine.set_format(self.format);
-        if self.format >= WITH_MERGE {
+        if self.format.has(Rule::RestoreMergesLocks) {
             // The first entry after a backup may move all times, which takes long for a large
             // state: this is the first one.
             machine.apply(at, &Batch::default());

@@ -3,6 +3,7 @@
 //! adds to a merge.
 
 use super::*;
+use crate::format::{Format, Rule};
 use crate::lock::{
     Batch, Command, LockSpec, Outcome, Policy, REMEMBER_MS, Request, RequestKey, Settings,
 };
@@ -255,11 +256,11 @@ impl Cluster {
 fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
     const LAST: u64 = 1 << 50;
     for (format, clock, last) in [
-        (WITH_ORIGIN, LAST + 9, LAST + 9),
-        (WITH_ORIGIN, LAST - 9, LAST - 9 + (1 << 40)),
-        (WITH_ORIGIN, LAST - 5, LAST - 5 + (1 << 40)),
-        (WITH_MERGE, LAST - 9, LAST + RESTORE_GAP),
-        (WITH_MERGE, LAST + 9, LAST + RESTORE_GAP),
+        (Rule::RestoreFollowsClock.since(), LAST + 9, LAST + 9),
+        (Rule::RestoreFollowsClock.since(), LAST - 9, LAST - 9 + (1 << 40)),
+        (Rule::RestoreFollowsClock.since(), LAST - 5, LAST - 5 + (1 << 40)),
+        (Rule::RestoreMergesLocks.since(), LAST - 9, LAST + RESTORE_GAP),
+        (Rule::RestoreMergesLocks.since(), LAST + 9, LAST + RESTORE_GAP),
     ] {
         let mut lost = Cluster::of(format, 0);
         lost.request(RequestKey::Detached(1), Command::RaiseToken { to: Token(LAST) });
@@ -272,7 +273,9 @@ fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
 
 #[test]
 fn a_restore_moves_no_live_lease_and_gives_those_of_the_backup_a_full_one() {
-    for (format, left) in [(WITH_ORIGIN, TTL - 9_000), (WITH_MERGE, TTL)] {
+    for (format, left) in
+        [(Rule::RestoreAgesLeases.since(), TTL - 9_000), (Rule::RestoreMergesLocks.since(), TTL)]
+    {
         let (mut lost, mut cluster) = (Cluster::of(format, 0), Cluster::of(format, 500));
         let (old, new) = (lost.open(2), cluster.open(4));
         lost.take((old, 1), "old", Mode::Exclusive);
@@ -287,7 +290,9 @@ fn a_restore_moves_no_live_lease_and_gives_those_of_the_backup_a_full_one() {
 /// After one merge `x` and `y` have the same token. Only `x` does not come back in the next.
 #[test]
 fn a_grant_that_is_lost_takes_none_of_another_lock_along() {
-    for (format, is_kept) in [(WITH_ORIGIN, true), (WITH_MERGE, false)] {
+    for (format, is_kept) in
+        [(Rule::LostGrantsByLock.since(), true), (Rule::RestoreMergesLocks.since(), false)]
+    {
         let [mut first, mut second, mut third] = [0; 3].map(|t_ms| Cluster::of(format, t_ms));
         let sessions = [first.open(2), second.open(4), third.open(6)];
         first.take((sessions[0], 1), "x", Mode::Exclusive);
@@ -309,7 +314,7 @@ fn a_backup_without_a_name_is_not_that_of_a_cluster_that_was_formed_with_one() {
     let session = lost.open(2);
     lost.take((session, 1), "x", Mode::Exclusive);
     for (formed_at, comes_back) in [(1, false), (2, true), (3, true)] {
-        let mut cluster = Cluster::of(WITH_ORIGIN, 0);
+        let mut cluster = Cluster::of(Rule::Origin.since(), 0);
         let id = crate::node::ClusterId::formed_at(Format(formed_at), 0x700);
         cluster.machine.begin(Origin { cluster: id, base: 100 });
         (0..10).for_each(|_| cluster.pause(1));

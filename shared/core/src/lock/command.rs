@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Acquire, Event, Outcome};
 #[cfg(doc)]
-use super::{WITH_ACKNOWLEDGE, WITH_LEVELS, WITH_NOTES, WITH_TAKE};
+use crate::format::Rule;
 use crate::name::Name;
 
 /// Maximum wait and maximum lease: 24 h.
@@ -202,19 +202,19 @@ pub enum Command {
     },
     /// The client has all answers to requests of its session with smaller numbers than this one,
     /// except for those listed, so the machine can forget them (session key). Since
-    /// [`WITH_ACKNOWLEDGE`].
+    /// [`Rule::Acknowledge`].
     Acknowledge {
         /// Numbers of the requests that the client still waits for, at most [`AWAITED_MAX`].
         awaited: Vec<u64>,
     },
     /// Makes the tokens of all later grants larger than this one, in a cluster that replaces a lost
-    /// one. Since [`WITH_ACKNOWLEDGE`].
+    /// one. Since [`Rule::RaiseToken`].
     RaiseToken {
         /// At most [`TOKEN_MAX`]; no effect if a larger token was already issued.
         to: Token,
     },
     /// Opens a session for a single request, and makes it: one lock, or a group of which all or none
-    /// are granted (detached key). The session ends with its last grant. Since [`WITH_TAKE`].
+    /// are granted (detached key). The session ends with its last grant. Since [`Rule::Take`].
     Take {
         /// The locks, 1 to [`GROUP_MAX`], each listed once.
         wants: Vec<LockSpec>,
@@ -238,7 +238,7 @@ pub enum Command {
     },
     /// A `Take` whose client stays: it renews the session with keep-alives, and closes it. If it shares
     /// a grant with others, no request with only the token releases or renews its level. Since
-    /// [`WITH_LEVELS`].
+    /// [`Rule::SelfRenewingTake`].
     TakeAndKeep {
         /// The locks.
         wants: Vec<LockSpec>,
@@ -257,7 +257,7 @@ pub enum Command {
         /// Ids of the commands around this one, and its own.
         line: Vec<u128>,
     },
-    /// Releases the level that one session has of a grant. Since [`WITH_LEVELS`].
+    /// Releases the level that one session has of a grant. Since [`Rule::Levels`].
     ReleaseLevel {
         /// The lock.
         lock: Name,
@@ -266,7 +266,7 @@ pub enum Command {
         /// The session that was granted the lock, or has entered it.
         session: SessionId,
     },
-    /// Renews the level that one session has of a grant. Since [`WITH_LEVELS`].
+    /// Renews the level that one session has of a grant. Since [`Rule::Levels`].
     RenewLevel {
         /// The lock.
         lock: Name,
@@ -278,7 +278,7 @@ pub enum Command {
         ttl_ms: Option<u64>,
     },
     /// Closes the session of the key after a time, however long its lease is: its locks stay held
-    /// although its client has left. The outcome is `Renewed`. Since [`WITH_LEVELS`].
+    /// although its client has left. The outcome is `Renewed`. Since [`Rule::CloseLater`].
     CloseLater {
         /// The time, at most [`DAY_MS`].
         after_ms: u64,
@@ -286,7 +286,7 @@ pub enum Command {
         meta: String,
     },
     /// An `Acquire` with a note, or with a short lease while it waits (session key). Since
-    /// [`WITH_NOTES`].
+    /// [`Rule::AcquireOptions`].
     AcquireWith {
         /// The locks.
         wants: Vec<LockSpec>,
@@ -309,7 +309,7 @@ pub enum Command {
     },
     /// A `Take` in an ephemeral session that was opened for it, so that whoever knows the session can
     /// find the request (session key). The owner is that of the session, and the session's lease begins
-    /// anew with the grant. Since [`WITH_NOTES`].
+    /// anew with the grant. Since [`Rule::AcquireOptions`].
     TakeInSession {
         /// The locks.
         wants: Vec<LockSpec>,

@@ -2,22 +2,9 @@
 
 use super::{Command, REMEMBER_MS};
 use crate::access::Right;
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::spec::{Idempotency, RequestKind, Spec};
 use crate::superseded_lock_command;
-
-/// The first format with `Acknowledge` and `RaiseToken`.
-#[doc(hidden)]
-pub const WITH_ACKNOWLEDGE: Format = Format(2);
-/// The first format with `Take`.
-#[doc(hidden)]
-pub const WITH_TAKE: Format = Format(2);
-/// The first format in which each level of a grant has its own lease and its own release.
-#[doc(hidden)]
-pub const WITH_LEVELS: Format = Format(3);
-/// The first format in which a grant has a note and an age, and every waiting request can have a short lease.
-#[doc(hidden)]
-pub const WITH_NOTES: Format = Format(3);
 
 impl Command {
     /// The description of the command. Its idempotency is that with a detached key.
@@ -39,30 +26,31 @@ impl Command {
                 spec("lock close-session", Writer, Kind::CloseSession, FIRST).releases()
             }
             Self::CloseLater { .. } => {
-                spec("lock close-session", Writer, Kind::CloseSession, WITH_LEVELS).releases()
+                spec("lock close-session", Writer, Kind::CloseSession, Rule::CloseLater.since())
+                    .releases()
             }
             Self::Lock(request) => acquire(request.first_format()),
             Self::Acquire { .. } => acquire(FIRST),
-            Self::Take { .. } => acquire(WITH_TAKE),
+            Self::Take { .. } => acquire(Rule::Take.since()),
             Self::TakeAndKeep { .. } | Self::AcquireWith { .. } | Self::TakeInSession { .. } => {
-                acquire(WITH_NOTES)
+                acquire(Rule::AcquireOptions.since())
             }
             Self::Cancel { .. } => spec("lock cancel", Writer, Kind::Cancel, FIRST).releases(),
             Self::Release { .. } => spec("lock release", Writer, Kind::Release, FIRST).releases(),
             Self::ReleaseLevel { .. } => {
-                spec("lock release", Writer, Kind::Release, WITH_LEVELS).releases()
+                spec("lock release", Writer, Kind::Release, Rule::Levels.since()).releases()
             }
             Self::Renew { .. } => spec("lock renew", Writer, Kind::Renew, FIRST).renews(),
             Self::RenewLevel { .. } => {
-                spec("lock renew", Writer, Kind::Renew, WITH_LEVELS).renews()
+                spec("lock renew", Writer, Kind::Renew, Rule::Levels.since()).renews()
             }
             Self::Convert { .. } => spec("lock convert", Writer, Kind::Convert, FIRST),
             Self::Acknowledge { .. } => {
-                spec("lock acknowledge", Writer, Kind::Acknowledge, WITH_ACKNOWLEDGE)
+                spec("lock acknowledge", Writer, Kind::Acknowledge, Rule::Acknowledge.since())
             }
             Self::ForceRelease { .. } => spec("force-release", Admin, Kind::ForceRelease, FIRST),
             Self::RaiseToken { .. } => {
-                spec("lock raise-token", Admin, Kind::RaiseToken, WITH_ACKNOWLEDGE)
+                spec("lock raise-token", Admin, Kind::RaiseToken, Rule::RaiseToken.since())
             }
         }
     }

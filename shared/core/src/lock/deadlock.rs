@@ -20,7 +20,8 @@ use std::ops::Bound;
 use super::machine::LockMachine;
 use super::mode_compatibility::Occupancy;
 use super::state::{HeldGrant, Lock, QueuePosition, Ticket, TicketId};
-use super::{CycleStep, Mode, Token, WITH_LEVELS};
+use super::{CycleStep, Mode, Token};
+use crate::format::Rule;
 use crate::name::Name;
 
 /// Maximum number of steps of a reported cycle.
@@ -86,7 +87,7 @@ impl<'a> Search<'a> {
 
     /// True if a ticket can wait for a command around it, which cannot end before it: a cycle of one.
     fn can_wait_for_itself(&self, ticket: &Ticket) -> bool {
-        self.machine.format >= WITH_LEVELS && self.machine.has_ancestors(ticket.session)
+        self.machine.format.has(Rule::NestedDeadlocks) && self.machine.has_ancestors(ticket.session)
     }
 
     /// True if no one waits for a lock of the owner. Checks only a few grants: if there are many,

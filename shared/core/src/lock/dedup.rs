@@ -3,7 +3,8 @@
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::release::session_of;
-use super::{Lookup, Outcome, Request, RequestKey, WITH_ACKNOWLEDGE};
+use super::{Lookup, Outcome, Request, RequestKey};
+use crate::format::Rule;
 
 impl LockMachine {
     /// Looks up the state of a request.
@@ -31,7 +32,7 @@ impl LockMachine {
         if let RequestKey::Session { session, .. } = key
             && let Some(live) = self.state.sessions.get_mut(&session)
         {
-            if self.format >= WITH_ACKNOWLEDGE {
+            if self.format.has(Rule::Acknowledge) {
                 live.saved.pass(request.first_outstanding);
             } else {
                 live.saved.raise_floor(request.first_outstanding);

@@ -5,12 +5,9 @@ use super::levels::Expired;
 use super::machine::{LockMachine, Step};
 use super::notes::GrantNote;
 use super::state::{HeldGrant, LostGrant};
-use super::{EventKind, Grant, LockSpec, MAX_HOLD, Mode, SessionId, Token, WITH_LEVELS};
-use crate::format::Format;
+use super::{EventKind, Grant, LockSpec, MAX_HOLD, Mode, SessionId, Token};
+use crate::format::Rule;
 use crate::name::Name;
-
-/// Since this format, tickets record that they wait by wound-wait.
-pub(super) const WITH_WOUNDING: Format = Format(2);
 
 /// The recipient of a grant.
 #[derive(Debug, Clone, Copy)]
@@ -98,7 +95,7 @@ impl LockMachine {
         if !all && held.count > 1 {
             held.count -= 1;
             let count = held.count;
-            if self.format < WITH_LEVELS {
+            if !self.format.has(Rule::Levels) {
                 self.drop_last_reentrant(step, lock, token, count);
             }
             return Some(count);
@@ -194,7 +191,7 @@ impl LockMachine {
     /// Handles the end of the grace period of a wounded grant. There is no further delay, because
     /// the holder had time to release it.
     pub(super) fn end_wound(&mut self, step: &mut Step, lock: &Name, token: Token) {
-        if self.format >= WITH_WOUNDING && self.lift_wound(lock, token) {
+        if self.format.has(Rule::LiftWounds) && self.lift_wound(lock, token) {
             return;
         }
         let Some(wound) = self.held(lock, token).and_then(|h| h.wound.as_ref()) else { return };

@@ -16,7 +16,8 @@ use super::deadlines::Deadline;
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
-use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
+use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token};
+use crate::format::Rule;
 use crate::name::Name;
 
 /// Which party renews and closes a session.
@@ -144,7 +145,7 @@ impl LockMachine {
     /// asked for it, so it is for their levels too.
     pub(super) fn keep_alive_with_levels(&mut self, id: SessionId) -> Option<u64> {
         let waits = self.state.sessions.get(&id).is_some_and(|s| !s.tickets.is_empty());
-        if waits && self.format >= WITH_LEVELS {
+        if waits && self.format.has(Rule::Levels) {
             // While it waits, a session with ids has levels only if it converts one.
             for (lock, token) in self.levels_of(id) {
                 for level in self.kept_by_token(&lock, token) {

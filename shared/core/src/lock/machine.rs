@@ -2,19 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backup::WITH_MERGE;
 use super::check::{check_command, check_key};
 use super::deadlines::{Deadline, Deadlines};
 use super::nested_owners::NestingIndex;
 use super::nested_waiters::Rechecks;
-use super::snapshot::WITH_HISTORY;
 use super::state::{State, TicketId};
 use super::{
     Applied, Batch, Command, Event, EventKind, Outcome, Request, RequestKey, SessionId, Settings,
-    Token, WITH_LEVELS,
+    Token,
 };
 use crate::fault::{Code, Fault};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::raft::LogPosition;
 use crate::superseded_lock_command;
@@ -76,7 +74,7 @@ impl LockMachine {
 
     /// Activates a format.
     pub fn set_format(&mut self, format: Format) {
-        let other_rules = (self.format < WITH_LEVELS) != (format < WITH_LEVELS);
+        let other_rules = self.format.has(Rule::Levels) != format.has(Rule::Levels);
         self.format = format;
         if other_rules {
             self.nested = NestingIndex::of(&self.state.nesting, format);
@@ -99,11 +97,11 @@ impl LockMachine {
             maybe_idle: BTreeSet::new(),
             rechecks: Rechecks::default(),
         };
-        if is_first && self.format >= WITH_MERGE {
+        if is_first && self.format.has(Rule::RestoreMergesLocks) {
             // A restore may have freed them.
             step.touched.clone_from(&self.awaited);
         }
-        if is_first && self.format >= WITH_LEVELS {
+        if is_first && self.format.has(Rule::Levels) {
             self.recount_levels();
             self.recheck_all(&mut step);
         }
@@ -240,7 +238,7 @@ impl LockMachine {
     pub(super) fn name_history(&mut self, key: RequestKey) {
         if let RequestKey::Detached(id) = key
             && self.state.history.name == 0
-            && self.format >= WITH_HISTORY
+            && self.format.has(Rule::LockHistory)
         {
             let [half, other] =
                 [id >> 64, id].map(|bits| u64::try_from(bits & u128::from(u64::MAX)));

@@ -11,9 +11,8 @@ use super::mode_compatibility::Occupancy;
 use super::session_replies::lose;
 use super::state::{HeldGrant, Lock, RestoredFrom, Session, State};
 use super::{Grant, LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::Name;
-use crate::unique_numbers::WITH_ORIGIN;
 
 /// Every session of a backup is known here: missing ones have ended.
 const ALL: SessionId = SessionId(u64::MAX);
@@ -33,7 +32,7 @@ impl LostGrants {
     /// token alone.
     fn has(&self, lock: &Name, token: Token) -> bool {
         let locks = self.locks.get(&token);
-        locks.is_some_and(|locks| self.format < WITH_ORIGIN || locks.contains(lock))
+        locks.is_some_and(|locks| !self.format.has(Rule::LostGrantsByLock) || locks.contains(lock))
     }
 }
 
@@ -136,7 +135,7 @@ impl State {
     /// The name of the cluster of this backup. One without a name gets that of its counters, so that
     /// it is known if it is restored again.
     fn source(&self, format: Format) -> u64 {
-        if self.history.name != NAMELESS || format < WITH_ORIGIN {
+        if self.history.name != NAMELESS || !format.has(Rule::NamedBackupSources) {
             return self.history.name;
         }
         let counts = [self.index, self.term, self.now_ms, self.last_session.0, self.last_token.0];

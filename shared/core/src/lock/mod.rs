@@ -143,7 +143,6 @@ mod waiting_lease;
 pub use acquire_command::{Acquire, NewSession, Requester};
 pub use check::{check, check_note};
 pub use command::*;
-pub use command_spec::{WITH_ACKNOWLEDGE, WITH_LEVELS, WITH_NOTES, WITH_TAKE};
 pub use detached_replies::{REMEMBER_MAX, REMEMBER_MS};
 pub use grant_status::GrantStatus;
 pub use lease::Lease;

@@ -15,8 +15,8 @@ use super::grant::EndReason;
 use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
 use super::state::{Session, TicketId};
-use super::{Grant, SessionId, Token, WITH_LEVELS};
-use crate::format::Format;
+use super::{Grant, SessionId, Token};
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::record::Record;
 use crate::tree::Tree;
@@ -61,7 +61,7 @@ pub(super) struct NestingIndex {
 impl NestingIndex {
     /// The indexes of these sessions.
     pub(super) fn of(sessions: &Tree<SessionId, Nesting>, format: Format) -> Self {
-        let mut nested = Self { by_token_alone: format < WITH_LEVELS, ..Self::default() };
+        let mut nested = Self { by_token_alone: !format.has(Rule::Levels), ..Self::default() };
         for (id, nesting) in sessions {
             nested.add(*id, nesting);
         }
@@ -245,7 +245,7 @@ impl LockMachine {
         token: Token,
     ) -> Vec<TicketId> {
         let mut sessions: BTreeSet<SessionId> = self.reentrants(lock, token).collect();
-        let reentrants = sessions.iter().filter(|_| self.format >= WITH_LEVELS);
+        let reentrants = sessions.iter().filter(|_| self.format.has(Rule::NestedDeadlocks));
         let levels = reentrants.chain([&holder]).filter_map(|id| self.state.nesting.get(id));
         let owners: BTreeSet<u128> = levels.filter_map(Nesting::own_id).collect();
         sessions.extend(owners.iter().filter_map(|id| self.nested.inside.get(id)).flatten());
@@ -286,7 +286,7 @@ impl LockMachine {
         }
         let Some(nesting) = self.state.nesting.remove(&session) else { return };
         self.nested.remove(session, &nesting);
-        if self.format < WITH_LEVELS {
+        if !self.format.has(Rule::Levels) {
             for (lock, token) in nesting.entered {
                 self.leave(step, &lock, token, false, &EndReason::released());
             }

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::{Ticket, TicketId, TicketStatus};
-use super::{EventKind, Outcome, SessionId, WITH_LEVELS};
+use super::{EventKind, Outcome, SessionId};
+use crate::format::Rule;
 use crate::name::Name;
 
 /// The requests that must be checked again before a log entry is complete.
@@ -34,7 +35,7 @@ impl Rechecks {
 impl LockMachine {
     /// A session has gained a level of this lock, lost it, or has it in another mode.
     pub(super) fn level_changed(&self, step: &mut Step, session: SessionId, lock: &Name) {
-        if self.format >= WITH_LEVELS
+        if self.format.has(Rule::NestedWaiters)
             && let Some(id) = self.state.nesting.get(&session).and_then(Nesting::own_id)
         {
             *step.rechecks.owners.entry(id).or_default() |= self.awaited.contains(lock);

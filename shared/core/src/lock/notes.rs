@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::machine::{LockMachine, Step};
 use super::page::{PAGE_BYTES, Weight, fitting};
-use super::{AdjustAge, Event, Holder, Token, WITH_NOTES};
-use crate::format::Format;
+use super::{AdjustAge, Event, Holder, Token};
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::record::Record;
 
@@ -22,7 +22,10 @@ pub(super) struct GrantNote {
 impl GrantNote {
     /// That of a grant which is made now.
     pub(super) fn new(text: &str, now_ms: u64, format: Format) -> Self {
-        Self { text: text.into(), since_ms: (format >= WITH_NOTES).then(|| now_ms.cast_signed()) }
+        Self {
+            text: text.into(),
+            since_ms: (format.has(Rule::GrantNotes)).then(|| now_ms.cast_signed()),
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {

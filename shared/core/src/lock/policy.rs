@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::deadlines::Deadline;
 use super::machine::{LockMachine, Step};
 use super::state::{HeldGrant, Lock, Ticket, TicketId, TicketLock, TicketStatus, Wound};
-use super::{EventKind, Mode, Outcome, Token, WITH_LEVELS};
+use super::{EventKind, Mode, Outcome, Token};
+use crate::format::Rule;
 use crate::name::Name;
 
 impl LockMachine {
@@ -103,7 +104,7 @@ impl LockMachine {
     /// True if the holder of a grant, or a command inside it, waits in a cycle.
     fn is_on_a_cycle(&self, name: &Name, token: Token) -> bool {
         let Some(held) = self.held(name, token) else { return false };
-        if self.format >= WITH_LEVELS {
+        if self.format.has(Rule::NestedDeadlocks) {
             return self.tickets_of(name, token, held).any(|id| self.cycle_through(id).is_some());
         }
         let own = self.ticket_of(held);
@@ -133,7 +134,7 @@ impl LockMachine {
                 grace_ms,
             });
             let Some(held) = self.held(&name, token) else { continue };
-            let waiting: BTreeSet<TicketId> = if self.format >= WITH_LEVELS {
+            let waiting: BTreeSet<TicketId> = if self.format.has(Rule::NestedDeadlocks) {
                 self.tickets_of(&name, token, held).filter(|id| *id != of).collect()
             } else {
                 self.ticket_of(held).into_iter().collect()

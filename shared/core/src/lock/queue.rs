@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::deadlines::Deadline;
-use super::grant::{Grantee, WITH_WOUNDING};
+use super::grant::Grantee;
 use super::machine::{LockMachine, Step};
 use super::state::{Ticket, TicketId, TicketLease, TicketStatus};
 use super::{
     EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
-    WITH_LEVELS,
 };
+use crate::format::Rule;
 use crate::name::Name;
 
 impl LockMachine {
@@ -33,7 +33,7 @@ impl LockMachine {
             Policy::WoundWait => self.younger_in_the_way(&ticket, spares_others),
             Policy::Detect | Policy::WaitDie => BTreeSet::new(),
         };
-        if policy == Policy::WoundWait && self.format >= WITH_WOUNDING {
+        if policy == Policy::WoundWait && self.format.has(Rule::LiftWounds) {
             let queued = ticket.wants.iter_mut().filter(|w| w.status == TicketStatus::Queued);
             queued.for_each(|want| want.status = TicketStatus::Wounding);
         }
@@ -214,7 +214,7 @@ impl LockMachine {
     /// granted, or is refused because that command has lost a lock that it needs, or has converted it.
     pub(super) fn grant_ticket(&mut self, step: &mut Step, id: TicketId) -> bool {
         let Some(mut ticket) = self.remove_ticket(step, id) else { return true };
-        let enters = self.format >= WITH_LEVELS && self.enter_what_it_can(&mut ticket);
+        let enters = self.format.has(Rule::NestedWaiters) && self.enter_what_it_can(&mut ticket);
         let outcome = if ticket.is_upgrade() {
             self.finish_upgrade(step, &ticket)
         } else if let Some(lock) = self.lost_entry(&ticket) {

@@ -2,7 +2,8 @@
 
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
-use super::{Outcome, RequestKey, SessionId, Token, WITH_LEVELS};
+use super::{Outcome, RequestKey, SessionId, Token};
+use crate::format::Rule;
 use crate::name::Name;
 
 impl LockMachine {
@@ -25,13 +26,13 @@ impl LockMachine {
             },
         };
         let Some(token) = token else { return self.not_holder(lock) };
-        if !all && self.format >= WITH_LEVELS && self.has_levels(lock, token) {
+        if !all && self.format.has(Rule::Levels) && self.has_levels(lock, token) {
             return match session_of(key) {
                 Some(own) => self.end_level(step, lock, token, own),
                 None => self.release_first(step, lock, token),
             };
         }
-        if !all && self.format < WITH_LEVELS && self.is_kept_by_all(lock, token) {
+        if !all && !self.format.has(Rule::Levels) && self.is_kept_by_all(lock, token) {
             return self.not_holder(lock);
         }
         match self.leave(step, lock, token, all, &EndReason::released()) {
@@ -68,7 +69,7 @@ impl LockMachine {
         else {
             return self.not_holder(lock);
         };
-        if self.format < WITH_LEVELS {
+        if !self.format.has(Rule::Levels) {
             return self.renew_with_guests(step, (lock, token), held.session, ttl_ms);
         }
         match session_of(key) {

@@ -5,7 +5,8 @@ use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::session_replies::SessionReplies;
 use super::state::Session;
-use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId, WITH_LEVELS};
+use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId};
+use crate::format::Rule;
 use crate::name::Name;
 use crate::tree::Tree;
 
@@ -91,7 +92,7 @@ impl LockMachine {
 
     /// Ends an expired session: first its tickets, so that none of them is granted.
     pub(super) fn expire_session(&mut self, step: &mut Step, id: SessionId) {
-        if self.format >= WITH_LEVELS {
+        if self.format.has(Rule::Levels) {
             self.note_expired(id);
         }
         let Some(session) = self.remove_session(step, id, &Outcome::SessionExpired) else { return };

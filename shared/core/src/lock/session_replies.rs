@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Grant, Outcome};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::tunable_limit::TunableLimit;
 
 /// Maximum number of saved outcomes of a session whose client does not acknowledge them. When there
@@ -72,7 +72,7 @@ impl SessionReplies {
 
     /// Deletes the older half if there are too many.
     pub(super) fn make_room(&mut self, format: Format) {
-        if format >= Format(2) {
+        if format.has(Rule::LateSessionRequests) {
             let most = SAVED_MAX.get();
             self.keep_at_most(most, most / 4);
         } else {

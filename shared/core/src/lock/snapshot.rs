@@ -7,20 +7,17 @@ use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::WITH_LEVELS;
 use super::deadlines::{Deadline, Deadlines};
 use super::machine::LockMachine;
 use super::nested_owners::{Nesting, NestingIndex};
 use super::snapshot_format3::Format3;
 use super::state::{Session, State};
 use crate::fault::{Code, Fault};
-use crate::format::Format;
-use crate::record::{self, Appendix, WITH_RECORDS};
+use crate::format::{Format, Rule};
+use crate::record::{self, Appendix};
 
 /// The highest version of the snapshot format.
 pub const SNAPSHOT_VERSION: u16 = 5;
-/// The first format whose snapshots contain the history of the cluster.
-pub(super) const WITH_HISTORY: Format = Format(2);
 
 /// The state at one log index.
 ///
@@ -133,8 +130,8 @@ fn add_appendices(state: &mut State, appendices: [Appendix; 5]) -> record::Resul
 
 /// The highest version of snapshots in a format.
 fn latest_version(format: Format) -> u16 {
-    let versions = [(WITH_RECORDS, 5), (WITH_LEVELS, 4), (WITH_HISTORY, 3)];
-    versions.into_iter().find(|(since, _)| format >= *since).map_or(1, |(_, version)| version)
+    let versions = [(Rule::Records, 5), (Rule::Levels, 4), (Rule::LockHistory, 3)];
+    versions.into_iter().find(|(rule, _)| format.has(*rule)).map_or(1, |(_, version)| version)
 }
 
 impl Snapshot {

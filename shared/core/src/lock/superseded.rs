@@ -6,8 +6,7 @@
 use std::borrow::Cow;
 
 use super::{Acquire, Command, NewSession, Requester};
-use crate::format::Format;
-use crate::record::WITH_RECORDS;
+use crate::format::{Format, Rule};
 
 /// The pattern of all commands that [`Command::into_current`] replaces.
 #[macro_export]
@@ -98,7 +97,7 @@ impl Command {
     pub fn encoded_for(self, format: Format) -> Self {
         match self {
             Self::Lock(request)
-                if format < WITH_RECORDS && request.first_format() < WITH_RECORDS =>
+                if !format.has(Rule::Records) && request.first_format() < Rule::Records.since() =>
             {
                 superseded(*request)
             }

@@ -6,7 +6,8 @@ use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::TicketLease;
-use super::{Acquire, DAY_MS, Grant, Outcome, RequestKey, SessionId, WITH_LEVELS};
+use super::{Acquire, DAY_MS, Grant, Outcome, RequestKey, SessionId};
+use crate::format::Rule;
 use crate::name::Name;
 
 impl LockMachine {
@@ -26,7 +27,7 @@ impl LockMachine {
         };
         let mut nesting = Nesting::new(line, ttl_ms);
         nesting.has_max_hold = ask.max_hold_ms > 0;
-        if let Some(new) = ask.new_session().filter(|_| self.format < WITH_LEVELS) {
+        if let Some(new) = ask.new_session().filter(|_| !self.format.has(Rule::SelfRenewingTake)) {
             nesting.read_renewer(&new.meta);
         } else if self_renewing {
             nesting.renewer = Renewer::Client;
@@ -89,7 +90,8 @@ impl LockMachine {
     /// As much of a lease as a take can be promised. Its client relies on that alone, and may not know
     /// that a grant which it has entered has a maximum hold time.
     pub(super) fn within_max_hold(&self, id: SessionId, lease_ms: u64) -> u64 {
-        let nesting = self.state.nesting.get(&id).filter(|_| self.format >= WITH_LEVELS);
+        let nesting =
+            self.state.nesting.get(&id).filter(|_| self.format.has(Rule::LeaseWithinMaxHold));
         let nesting = nesting.filter(|nesting| nesting.has_max_hold || nesting.has_ancestors());
         let Some((nesting, session)) = nesting.zip(self.state.sessions.get(&id)) else {
             return lease_ms;

@@ -6,9 +6,9 @@ use super::machine::LockMachine;
 use super::page::{PAGE_BYTES, PageBudget, fitting};
 use super::state::{HeldGrant, Lock, QueuePosition, TicketId, TicketLock, TicketStatus};
 use super::{
-    CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, WITH_LEVELS,
-    Waiter,
+    CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, Waiter,
 };
+use crate::format::Rule;
 use crate::name::Name;
 
 /// Maximum number of holders in an outcome.
@@ -200,7 +200,7 @@ impl LockMachine {
     /// The view of a grant.
     pub(super) fn holder_view(&self, lock: &Name, token: Token, held: &HeldGrant) -> Holder {
         let mut lease = self.lease_left(held.session);
-        if held.count > 1 && self.format >= WITH_LEVELS {
+        if held.count > 1 && self.format.has(Rule::Levels) {
             lease =
                 self.reentrants(lock, token).map(|id| self.lease_left(id)).fold(lease, u64::max);
         }

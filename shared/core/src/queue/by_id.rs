@@ -3,7 +3,8 @@
 use super::ends::Exit;
 use super::machine::Step;
 use super::state::{JobNo, JobState, Queue};
-use super::{JobChange, JobId, Outcome, Receipt, Settled, State, WITH_GENERATIONS};
+use super::{JobChange, JobId, Outcome, Receipt, Settled, State};
+use crate::format::Rule;
 
 impl Queue {
     pub(super) fn change_job(
@@ -52,11 +53,11 @@ impl Queue {
 
     /// A leased job keeps its lease, and its place in its group: its consumer may still be at work.
     fn cancel(&mut self, step: &mut Step<'_>, no: JobNo, state: State) {
-        let is_latest = step.format >= WITH_GENERATIONS;
+        let supersedes = step.format.has(Rule::SupersededJobs);
         self.change(no, |job| {
             let extra = job.extra_mut();
             // The last push of the id is cancelled, whatever becomes of this job.
-            extra.is_superseded |= is_latest && extra.successor.is_some();
+            extra.is_superseded |= supersedes && extra.successor.is_some();
             (extra.is_cancelled, extra.successor) = (true, None);
         });
         if state != State::Leased {
@@ -72,7 +73,7 @@ impl Queue {
             None => self.make_ready(step, no),
             Some(due_ms) => {
                 self.change(no, |job| job.state = JobState::Delayed { due_ms, head: false });
-                if is_waiting || step.format >= WITH_GENERATIONS {
+                if is_waiting || step.format.has(Rule::RescheduleLeavesGroup) {
                     self.leave_group(step, no);
                 }
             }

@@ -34,7 +34,8 @@ pub use self::submission::{
 use super::id::{JobId, Receipt};
 use super::limits::Limits;
 use super::settings::Settings;
-use crate::format::Format;
+#[cfg(doc)]
+use crate::format::Rule;
 use crate::name::Name;
 
 /// Commands that change a queue. After a lost answer they can be repeated for a while: a push has
@@ -132,7 +133,7 @@ pub enum Command {
     Delete,
     /// Executes a command once: if it is repeated with the same key, the first answer is returned.
     /// Nodes create it from the requests of clients, see [`Command::once`]; clients do not send it.
-    /// Since [`WITH_ONCE`].
+    /// Since [`Rule::Once`].
     Once {
         /// Identifies the request.
         key: u128,
@@ -206,15 +207,3 @@ pub enum Command {
     #[doc(hidden)]
     Suspend(Suspend),
 }
-
-/// The minimum active format for [`Command::Once`] in a log.
-#[doc(hidden)]
-pub const WITH_ONCE: Format = Format(2);
-
-/// The first format with the options of jobs, settings, results and schedules.
-#[doc(hidden)]
-pub const WITH_OPTIONS: Format = Format(3);
-
-/// The first format with changes of single settings, generations, one order in a group, and complete exports.
-#[doc(hidden)]
-pub const WITH_GENERATIONS: Format = Format(4);

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use super::JobId;
 use super::machine::Step;
 use super::state::{End, JobNo, Queue};
-use super::{JobId, WITH_GENERATIONS};
+use crate::format::Rule;
 
 impl Queue {
     /// Removes all that is ready, delayed or leased.
     pub(super) fn purge(&mut self, step: &mut Step<'_>) -> u64 {
-        if step.format >= WITH_GENERATIONS && self.group_limit().is_some() {
+        if step.format.has(Rule::PurgeKeepsPlaces) && self.group_limit().is_some() {
             self.keep_leased_places();
         }
         let jobs = self.jobs.take_live();

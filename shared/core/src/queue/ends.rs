@@ -6,9 +6,8 @@ use super::extra::{Extra, Place, StoredEnd};
 use super::machine::Step;
 use super::push::Carried;
 use super::state::{AckedId, Job, JobNo, Queue};
-use super::{
-    DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt, WITH_GENERATIONS, WITH_OPTIONS,
-};
+use super::{DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt};
+use crate::format::Rule;
 
 /// How long the receipt of an acknowledged job is known at least, whatever the dedup window is: as
 /// long as a client may repeat the ack.
@@ -75,7 +74,7 @@ impl Queue {
         };
         let has_end = is_cancelled || result.is_some();
         if has_end
-            && step.format >= WITH_GENERATIONS
+            && step.format.has(Rule::MarkStoredEnds)
             && let Some(done) = self.done.get_mut(&(&job.id).into())
         {
             done.token |= HAD_END;
@@ -101,7 +100,7 @@ impl Queue {
             let until_ms = at_ms.saturating_add(kept_ms);
             self.forget_end(key);
             // So the new one is never the first to go.
-            if step.format >= WITH_GENERATIONS {
+            if step.format.has(Rule::KeepNewestEnd) {
                 self.limit_ends(ENDS_MAX - 1);
             }
             self.keep_end(key, StoredEnd { is_cancelled, result, at_ms, until_ms, generation });
@@ -189,7 +188,7 @@ impl Queue {
 
     /// Remembers the receipt of an ack, if the id of its job is not remembered for long enough.
     pub(super) fn remember_receipt(&mut self, step: &Step<'_>, receipt: &Receipt) {
-        if self.limits.dedup_ms < RECEIPT_MS && step.format >= WITH_OPTIONS {
+        if self.limits.dedup_ms < RECEIPT_MS && step.format.has(Rule::RememberReceipts) {
             self.keep_receipt(step.now_ms, &receipt.id, receipt.token);
         }
     }

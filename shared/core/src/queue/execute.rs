@@ -5,9 +5,9 @@ use super::machine::Step;
 use super::pop::PopOptions;
 use super::state::{Bucket, Queue};
 use super::{Ack, Command, Limits, Outcome, Popped, Postpone, Settings, SettingsChange, Settled};
+use crate::format::Rule;
 use crate::name::Name;
 use crate::superseded_queue_command;
-use crate::work::WITH_OBSTACLES;
 
 /// The outcome of a command on a missing queue, if the queue need not be created.
 pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
@@ -115,7 +115,7 @@ impl Queue {
     }
 
     fn pause(&mut self, step: &Step<'_>, reason: &str, by: Option<&Name>) -> Outcome {
-        if self.paused.replace(reason.to_owned()).is_none() && step.format >= WITH_OBSTACLES {
+        if self.paused.replace(reason.to_owned()).is_none() && step.format.has(Rule::PauseDetails) {
             self.paused_ms = Some(step.now_ms);
         }
         self.paused_by = by.cloned();

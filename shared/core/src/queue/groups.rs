@@ -8,6 +8,8 @@
 //! No job that waits has a place, once a new limit has been [applied](Queue::readmit). But a ready job may have lost
 //! its own, and waits from when a pop comes to it. `redis/lua/groups.lua` does the same.
 
+mod format3;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::extra::{Place, Readmission};
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, rank};
-use super::{JobId, Receipt, WITH_GENERATIONS};
+use super::{JobId, Receipt};
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::rank_map::RankMap;
 
@@ -59,6 +62,11 @@ impl Line {
             rest.next().filter(|((of, _), ())| of == group).map(|((_, ticket), ())| *ticket)
         };
         std::iter::successors(from(0), move |(rank, _)| from(rank.checked_add(1)?))
+    }
+
+    /// The job of a group that comes first under this limit.
+    fn first(&self, group: &Name, limit: Option<u32>) -> Option<Ticket> {
+        self.firsts(group).min_by_key(|ticket| turn(limit, *ticket))
     }
 
     /// How many come before a job.
@@ -181,6 +189,63 @@ impl Groups {
     }
 }
 
+/// Decides which jobs of a group have its places.
+trait Admission {
+    /// The ticket with which a job waits.
+    fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket;
+
+    /// The waiting job that is admitted next, if it has a place.
+    fn next_with_place(&self, queue: &Queue, group: &Name) -> Option<JobNo>;
+
+    /// Whether a job that has become due is admitted without waiting.
+    fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool;
+
+    /// Whether an admitted job still has its place when a pop reaches it.
+    fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, job: &Job) -> bool;
+}
+
+fn admission(format: Format) -> &'static dyn Admission {
+    if format.has(Rule::OneOrderPerGroup) { &ByOrder } else { &format3::ByFreePlaces }
+}
+
+/// Admission by the rule at the top of this file.
+struct ByOrder;
+
+impl ByOrder {
+    /// Whether a job that is not leased has a place.
+    fn has_place(queue: &Queue, group: &Name, ticket: Ticket) -> bool {
+        let (groups, limit) = (&queue.order.groups, queue.group_limit());
+        queue.is_within_limit(|| {
+            groups.leases(group)
+                + groups.admitted.ahead(group, limit, ticket)
+                + groups.waiting.ahead(group, limit, ticket)
+        })
+    }
+}
+
+impl Admission for ByOrder {
+    fn ticket(&self, _: &Queue, no: JobNo, job: &Job) -> Ticket {
+        job.ticket(no)
+    }
+
+    fn next_with_place(&self, queue: &Queue, group: &Name) -> Option<JobNo> {
+        let next = queue.order.groups.waiting.first(group, queue.group_limit())?;
+        Self::has_place(queue, group, next).then_some(next.1)
+    }
+
+    fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool {
+        let limit = queue.group_limit();
+        // After a new limit, jobs that have a place may still wait.
+        let next = queue.order.groups.waiting.first(group, limit);
+        next.is_none_or(|next| turn(limit, ticket) <= turn(limit, next))
+            && Self::has_place(queue, group, ticket)
+    }
+
+    fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, _: &Job) -> bool {
+        Self::has_place(queue, group, ticket)
+    }
+}
+
 impl Queue {
     pub(super) fn group_limit(&self) -> Option<u32> {
         self.extra.settings.map(|settings| settings.max_per_group).filter(|limit| *limit > 0)
@@ -189,38 +254,6 @@ impl Queue {
     /// Whether a group whose limit is taken up by so many jobs has room for another.
     fn is_within_limit(&self, jobs: impl FnOnce() -> usize) -> bool {
         self.group_limit().is_none_or(|limit| u32::try_from(jobs()).is_ok_and(|jobs| jobs < limit))
-    }
-
-    /// Whether a job that is not leased has a place. Before format 4: whether one is free.
-    fn has_place(&self, step: &Step<'_>, group: &Name, ticket: Ticket) -> bool {
-        let (Groups { admitted, waiting, .. }, limit) = (&self.order.groups, self.group_limit());
-        self.is_within_limit(|| {
-            let ahead = if step.format >= WITH_GENERATIONS {
-                admitted.ahead(group, limit, ticket) + waiting.ahead(group, limit, ticket)
-            } else {
-                admitted.len(group)
-            };
-            self.order.groups.leases(group) + ahead
-        })
-    }
-
-    /// The waiting job that is admitted next.
-    fn next_of(&self, step: &Step<'_>, group: &Name) -> Option<Ticket> {
-        // Before format 4, a job that began to wait under a limit of 1 got the first rank.
-        let limit = self.group_limit().filter(|_| step.format >= WITH_GENERATIONS);
-        self.order.groups.waiting.firsts(group).min_by_key(|ticket| turn(limit, *ticket))
-    }
-
-    /// The same, if it has a place.
-    fn next_with_place(&self, step: &Step<'_>, group: &Name) -> Option<JobNo> {
-        let next = self.next_of(step, group)?;
-        self.has_place(step, group, next).then_some(next.1)
-    }
-
-    /// The ticket with which a job waits.
-    fn ticket_of(&self, step: &Step<'_>, no: JobNo, job: &Job) -> Ticket {
-        let is_by_push = step.format < WITH_GENERATIONS && self.group_limit() == Some(1);
-        if is_by_push { (0, no) } else { job.ticket(no) }
     }
 
     fn set_aside(&mut self, (rank, no): Ticket) {
@@ -234,11 +267,9 @@ impl Queue {
     pub(super) fn join_group(&mut self, step: &Step<'_>, no: JobNo) -> bool {
         let Some(job) = self.jobs.get(no) else { return true };
         let Some((group, Place::Outside)) = job.group() else { return true };
-        let (ticket, limit) = (self.ticket_of(step, no, job), self.group_limit());
-        // After a new limit, jobs that have a place may still wait.
-        let is_ahead =
-            |next| step.format < WITH_GENERATIONS || turn(limit, next) < turn(limit, ticket);
-        if self.next_of(step, group).is_some_and(is_ahead) || !self.has_place(step, group, ticket) {
+        let admission = admission(step.format);
+        let ticket = admission.ticket(self, no, job);
+        if !admission.may_join(self, group, ticket) {
             self.set_aside(ticket);
             return false;
         }
@@ -261,7 +292,7 @@ impl Queue {
 
     /// The lease of a job has ended, and it is back in the order of its group: another one may come before it.
     pub(super) fn after_return(&mut self, step: &mut Step<'_>, no: JobNo) {
-        if step.format >= WITH_GENERATIONS
+        if step.format.has(Rule::AdmitAfterReturn)
             && let Some((group, _)) = self.jobs.get(no).and_then(Job::group)
         {
             self.admit(step, &group.clone());
@@ -271,7 +302,7 @@ impl Queue {
     /// Makes the waiting jobs of a group ready that have a place.
     pub(super) fn admit(&mut self, step: &mut Step<'_>, group: &Name) {
         for _ in 0..ADMITTED_MAX {
-            let Some(no) = self.next_with_place(step, group) else { return };
+            let Some(no) = admission(step.format).next_with_place(self, group) else { return };
             let state = self.ready_at(End::Tail);
             self.change(no, |job| (job.state, job.extra_mut().place) = (state, Place::Admitted));
             step.woken = true;
@@ -287,7 +318,7 @@ impl Queue {
                 return;
             };
             self.admit(step, &group);
-            if self.next_with_place(step, &group).is_none() {
+            if admission(step.format).next_with_place(self, &group).is_none() {
                 self.extra.readmission = Some(Readmission { after: Some(group) });
             }
         }
@@ -297,17 +328,9 @@ impl Queue {
     pub(super) fn gives_way(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
         let Some(job) = self.group_limit().and_then(|_| self.jobs.get(no)) else { return false };
         let Some((group, _)) = job.group() else { return false };
-        let (group, ticket) = (group.clone(), self.ticket_of(step, no, job));
-        let may_run = if step.format >= WITH_GENERATIONS {
-            self.has_place(step, &group, ticket)
-        } else {
-            let groups = &self.order.groups;
-            let is_behind = |next| job.rare.consumer.is_none() && next < ticket;
-            self.is_within_limit(|| {
-                (groups.leases(&group) + groups.admitted.len(&group)).saturating_sub(1)
-            }) && !self.next_of(step, &group).is_some_and(is_behind)
-        };
-        if may_run {
+        let admission = admission(step.format);
+        let (group, ticket) = (group.clone(), admission.ticket(self, no, job));
+        if admission.may_run(self, &group, ticket, job) {
             return false;
         }
         self.set_aside(ticket);

@@ -19,7 +19,7 @@ const PLACES: u64 = 208;
 /// The same in the index of expiries.
 const EXPIRY: u64 = 40;
 /// The places of a job in its group, and the copy of its options while a snapshot is written or read.
-const WITH_OPTIONS: u64 = 320;
+const OPTIONS: u64 = 320;
 
 /// A job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -154,8 +154,8 @@ impl Job {
         if let Some(extra) = &self.extra {
             let group = extra.group.as_ref().map_or(0, |name| name.as_str().len());
             let successor = extra.successor.as_ref().map_or(0, |next| next.size() + 256);
-            pushed += WITH_OPTIONS
-                + [size_of::<Extra>(), group, successor].map(allocated).iter().sum::<u64>();
+            pushed +=
+                OPTIONS + [size_of::<Extra>(), group, successor].map(allocated).iter().sum::<u64>();
             pushed += extra.successor.as_ref().map_or(0, |next| of_headers(&next.job.headers));
             added += extra.progress.as_deref().map_or(0, text);
         }

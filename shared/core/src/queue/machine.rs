@@ -9,10 +9,8 @@ use super::due::Clock;
 use super::execute::of_no_queue;
 use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
-use super::{
-    Command, JobEventCounts, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX, WITH_ONCE, WITH_OPTIONS,
-};
-use crate::format::Format;
+use super::{Command, JobEventCounts, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX};
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::raft::LogPosition;
 use crate::unique_numbers::Origin;
@@ -290,7 +288,7 @@ impl QueueMachine {
     /// entry.
     fn sweep_due(&mut self, applied: &mut Applied) {
         let mut left = SWEEP_MAX.get();
-        if self.format >= WITH_ONCE {
+        if self.format.has(Rule::FairSweep) {
             // Each queue gets its share, even if another one has more to do than fits into an
             // entry.
             let due = self.due.by_time.iter().take_while(|(due, _)| *due <= self.now_ms);
@@ -369,7 +367,8 @@ impl QueueMachine {
     fn without_queue(&mut self, command: &Command) -> Option<Outcome> {
         let outcome = of_no_queue(command);
         let may_go_on = self.queues.len() < QUEUES_MAX
-            || self.format >= WITH_OPTIONS && (outcome.is_some() || self.forget_spare_queue());
+            || self.format.has(Rule::ForgetSpareQueues)
+                && (outcome.is_some() || self.forget_spare_queue());
         // May be remembered in the state: nodes of two versions must write the same.
         let refusal = || Outcome::LimitReached(format!("there are {QUEUES_MAX} queues already"));
         if may_go_on { outcome } else { Some(refusal()) }

@@ -5,9 +5,8 @@ use super::machine::Step;
 use super::state::{Bucket, Job, JobNo, JobState, Queue, StoredPop};
 use super::{
     BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Rate, Receipt, SWEEP_MAX, Settings,
-    WITH_GENERATIONS, WITH_ONCE, WITH_OPTIONS,
 };
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::Name;
 
 /// The options of a pop.
@@ -19,8 +18,6 @@ pub(super) struct PopOptions<'a> {
     pub(super) consumer: &'a Name,
 }
 
-/// The first format in which a pop itself checks the time to live of a job.
-const WITH_STRICT_TTL: Format = Format(3);
 /// The most that a byte of headers takes in a reply, where each name and value comes with its length.
 pub(super) const HEADER_WEIGHT: usize = 3;
 
@@ -50,7 +47,7 @@ impl Queue {
             };
             let no = *no;
             let is_over = self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms);
-            if is_over && step.format >= WITH_STRICT_TTL {
+            if is_over && step.format.has(Rule::StrictJobTtl) {
                 // The sweep has not removed it yet: `next_try` tells the client to retry
                 // immediately.
                 break;
@@ -81,7 +78,8 @@ impl Queue {
                 self.finish(step, no, token, None);
             }
         } else {
-            let most = if step.format >= WITH_ONCE { POP_MEMORY_MS } else { u64::MAX };
+            let most =
+                if step.format.has(Rule::BoundedPopMemory) { POP_MEMORY_MS } else { u64::MAX };
             let until_ms = step.now_ms.saturating_add(options.lease_ms.min(most));
             taken.shrink_to_fit();
             let pop = StoredPop { until_ms, jobs: taken, claimed: false, is_overdue: false };
@@ -114,7 +112,7 @@ impl Queue {
             let first = self.order.pops.first().filter(|(until, _)| *until <= step.now_ms);
             let Some((_, request)) = first.copied() else { return };
             if let Some(pop) = self.forget_pop(request)
-                && step.format >= WITH_GENERATIONS
+                && step.format.has(Rule::RememberLeasedPops)
                 && self.has_lease(&pop)
             {
                 let until_ms = step.now_ms.saturating_add(POP_MEMORY_MS);
@@ -162,8 +160,8 @@ impl Queue {
         *step.token += 1;
         let token = *step.token;
         let until_ms = step.now_ms.saturating_add(options.lease_ms);
-        let leased_ms = (step.format >= WITH_OPTIONS).then_some(step.now_ms);
-        let is_limited = step.format >= WITH_GENERATIONS && self.group_limit().is_some();
+        let leased_ms = (step.format.has(Rule::LeaseStartTime)).then_some(step.now_ms);
+        let is_limited = step.format.has(Rule::OneOrderPerGroup) && self.group_limit().is_some();
         self.change(no, |job| {
             job.state = JobState::Leased { token, until_ms };
             job.rare.leased_ms = leased_ms;
@@ -240,7 +238,8 @@ impl Job {
     fn reply_bytes(&self, format: Format) -> usize {
         let headers: usize =
             self.rare.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-        self.payload.len() + headers * if format >= WITH_GENERATIONS { HEADER_WEIGHT } else { 1 }
+        self.payload.len()
+            + headers * if format.has(Rule::WeightedHeaders) { HEADER_WEIGHT } else { 1 }
     }
 
     fn delivery(&self, token: u64, lease_ms: u64, now: u64) -> Delivery {

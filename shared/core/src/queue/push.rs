@@ -8,8 +8,9 @@ use super::machine::Step;
 use super::state::{Job, JobNo, JobState, Queue};
 use super::{
     DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, JobOptions, NewJob, Outcome, Overflow,
-    Push, PushItem, Pushed, Standing, State, Submission, WITH_GENERATIONS, WITH_ONCE,
+    Push, PushItem, Pushed, Standing, State, Submission,
 };
+use crate::format::Rule;
 
 /// What a new job has besides its options: see [`PushItem`].
 #[derive(Debug, Clone, Copy, Default)]
@@ -115,7 +116,8 @@ impl Queue {
 
     /// Keeps a job until the one that has its id has ended.
     fn follow(&mut self, step: &Step<'_>, job: &NewJob, options: &JobOptions) -> Pushed {
-        let replaces = options.if_exists == IfExists::Replace && step.format >= WITH_GENERATIONS;
+        let replaces =
+            options.if_exists == IfExists::Replace && step.format.has(Rule::SupersededJobs);
         let job = options.filled(job, None);
         let options = JobOptions {
             if_exists: IfExists::Again,
@@ -146,7 +148,7 @@ impl Queue {
             return true;
         }
         let has_dropped = self.make_room(step);
-        if has_dropped && step.format >= WITH_ONCE && is_full(self) {
+        if has_dropped && step.format.has(Rule::ShrinkToLimit) && is_full(self) {
             // A limit that was lowered is reached step by step.
             self.make_room(step);
         }
@@ -195,14 +197,14 @@ impl Queue {
     fn take_stand(&mut self, step: &Step<'_>, no: JobNo, standing: Standing) {
         let is_due =
             self.jobs.get(no).is_some_and(|job| matches!(job.state, JobState::Ready { .. }));
-        let is_latest = step.format >= WITH_GENERATIONS;
-        if is_latest && standing == Standing::Begun {
+        let has_one_order = step.format.has(Rule::OneOrderPerGroup);
+        if has_one_order && standing == Standing::Begun {
             self.change(no, |job| job.extra_mut().has_begun = true);
         }
         if standing == Standing::Outside && !is_due {
             return;
         }
-        if is_due || !is_latest {
+        if is_due || !has_one_order {
             self.join_group(step, no);
         } else {
             // It waits for a retry: it keeps its time, whether or not it has a place.
@@ -233,7 +235,7 @@ impl Queue {
             Some((self.jobs.get(*no)?.priority, *no))
         });
         let waiting =
-            self.order.groups.first_droppable().filter(|_| step.format >= WITH_GENERATIONS);
+            self.order.groups.first_droppable().filter(|_| step.format.has(Rule::DropWaitingJobs));
         let Some((_, no)) = first.into_iter().chain(waiting).min() else {
             return false;
         };
@@ -250,7 +252,7 @@ impl Queue {
         self.totals.died += 1;
         let since_ms = step.now_ms;
         self.change(no, |job| job.state = JobState::Dead { since_ms, cause: cause.into() });
-        if step.format >= WITH_ONCE {
+        if step.format.has(Rule::TrimDeadLetters) {
             self.forget_letters(since_ms);
         }
         self.after_death(step, no);

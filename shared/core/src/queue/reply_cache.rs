@@ -6,13 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::job::of_headers;
 use super::{Delivery, Outcome, Pushed};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::memory::allocated;
 use crate::tree::Tree;
-
-/// From this format on, a command that found no job to move is known too: its repetition would move those
-/// that have come since.
-const WITH_NONE_MOVED: Format = Format(3);
 
 /// An answer is stored until the end of the following time slice: for 8 to 16 s. After that,
 /// clients have given up, or were told that the outcome is unknown.
@@ -91,7 +87,7 @@ impl ReplyCache {
             Outcome::Pushed(jobs) => jobs.iter().any(Pushed::is_accepted),
             Outcome::Awaited { pushed, .. } => pushed.is_accepted(),
             Outcome::Popped(popped) => !popped.jobs.is_empty(),
-            Outcome::Moved(count) => *count > 0 || format >= WITH_NONE_MOVED,
+            Outcome::Moved(count) => *count > 0 || format.has(Rule::RememberEmptyMoves),
             Outcome::Settled(_)
             | Outcome::Set
             | Outcome::JobChanged { .. }

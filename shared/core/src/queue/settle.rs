@@ -3,9 +3,8 @@
 use super::ends::Exit;
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
-use super::{
-    ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, WITH_GENERATIONS, backoff_ms,
-};
+use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
+use crate::format::Rule;
 
 /// The cause of a dead letter whose time to live was over.
 pub(crate) const EXPIRED: &str = "expired: its time to live was over";
@@ -303,7 +302,7 @@ impl Queue {
             Some(limit) => crate::released_texts::time_limit_exceeded(limit),
             None => format!("the lease{who} ran out"),
         };
-        if job.rare.ended.is_none() && step.format >= WITH_GENERATIONS {
+        if job.rare.ended.is_none() && step.format.has(Rule::RememberExpiredLease) {
             self.ended(no, token, SettleKind::Expired);
         }
         self.failed(step, no, &error, 0);

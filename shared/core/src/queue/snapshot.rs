@@ -13,11 +13,11 @@ use super::machine::QueueMachine;
 use super::reply_cache::ReplyCache;
 use super::state::{JobState, Queue};
 use super::view::Totals;
-use super::{WITH_ONCE, WITH_OPTIONS};
 use crate::fault::{Code, Fault};
+use crate::format::Rule;
 use crate::name::Name;
 use crate::raft::moved;
-use crate::record::{self, Appendix, WITH_RECORDS};
+use crate::record::{self, Appendix};
 use crate::unique_numbers::Restore;
 
 /// The latest version of the format, which is written. Version 2 has recent answers, version 3
@@ -150,8 +150,8 @@ impl QueueMachine {
     }
 
     fn version(&self) -> u32 {
-        let steps = [WITH_ONCE, WITH_OPTIONS, WITH_RECORDS];
-        1 + steps.map(|since| u32::from(self.format >= since)).iter().sum::<u32>()
+        let steps = [Rule::Once, Rule::JobOptions, Rule::Records];
+        1 + steps.map(|rule| u32::from(self.format.has(rule))).iter().sum::<u32>()
     }
 
     /// Restores the machine from a snapshot.
@@ -199,7 +199,7 @@ impl QueueMachine {
             )
             .hint("see `dsctl cluster upgrade`"));
         }
-        if self.format >= WITH_ONCE {
+        if self.format.has(Rule::RestoreKeepsTimeLeft) {
             backup.move_to(self.now_ms);
         }
         // An instant stays what it is, and the time of day is that of this cluster.

@@ -2,10 +2,10 @@
 
 use super::change::{Hindrance, Seat, Seats};
 use super::formation::PeerAnswer;
-use super::roster::{Intent, Newcomer, Roster, WITH_RIVALS};
+use super::roster::{Intent, Newcomer, Roster};
 use crate::doctor::is_loopback;
 use crate::fault::{Code, Fault};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::node::{Hello, same_node};
 
 /// Maximum number of voters: each further one slows every write down, and adds next to no safety.
@@ -150,7 +150,7 @@ impl Admission<'_> {
             return Err(conflict(format!("the group would lose its majority: {why}"), hint));
         }
         let leaving = all.iter().filter(|(_, node, _)| nodes.contains(node));
-        if self.format < WITH_RIVALS {
+        if !self.format.has(Rule::Rivals) {
             let ids = leaving.map(|(id, ..)| *id).collect();
             return Ok(Some(Intent::Remove { nodes, ids }));
         }

@@ -3,14 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::Format;
+#[cfg(doc)]
+use crate::format::Rule;
 use crate::node::RaftId;
 use crate::record::Record;
 
-/// The first format in which members can be added and removed.
-pub const WITH_ROSTER: Format = Format(3);
-/// The first format that has the addresses of removed members, and [`Intent::Rival`].
-pub const WITH_RIVALS: Format = Format(4);
 /// Maximum number of removed names, and of removed raft ids. Older ones are forgotten: such a node is ignored, but not told.
 const REMOVED_MAX: usize = 1_000;
 
@@ -37,7 +34,7 @@ pub enum Intent {
         /// The raft ids that they have now.
         ids: Vec<RaftId>,
     },
-    /// `Remove` with their addresses. Since [`WITH_RIVALS`], like the next.
+    /// `Remove` with their addresses. Since [`Rule::Rivals`], like the next.
     Retire(Vec<Newcomer>),
     /// This node has run beside a living voter of its name, so only an operator can give it that seat. The leader
     /// writes this by itself.

@@ -18,9 +18,6 @@ use super::Call;
 use crate::format::Format;
 use crate::{cache, queue};
 
-/// The first format that is fenced.
-pub const WITH_FENCE: Format = Format(3);
-
 /// The key with the format for which all of [`calls`] were executed. It is lost together with their
 /// effects, if the store is emptied or an earlier backup is restored.
 pub const FENCED: &str = "dsync:fenced";
@@ -49,15 +46,16 @@ pub fn calls(format: Format) -> Vec<Call> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::Rule;
 
     #[test]
     fn every_script_begins_with_the_check_of_the_format() {
         let check = include_str!("lua/format.lua");
         assert!(check.contains(&format!("FORMAT_MAX = {}\n", Format::LATEST)));
-        assert!(check.contains(&format!("fenced = format >= {WITH_FENCE}\n")));
+        assert!(check.contains(&format!("fenced = format >= {}\n", Rule::RedisFence.since())));
         let (of_queue, of_cache) = (
-            [queue::redis::COMMANDS, queue::redis::READS, queue::redis::MEMBERS],
-            [cache::redis::COMMANDS, cache::redis::READS],
+            [queue::redis::COMMANDS.as_str(), queue::redis::READS, queue::redis::MEMBERS],
+            [cache::redis::COMMANDS.as_str(), cache::redis::READS],
         );
         assert!(of_queue.iter().chain(&of_cache).all(|script| script.starts_with(check)));
     }

@@ -5,6 +5,7 @@ pub mod errors;
 pub mod fence;
 pub mod formats;
 pub(crate) mod reply;
+pub(crate) mod rules;
 
 pub use reply::Reply;
 

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::{Schedule, check_name};
 use crate::access::Right::{Admin, Reader, Writer};
 use crate::fault::{Code, Fault};
-use crate::queue::{INSTANT_MAX_MS, JobId, WITH_OPTIONS};
+use crate::format::Rule;
+use crate::queue::{INSTANT_MAX_MS, JobId};
 use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// How long a change may be repeated. A record knows its last changes, not those of some time.
@@ -140,7 +141,7 @@ impl ScheduleRequest {
     pub const fn spec(&self) -> Spec {
         let Self::Change { change, .. } = self else {
             let (kind, read) = (RequestKind::Look, Idempotency::ReadOnly);
-            return Spec::new("queue cron list", Reader, kind, read, WITH_OPTIONS);
+            return Spec::new("queue cron list", Reader, kind, read, Rule::Schedules.since());
         };
         let (name, right, adds_data) = match change {
             ScheduleChange::Put(_) => ("queue cron add", Admin, true),
@@ -149,7 +150,7 @@ impl ScheduleRequest {
             ScheduleChange::Run => ("queue cron run", Writer, true),
             ScheduleChange::Delete => ("queue cron delete", Admin, false),
         };
-        let spec = Spec::new(name, right, RequestKind::Manage, KNOWN, WITH_OPTIONS);
+        let spec = Spec::new(name, right, RequestKind::Manage, KNOWN, Rule::Schedules.since());
         if adds_data { spec.adds_data() } else { spec }
     }
 

@@ -22,13 +22,10 @@ pub use self::activity::{Activity, ActivityLog, ActivityReport, Consumer, Timing
 pub use self::locks::of_lock;
 pub use self::queues::{explain, of_job, of_schedule};
 pub use self::turnover::Turnover;
-use crate::format::Format;
 use crate::name::Name;
 use crate::queue::{Rate, Stats};
 use crate::record::Record;
 
-/// The first format whose nodes explain queues.
-pub const WITH_OBSTACLES: Format = Format(4);
 /// How long work may stand still before that is a warning, unless its queue has another time.
 pub const WARN_AFTER_MS: u64 = 120_000;
 

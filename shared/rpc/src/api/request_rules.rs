@@ -6,14 +6,11 @@ use std::time::Duration;
 use dsync_core::access::ClusterTokens;
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
-use dsync_core::cache::edit::WITH_EDITS;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::raft::change::MemberRequest;
-use dsync_core::record::WITH_RECORDS;
 use dsync_core::schedule::ScheduleRequest;
 use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
 use dsync_core::spec::{RequestKind as Kind, Spec};
-use dsync_core::work::WITH_OBSTACLES;
 use dsync_core::{lock, queue};
 
 use super::request::{Affinity, ServiceRequest};
@@ -54,12 +51,12 @@ impl ServiceRequest for LockRequest {
             }
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
             Self::Events { .. } => read("lock events", Kind::Events, FIRST),
-            Self::Watch { .. } => read("lock events", Kind::Events, WITH_RECORDS),
+            Self::Watch { .. } => read("lock events", Kind::Events, Rule::EventDetails.since()),
             Self::Holding { .. } => read("lock holding", Kind::Events, FIRST),
             Self::Get { .. } => read("lock get", Kind::Read, FIRST),
             Self::List { .. } => read("lock list", Kind::Read, FIRST),
             Self::Validate { .. } => read("lock validate", Kind::Read, FIRST),
-            Self::Holders { .. } => read("lock holders", Kind::Read, lock::WITH_NOTES),
+            Self::Holders { .. } => read("lock holders", Kind::Read, Rule::GrantNotes.since()),
             Self::WaitGraph => read("lock wait-graph", Kind::Read, FIRST),
             Self::Sessions { .. } => read("lock sessions", Kind::Read, FIRST),
         }
@@ -134,7 +131,7 @@ impl ServiceRequest for AdminRequest {
             Self::NodeInfo => read("node info", Kind::Admin, FIRST),
             Self::Directory => read("node directory", Kind::Admin, FIRST),
             Self::RaftStatus => read("raft status", Kind::Admin, FIRST),
-            Self::Formats => read("cluster upgrade", Kind::Admin, Format(2)),
+            Self::Formats => read("cluster upgrade", Kind::Admin, Rule::UpgradeRequests.since()),
             // A long poll, so its latency is kept apart from that of the others.
             Self::Logs { .. } => read("logs", Kind::Events, FIRST),
             Self::Surroundings { writes: false } => {
@@ -144,10 +141,14 @@ impl ServiceRequest for AdminRequest {
             Self::Surroundings { writes: true } => {
                 spec("node environment", Writer, ReadOnly, FIRST).slow()
             }
-            Self::SelfReport => read("node report", Kind::Admin, Format(3)),
-            Self::ClientProbe { .. } => spec("client probe", Writer, ReadOnly, Format(3)).slow(),
-            Self::Report => read("node report", Kind::Admin, Format(4)),
-            Self::RoleProbe(_) => spec("client probe", Writer, ReadOnly, Format(4)).slow(),
+            Self::SelfReport => read("node report", Kind::Admin, Rule::NodeReports.since()),
+            Self::ClientProbe { .. } => {
+                spec("client probe", Writer, ReadOnly, Rule::NodeReports.since()).slow()
+            }
+            Self::Report => read("node report", Kind::Admin, Rule::StructuredReports.since()),
+            Self::RoleProbe(_) => {
+                spec("client probe", Writer, ReadOnly, Rule::StructuredReports.since()).slow()
+            }
             Self::RaftProbe => spec("raft probe", Writer, ReadOnly, FIRST).slow(),
             // It makes the node connect to any address that the caller names.
             Self::DialCheck { .. } => spec("dial check", Admin, ReadOnly, FIRST).slow().unaudited(),
@@ -161,22 +162,29 @@ impl ServiceRequest for AdminRequest {
                 ..spec("raft snapshot restore", Admin, NotIdempotent, FIRST)
             },
             Self::FinishUpgrade => {
-                spec("cluster upgrade --finish", Admin, Idempotent, Format(2)).slow()
+                spec("cluster upgrade --finish", Admin, Idempotent, Rule::UpgradeRequests.since())
+                    .slow()
             }
-            Self::Init | Self::Found(_) => spec("cluster init", Admin, NotIdempotent, Format(4)),
-            Self::Accept(_) => spec("cluster accept", Admin, Idempotent, Format(4)).slow(),
+            Self::Init | Self::Found(_) => {
+                spec("cluster init", Admin, NotIdempotent, Rule::ClusterInit.since())
+            }
+            Self::Accept(_) => {
+                spec("cluster accept", Admin, Idempotent, Rule::ServedClusters.since()).slow()
+            }
             Self::Tokens(change) if change.list.is_empty() => {
-                spec("token list", Admin, ReadOnly, Format(4)).unaudited()
+                spec("token list", Admin, ReadOnly, Rule::ClusterTokens.since()).unaudited()
             }
-            Self::Tokens(_) => spec("token", Admin, Idempotent, Format(4)),
+            Self::Tokens(_) => spec("token", Admin, Idempotent, Rule::ClusterTokens.since()),
             Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
             Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
-            Self::Members(MemberRequest::Show) => read("cluster members", Kind::Admin, Format(3)),
+            Self::Members(MemberRequest::Show) => {
+                read("cluster members", Kind::Admin, Rule::MembershipChanges.since())
+            }
             Self::Members(MemberRequest::Add(_)) => {
-                spec("cluster add", Admin, NotIdempotent, Format(3))
+                spec("cluster add", Admin, NotIdempotent, Rule::MembershipChanges.since())
             }
             Self::Members(MemberRequest::Remove(_)) => {
-                spec("cluster remove", Admin, NotIdempotent, Format(3))
+                spec("cluster remove", Admin, NotIdempotent, Rule::MembershipChanges.since())
             }
         }
     }
@@ -250,9 +258,9 @@ impl ServiceRequest for QueueRequest {
             Self::Read(query) => query.spec(),
             Self::Ring { .. } => read("queue ring", Kind::Look, FIRST),
             Self::Schedule { request, .. } => request.spec(),
-            Self::Explain(_) => read("queue show", Kind::Look, WITH_OBSTACLES).slow(),
-            Self::Clock => read("queue clock", Kind::Admin, queue::WITH_OPTIONS),
-            Self::AckAndPop(both) => Spec { since: WITH_RECORDS, ..both.pop().spec() },
+            Self::Explain(_) => read("queue show", Kind::Look, Rule::QueueObstacles.since()).slow(),
+            Self::Clock => read("queue clock", Kind::Admin, Rule::QueueClock.since()),
+            Self::AckAndPop(both) => Spec { since: Rule::AckAndPop.since(), ..both.pop().spec() },
         }
     }
 
@@ -381,13 +389,18 @@ impl ServiceRequest for CacheRequest {
             Self::Stats => read("cache stats", Kind::LookAtCache, FIRST),
             Self::Lost { .. } => read("cache lost", Kind::LookAtCache, FIRST),
             Self::View => read("cache view", Kind::LookAtCache, FIRST),
-            Self::Key(request) => {
-                Spec { since: WITH_EDITS.max(request.store_format()), ..of_keys(request) }
-            }
-            Self::Usage => read("cache policy", Kind::LookAtCache, WITH_EDITS),
-            Self::SetPolicy(_) => {
-                Spec::new("cache set-policy", Admin, Kind::Change, Idempotent, WITH_EDITS)
-            }
+            Self::Key(request) => Spec {
+                since: Rule::CacheEdits.since().max(request.store_format()),
+                ..of_keys(request)
+            },
+            Self::Usage => read("cache policy", Kind::LookAtCache, Rule::Eviction.since()),
+            Self::SetPolicy(_) => Spec::new(
+                "cache set-policy",
+                Admin,
+                Kind::Change,
+                Idempotent,
+                Rule::Eviction.since(),
+            ),
         }
     }
 

@@ -1,13 +1,9 @@
 //! Admin requests for one role of a node that has all. The header cannot gain a field, so its target names the role:
 //! `queue/NODE`, or `queue/` for whichever node gets the request. A node with one role ignores it.
 
-use dsync_core::format::Format;
 use dsync_core::node::Role;
 
 use super::RequestHeader;
-
-/// The first format whose nodes can have all roles, and read such targets.
-pub const WITH_ALL_ROLES: Format = Format(4);
 
 /// The target for a node and one of its roles.
 pub fn target_of(node: Option<&str>, role: Option<Role>) -> Option<String> {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::node::Hello;
-use dsync_core::record::WITH_RECORDS;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -15,7 +15,7 @@ use crate::dial::{ConnectError, dial};
 use crate::net::Net;
 use crate::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, PeerClient, PeerRequest, PeerResponse,
-    RaftCall, RaftReply, ShutdownReason, WITH_STANDING,
+    RaftCall, RaftReply, ShutdownReason,
 };
 use crate::preamble::ClientHello;
 
@@ -115,12 +115,12 @@ impl PeerConnection {
         exit: ExitReport,
         limit: Duration,
     ) -> Result<Result<(), Fault>, CallError> {
-        if self.format() < WITH_STANDING {
+        if !self.format().has(Rule::ShutdownNotices) {
             return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
         }
         let request = match ShutdownReason::try_from(&exit) {
             Err(fault) => return Ok(Err(fault.into())),
-            Ok(words) if self.format() < WITH_RECORDS => PeerRequest::Ends { words },
+            Ok(words) if !self.format().has(Rule::StructuredReports) => PeerRequest::Ends { words },
             Ok(_) => PeerRequest::Exits { exit },
         };
         let (PeerResponse::Ends(reply) | PeerResponse::Exits(reply)) =
@@ -141,7 +141,7 @@ impl PeerConnection {
         news: TokenNews,
         limit: Duration,
     ) -> Result<Result<TokenNews, Fault>, CallError> {
-        if self.format() < WITH_RECORDS {
+        if !self.format().has(Rule::ClusterTokens) {
             return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
         }
         let response = self.ask(PeerRequest::Tokens { news }, limit).await?;

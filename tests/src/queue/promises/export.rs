@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use dsync_core::format::Rule;
 use dsync_core::queue::export::{Census, JobKey, of_details};
-use dsync_core::queue::{
-    IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State, WITH_GENERATIONS,
-};
+use dsync_core::queue::{IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State};
 
 use super::ledger::{Fate, Ledger, Serial, Stage, serial_of};
 use super::store::{Sight, Site};
@@ -32,7 +31,7 @@ pub(super) struct Export {
 
 impl Export {
     pub(super) fn new(site: &Site<'_>, ledger: &Ledger) -> Self {
-        let part = if site.format() >= WITH_GENERATIONS {
+        let part = if site.format().has(Rule::CompleteExports) {
             Part::Census(Census::new(site.queue.clone(), true))
         } else {
             Part::Scan(

@@ -85,7 +85,7 @@ impl InRedis {
         ]
         .iter()
         .fold(READS.to_owned(), |reads, (usual, small)| reads.replace(usual, small));
-        let mut scripts = Scripts::load_these(server, COMMANDS, &reads);
+        let mut scripts = Scripts::load_these(server, &COMMANDS, &reads);
         // Redis hands over a small hash in one piece.
         let mut tables = redis::cmd("CONFIG");
         tables

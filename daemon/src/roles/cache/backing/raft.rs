@@ -12,11 +12,10 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::item::{Expiry, Operation as _};
-use dsync_core::cache::removal::WITH_REMOVALS;
 use dsync_core::cache::snapshot::RAFT_RUN;
 use dsync_core::cache::view::HeartbeatReply;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::Rule;
 use dsync_core::node::Role;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -89,7 +88,7 @@ impl RaftBacking {
     pub(super) fn passes_on(&self, address: &str) -> bool {
         let leader = self.engine().leader();
         let around = leader.and_then(|(id, _)| self.engine().transport().relay_route_address(id));
-        around.as_deref() == Some(address) && self.engine().format() > Format::FIRST
+        around.as_deref() == Some(address) && self.engine().format().has(Rule::RelayedStoreCalls)
     }
 
     /// Answers a request that another node sent to the leader:
@@ -217,7 +216,7 @@ impl RaftBacking {
         let within = until.saturating_duration_since(Instant::now());
         let look = |BackingState { machine, .. }: &BackingState| {
             let stamps = self.beats.lock().stamps.of(machine.view(), noted_in.unwrap_or(0));
-            let news = (machine.format() >= WITH_REMOVALS).then(|| machine.news(stamps));
+            let news = (machine.format().has(Rule::HeartbeatNews)).then(|| machine.news(stamps));
             (machine.view().clone(), machine.serving(), news)
         };
         let (view, serving, news) = self.engine().read(within, look).await.map_err(read_fault)?;

@@ -7,8 +7,8 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{
     BatchReply, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
-use dsync_core::cache::merge::WITH_BATCHES;
 use dsync_core::error::Fault;
+use dsync_core::format::Rule;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ impl RaftBacking {
         requests: &[StoreRequest],
         until: Instant,
     ) -> Vec<BatchReply> {
-        if self.engine().format() < WITH_BATCHES {
+        if !self.engine().format().has(Rule::CacheBatches) {
             return vec![Err(Effect::None); requests.len()];
         }
         let answer = self.to_leader.call(&BatchCall { backing: self, requests }, until).await;

@@ -13,14 +13,13 @@ use std::sync::Arc;
 use dsync_core::cache::command::{
     BatchReply, Command, CommandResult, QueryResult, StoreReply, StoreRequest, Writer,
 };
-use dsync_core::cache::edit::WITH_EDITS;
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::redis::{
     COMMANDS, Gathered, READS, ROLLBACK, decode, encode, gathered_replies, go_on,
 };
 use dsync_core::cache::view::View;
 use dsync_core::error::{Cause, Fault};
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::{Call, Reply};
 use dsync_core::unique_numbers::CountFrom;
@@ -84,7 +83,7 @@ impl RedisBacking {
             return Err(Fault::new(Code::InvalidArgument, text)
                 .hint("set REDIS_HOST, or REDIS_SENTINELS for failover, or STORE=raft"));
         }
-        let commands = Script::guarded(&[ROLLBACK, COMMANDS].concat());
+        let commands = Script::guarded(&[ROLLBACK, COMMANDS.as_str()].concat());
         let reads = Script::guarded(READS);
         Ok(Self {
             link,
@@ -213,7 +212,7 @@ impl RedisBacking {
 
     /// Gives a policy to a store without a view: the one that it has lost, or that of a new cluster.
     async fn begin(&self, until: Instant) -> Result<(), Fault> {
-        let is_new = self.link.auto_upgrades() || self.link.format() >= WITH_EDITS;
+        let is_new = self.link.auto_upgrades() || self.link.format().has(Rule::Eviction);
         let known = self.known.lock().policy;
         let Some(policy) = known.or(is_new.then_some(Policy::Evict)) else { return Ok(()) };
         self.suggest(policy, until).await.map(drop)

@@ -5,7 +5,7 @@ use std::io;
 use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::snapshot::Snapshot;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::lanes::{OrderKey, Priority};
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
@@ -83,7 +83,7 @@ impl Machine for BackingState {
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<BackingMachine> {
         let mut running = self.machine.outline();
-        if running.format() > Format::FIRST {
+        if running.format().has(Rule::RestoreKeepsTimeLeft) {
             // The previous entry may be old: the remaining times in the backup start now.
             running.apply(at, &noop(running.limit()));
         }

@@ -15,11 +15,10 @@ use dsync::api::{
 };
 use dsync_core::config::Store as StoreKind;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, WITH_ONCE,
-    partition_of,
+    Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, partition_of,
 };
 use dsync_core::work::ActivityReport;
 use futures::future::BoxFuture;
@@ -179,7 +178,7 @@ impl RaftQueues {
 
     /// Whether every node can read commands that are executed once.
     pub(super) fn knows_once(&self) -> bool {
-        self.engine().format() >= WITH_ONCE
+        self.engine().format().has(Rule::Once)
     }
 
     /// Ends a waiting pop when this node is no longer the leader, because it would wait in vain.

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::lanes::{OrderKey, Priority};
 use dsync_core::queue::{
-    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot, WITH_ONCE,
+    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
 };
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
@@ -101,7 +101,7 @@ impl Machine for QueueState {
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<QueueMachine> {
         let mut running = self.machine.outline();
-        if running.format() >= WITH_ONCE {
+        if running.format().has(Rule::RestoreKeepsTimeLeft) {
             // The previous entry may be old: the remaining times in the backup start now.
             running.apply(at, &Batch::default());
         }

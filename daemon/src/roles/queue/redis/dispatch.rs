@@ -80,7 +80,7 @@ impl Dispatch {
         (waiting, metrics): (Waiting, Arc<Metrics>),
         shared: Box<dyn Fn(&Name) -> bool + Send + Sync>,
     ) -> Self {
-        let script = Script::new(COMMANDS);
+        let script = Script::new(&COMMANDS);
         let (queues, alarms) = (Mutex::default(), Mutex::default());
         let window = Window::new(link.is_cluster());
         let inner = Inner {

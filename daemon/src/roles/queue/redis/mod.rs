@@ -19,13 +19,13 @@ use dsync_core::Code;
 use dsync_core::config::Store as StoreKind;
 use dsync_core::doctor::{Explanation, Problem};
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::queue::redis::{
     COMMANDS, Call, Calls, READS, Reply, decode, decode_query, encode_query, go_on,
 };
-use dsync_core::queue::{Command, Query, QueryResult, Stats, WITH_ONCE, partition_of};
+use dsync_core::queue::{Command, Query, QueryResult, Stats, partition_of};
 use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
 use futures::future::join_all;
@@ -114,7 +114,7 @@ impl RedisQueues {
             service: QueueService::new(dispatch, waiting, metrics),
             members,
             link,
-            reads: Arc::new((Script::new(COMMANDS), Script::new(READS))),
+            reads: Arc::new((Script::new(&COMMANDS), Script::new(READS))),
             time_of_day: Arc::new(TimeOfDay::new(Arc::clone(&forwarder))),
             started: Instant::now(),
             forwarder,
@@ -393,7 +393,7 @@ impl RedisQueues {
 
     /// Whether all nodes that use this Redis support commands that are executed once.
     pub(super) fn knows_once(&self) -> bool {
-        self.link.format() >= WITH_ONCE
+        self.link.format().has(Rule::Once)
     }
 
     /// The key under which the command is executed once.

@@ -6,8 +6,7 @@ use croner::parser::{CronParser, FixedTimeRule};
 use croner::{Cron, Weekday};
 use dsync_core::Code;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
-use dsync_core::queue::WITH_GENERATIONS;
+use dsync_core::format::{Format, Rule};
 use dsync_core::schedule::Timing;
 use jiff::Timestamp;
 use jiff::civil::{Date, date};
@@ -74,7 +73,7 @@ pub(super) fn check_new(timing: &Timing, format: Format) -> Result<(), Fault> {
     if zone.eq_ignore_ascii_case("Etc/Unknown") {
         return Err(no_zone(zone));
     }
-    if format < WITH_GENERATIONS
+    if !format.has(Rule::CronStepsWithoutRange)
         && parse(expression, false).is_err()
         && parse(expression, true).is_ok()
     {

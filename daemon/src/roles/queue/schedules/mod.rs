@@ -8,11 +8,10 @@ mod scheduler;
 
 use dsync_core::Code;
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    Command, Fire, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap,
-    StoredSchedule, WITH_GENERATIONS,
+    Command, Fire, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
 };
 use dsync_core::schedule::Record;
 use dsync_core::work::{Finding, of_schedule};
@@ -100,7 +99,7 @@ async fn swap(
     until: Instant,
 ) -> Result<bool, Fault> {
     let (swap, wait) = (Box::new(swap), std::time::Duration::ZERO);
-    let command = if redrive_ttl_ms > 0 && host.format() >= WITH_GENERATIONS {
+    let command = if redrive_ttl_ms > 0 && host.format().has(Rule::ScheduleRedriveTtl) {
         Command::Fire(Fire { swap, redrive_ttl_ms })
     } else {
         Command::SwapSchedule(swap)

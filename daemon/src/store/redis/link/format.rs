@@ -1,8 +1,8 @@
 //! The format of the store behind a link, and the announcements of its nodes.
 
 use dsync_core::error::Fault;
-use dsync_core::format::Format;
-use dsync_core::redis::fence::{self, FENCE, WITH_FENCE};
+use dsync_core::format::{Format, Rule};
+use dsync_core::redis::fence::{self, FENCE};
 use dsync_core::redis::formats::{Announcement, FORMATS, HEARTBEAT_KEYS, Users};
 use futures::future::join_all;
 use redis::RedisResult;
@@ -123,7 +123,7 @@ impl RedisLink {
 
     /// Makes the scripts of earlier formats fail, unless that was done: see [`fence`].
     async fn fence(&self, format: Format) -> Result<(), Fault> {
-        if format < WITH_FENCE {
+        if !format.has(Rule::RedisFence) {
             return Ok(());
         }
         let up = self.up()?;

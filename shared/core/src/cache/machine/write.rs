@@ -3,17 +3,17 @@
 use super::BackingMachine;
 use crate::cache::backing::WriteDecision;
 use crate::cache::command::{CommandResult, EVICTING, WriteId, WritePayload, Writer};
-use crate::cache::edit::{Edit, EditKind, WITH_EDITS};
+use crate::cache::edit::{Edit, EditKind};
 use crate::cache::eviction::{PINNED_PERCENT, Policy, SESSION_NAME, SESSION_TTL_MIN_MS};
 use crate::cache::item::{Expiry, Item};
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
-use crate::cache::merge::{Merged, WITH_BATCHES, ends_with};
+use crate::cache::merge::{Merged, ends_with};
 use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
-use crate::cache::removal::{WITH_REMOVALS, covers};
+use crate::cache::removal::covers;
 use crate::cache::view::partition_of;
-use crate::format::Format;
+use crate::format::Rule;
 
 impl BackingMachine {
     pub(super) fn write(
@@ -40,7 +40,7 @@ impl BackingMachine {
             ),
         };
         let id = match known.last {
-            Some((last, _)) if self.format >= WITH_BATCHES && ends_with(last, id) => last,
+            Some((last, _)) if self.format.has(Rule::MergedWrites) && ends_with(last, id) => last,
             Some(_) | None => id,
         };
         let decision = self.gate.decide_write((&partition_of(key), by), &known, &id, &change);
@@ -166,14 +166,16 @@ impl BackingMachine {
         };
         let now = self.now_ms.saturating_add(if is_moment { self.records.clock } else { 0 });
         let until = edit.expiry.until(now, before.and_then(|record| record.until));
-        let continued = before.filter(|_| self.format >= WITH_REMOVALS && !edit.replaces());
+        let continued =
+            before.filter(|_| self.format.has(Rule::DurableRemovals) && !edit.replaces());
         Record { until, is_moment, set_at: continued.map_or(0, Record::first_version), ..new }
     }
 
     /// Whether locks and marks have their share of the cache, without those that have expired.
     fn are_pins_full(&mut self) -> bool {
-        let has_share =
-            self.format >= WITH_REMOVALS && self.policy == Some(Policy::Evict) && self.limit > 0;
+        let has_share = self.format.has(Rule::PinnedShare)
+            && self.policy == Some(Policy::Evict)
+            && self.limit > 0;
         while has_share && self.pinned() >= self.limit / 100 * PINNED_PERCENT {
             if !self.sweep_one() {
                 return true;
@@ -185,7 +187,9 @@ impl BackingMachine {
     /// Removes a key or a mark that has expired; false: there is none. Keys since format 2.
     fn sweep_one(&mut self) -> bool {
         let now = self.now_ms;
-        if self.format > Format::FIRST && self.records.next_due().is_some_and(|due| due <= now) {
+        if self.format.has(Rule::SweepWhenFull)
+            && self.records.next_due().is_some_and(|due| due <= now)
+        {
             self.records.sweep(now, 1);
             return true;
         }
@@ -194,15 +198,15 @@ impl BackingMachine {
 
     /// The traits of a key after an edit. A lock stays one when it is renewed, which no plain write does.
     fn traits(&self, key: &Key, edit: &Edit, record: &Record) -> Traits {
-        if self.format < WITH_EDITS {
+        if !self.format.has(Rule::Eviction) {
             return Traits::unknown(record);
         }
         let is_taken = matches!(edit.kind, EditKind::Set(_))
             && edit.condition == Condition::Absent
-            && (self.format < WITH_REMOVALS
+            && (!self.format.has(Rule::UnpinnedWebSessions)
                 || self.records.ttl_ms(self.now_ms, record) < Some(SESSION_TTL_MIN_MS)
                 || !key.as_str().contains(SESSION_NAME));
-        let ends_pin = self.format >= WITH_REMOVALS && edit.replaces();
+        let ends_pin = self.format.has(Rule::OverwriteEndsPin) && edit.replaces();
         let is_lock =
             record.could_be_lock() && (is_taken || (!ends_pin && self.records.traits(key).is_lock));
         match (&edit.kind, record.until) {

@@ -21,6 +21,8 @@ mod encode;
 mod gather;
 mod record;
 
+use std::sync::LazyLock;
+
 pub use decode::{decode, go_on};
 pub use encode::encode;
 pub use gather::{Gathered, gathered_replies};
@@ -29,16 +31,18 @@ use super::command::StoreRequest;
 use super::view::Member;
 
 /// The script for commands and heartbeats.
-pub const COMMANDS: &str = concat!(
-    include_str!("../../redis/lua/format.lua"),
-    include_str!("lua/common.lua"),
-    include_str!("lua/lists.lua"),
-    include_str!("lua/marks.lua"),
-    include_str!("lua/write.lua"),
-    include_str!("lua/loads.lua"),
-    include_str!("lua/room.lua"),
-    include_str!("lua/main.lua"),
-);
+pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
+    crate::redis::rules::resolve(concat!(
+        include_str!("../../redis/lua/format.lua"),
+        include_str!("lua/common.lua"),
+        include_str!("lua/lists.lua"),
+        include_str!("lua/marks.lua"),
+        include_str!("lua/write.lua"),
+        include_str!("lua/loads.lua"),
+        include_str!("lua/room.lua"),
+        include_str!("lua/main.lua"),
+    ))
+});
 
 /// Goes before [`COMMANDS`] and takes one more argument: fails with the code `ROLLEDBACK` if the store has older data
 /// than it had.
@@ -65,9 +69,9 @@ pub(crate) fn sign(value: &[u8]) -> Option<Member> {
 }
 
 /// The script for the call that [`encode`] creates.
-pub const fn script(request: &StoreRequest) -> &'static str {
+pub fn script(request: &StoreRequest) -> &'static str {
     match request {
-        StoreRequest::Do(_) | StoreRequest::Live(_) => COMMANDS,
+        StoreRequest::Do(_) | StoreRequest::Live(_) => COMMANDS.as_str(),
         StoreRequest::Look(_) => READS,
     }
 }

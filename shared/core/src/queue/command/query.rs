@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{JobDetails, JobLookup, QueueDetails, ScheduleFilter, StoredSchedule, Submission};
 use crate::access::Right;
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::queue::export::{CensusPage, Fetched, JobKey};
-use crate::queue::{JobId, QueueFacts, State, Stats, WITH_GENERATIONS, WITH_OPTIONS};
+use crate::queue::{JobId, QueueFacts, State, Stats};
 use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// A query.
@@ -125,14 +125,16 @@ impl Query {
             Self::Job { .. } => read("queue job", Format::FIRST),
             // It looks at every job.
             Self::Audit { .. } => read("queue audit", Format::FIRST).slow(),
-            Self::Lookup { .. } => read("queue job show", WITH_OPTIONS),
-            Self::Scan { .. } => read("queue scan", WITH_OPTIONS),
-            Self::Successor { .. } => read("queue job successor", WITH_OPTIONS),
-            Self::Details { .. } => read("queue details", WITH_OPTIONS),
-            Self::Schedules { .. } => read("queue schedules", WITH_OPTIONS),
-            Self::Facts { .. } => read("queue details", WITH_GENERATIONS),
-            Self::Awaited { .. } => read("queue job show", WITH_GENERATIONS),
-            Self::Census { .. } | Self::Fetch { .. } => read("queue scan", WITH_GENERATIONS),
+            Self::Lookup { .. } => read("queue job show", Rule::JobQueries.since()),
+            Self::Scan { .. } => read("queue scan", Rule::JobQueries.since()),
+            Self::Successor { .. } => read("queue job successor", Rule::JobQueries.since()),
+            Self::Details { .. } => read("queue details", Rule::QueueSettings.since()),
+            Self::Schedules { .. } => read("queue schedules", Rule::Schedules.since()),
+            Self::Facts { .. } => read("queue details", Rule::QueueObstacles.since()),
+            Self::Awaited { .. } => read("queue job show", Rule::Generations.since()),
+            Self::Census { .. } | Self::Fetch { .. } => {
+                read("queue scan", Rule::CompleteExports.since())
+            }
         }
     }
 

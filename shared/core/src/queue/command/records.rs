@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, JobResult, NewJob, ScheduleSwap, Submission, WITH_OPTIONS};
-use crate::format::Format;
+use super::{Command, JobResult, NewJob, ScheduleSwap, Submission};
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::queue::Receipt;
 use crate::record::{OptionalFields, Record};
@@ -134,7 +134,7 @@ impl From<Submission> for PushItem {
 impl Push {
     /// The first format that has a command with this meaning.
     pub(super) fn first_format(&self) -> Format {
-        self.since().max(if self.is_basic { Format::FIRST } else { WITH_OPTIONS })
+        self.since().max(if self.is_basic { Format::FIRST } else { Rule::JobOptions.since() })
     }
 
     /// The generation for which its caller will wait.

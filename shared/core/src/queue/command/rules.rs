@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use super::{
-    Abandon, Command, Fire, IfExists, JobChange, Postpone, Submission, Suspend, WITH_GENERATIONS,
-    WITH_ONCE, WITH_OPTIONS,
-};
+use super::{Abandon, Command, Fire, IfExists, JobChange, Postpone, Submission, Suspend};
 use crate::access::Right;
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::lanes::OrderKey;
 use crate::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
@@ -19,9 +16,9 @@ use crate::superseded_queue_command;
 /// The idempotency of commands that nodes wrap in [`Command::Once`].
 const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
 
-/// The description of a command that came with the options of jobs.
-const fn latest(name: &'static str, right: Right, kind: RequestKind, known: Idempotency) -> Spec {
-    Spec::new(name, right, kind, known, WITH_OPTIONS)
+/// The description of a command that manages a queue or a job, and needs `rule`.
+const fn manage_since(rule: Rule, name: &'static str, right: Right, known: Idempotency) -> Spec {
+    Spec::new(name, right, RequestKind::Manage, known, rule.since())
 }
 
 /// The description of a push. It is deduplicated by the ids of its jobs, unless the queue has a shorter
@@ -39,7 +36,7 @@ impl JobChange {
             Self::Reschedule { .. } => ("queue job reschedule", Right::Writer),
             Self::ForceRelease { .. } => ("queue job force-release", Right::Admin),
         };
-        latest(name, right, RequestKind::Manage, WITHIN_ONCE)
+        manage_since(Rule::JobChanges, name, right, WITHIN_ONCE)
     }
 }
 
@@ -71,11 +68,11 @@ impl Command {
         match self {
             Self::Enqueue(all) => push(all.submissions(), all.first_format()),
             Self::Push { .. } => push([], FIRST),
-            Self::Submit { jobs } => push(jobs, WITH_OPTIONS),
+            Self::Submit { jobs } => push(jobs, Rule::JobOptions.since()),
             // With a shorter lease it is forgotten earlier, but then its jobs have returned.
             Self::Pop { ack, lease_ms, .. } => {
                 let known = if *ack { WITHIN_ONCE } else { Idempotency::for_ms(POP_MEMORY_MS) };
-                let since = if *lease_ms == 0 { WITH_OPTIONS } else { FIRST };
+                let since = if *lease_ms == 0 { Rule::QueueSettings.since() } else { FIRST };
                 Spec::new("queue pop", Writer, Pop, known, since)
             }
             // These refer to one delivery, and receipts are never reused.
@@ -103,31 +100,40 @@ impl Command {
             }
             // Refused if a client sends it.
             Self::Once { .. } => {
-                Spec::new("queue once", Admin, Manage, WITHIN_ONCE, WITH_ONCE).unaudited()
+                Spec::new("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since()).unaudited()
             }
             Self::Complete { result, .. } => {
-                settle("queue ack", WITH_OPTIONS).releases_with(result.0.len())
+                settle("queue ack", Rule::JobResults.since()).releases_with(result.0.len())
             }
-            Self::Progress { .. } => settle("queue progress", WITH_OPTIONS),
+            Self::Progress { .. } => settle("queue progress", Rule::JobResults.since()),
             Self::ChangeJob { change, .. } => change.spec(),
-            Self::Configure { .. } => latest("queue configure", Admin, Manage, WITHIN_ONCE),
-            Self::ClearFence { .. } => latest("queue clear-fence", Admin, Manage, WITHIN_ONCE),
+            Self::Configure { .. } => {
+                manage_since(Rule::QueueSettings, "queue configure", Admin, WITHIN_ONCE)
+            }
+            Self::ClearFence { .. } => {
+                manage_since(Rule::QueueFences, "queue clear-fence", Admin, WITHIN_ONCE)
+            }
             // Refused if a client sends them.
-            Self::SwapSchedule(_) => latest("queue swap", Admin, Manage, Idempotent).unaudited(),
-            Self::SetClock { .. } => latest("queue clock", Admin, Manage, Idempotent).unaudited(),
+            Self::SwapSchedule(_) => {
+                manage_since(Rule::Schedules, "queue swap", Admin, Idempotent).unaudited()
+            }
+            Self::SetClock { .. } => {
+                manage_since(Rule::QueueClock, "queue clock", Admin, Idempotent).unaudited()
+            }
             Self::Fire(_) => {
-                Spec::new("queue swap", Admin, Manage, Idempotent, WITH_GENERATIONS).unaudited()
+                Spec::new("queue swap", Admin, Manage, Idempotent, Rule::ScheduleRedriveTtl.since())
+                    .unaudited()
             }
             // The audit log has the names of the commands that it stands for.
             Self::Adjust(change) => {
                 let is_limit = change.is_of_limits();
                 let name = if is_limit { "queue limit" } else { "queue configure" };
-                Spec::new(name, Admin, Manage, WITHIN_ONCE, WITH_GENERATIONS)
+                Spec::new(name, Admin, Manage, WITHIN_ONCE, Rule::AdjustSettings.since())
             }
-            Self::Postpone(_) => settle("queue release", WITH_GENERATIONS).releases(),
-            Self::Abandon(_) => settle("queue give-back", WITH_GENERATIONS),
+            Self::Postpone(_) => settle("queue release", Rule::DelayedRelease.since()).releases(),
+            Self::Abandon(_) => settle("queue give-back", Rule::AbandonPop.since()),
             Self::Suspend(_) => {
-                Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, WITH_GENERATIONS)
+                Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, Rule::PauseDetails.since())
             }
         }
     }

@@ -6,8 +6,8 @@
 use std::borrow::Cow;
 
 use super::{Ack, Command, Push};
-use crate::format::Format;
-use crate::record::{Record, WITH_RECORDS};
+use crate::format::{Format, Rule};
+use crate::record::Record;
 
 /// The pattern of all commands that [`Command::into_current`] replaces.
 #[macro_export]
@@ -69,9 +69,9 @@ impl Command {
     #[doc(hidden)]
     pub fn encoded_for(self, format: Format) -> Self {
         match self {
-            current if format >= WITH_RECORDS => current,
-            Self::Enqueue(push) if push.since() < WITH_RECORDS => superseded_push(push),
-            Self::Finish(ack) if ack.since() < WITH_RECORDS => superseded_ack(ack),
+            current if format.has(Rule::Records) => current,
+            Self::Enqueue(push) if push.since() < Rule::Records.since() => superseded_push(push),
+            Self::Finish(ack) if ack.since() < Rule::Records.since() => superseded_ack(ack),
             Self::Once { key, command } => {
                 Self::Once { key, command: Box::new(command.encoded_for(format)) }
             }

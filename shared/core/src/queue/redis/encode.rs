@@ -8,12 +8,12 @@ use super::options::{
     change_bytes, encode_item, is_plain, name_bytes, schedule_bytes, settings_bytes,
 };
 use super::{names_key, partition, queue_key};
-use crate::format::Format;
+use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::queue::by_id::forced_text;
 use crate::queue::{
     Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, PushItem, Receipt,
-    ScheduleSwap, WITH_ONCE, kept_error,
+    ScheduleSwap, kept_error,
 };
 use crate::redis::Call;
 use crate::redis::bytes::{put, put_sized};
@@ -99,7 +99,7 @@ pub(super) fn encode_at(
         Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_) | Command::Fire(_))
     };
     let brings = if commands.iter().any(adds) { "P" } else { "" };
-    let first = if format < WITH_ONCE { "F" } else { "" };
+    let first = if format.has(Rule::StaleListHeads) { "" } else { "F" };
     let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
     let mut how = format!("{brings}{first}{resumed}").into_bytes();
     for letter in commands.iter().filter_map(|command| part_for(command.plain())) {

@@ -33,6 +33,8 @@ mod options;
 mod query;
 mod record;
 
+use std::sync::LazyLock;
+
 pub use calls::{Calls, StoredAnswers};
 pub use coalesce::Kind;
 pub use decode::{ScriptResult, decode};
@@ -53,24 +55,26 @@ pub const PARTITION_QUEUES_MAX: usize = 256;
 pub const SETTLED_TOGETHER: usize = 125;
 
 /// The command script. Redis identifies it by its SHA-1.
-pub const COMMANDS: &str = concat!(
-    include_str!("../../redis/lua/format.lua"),
-    include_str!("lua/names.lua"),
-    include_str!("lua/common.lua"),
-    include_str!("lua/state.lua"),
-    include_str!("lua/dead.lua"),
-    include_str!("lua/window.lua"),
-    include_str!("lua/once.lua"),
-    include_str!("lua/settle.lua"),
-    include_str!("lua/groups.lua"),
-    include_str!("lua/extra.lua"),
-    include_str!("lua/options.lua"),
-    include_str!("lua/push.lua"),
-    include_str!("lua/pop.lua"),
-    include_str!("lua/set.lua"),
-    include_str!("lua/single.lua"),
-    include_str!("lua/main.lua"),
-);
+pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
+    crate::redis::rules::resolve(concat!(
+        include_str!("../../redis/lua/format.lua"),
+        include_str!("lua/names.lua"),
+        include_str!("lua/common.lua"),
+        include_str!("lua/state.lua"),
+        include_str!("lua/dead.lua"),
+        include_str!("lua/window.lua"),
+        include_str!("lua/once.lua"),
+        include_str!("lua/settle.lua"),
+        include_str!("lua/groups.lua"),
+        include_str!("lua/extra.lua"),
+        include_str!("lua/options.lua"),
+        include_str!("lua/push.lua"),
+        include_str!("lua/pop.lua"),
+        include_str!("lua/set.lua"),
+        include_str!("lua/single.lua"),
+        include_str!("lua/main.lua"),
+    ))
+});
 
 /// The read script. It writes nothing.
 pub const READS: &str = concat!(
@@ -147,7 +151,11 @@ mod tests {
             format!("NAMES_MAX = {PARTITION_QUEUES_MAX}\n"),
             format!("SWEEP_MAX = {}\n", SWEEP_MAX.get()),
             format!("BATCH_BYTES_MAX = {BATCH_BYTES_MAX}\n"),
-            format!("HEADER_WEIGHT = latest and {} ", crate::queue::pop::HEADER_WEIGHT),
+            format!(
+                "HEADER_WEIGHT = (format >= {}) and {} ",
+                crate::format::Rule::WeightedHeaders.since(),
+                crate::queue::pop::HEADER_WEIGHT
+            ),
             format!("ERRORS_KEPT = {ERRORS_KEPT}\n"),
             format!("DEAD_MAX = {DEAD_MAX}\n"),
             format!("MOVED_JOBS = {SETTLED_TOGETHER}\n"),

@@ -1,5 +1,7 @@
 -- The beginning of every script: it follows the format of the keys that it works on, whatever its caller
 -- believes, and leaves those of a later format alone. See `fence.rs`.
+--
+-- `has` and `Rule` do not exist at run time: `redis/rules.rs` replaces each use by a comparison of `format`.
 
 local FORMAT_MAX = 5
 -- How all keys begin that have the hash tag of KEYS[1].

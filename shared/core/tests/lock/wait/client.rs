@@ -1,10 +1,11 @@
 //! A driver of one wait in the simulated [`World`], which checks what the wait reports.
 
 use dsync_core::Fault;
+use dsync_core::format::Rule;
 use dsync_core::lock::wait::{Call, End, Limits, Next, Reply, Status, Take, Wait, Withdrawal};
 use dsync_core::lock::{
     Acquire, Command, Grant, Lease, LockSpec, NewSession, Outcome, Request, RequestKey, Requester,
-    SessionId, WITH_NOTES,
+    SessionId,
 };
 use dsync_core::name::Name;
 
@@ -76,7 +77,7 @@ fn command(kind: Kind, wants: Vec<LockSpec>, owner: Name) -> Command {
 impl Client {
     pub(super) fn start(world: &mut World, owner: &str) -> Self {
         let kinds = [Kind::Take, Kind::Session, Kind::ShortLease, Kind::Ticket];
-        let known = if world.machine.format() >= WITH_NOTES { 4 } else { 2 };
+        let known = if world.machine.format().has(Rule::AcquireOptions) { 4 } else { 2 };
         let kind = kinds[usize::try_from(world.below(known)).unwrap()];
         let wants =
             wants([&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.below(3)).unwrap()]);

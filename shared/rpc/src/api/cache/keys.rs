@@ -1,8 +1,6 @@
 //! Requests about keys of any length, and their forms for earlier versions.
 
-use dsync_core::cache::edit::WITH_EDITS;
-use dsync_core::cache::removal::WITH_REMOVALS;
-use dsync_core::format::Format;
+use dsync_core::format::{Format, Rule};
 use dsync_core::public_api::cache::{Action, LongKey, LongKeyView, Selector};
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +137,7 @@ impl KeyRequest {
     /// The format that the backing store needs to serve it.
     #[doc(hidden)]
     pub fn store_format(&self) -> Format {
-        let of = |key: &LongKey| if key.is_long() { WITH_EDITS } else { Format::FIRST };
+        let of = |key: &LongKey| if key.is_long() { Rule::LongKeys.since() } else { Format::FIRST };
         match self {
             Self::Get { keys, .. } => keys.iter().map(of).fold(Format::FIRST, Format::max),
             Self::Do { changes } => changes
@@ -151,8 +149,8 @@ impl KeyRequest {
             Self::Load { .. }
             | Self::RenewLoad { .. }
             | Self::ClearFence { .. }
-            | Self::InvalidateExcept { .. } => WITH_EDITS,
-            Self::Flush { .. } => WITH_REMOVALS,
+            | Self::InvalidateExcept { .. } => Rule::CacheEdits.since(),
+            Self::Flush { .. } => Rule::DurableRemovals.since(),
         }
     }
 }

@@ -19,7 +19,7 @@ end
 local function begin_removal()
   local known_as = call('HGET', base .. 'r', ARGV[2])
   if known_as then return { 'c', match(known_as, '^%d+') } end
-  if format < 4 or #call('HGETALL', base .. 'r') >= 2 * REMOVALS_MAX then return { 'n' } end
+  if not has(Rule.DurableRemovals) or #call('HGETALL', base .. 'r') >= 2 * REMOVALS_MAX then return { 'n' } end
   small()
   for at = 4, #ARGV do invalidating(ARGV[at]) end
   call('HSET', base .. 'r', ARGV[2], known().version .. ' ' .. ARGV[3])

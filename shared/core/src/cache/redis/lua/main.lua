@@ -70,7 +70,7 @@ local function live()
   sweep(SWEEP_MANY)
   sweep_marks()
   count_earlier()
-  local news = format >= 4
+  local news = has(Rule.HeartbeatNews)
     and { known().version, call('HGETALL', base .. 'r'), all, call('ZCARD', X), expired + (call('HGET', S, 'expired') or 0) }
   return { call('HGET', S, 'view') or '', call('HGET', S, 'serving') or '0', beats, news or 0 }
 end

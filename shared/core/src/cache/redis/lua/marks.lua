@@ -68,7 +68,7 @@ end
 
 -- Whether locks and marks have their share of the cache, without those that have expired.
 local function are_pins_full(name, limit)
-  if format < 4 or limit == '0' or known().policy ~= 'evict' then return false end
+  if not has(Rule.PinnedShare) or limit == '0' or known().policy ~= 'evict' then return false end
   local free = math.floor(limit / 100) * PINNED_PERCENT - (call('HGET', S, 'pinned') or 0)
   if pinned < free then return false end
   sweep(SWEEP_MANY)

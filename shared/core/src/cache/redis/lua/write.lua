@@ -93,8 +93,9 @@ local function plan(length, new_tags)
   -- Nobody knows on which condition a key of an earlier format was set.
   if present and not z then was_lock = time_left() >= 0 and call('HSTRLEN', record, 'v') <= LOCK_BYTES_MAX end
   local is_taken = edit.kind == 'S' and edit.condition == 'a'
-    and (format < 4 or (new.at or now) - now < SESSION_TTL_MIN_MS or not find(key, SESSION_NAME, 1, true))
-  local is_renewed = was_lock and not (edit.replaces and format >= 4)
+    and (not has(Rule.UnpinnedWebSessions) or (new.at or now) - now < SESSION_TTL_MIN_MS
+      or not find(key, SESSION_NAME, 1, true))
+  local is_renewed = was_lock and not (edit.replaces and has(Rule.OverwriteEndsPin))
   new.is_lock = edit.kind ~= 'L' and new.at and length <= LOCK_BYTES_MAX and (is_taken or is_renewed)
   if ((new.is_lock and not present) or edit.is_new_fence) and are_pins_full(key, edit.limit) then return answer('Q') end
   if edit.kind ~= 'T' then stale = edit.stale ~= '0' and edit.stale end
@@ -119,7 +120,7 @@ local function changed(version, outcome, sent)
   if outcome ~= 'P' or tonumber(version) > tonumber(known().version) then set_version(version) end
   if last_outcome and not (present or is_kept) then call('DEL', base .. 'g:' .. key) end
   if present and not edit.replaces then
-    if not set_at and format >= 4 then call('HSET', record, 'b', present) end
+    if not set_at and has(Rule.DurableRemovals) then call('HSET', record, 'b', present) end
   elseif set_at then
     call('HDEL', record, 'b')
   end
@@ -265,7 +266,7 @@ local function write(at)
     if kept then last, last_outcome = sub(kept, 1, 16), sub(kept, 17) end
   end
   -- The id of a merged write begins with the second half of that of its last change.
-  if last == id or (last and format >= 4 and sub(last, 1, 8) == sub(id, 9)) then return answer(last_outcome) end
+  if last == id or (last and has(Rule.MergedWrites) and sub(last, 1, 8) == sub(id, 9)) then return answer(last_outcome) end
   if not takes(argv[at + 3], argv[at + 4], argv[at + 5]) then return { 'x' } end
   edit.kind, edit.condition, edit.value, edit.tags, edit.expiry, edit.fence, edit.number, edit.stale, edit.limit =
     unpack(argv, at + 7, at + WRITE_ARGUMENTS)

@@ -82,8 +82,6 @@ local STATE = '>I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8'
 -- Arguments of one call of Redis, below what Lua's stack holds; even, for pairs.
 local CHUNK = 1000
 
--- The rules of format 4 hold.
-local latest = format >= 4
 local COUNTERS = fenced and 'S' or 's'
 local base = sub(KEYS[1], 1, -2)
 local C, B, L, W, Z = KEYS[1], base .. 'b', base .. 'l', base .. 'w', base .. 'z'

@@ -29,7 +29,7 @@ parts.push = (brings or is_rare) and function()
 
   -- Takes out the next job of the lowest priority, or an older one that waits for its group: its id and its record.
   local function take_oldest()
-    local waiting = extras and latest and need('groups').first_droppable()
+    local waiting = extras and has(Rule.DropWaitingJobs) and need('groups').first_droppable()
     for priority = 0, waiting and priority_of(waiting) or 9 do
       local id = take_first(priority)
       local record = id and call('HGET', B, id)

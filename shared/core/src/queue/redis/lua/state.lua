@@ -238,7 +238,7 @@ local function next_due()
   if leased > 0 then due = first_of(L, due) end
   if delayed > 0 then due = first_of(Z, due) end
   if bit.band(s.lists, LIVES) ~= 0 then due = first_of(E, due) end
-  if extras and latest then due = first_of(base .. 'L', due) end
+  if extras and has(Rule.PurgeKeepsPlaces) then due = first_of(base .. 'L', due) end
   -- At once.
   if s.lists >= UNTRIMMED and (due == 0 or due > now) then due = now end
   return due, count_live() - delayed - leased

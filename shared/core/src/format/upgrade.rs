@@ -1,0 +1,166 @@
+//! The progress of an upgrade: which members still prevent the next format from being activated.
+
+use serde::{Deserialize, Serialize};
+
+use super::Format;
+use crate::fault::{Code, Fault};
+use crate::node::Role;
+
+/// A member of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its role.
+    pub role: Role,
+    /// NODE_ID, or the address if it is unknown.
+    pub node: String,
+    /// Its address.
+    pub address: String,
+    /// Version of its program.
+    pub version: Option<String>,
+    /// The level that it last announced; `None`: it was never reached.
+    pub format: Option<Format>,
+    /// True if it answers now.
+    pub up: bool,
+}
+
+/// Progress of an upgrade of one role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upgrade {
+    /// The role.
+    pub role: Role,
+    /// The active level.
+    pub in_force: Format,
+    /// The highest level that the reporting node supports.
+    pub latest: Format,
+    /// The latest level is activated automatically, because the cluster is new.
+    pub by_itself: bool,
+    /// All members of the cluster.
+    pub members: Vec<Member>,
+}
+
+impl Upgrade {
+    /// True if the active level is the highest known one.
+    pub fn is_finished(&self) -> bool {
+        self.in_force >= self.latest
+    }
+
+    /// True if an operator must finish the upgrade.
+    pub fn is_left_open(&self) -> bool {
+        !self.is_finished() && !self.by_itself
+    }
+
+    /// The members that prevent the end of the upgrade, with reasons.
+    pub fn missing(&self) -> Vec<String> {
+        if self.is_finished() {
+            return Vec::new();
+        }
+        self.members.iter().filter_map(|member| member.lacks(self.latest)).collect()
+    }
+
+    /// The members that run although they do not support the active level, with reasons.
+    #[doc(hidden)]
+    pub fn left_behind(&self) -> Vec<String> {
+        let known = self.members.iter().filter(|member| member.up && member.format.is_some());
+        known.filter_map(|member| member.lacks(self.in_force)).collect()
+    }
+
+    /// Checks that the upgrade can be finished.
+    ///
+    /// # Errors
+    /// `Conflict`: some members have not announced the latest level; the text lists them.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Fault> {
+        let missing = self.missing();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let Self { role, latest, .. } = self;
+        let missing = missing.join("; ");
+        let text =
+            format!("format {latest} of the {role} nodes cannot be activated yet: {missing}");
+        Err(Fault::new(Code::Conflict, text)
+            .hint("start this version on each of them, then finish the upgrade"))
+    }
+
+    /// The level at which the upgrade ends. It is above `latest` if the reporting node is one of
+    /// those that are still to be replaced.
+    #[doc(hidden)]
+    pub fn goal(&self) -> Format {
+        self.members.iter().filter_map(|member| member.format).fold(self.latest, Format::max)
+    }
+}
+
+impl Member {
+    fn lacks(&self, latest: Format) -> Option<String> {
+        let node = &self.node;
+        match self.format {
+            Some(format) if format >= latest => None,
+            Some(format) => {
+                let state = if self.up { "runs" } else { "is down, and last ran" };
+                Some(format!(
+                    "{node} {state} an earlier version, which supports only format {format}"
+                ))
+            }
+            None if self.up => Some(format!("{node} has not announced its format")),
+            None => Some(format!("{node} is down and has not announced its format")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(node: &str, format: Option<u16>, up: bool) -> Member {
+        let format = format.map(Format);
+        let (role, node, address) = (Role::Lock, node.to_owned(), String::new());
+        Member { role, node, address, version: None, format, up }
+    }
+
+    fn upgrade(in_force: Format, members: Vec<Member>) -> Upgrade {
+        let (role, latest) = (Role::Lock, Format(2));
+        Upgrade { role, in_force, latest, by_itself: false, members }
+    }
+
+    #[test]
+    fn everyone_must_have_announced_the_level_and_whoever_did_may_be_down() {
+        let ready = vec![member("a", Some(2), true), member("b", Some(2), false)];
+        assert_eq!(upgrade(Format(1), ready.clone()).missing(), [""; 0]);
+        let more = [member("c", Some(1), true), member("d", Some(1), false)];
+        let more = more.into_iter().chain([member("e", None, false), member("f", Some(3), true)]);
+        let all = upgrade(Format(1), ready.into_iter().chain(more).collect());
+        assert!(all.is_left_open());
+        assert!(!Upgrade { by_itself: true, ..all.clone() }.is_left_open());
+        assert_eq!(
+            all.missing(),
+            [
+                "c runs an earlier version, which supports only format 1",
+                "d is down, and last ran an earlier version, which supports only format 1",
+                "e is down and has not announced its format",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_finished_upgrade_lacks_nobody() {
+        let done = upgrade(Format(2), vec![member("e", None, false)]);
+        assert!(done.is_finished() && !done.is_left_open() && done.missing().is_empty());
+    }
+
+    #[test]
+    fn who_runs_below_the_active_level_is_left_behind() {
+        let fine =
+            [member("a", Some(2), true), member("b", Some(1), false), member("c", None, true)];
+        let all =
+            upgrade(Format(2), fine.into_iter().chain([member("d", Some(1), true)]).collect());
+        assert_eq!(all.left_behind(), ["d runs an earlier version, which supports only format 1"]);
+        assert_eq!(Upgrade { in_force: Format(1), ..all }.left_behind(), [""; 0]);
+    }
+
+    #[test]
+    fn the_goal_is_the_highest_level_of_any_member() {
+        let members = vec![member("a", Some(2), true), member("b", None, false)];
+        assert_eq!(upgrade(Format(1), members).goal(), Format(2));
+        assert_eq!(upgrade(Format(2), vec![member("a", Some(3), false)]).goal(), Format(3));
+    }
+}

@@ -1,0 +1,53 @@
+//! Lets Lua scripts test format rules by name, as in `has(Rule.OneOrderPerGroup)`.
+//!
+//! The names are resolved before a script is loaded. Redis would rebuild a Lua table of rules on
+//! every call, and a variable for each rule would count toward Lua's limits of 200 locals and 60
+//! upvalues.
+
+use crate::format::Rule;
+
+const PREFIX: &str = "has(Rule.";
+
+/// Replaces each test of a rule by a comparison with the rule's format. Unknown names are left as
+/// they are.
+pub(crate) fn resolve(script: &str) -> String {
+    let resolve_one = |part: &str| {
+        let (name, rest) = part.split_once(')')?;
+        Some(format!("(format >= {}){rest}", Rule::from_name(name)?.since()))
+    };
+    let mut parts = script.split(PREFIX);
+    let mut resolved = parts.next().unwrap_or_default().to_owned();
+    resolved.extend(parts.map(|part| resolve_one(part).unwrap_or_else(|| [PREFIX, part].concat())));
+    resolved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::fence::FENCE;
+    use crate::{cache, queue};
+
+    #[test]
+    fn rule_names_resolve_to_their_formats() {
+        assert_eq!(
+            resolve("if has(Rule.Once) and not has(Rule.Generations) or has(Rule.Typo) then"),
+            "if (format >= 2) and not (format >= 4) or has(Rule.Typo) then"
+        );
+    }
+
+    #[test]
+    fn no_script_has_an_unresolved_rule() {
+        let scripts = [
+            queue::redis::COMMANDS.as_str(),
+            queue::redis::READS,
+            queue::redis::MEMBERS,
+            cache::redis::COMMANDS.as_str(),
+            cache::redis::READS,
+            cache::redis::ROLLBACK,
+            FENCE,
+        ];
+        for line in scripts.into_iter().flat_map(str::lines) {
+            assert!(!line.contains("Rule."), "unknown rule, or the script skips `resolve`: {line}");
+        }
+    }
+}
