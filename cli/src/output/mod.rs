@@ -31,6 +31,11 @@ pub(crate) fn width() -> usize {
     terminal_width().map_or(usize::MAX, |columns| columns.clamp(40, 120))
 }
 
+/// Whether stdout is a terminal rather than a pipe or a file.
+pub(crate) fn is_terminal() -> bool {
+    io::stdout().is_terminal()
+}
+
 fn terminal_width() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0)?;
     Some(size.ws_col.into())
@@ -58,7 +63,7 @@ impl Output {
         let err_tty = io::stderr().is_terminal();
         Self {
             format,
-            color_out: color(io::stdout().is_terminal()),
+            color_out: color(is_terminal()),
             color_err: color(err_tty),
             verbosity: style.verbosity,
             progress: err_tty && !style.no_progress && style.verbosity != Verbosity::Quiet,

@@ -1,6 +1,7 @@
 //! `dsctl queue job …`.
 
 use clap::Args;
+use dsync_ops::human::printable;
 use dsync_ops::jobs::{self, QueueJobStatus};
 use dsync_ops::{Answer, Operation as _, Verdict};
 
@@ -47,7 +48,12 @@ pub(super) fn print_result(ctx: &Ctx, answer: &impl Answer, job: &QueueJobStatus
         (Format::Table, result) => {
             // The result comes from another program, and must not control the terminal.
             let text = String::from_utf8_lossy(result);
-            let shown = dsync_ops::human::printable(text.trim_end_matches(['\r', '\n'])) + "\n";
+            let shown: String = if crate::output::is_terminal() {
+                // A reader could mistake further lines for messages of dsctl.
+                printable(text.trim_end_matches(['\r', '\n'])) + "\n"
+            } else {
+                text.lines().map(|line| printable(line) + "\n").collect()
+            };
             ctx.out.raw(&shown)?;
             if shown.as_bytes().trim_ascii_end() != result.trim_ascii_end() {
                 ctx.out.note("the result is shown as text; `-o plain` prints its bytes unchanged");
