@@ -124,6 +124,12 @@ impl Greeter {
         self.inner.slots.lock().values().filter_map(|slot| slot.connection.clone()).collect()
     }
 
+    /// Returns the connection that greetings use for this address, or a temporary one if none is open.
+    pub async fn connect(&self, address: &str) -> Option<PeerConnection> {
+        let open = self.inner.slots.lock().get(address).and_then(|slot| slot.connection.clone());
+        self.reuse_or_dial(address, open).await.ok()
+    }
+
     /// Whether the last round has tried that address.
     pub fn has_tried(&self, address: &str) -> bool {
         self.inner.slots.lock().contains_key(address)
@@ -209,24 +215,30 @@ impl Greeter {
         }
     }
 
+    async fn reuse_or_dial(
+        &self,
+        address: &str,
+        open: Option<PeerConnection>,
+    ) -> Result<PeerConnection, GreetingError> {
+        if let Some(connection) = open.filter(|open| !open.is_closed()) {
+            return Ok(connection);
+        }
+        let hail = self.inner.own_greeting.hail(Plane::Peer);
+        PeerConnection::open(&self.inner.net, address, &hail, HELLO_TIMEOUT)
+            .await
+            // Callers add the address to the message.
+            .map_err(|error| GreetingError { class: Some(error.class), detail: error.detail })
+    }
+
     async fn ask(
         &self,
         address: &str,
         open: Option<PeerConnection>,
         me: &Hello,
     ) -> Result<(PeerConnection, Hello), GreetingError> {
-        let inner = &self.inner;
         let failed = |class, detail| GreetingError { class, detail };
         let asked = async {
-            let client = if let Some(client) = open.filter(|open| !open.is_closed()) {
-                client
-            } else {
-                let hail = inner.own_greeting.hail(Plane::Peer);
-                PeerConnection::open(&inner.net, address, &hail, HELLO_TIMEOUT)
-                    .await
-                    // Callers add the address to the message.
-                    .map_err(|error| failed(Some(error.class), error.detail))?
-            };
+            let client = self.reuse_or_dial(address, open).await?;
             let hello = client
                 .hello(me.clone(), HELLO_TIMEOUT)
                 .await

@@ -8,6 +8,7 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
+use dsync_core::cache::op::Key;
 use dsync_core::node::Role;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
@@ -83,6 +84,9 @@ pub(crate) trait NodeAccess: Send + Sync {
 
     /// See `NodeHandler::count_refusal`.
     fn count_refusal(&self);
+
+    /// See `NodeHandler::find_scan_cursor`.
+    fn find_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>>;
 
     /// See `NodeHandler::cache_state`.
     fn cache_state(&self) -> Option<CacheState>;

@@ -5,6 +5,7 @@ use dsync::api::{
     NodeAnswer, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role};
@@ -155,6 +156,10 @@ impl NodeHandler for NodeService {
     fn count_refusal(&self) {
         let kind = CacheRequest::Do { changes: Vec::new() }.spec().kind;
         self.parts.telemetry.metrics.untimed_requests(kind, Outcome(Err(Code::InvalidArgument)), 1);
+    }
+
+    async fn find_scan_cursor(&self, cursor: u64) -> Option<Key> {
+        super::scan_cursors::find(&self.parts, cursor).await
     }
 
     fn cache_state(&self) -> Option<CacheState> {

@@ -44,6 +44,7 @@ mod probes;
 mod refused;
 mod roles;
 mod rounds;
+mod scan_cursors;
 pub mod self_report;
 mod stop;
 mod storage;

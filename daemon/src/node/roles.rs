@@ -9,6 +9,7 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::Code;
+use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::node::{Hello, Role};
@@ -170,6 +171,10 @@ impl NodeHandler for Roles {
 
     fn count_refusal(&self) {
         self.of(Role::Cache).count_refusal();
+    }
+
+    async fn find_scan_cursor(&self, cursor: u64) -> Option<Key> {
+        self.of(Role::Cache).find_scan_cursor(cursor).await
     }
 
     fn cache_state(&self) -> Option<CacheState> {

@@ -9,6 +9,7 @@ use dsync::api::{
     NodeAnswer, QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
+use dsync_core::cache::op::Key;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -103,6 +104,10 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
 
     fn count_refusal(&self) {
         self.handler.count_refusal();
+    }
+
+    fn find_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>> {
+        Box::pin(self.handler.find_scan_cursor(cursor))
     }
 
     fn cache_state(&self) -> Option<CacheState> {

@@ -384,7 +384,8 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
             link.serve_client(&service, handshake_slots, &busy, &shared.stop).await
         }
         Plane::Peer | Plane::Bulk => {
-            let service = PeerService { handler: shared.handlers.peer.clone(), scope };
+            let resp = Arc::clone(&shared.resp);
+            let service = PeerService { handler: shared.handlers.peer.clone(), resp, scope };
             link.serve_peer(&service, handshake_slots, &shared.stop).await
         }
     }

@@ -14,6 +14,7 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader, TokenNews,
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::node::Hello;
@@ -95,6 +96,11 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
 
     /// Counts a command for the cache that a gateway has refused as invalid.
     fn count_refusal(&self) {}
+
+    /// Asks the other nodes for the last key that a `SCAN` cursor has passed.
+    fn find_scan_cursor(&self, _cursor: u64) -> impl Future<Output = Option<Key>> + Send {
+        std::future::ready(None)
+    }
 
     /// How the cache stands, if this is one of its nodes.
     fn cache_state(&self) -> Option<CacheState> {

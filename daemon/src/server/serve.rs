@@ -30,6 +30,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::handler::{Call, NodeHandler, PeerHandler};
+use crate::gateways::resp;
 use crate::inbound::memory::{Accounts, Share};
 use crate::inbound::refusals::{LONGER_LEASE, Mistake, is_refusal};
 use crate::inbound::replies::{UNCOUNTED, crowded, within_budget};
@@ -301,6 +302,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
 /// Serves requests of nodes.
 pub(super) struct PeerService<P> {
     pub(super) handler: P,
+    pub(super) resp: Arc<resp::Common>,
     pub(super) scope: Scope,
 }
 
@@ -310,7 +312,7 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
         until: Instant,
         request: Box<PeerRequest>,
     ) -> BoxFuture<'_, Answered<PeerResponse>> {
-        let Self { handler, scope } = self;
+        let Self { handler, resp, scope } = self;
         let call = scope.call(until);
         // A separate future for each kind, so that frequent requests are not as large as a
         // greeting.
@@ -335,6 +337,9 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
                 let handled = pin!(async { handler.tokens(news) });
                 Box::new(PeerResponse::Tokens(scope.guard("tokens", None, handled, Err).await))
                     .into()
+            }),
+            PeerRequest::ScanCursor { cursor } => Box::pin(async move {
+                Box::new(PeerResponse::ScanCursor(Ok(resp.cursor(cursor)))).into()
             }),
             PeerRequest::Ends { words } => Box::pin(async move {
                 let handled = pin!(handler.ends(call, words.into()));

@@ -338,7 +338,10 @@ rules! {
         OverwriteEndsPin,
     }
 
-    Format(5) => {}
+    Format(5) => {
+        /// A node tells other nodes the position of a `SCAN` cursor that it has issued.
+        ScanCursorLookup,
+    }
 }
 
 #[cfg(test)]

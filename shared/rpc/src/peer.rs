@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 #[cfg(doc)]
@@ -39,6 +40,8 @@ pub trait Peer {
     async fn exits(exit: ExitReport) -> Result<(), Fault>;
     /// Compares the tokens of the cluster. Since format 4.
     async fn tokens(news: TokenNews) -> Result<TokenNews, Fault>;
+    /// Returns the last key that a `SCAN` cursor has passed, if the receiver issued it. Since format 5.
+    async fn scan_cursor(cursor: u64) -> Result<Option<Key>, Fault>;
 }
 
 impl PeerClient {

@@ -31,8 +31,7 @@ async fn a_scan_skips_no_key_while_keys_are_deleted() {
     let some = seen.iter().take(500).map(String::as_str);
     assert_eq!(client.call(["DEL"].into_iter().chain(some)).await, ":500");
     let next = format!("SCAN {cursor} MATCH k*");
-    assert_eq!(at(&nodes, 1).await.ask(&next).await, "-ERR invalid cursor");
-    let last = at(&nodes, 0).await.ask(&next).await;
+    let last = at(&nodes, 1).await.ask(&next).await;
     assert!(last.starts_with("*2 $1 0 "), "it has ended");
     seen.extend(keys(&last));
     assert_eq!((seen.len(), BTreeSet::from_iter(seen)), (KEYS, all));

@@ -10,6 +10,7 @@ mod like_redis;
 mod limits;
 mod neighbours;
 mod removals;
+mod scans;
 mod sentinel;
 mod times;
 

@@ -464,6 +464,8 @@ fn services() {
         encoded(&PeerResponse::Exits(Ok(()))),
         encoded(&PeerRequest::Tokens { news: TokenNews { digest: 1, list: "l".into() } }),
         encoded(&PeerResponse::Tokens(Ok(TokenNews { digest: 2, list: "l".into() }))),
+        encoded(&PeerRequest::ScanCursor { cursor: 300 }),
+        encoded(&PeerResponse::ScanCursor(Ok(Some(name("k").into())))),
     ];
     insta::assert_snapshot!(lines.join("\n"));
 }

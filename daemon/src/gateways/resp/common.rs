@@ -121,7 +121,7 @@ impl Common {
     }
 
     /// The key after which a cursor goes on.
-    pub(super) fn cursor(&self, cursor: u64) -> Option<Key> {
+    pub(crate) fn cursor(&self, cursor: u64) -> Option<Key> {
         let cursors = self.cursors.lock();
         let (_, since, after) = cursors.iter().rfind(|(number, ..)| *number == cursor)?;
         (since.elapsed() < CURSOR_LIFE).then(|| after.clone())

@@ -146,7 +146,11 @@ impl Store<'_> {
         pattern: &[u8],
         keys: usize,
     ) -> Result<Reply, Failure> {
-        let after = self.common.cursor(cursor);
+        let after = match self.common.cursor(cursor) {
+            // Behind a load balancer, a connection pool spreads one scan over several nodes.
+            None if cursor != 0 => self.node.access.find_scan_cursor(cursor).await,
+            known => known,
+        };
         if cursor != 0 && after.is_none() {
             return Ok(Reply::error("invalid cursor"));
         }

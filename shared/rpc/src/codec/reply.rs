@@ -77,6 +77,7 @@ impl Reply for PeerResponse {
             Self::Ends(_) => Self::Ends(Err(fault)),
             Self::Exits(_) => Self::Exits(Err(fault)),
             Self::Tokens(_) => Self::Tokens(Err(fault)),
+            Self::ScanCursor(_) => Self::ScanCursor(Err(fault)),
         }
     }
 
@@ -87,6 +88,7 @@ impl Reply for PeerResponse {
             Self::Cache(result) => result.as_mut().err(),
             Self::Ends(result) | Self::Exits(result) => result.as_mut().err(),
             Self::Tokens(result) => result.as_mut().err(),
+            Self::ScanCursor(result) => result.as_mut().err(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::Fault;
 use dsync_core::format::Rule;
@@ -146,5 +147,22 @@ impl PeerConnection {
         }
         let response = self.ask(PeerRequest::Tokens { news }, limit).await?;
         if let PeerResponse::Tokens(reply) = response { Ok(reply) } else { Err(mismatch()) }
+    }
+
+    /// Returns the last key that a `SCAN` cursor has passed, if the other node issued it.
+    ///
+    /// # Errors
+    /// [`CallError`]; `Unreadable` if the node runs an earlier version.
+    #[doc(hidden)]
+    pub async fn scan_cursor(
+        &self,
+        cursor: u64,
+        limit: Duration,
+    ) -> Result<Result<Option<Key>, Fault>, CallError> {
+        if !self.format().has(Rule::ScanCursorLookup) {
+            return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
+        }
+        let response = self.ask(PeerRequest::ScanCursor { cursor }, limit).await?;
+        if let PeerResponse::ScanCursor(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 }

@@ -1,0 +1,29 @@
+//! Finds the position of a `SCAN` cursor that another node has issued.
+//!
+//! Redis clients treat a cursor as a number, which is too short to hold a key. So the issuing node
+//! remembers the key, and the node that receives the next call asks for it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dsync_core::cache::op::Key;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+
+use super::Parts;
+
+/// How long to wait for each node's answer.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks all known nodes at once, and returns as soon as one has the cursor, so that an unresponsive
+/// node delays no other node's scans. Nodes of any role answer Redis clients.
+pub(super) async fn find(parts: &Parts, cursor: u64) -> Option<Key> {
+    let others = parts.nodes.list().into_iter().filter(|entry| entry.node != parts.me.name);
+    let addresses: BTreeSet<String> = others.map(|entry| entry.address).collect();
+    let lookup = |address: String| async move {
+        let peer = parts.greeter.connect(&address).await?;
+        peer.scan_cursor(cursor, LOOKUP_TIMEOUT).await.ok()?.ok()?
+    };
+    let lookups: FuturesUnordered<_> = addresses.into_iter().map(lookup).collect();
+    lookups.filter_map(std::future::ready).next().await
+}
