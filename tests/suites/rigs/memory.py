@@ -4,7 +4,8 @@
 Usage: tests/suites/rigs/memory.py PROGRAMS [MIB [KIND…]]
 
 PROGRAMS is a folder with dsd and dsctl. Each container has MIB (512) and no swap; the nodes have no setting for their
-memory. The kinds of data are jobs, small-jobs, results, locks and keys. Needs a Docker engine.
+memory. The kinds of data are jobs, small-jobs, results, locks and keys. Without access to a Docker engine, the test is
+skipped and the exit code is 77.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+
+from skips import NOTHING_TESTED, skip
 
 NAME = f"dsync-memory-{os.getpid()}"
 
@@ -227,6 +230,11 @@ def main() -> None:
     if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__)
     programs, mib = Path(sys.argv[1]).resolve(), int(sys.argv[2]) if sys.argv[2:] else 512
+    try:
+        run("docker", "info")
+    except (FileNotFoundError, RuntimeError):
+        skip("memory", "needs access to a Docker engine")
+        sys.exit(NOTHING_TESTED)
     with tempfile.TemporaryDirectory() as folder:
         build_image(programs, folder)
         try:
