@@ -1,9 +1,8 @@
 //! Ports that no other test, and no outgoing connection, takes while a test holds them.
 
-use std::fs::{File, OpenOptions};
 use std::net::TcpListener;
-
-use rustix::fs::{FlockOperation, flock};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Below the range from which Linux gives ports to outgoing connections (32768 and up).
 const FIRST: u16 = 20_000;
@@ -11,34 +10,39 @@ const FIRST: u16 = 20_000;
 pub const BLOCK: u16 = 20;
 const BLOCKS: u16 = 500;
 
-/// [`BLOCK`] ports, held until dropped.
+/// An exclusive claim on a name, among all processes of this network namespace.
 ///
-/// The claim is a lock on a file, so it ends with the process however the process ends.
+/// It is an abstract socket, because a lock file left by one user could not be opened by the next.
+#[derive(Debug)]
+pub struct Claim {
+    _socket: UnixDatagram,
+}
+
+impl Claim {
+    /// Returns `None` if the name is taken.
+    pub fn try_new(name: &str) -> Option<Self> {
+        let address = SocketAddr::from_abstract_name(format!("dsync-test-{name}"));
+        let socket = UnixDatagram::bind_addr(&address.expect("the name is short")).ok()?;
+        Some(Self { _socket: socket })
+    }
+}
+
+/// [`BLOCK`] ports, held until dropped.
 #[derive(Debug)]
 pub struct Ports {
     first: u16,
     next: u16,
-    _claim: File,
+    _claim: Claim,
 }
 
 impl Ports {
     /// Claims a block that nobody listens on.
     pub fn claim() -> Self {
-        let folder = std::env::temp_dir().join("dsync-test-ports");
-        std::fs::create_dir_all(&folder).expect("the temporary folder is writable");
         // Tests of one run begin at different places, so that they rarely try the same block.
         let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).expect("below BLOCKS");
         for offset in 0..BLOCKS {
             let block = (start + offset) % BLOCKS;
-            let claim = OpenOptions::new()
-                .create(true)
-                .truncate(false)
-                .write(true)
-                .open(folder.join(format!("{block}.lock")))
-                .expect("a claim file can be opened");
-            if flock(&claim, FlockOperation::NonBlockingLockExclusive).is_err() {
-                continue;
-            }
+            let Some(claim) = Claim::try_new(&format!("ports-{block}")) else { continue };
             let first = FIRST + block * BLOCK;
             if (first..first + BLOCK).all(is_free) {
                 return Self { first, next: first, _claim: claim };

@@ -1,18 +1,17 @@
 //! Nodes of today on the files of a release: those of three nodes of each role, and of a Redis, as `kill -9`
 //! left them.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use dsync_core::node::Role;
 use flate2::read::GzDecoder;
-use rustix::fs::{FlockOperation, flock};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::node::Node;
-use crate::process::ports::Ports;
+use crate::process::ports::{Claim, Ports};
 use crate::process::{Cluster, Redis, RedisPlan};
 
 /// Three nodes and what must be found at them.
@@ -24,13 +23,13 @@ pub struct Opened {
     pub facts: Value,
     /// Keeps the state, if the nodes do not.
     pub redis: Option<Redis>,
-    _alone: File,
+    _alone: Claim,
 }
 
 impl Opened {
     /// Starts three nodes of a role on their files, with the state in their own log or in a Redis.
     pub async fn start(release: &Path, role: Role, on_redis: bool) -> Self {
-        let alone = alone();
+        let alone = alone().await;
         let facts = fs::read(release.join("facts.json")).expect("the release has facts");
         let facts = serde_json::from_slice(&facts).expect("the facts are JSON");
         let folder = TempDir::with_prefix("dsync-test-").expect("a temporary folder can be made");
@@ -94,12 +93,13 @@ impl Opened {
 
 /// The nodes have the addresses that are in their files: one test has them at a time, of all that run on
 /// this machine.
-fn alone() -> File {
-    let path = std::env::temp_dir().join("dsync-test-released.lock");
-    let file = OpenOptions::new().create(true).truncate(false).write(true).open(path);
-    let file = file.expect("the temporary folder is writable");
-    flock(&file, FlockOperation::LockExclusive).expect("a file can be locked");
-    file
+async fn alone() -> Claim {
+    loop {
+        if let Some(claim) = Claim::try_new("released") {
+            return claim;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 fn unpack(release: &Path, into: &Path) {
