@@ -162,8 +162,7 @@ async fn fill(dir: &Path) {
 
 const DISK: &str = "DSYNC_TEST_SMALL_DISK";
 
-/// Runs itself in a mount namespace with a disk of 256 KiB. Where the system does not let this
-/// user have one, the same is tested on simulated files only (`raft::log::tests::faults`).
+/// Runs itself in a mount namespace with a disk of 256 KiB.
 #[tokio::test]
 async fn a_full_disk_stops_the_store_and_loses_nothing() {
     if let Some(disk) = std::env::var_os(DISK) {
@@ -171,19 +170,12 @@ async fn a_full_disk_stops_the_store_and_loses_nothing() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
-    let namespace = |command: &str| {
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--mount", "--map-root-user", "sh", "-c", command, "sh"]);
-        unshare.arg(folder.path()).env(DISK, folder.path());
-        unshare
-    };
-    let mount = "mount -t tmpfs -o size=256k none \"$1\"";
-    if !namespace(mount).output().is_ok_and(|tried| tried.status.success()) {
-        eprintln!("no small disk: this user cannot mount one");
-        return;
-    }
     let name = "log_damage::a_full_disk_stops_the_store_and_loses_nothing";
-    let mut child = namespace(&format!("{mount} && exec \"$2\" {name} --exact --nocapture"));
+    let script =
+        format!(r#"mount -t tmpfs -o size=256k none "$1" && exec "$2" {name} --exact --nocapture"#);
+    let mut child = Command::new("unshare");
+    child.args(["--mount", "--map-root-user", "sh", "-c", &script, "sh"]);
+    child.arg(folder.path()).env(DISK, folder.path());
     let output = child.arg(std::env::current_exe().unwrap()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");

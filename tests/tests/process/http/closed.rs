@@ -12,8 +12,6 @@ use dsync_tests::process::{Access, Cluster, Plan, dsctl};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::quick::is_there;
-
 pub(super) fn secret() -> ClusterSecret {
     ClusterSecret::new([1; 32])
 }
@@ -71,27 +69,27 @@ async fn usual_clients_verify_the_nodes() {
         c.verify_flags |= ssl.VERIFY_X509_STRICT\n\
         q = r.Request(sys.argv[2], headers={'Authorization': 'Bearer ' + sys.argv[3]})\n\
         print(r.urlopen(q, context=c).status)";
-    if is_there("python3") {
-        assert_eq!(said("python3", &["-c", python, file, &url, token], &[]), "200\n");
-    }
+    assert_eq!(said("python3", &["-c", python, file, &url, token], &[]), "200\n");
     let node = "fetch(process.argv[1], {headers: {Authorization: `Bearer ${process.argv[2]}`}})\
         .then(answer => console.log(answer.status))";
     let extra = [("NODE_EXTRA_CA_CERTS", file)];
-    if is_there("node") {
-        assert_eq!(said("node", &["-e", node, &url, token], &extra), "200\n");
-    }
+    assert_eq!(said("node", &["-e", node, &url, token], &extra), "200\n");
     // It sends a password only after it was asked for one.
-    if is_there("wget") {
-        let options = ["-qO-", "--ca-certificate", file, "--user", "x", "--password", token, &url];
-        assert!(said("wget", &options, &[]).contains("LockList"));
-    }
-    if is_there("java") {
-        java(&folder, &authority, &url, token);
-    }
+    let options = ["-qO-", "--ca-certificate", file, "--user", "x", "--password", token, &url];
+    assert!(said("wget", &options, &[]).contains("LockList"));
 }
 
 /// Java has trust stores of its own.
-fn java(folder: &TempDir, authority: &Path, url: &str, token: &str) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn java_verifies_the_nodes() {
+    let cluster = closed("").await;
+    let folder = TempDir::new().unwrap();
+    let authority = folder.path().join("dsync.pem");
+    std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
+    let address = cluster.nodes[0].listen.replace("127.0.0.1", "localhost");
+    let url = &format!("https://{address}/v1/lock/list");
+    let token = secret().token(Right::Writer);
+    let token = token.expose();
     let store = folder.path().join("store").display().to_string();
     let import = ["-importcert", "-noprompt", "-storepass", "changeit", "-keystore", &store];
     said("keytool", &[&import[..], &["-file", authority.to_str().unwrap()]].concat(), &[]);

@@ -1,6 +1,5 @@
 //! The quick starts of docs/clients/http.md, as they stand there.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what was not run belongs to the output")]
 
 use std::fs;
 use std::process::Command;
@@ -21,16 +20,7 @@ fn block(heading: &str, language: &str) -> String {
 }
 
 /// Runs a quick start against real nodes in place of those at the usual ports.
-fn run(
-    heading: &str,
-    language: &str,
-    file: &str,
-    program: &str,
-    options: &[&str],
-) -> Option<String> {
-    if !is_there(program) {
-        return None;
-    }
+fn run(heading: &str, language: &str, file: &str, program: &str, options: &[&str]) -> String {
     let dev = Dev::start();
     let code = block(heading, language);
     assert!(code.contains("localhost:8001"), "{code}");
@@ -71,49 +61,35 @@ fn run(
             assert!(!done && !said.contains("nobody else deploys"), "{heading}: {said}");
         }
     }
-    Some(said)
-}
-
-/// Whether a language is on this machine.
-pub(super) fn is_there(program: &str) -> bool {
-    let is_there = Command::new(program).arg("--version").output().is_ok();
-    if !is_there {
-        println!("{program} is not on this machine: nothing was run");
-    }
-    is_there
+    said
 }
 
 #[test]
 fn curl() {
-    if let Some(said) = run("curl", "sh", "quick.sh", "sh", &["-eu"]) {
-        assert!(said.contains("hello ann") && said.contains("ada"), "{said}");
-    }
+    let said = run("curl", "sh", "quick.sh", "sh", &["-eu"]);
+    assert!(said.contains("hello ann") && said.contains("ada"), "{said}");
 }
 
 #[test]
 fn python() {
-    if let Some(said) = run("Python", "python", "quick.py", "python3", &[]) {
-        assert!(said.contains("hello ann"), "{said}");
-    }
+    let said = run("Python", "python", "quick.py", "python3", &[]);
+    assert!(said.contains("hello ann"), "{said}");
 }
 
 #[test]
 fn node() {
-    if let Some(said) = run("Node", "js", "quick.mjs", "node", &[]) {
-        assert!(said.contains("hello ann"), "{said}");
-    }
+    let said = run("Node", "js", "quick.mjs", "node", &[]);
+    assert!(said.contains("hello ann"), "{said}");
 }
 
 #[test]
 fn java() {
-    if let Some(said) = run("Java", "java", "Quick.java", "java", &[]) {
-        assert!(said.contains("token"), "{said}");
-    }
+    let said = run("Java", "java", "Quick.java", "java", &[]);
+    assert!(said.contains("token"), "{said}");
 }
 
 #[test]
 fn go() {
-    if let Some(said) = run("Go", "go", "quick.go", "go", &["run"]) {
-        assert!(said.contains("token"), "{said}");
-    }
+    let said = run("Go", "go", "quick.go", "go", &["run"]);
+    assert!(said.contains("token"), "{said}");
 }

@@ -142,15 +142,18 @@ async fn a_data_directory_that_cannot_be_written_is_named() {
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    /// Mounts one; `None` where the system does not let this process.
-    fn mount(at: &std::path::Path, size: &str) -> Option<Self> {
+    fn mount(at: &std::path::Path, size: &str) -> Self {
         assert!(std::fs::create_dir_all(at).is_ok(), "the test's folder is writable");
         let options = format!("size={size}");
         let mount = std::process::Command::new("mount")
             .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
             .arg(at)
             .output();
-        mount.is_ok_and(|done| done.status.success()).then(|| Self(at.to_owned()))
+        assert!(
+            mount.is_ok_and(|done| done.status.success()),
+            "this test must be allowed to mount"
+        );
+        Self(at.to_owned())
     }
 
     fn grow(&self, size: &str) {
@@ -171,10 +174,7 @@ impl Drop for SmallDisk {
 async fn a_full_disk_ends_a_node_with_70_and_space_brings_it_back() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let data = cluster.node(0).data_dir.clone();
-    let Some(disk) = SmallDisk::mount(&data, "128k") else {
-        println!("a file system cannot be mounted here: only simulated disks fill up");
-        return;
-    };
+    let disk = SmallDisk::mount(&data, "128k");
     // It fills up with the first record, by the space that the log takes ahead.
     let (code, said) = refused(cluster.node(0)).await;
     assert_eq!(code, 70, "{said}");
@@ -285,10 +285,7 @@ async fn different_member_lists_form_no_cluster_and_the_logs_say_why() {
 async fn a_disk_without_inodes_is_named_while_the_node_runs_and_when_it_cannot_start() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let disk = cluster.node(0).data_dir.clone();
-    let Some(_disk) = SmallDisk::mount(&disk, "600m,nr_inodes=100") else {
-        println!("a file system cannot be mounted here");
-        return;
-    };
+    let _disk = SmallDisk::mount(&disk, "600m,nr_inodes=100");
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let fill = || {
@@ -305,10 +302,7 @@ async fn a_disk_without_inodes_is_named_while_the_node_runs_and_when_it_cannot_s
 #[tokio::test]
 async fn the_advice_after_a_start_as_root_lets_a_user_start() {
     use std::os::unix::fs::PermissionsExt as _;
-    if !rustix::process::geteuid().is_root() {
-        println!("only root can start a node as another user");
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "only root can start a node as another user");
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     std::fs::set_permissions(cluster.folder(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let deep = cluster.folder().join("outer/lock/one").display().to_string();
