@@ -18,4 +18,5 @@ pub mod queue;
 pub mod released;
 pub mod sim;
 pub mod source;
+pub mod timeouts;
 pub mod wire;

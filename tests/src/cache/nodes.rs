@@ -4,6 +4,7 @@ use dsync_core::node::Role;
 
 use super::test_client::CacheTestClient;
 use crate::process::cluster::client_of;
+use crate::process::local::wait_until_ready;
 use crate::process::{Cluster, Plan, Redis, RedisPlan};
 
 /// Nodes and their Redis, if that is their store.
@@ -41,24 +42,23 @@ impl Nodes {
 
     /// Waits until so many nodes are in one view, and serve.
     pub async fn all_serve(&self, count: usize) {
-        self.cluster
-            .wait_until("the cache nodes to serve", async || {
-                let mut epochs = Vec::new();
-                for at in 0..self.cluster.nodes.len() {
-                    let view = self.at(at).view().await;
-                    if let Ok(view) = view
-                        && view.serving
-                        && view.members.len() == count
-                    {
-                        epochs.push(view.epoch);
-                    }
+        wait_until_ready("the cache nodes to serve", async || {
+            let mut epochs = Vec::new();
+            for at in 0..self.cluster.nodes.len() {
+                let view = self.at(at).view().await;
+                if let Ok(view) = view
+                    && view.serving
+                    && view.members.len() == count
+                {
+                    epochs.push(view.epoch);
                 }
-                epochs.dedup();
-                let serving = epochs.len() == 1;
-                let all = self.serving().await == count;
-                (serving && all).then_some(())
-            })
-            .await;
+            }
+            epochs.dedup();
+            let serving = epochs.len() == 1;
+            let all = self.serving().await == count;
+            (serving && all).then_some(())
+        })
+        .await;
     }
 
     async fn serving(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::SystemTime;
 
 /// `target/<profile>/dsd`, built from the sources as they are now.
@@ -21,6 +22,17 @@ pub fn path() -> OsString {
     let system = std::env::var_os("PATH").unwrap_or_default();
     let all = [folder].into_iter().chain(std::env::split_paths(&system));
     std::env::join_paths(all).expect("no folder's name has a colon")
+}
+
+/// Runs an installer in `tests/scripts`, and returns the folder of programs that it prints.
+pub fn installed_by(script: &str, name: &str) -> PathBuf {
+    let script = format!("tests/scripts/{script}");
+    let output = Command::new(crate::source::root().join(&script)).arg(name).output();
+    let output = output.expect("the installer can be run");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "`{script} {name}` failed: {error}");
+    let folder = String::from_utf8_lossy(&output.stdout);
+    Path::new(folder.trim_end()).canonicalize().expect("the installer prints a folder")
 }
 
 fn program(name: &str) -> PathBuf {

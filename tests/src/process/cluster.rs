@@ -203,7 +203,7 @@ impl Cluster {
 
     /// Waits for a leader.
     pub async fn wait_for_leader(&self) -> Leader {
-        self.wait_until("a leader", async || self.leader().await).await
+        local::wait_until_ready("a leader", async || self.leader().await).await
     }
 
     /// Waits until every running node has applied all that the leader has committed.

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use super::local::wait_until;
+use super::local::wait_until_ready;
 use super::ports::Ports;
 use crate::source::root;
 
@@ -155,7 +155,7 @@ impl LoadBalancer {
         let child = command.spawn().expect("a shell can be started");
 
         let mut this = Self { address, child, folder, _ports: ports };
-        wait_until("the load balancer to listen", async || {
+        wait_until_ready("the load balancer to listen", async || {
             let ended = this.child.try_wait().expect("a child can be waited for");
             assert!(ended.is_none(), "{name} does not start:\n{}", this.logged());
             TcpStream::connect(&this.address).await.ok()

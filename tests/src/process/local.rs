@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::{ELECTION_PATIENCE, client_of};
 use super::ports::Ports;
+use crate::timeouts::timed_out;
 
 /// The nodes of one Raft group.
 #[derive(Debug)]
@@ -159,7 +160,7 @@ impl Local {
 
     /// Waits for a leader; its place.
     pub async fn leader(&self) -> usize {
-        wait_until("a leader", async || {
+        wait_until_ready("a leader", async || {
             for at in 0..3 {
                 let Some(view) = self.status(at).await else { continue };
                 let fresh = view.quorum_ack_age_ms.is_some_and(|age| age < 1_000);
@@ -187,7 +188,7 @@ impl Local {
     /// Hands leadership to that node.
     pub async fn lead(&self, at: usize) {
         let to = self.config(at).node_id.clone();
-        wait_until("the leadership to arrive", async || {
+        wait_until_ready("the leadership to arrive", async || {
             let options = CallOptions { timeout: Duration::from_secs(5), ..CallOptions::default() };
             let request = AdminRequest::RaftTransfer { to: to.clone() };
             // Whatever it said: who leads is looked at.
@@ -216,13 +217,24 @@ pub fn one_state(views: &[RaftStatus]) -> Option<u64> {
 }
 
 /// Polls until there is a value, for as long as an election may take.
-pub async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn wait_until<T>(what: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let found = poll_until_timeout(poll).await;
+    found.unwrap_or_else(|| panic!("waited {ELECTION_PATIENCE:?} for {what}"))
+}
+
+/// Like [`wait_until`], for processes to start or elect a leader. The test may be retried after a timeout.
+pub async fn wait_until_ready<T>(what: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let found = poll_until_timeout(poll).await;
+    found.unwrap_or_else(|| timed_out(format_args!("waited {ELECTION_PATIENCE:?} for {what}")))
+}
+
+async fn poll_until_timeout<T>(mut poll: impl AsyncFnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + ELECTION_PATIENCE;
     loop {
-        if let Some(value) = poll().await {
-            return value;
+        let found = poll().await;
+        if found.is_some() || Instant::now() >= deadline {
+            return found;
         }
-        assert!(Instant::now() < deadline, "waited {ELECTION_PATIENCE:?} for {what}");
         sleep(Duration::from_millis(50)).await;
     }
 }

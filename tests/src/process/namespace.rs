@@ -146,6 +146,7 @@ impl Drop for Remote {
     }
 }
 
+#[expect(clippy::print_stderr, reason = "the output of the inner test explains the failure")]
 fn run_inside(test: &str) {
     let mut command = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {
@@ -160,7 +161,11 @@ fn run_inside(test: &str) {
         .unwrap_or_else(|error| panic!("unshare: {error}; {NEEDS}"));
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(said.contains("running 1 test"), "{test} did not begin: {said}; {NEEDS}");
-    assert!(output.status.success(), "{said}");
+    if !output.status.success() {
+        // A second panic message would hide whether the inner failure was a retryable timeout.
+        eprintln!("{said}");
+        std::panic::resume_unwind(Box::new(()));
+    }
 }
 
 /// How a name server answers.

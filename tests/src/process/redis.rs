@@ -1,7 +1,6 @@
 //! One `redis-server` process: a real one, on a port and in a folder of its own.
 
 use std::fs::OpenOptions;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -10,11 +9,20 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use super::binaries;
 use super::node::send;
 use super::ports::Ports;
 
 /// A start with a large append-only file takes its time, most of all in the soak.
 const START: Duration = Duration::from_secs(90);
+
+/// Finds `redis-server` or `redis-cli` on the PATH. If Redis is not installed, it is unpacked into the user's cache.
+pub fn program(name: &str) -> PathBuf {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found =
+        std::env::split_paths(&path).map(|folder| folder.join(name)).find(|it| it.is_file());
+    found.unwrap_or_else(|| binaries::installed_by("unpack", "redis").join(name))
+}
 
 /// How a server is started.
 #[derive(Debug, Clone, Default)]
@@ -85,11 +93,12 @@ impl Redis {
         let log = OpenOptions::new().create(true).append(true).open(self.log());
         let log = log.expect("the log file can be opened");
         let port = self.port.to_string();
-        let program = if self.plan.strace.is_empty() { "redis-server" } else { "strace" };
-        let mut command = Command::new(program);
+        let server = program("redis-server");
+        let mut command = Command::new(&server);
         if !self.plan.strace.is_empty() {
+            command = Command::new("strace");
             // The server stays our own child, and strace ends with it.
-            command.arg("--daemonize").args(&self.plan.strace).arg("redis-server");
+            command.arg("--daemonize").args(&self.plan.strace).arg(server);
         }
         command
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"])
@@ -108,13 +117,8 @@ impl Redis {
             .stdout(log.try_clone().expect("a file handle can be doubled"))
             .stderr(log)
             .spawn();
-        self.child = match child {
-            Ok(child) => Some(child),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                panic!("{program} is missing: `apt-get install {program}`")
-            }
-            Err(error) => panic!("redis-server cannot be started: {error}"),
-        };
+        self.child =
+            Some(child.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")));
     }
 
     fn answers(&self) -> bool {

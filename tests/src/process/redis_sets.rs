@@ -61,7 +61,7 @@ impl Sentinel {
             folder.path().join("sentinel.log").display(),
         );
         fs::write(&file, lines).expect("the temporary folder is writable");
-        let child = Command::new("redis-server")
+        let child = Command::new(super::redis::program("redis-server"))
             .arg(&file)
             .arg("--sentinel")
             .stdin(Stdio::null())
@@ -109,7 +109,9 @@ fn ask(port: u16, command: &str, words: &[&str]) -> redis::RedisResult<redis::Va
 async fn until(what: &str, mut there: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !there() {
-        assert!(Instant::now() < deadline, "waited {PATIENCE:?} for {what}");
+        if Instant::now() >= deadline {
+            crate::timeouts::timed_out(format_args!("waited {PATIENCE:?} for {what}"));
+        }
         sleep(Duration::from_millis(100)).await;
     }
 }
@@ -237,7 +239,7 @@ impl Shards {
             servers.push(Redis::start(plan).await);
         }
         let addresses = servers.iter().map(|one| format!("127.0.0.1:{}", one.port()));
-        let made = Command::new("redis-cli")
+        let made = Command::new(super::redis::program("redis-cli"))
             .args(["--cluster", "create"])
             .args(addresses)
             .args(["--cluster-yes", "--cluster-replicas", &each.to_string()])

@@ -17,6 +17,7 @@ use dsync_core::cache::command::Selector;
 use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, tags_of};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if, text};
+use dsync_tests::timeouts::assert_within;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -191,7 +192,7 @@ async fn a_silent_sharer_holds_a_writer_up_for_its_lease(on_redis: bool) {
     nodes.at(writer).set("k", "two").await.unwrap();
     let took = begun.elapsed();
     println!("a writer was held up for {took:?} by a node that stands still");
-    assert!(took <= LEASE.mul_f64(1.1) + Duration::from_secs(1), "{took:?}");
+    assert_within(took, LEASE.mul_f64(1.1) + Duration::from_secs(1));
     nodes.cluster.nodes[sharer].signal(Signal::CONT);
     let read = nodes.at(sharer).get("k").await.unwrap();
     assert_eq!(read.as_deref(), Some("two"), "what it had is over");
@@ -241,7 +242,8 @@ async fn a_home_ends(on_redis: bool) {
     nodes.at(other).set("k", "three").await.unwrap();
     let took = begun.elapsed();
     println!("a write after the home stopped: {took:?}");
-    assert!(took < LEASE, "nobody waits for who has left: {took:?}");
+    // The lease of a node that has left must not delay the write.
+    assert_within(took, LEASE);
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::proxy::{Proxy, Rule};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_tests::timeouts::assert_within;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -173,7 +174,7 @@ async fn a_node_that_stands_still_is_named_in_time() {
     report.expect("failed", "DS-NET-012", &cluster.nodes[frozen].name);
     alone.expect("failed", "DS-NET-012", &listen);
     all.expect("failed", "DS-NET-012", &cluster.nodes[0].listen);
-    assert!(took < LONGEST, "{took:?}");
+    assert_within(took, LONGEST);
 }
 
 /// The lock nodes have heard of queue nodes, of which one ends, and then all. At another address in their

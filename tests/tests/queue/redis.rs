@@ -14,6 +14,7 @@ use dsync_core::{Code, Effect, Fault};
 use dsync_tests::jobs::{Load, Mix, QueueTestClient, command, wait_for_ring};
 use dsync_tests::process::redis::{Redis, RedisPlan};
 use dsync_tests::process::{Cluster, Plan};
+use dsync_tests::timeouts::assert_within;
 use dsync_tests::wire::{hail, net};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -112,13 +113,13 @@ async fn a_frozen_redis_is_told_and_forgiven() {
     redis.stop();
     let begun = Instant::now();
     let fault = push(&cluster, 2, Duration::from_secs(4)).await.unwrap_err();
-    assert!(begun.elapsed() < Duration::from_millis(4_500), "{:?}", begun.elapsed());
+    assert_within(begun.elapsed(), Duration::from_millis(4_500));
     assert!(fault.message.contains("Redis at 127.0.0.1"), "{fault:?}");
     sleep(Duration::from_secs(20).saturating_sub(begun.elapsed())).await;
     redis.cont();
     let begun = Instant::now();
     assert!(push(&cluster, 3, Duration::from_secs(5)).await.is_ok());
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    assert_within(begun.elapsed(), Duration::from_secs(3));
 }
 
 /// It was pushed, and was not there before.

@@ -92,7 +92,8 @@ async fn fill(nodes: &Nodes, done: &AtomicBool) {
 /// kind that only it has.
 #[tokio::test]
 async fn planned_failovers_by_sentinel_lose_nothing() {
-    let version = Program::new("redis-server").arg("--version").output().unwrap().stdout;
+    let server = dsync_tests::process::redis::program("redis-server");
+    let version = Program::new(server).arg("--version").output().unwrap().stdout;
     let watched = Watched::start().await;
     let cluster = start(2, watched.lines_of_one()).await;
     let plan = Plan { role: Some(Role::Cache), size: 1, lines: watched.lines(), ..Plan::default() };

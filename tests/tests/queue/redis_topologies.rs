@@ -16,6 +16,7 @@ use dsync_tests::jobs::{Load, Mix, QueueTestClient, ring, wait_for_ring};
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::redis_sets::{Shards, Watched, replica_of, replicas};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_tests::timeouts::assert_within;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -168,7 +169,7 @@ async fn a_redis_cluster_loses_a_master_and_gets_it_back() {
         assert_eq!(ids(&taken), ["b"], "{name}");
         hand.audit().await;
     }
-    assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
+    assert_within(begun.elapsed(), Duration::from_secs(15));
     // A push at one node wakes who waits at another one, whichever shard has the queue.
     let waiter = hand_at(&cluster, 0, "q-0");
     let waiting = tokio::spawn(async move { waiter.take(LONG, SOON).await });
@@ -246,7 +247,7 @@ async fn what_is_safe_is_looked_at_anew() {
     let begun = Instant::now();
     let done = push_safely(&user, "b", Durability::Replica).await;
     assert!(!matches!(done, Ok((_, Durability::Replica))), "there is none: {done:?}");
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+    assert_within(begun.elapsed(), Duration::from_secs(10));
     let mut connection = redis.connection();
     let mut set = redis::cmd("CONFIG");
     set.arg("SET").arg("appendfsync").arg("no").query::<()>(&mut connection).unwrap();
@@ -283,7 +284,7 @@ async fn a_frozen_replica_holds_up_nobody_else() {
         user.create([job(&number.to_string(), "")]).await;
         let taken = user.take(LONG, NONE).await;
         assert_eq!(user.ack(vec![taken.receipt]).await, [Settled::Done]);
-        assert!(begun.elapsed() < Duration::from_secs(3), "{number}: {:?}", begun.elapsed());
+        assert_within(begun.elapsed(), Duration::from_secs(3));
         sleep(Duration::from_millis(200)).await;
     }
     for done in join_all(safely).await {

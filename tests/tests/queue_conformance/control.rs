@@ -7,6 +7,7 @@ use dsync_core::queue::{Command, JobId, Limits, Pushed, Receipt, Settled, State}
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::web::{ask, ask_with};
+use dsync_tests::timeouts::assert_within;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -114,7 +115,7 @@ pub(crate) async fn a_node_less(place: &Deployment) {
     join_all(names.iter().map(|name| use_it(name))).await;
     let took = begun.elapsed();
     // An election or a change of the ring, at most 3 s each, and work on 24 queues.
-    assert!(took < Duration::from_secs(6) + SLACK, "{took:?}");
+    assert_within(took, Duration::from_secs(6) + SLACK);
 }
 
 /// The limits of a queue are what was set last, whole.

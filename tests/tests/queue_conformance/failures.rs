@@ -8,6 +8,7 @@ use dsync_core::queue::{
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::process::node::http_get;
+use dsync_tests::timeouts::assert_within;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
@@ -34,7 +35,7 @@ pub(crate) async fn nacked_with_a_pause(place: &Deployment) {
         taken = three.take(LONG, SOON).await;
         let pause = Duration::from_millis(pause);
         assert!(begun.elapsed() + Duration::from_millis(1) >= pause, "{:?}", begun.elapsed());
-        assert!(nacked.elapsed() < pause + SLACK, "{:?}, not {pause:?}", nacked.elapsed());
+        assert_within(nacked.elapsed(), pause + SLACK);
         assert_eq!(taken.last_error, Some(error));
     }
     let shown = one.show("a").await.unwrap();

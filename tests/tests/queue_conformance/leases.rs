@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsync_core::queue::{Command, Settled, State};
 use dsync_tests::jobs::test_client::{QueueTestClient, ids, job, receipts};
+use dsync_tests::timeouts::assert_within;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
@@ -20,7 +21,7 @@ pub(crate) async fn a_dead_consumers_job_comes_back(place: &Deployment) {
     assert!(two.pop(2, LONG, NONE).await.is_empty(), "both are taken");
     let again = two.take(LONG, SOON).await;
     assert!(begun.elapsed() + Duration::from_millis(1) >= lease, "{:?}", begun.elapsed());
-    assert!(taken.elapsed() < lease + SLACK, "{:?}", taken.elapsed());
+    assert_within(taken.elapsed(), lease + SLACK);
     assert_eq!((again.receipt.id.as_str(), again.attempt), ("a", 2));
     assert_eq!(again.last_error.as_deref(), Some("the lease of tester ran out"));
     assert!(again.receipt.token > kept.receipt.token, "tokens rise");

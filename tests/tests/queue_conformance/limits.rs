@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsync_core::queue::{Limits, NewJob, Overflow, Pushed, Settled, State};
 use dsync_tests::jobs::test_client::{QueueTestClient, job};
+use dsync_tests::timeouts::assert_within;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
@@ -58,7 +59,7 @@ pub(crate) async fn rate_and_jobs_in_flight(place: &Deployment) {
     let took = begun.elapsed();
     // Two at once, then five a second: 1 s for the rest.
     assert!(took >= Duration::from_millis(950), "{took:?}");
-    assert!(took < Duration::from_secs(1) + SLACK, "{took:?}");
+    assert_within(took, Duration::from_secs(1) + SLACK);
 
     one.limit(Limits { max_in_flight: 9, ..Limits::default() }).await;
     one.create((0..4).map(|number| job(&format!("more-{number}"), ""))).await;
@@ -70,7 +71,7 @@ pub(crate) async fn rate_and_jobs_in_flight(place: &Deployment) {
     let acked = Instant::now();
     assert_eq!(one.ack(vec![jobs[0].receipt.clone()]).await, [Settled::Done]);
     assert_eq!(waiter.await.unwrap().receipt.id.as_str(), "more-2");
-    assert!(acked.elapsed() < SLACK, "{:?}", acked.elapsed());
+    assert_within(acked.elapsed(), SLACK);
 }
 
 /// Each of those who wait has its turn as soon as the rate allows it.
@@ -90,7 +91,7 @@ pub(crate) async fn a_rate_and_many_who_wait(place: &Deployment) {
     }
     let took = begun.elapsed();
     assert!(took >= Duration::from_millis(850), "{took:?}");
-    assert!(took < Duration::from_secs(1) + SLACK, "{took:?}");
+    assert_within(took, Duration::from_secs(1) + SLACK);
 }
 
 pub(crate) async fn jobs_with_many_headers_fit_into_their_replies(place: &Deployment) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dsync_core::Code;
 use dsync_core::queue::{BATCH_MAX, Command, NewJob, Settled, State};
 use dsync_tests::jobs::test_client::{ids, job, receipts};
+use dsync_tests::timeouts::assert_within;
 use tokio::time::Instant;
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
@@ -64,7 +65,7 @@ pub(crate) async fn delays_are_never_early(place: &Deployment) {
             let due = Duration::from_millis(delay);
             // The clock of the store counts whole milliseconds, from after the push was sent.
             assert!(begun.elapsed() + Duration::from_millis(1) >= due, "{delay} came early");
-            assert!(pushed.elapsed() < due + SLACK, "{delay} took {:?}", pushed.elapsed());
+            assert_within(pushed.elapsed(), due + SLACK);
             seen.push(delay);
         }
     }

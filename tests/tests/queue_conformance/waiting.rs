@@ -6,6 +6,7 @@ use dsync::queue::{Consumer, ConsumerOptions};
 use dsync_core::queue::Settled;
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::job;
+use dsync_tests::timeouts::assert_within;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -43,7 +44,8 @@ pub(crate) async fn a_push_at_another_node_wakes(place: &Deployment) {
     let nothing = hands[0].pop(1, LONG, Duration::from_millis(700)).await;
     assert!(nothing.is_empty());
     let took = begun.elapsed();
-    assert!(took >= Duration::from_millis(690) && took < SLACK, "{took:?}");
+    assert!(took >= Duration::from_millis(690), "{took:?}");
+    assert_within(took, SLACK);
     let fault = hands[1]
         .try_do(QueueTestClient::pop_command(3, 1, LONG, false), Duration::from_secs(21), None)
         .await
@@ -99,7 +101,7 @@ pub(crate) async fn who_goes_away_takes_nothing_along(place: &Deployment) {
         let pushed = Instant::now();
         let taken = hands[(at + 2) % 3].take(LONG, SOON).await;
         assert_eq!((taken.receipt.id.as_str(), taken.attempt), (id.as_str(), 1));
-        assert!(pushed.elapsed() < SLACK, "round {round}: {:?}", pushed.elapsed());
+        assert_within(pushed.elapsed(), SLACK);
         assert_eq!(hands[0].ack(vec![taken.receipt]).await, [Settled::Done]);
     }
     assert!(hands[0].pop(1, LONG, NONE).await.is_empty());

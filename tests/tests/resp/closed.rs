@@ -84,7 +84,7 @@ async fn tokens_hold_as_they_do_by_http() {
 
     std::fs::write(file("ca.pem"), &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
     let redis_cli = |options: &[&str]| {
-        let mut command = Command::new("redis-cli");
+        let mut command = Command::new(dsync_tests::process::redis::program("redis-cli"));
         command.args(["-p", address.split_once(':').unwrap().1]).args(options).args(["GET", "pay"]);
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     };

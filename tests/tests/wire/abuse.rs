@@ -16,6 +16,7 @@ use dsync::net::{Listener, Network, Stream, TcpNetwork};
 use dsync::preamble::Plane;
 use dsync_core::config::LimitsConfig;
 use dsync_core::lock::RequestKey;
+use dsync_tests::timeouts::assert_within;
 use dsync_tests::wire::{
     Counting, Raw, TestServer, frame, hail, many_descriptors, name, net, request_frame,
 };
@@ -159,7 +160,7 @@ async fn half_a_message_is_not_kept_for_long() {
     tokio::time::pause();
     let begun = tokio::time::Instant::now();
     raw.until_closed().await;
-    assert!(begun.elapsed() < LONG, "it has as long as a silent one");
+    assert_within(begun.elapsed(), LONG);
     assert_eq!(server.counters.read().stalled, 1);
 }
 

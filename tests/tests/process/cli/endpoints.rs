@@ -5,6 +5,7 @@ use std::path::Path;
 
 use dsync_tests::process::ports::Ports;
 use dsync_tests::process::{Cluster, Plan, dsctl, shape};
+use dsync_tests::timeouts::assert_within;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -78,7 +79,7 @@ async fn a_server_that_says_nothing_ends_in_time() {
     let begin = tokio::time::Instant::now();
     fails_with(&address, &[69, 75, 76], &["answer", "silent", "time", "greet"]).await;
     // Generous: the machine may be busy. What must not happen is an end that never comes.
-    assert!(begin.elapsed() < std::time::Duration::from_secs(60));
+    assert_within(begin.elapsed(), std::time::Duration::from_secs(60));
     server.abort();
 }
 

@@ -15,6 +15,7 @@ use dsync_core::node::Role;
 use dsync_tests::process::node::{send, shell_code};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, clock, dsctl, shape};
 use dsync_tests::source::root;
+use dsync_tests::timeouts::assert_within;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -158,7 +159,8 @@ async fn a_follow_goes_on_when_its_node_is_restarted() {
         let begun = Instant::now();
         assert_eq!(cluster.node(at).exit_code(Duration::from_secs(20)).await, 0);
         let took = begun.elapsed();
-        assert!(took < Duration::from_secs(4), "who follows holds the stop up: {took:?}");
+        // A client that follows the log must not delay the shutdown.
+        assert_within(took, Duration::from_secs(4));
         cluster.node(at).spawn();
         cluster
             .wait_until("the restarted node to be followed", async || {

@@ -6,6 +6,7 @@ use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{Command, Lookup, Outcome, Token};
 use dsync_tests::load::holdings::{self, call, name, picture, request};
 use dsync_tests::process::{Cluster, Leader, shape};
+use dsync_tests::timeouts::assert_within;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -82,7 +83,7 @@ async fn a_lease_outlasts_a_leader_that_remembers_a_quiet_time() {
     // Longer than the grace of a new leader.
     sleep(Duration::from_secs(2)).await;
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
-    assert!(taken.elapsed() < Duration::from_secs(30), "the machine is too slow for this test");
+    assert_within(taken.elapsed(), Duration::from_secs(30));
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
 }
 
