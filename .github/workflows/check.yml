@@ -29,7 +29,7 @@ jobs:
           - name: lints
             command: rustup component add clippy rustfmt && cargo fmt --all --check && .ci/lint
           - name: tests
-            command: tests/run
+            command: tests/run && tests/run --rest
           - name: licences
             command: tests/scripts/tool deny && cargo deny check
     steps:

@@ -4,6 +4,9 @@
 # shellcheck disable=SC2034 # the other scripts use it
 latest_release=06bee12
 
+# Where tests/scripts/unpack puts the servers that this machine lacks.
+PATH=$PATH:${XDG_CACHE_HOME:-${HOME:-$PWD}/.cache}/dsync-servers/bin
+
 say() { printf '== %s (%d s)\n' "$*" "$SECONDS" >&2; }
 
 # Reports a test that cannot run here, so that it is not counted as passed. A suite that has tested nothing at all

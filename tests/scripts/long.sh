@@ -1,27 +1,22 @@
 # The parts of `tests/run --long`.
 
-# Before a release, every test has to pass at its first try.
-export NEXTEST_RETRIES=0
-
 parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory systemd kubernetes peers sim1 sim2 sim3 sim4 members soak)
 
 with_server() {
   local folder
   if [[ $1 == redis7 ]]; then folder=$(dirname "$(command -v redis-server)"); else folder=$(tests/scripts/servers "$1"); fi
-  build_whole
   DSYNC_FAILOVERS=20 store_on "$folder" -E "$store"
 }
 
 # With Raft's own checks of its invariants. They compute for hours, so the longer build of `dist` pays.
 simulate() {
-  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} cargo nextest run --cargo-profile dist --workspace --test sim -E "$1" \
+  DSYNC_SIM_TIMES=${DSYNC_SIM_TIMES:-10} nextest --cargo-profile dist --workspace --test sim -E "$1" \
     --config=profile.release.package.{openraft,validit}.debug-assertions=true
 }
 
 losses() {
-  cargo nextest run --release --workspace --test small_disks
-  build_whole
-  DSYNC_QUEUE_SEEDS=960 DSYNC_DIRTY_KEYS=20000 run_whole -E 'test(/^redis_model::however_few/) | test(/^losses::planned_stops/)'
+  nextest --release --workspace --test small_disks
+  DSYNC_QUEUE_SEEDS=960 DSYNC_DIRTY_KEYS=20000 system_tests -E 'test(/^redis_model::however_few/) | test(/^losses::planned_stops/)'
   BENCH_PROFILE=release tests/bench served
 }
 
@@ -29,38 +24,57 @@ losses() {
 properties() {
   local -x PROPTEST_RNG_SEED=$SRANDOM
   say "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-  cargo nextest run --release --workspace --exclude dsync-tests "${unoptimized[@]}"
-  build_whole
-  run_whole -E 'binary(/^(node|fuzz)$/)'
+  nextest --release --workspace --exclude dsync-tests "${unoptimized[@]}"
+  system_tests -E 'binary(/^(node|fuzz)$/)'
 }
 
-releases() {
-  if [[ -d ../shared/released ]]; then tests/suites/upgrade/releases --all; else say "no released programs: nothing is tested"; fi
+doors() {
+  step "Redis clients" redis_suites
+  step "SQS clients" suite sqs-suite
+  step "Django and pytest" suite frameworks
+  report_steps
+}
+
+redis_suites() {
+  require redis-suites need_program tclsh8.6 tcl8.6
+  suite redis-suites
+}
+
+systemd() {
+  require systemd need_root
+  require systemd need_program systemd-nspawn systemd-container
+  require systemd need_program debootstrap
+  require systemd need_program ssh-keygen openssh-client
+  need_packaging_tools
+  rig systemd
+}
+
+rig() {
+  require "$1" need_program ip iproute2
+  require "$1" need_program iptables
+  suite "rigs/$1" "${CARGO_TARGET_DIR:-target}/release"
 }
 
 containers() {
+  need_packaging_tools
   image
   tests/suites/packaging/packaged
-  cargo nextest run --release --workspace --test docker_secrets
+  nextest --release --workspace --test docker_secrets
   if command -v docker-compose >/dev/null; then
-    cargo nextest run --release --workspace --test docker_compose --test docker_recipes "${unoptimized[@]}"
+    nextest --release --workspace --test docker_compose --test docker_recipes "${unoptimized[@]}"
     upgrades_in_compose
+  else
+    skip "Compose of the system" "needs docker-compose"
   fi
   PATH=$(tests/scripts/servers compose):$PATH
-  cargo nextest run --release --workspace --test 'docker_*' "${unoptimized[@]}"
+  nextest --release --workspace --test 'docker_*' "${unoptimized[@]}"
   upgrades_in_compose
 }
 
 soak() {
-  local release=../shared/released/$latest_release/programs.tar.xz
-  if [[ -z ${DSYNC_SOAK_FROM-} && -f $release ]]; then
-    DSYNC_SOAK_FROM=$(mktemp -d)
-    export DSYNC_SOAK_FROM
-    trap 'rm -rf "$DSYNC_SOAK_FROM"' EXIT
-    tar -xf "$release" -C "$DSYNC_SOAK_FROM"
-  fi
-  [[ ${DSYNC_SOAK_FROM-} ]] || say "the soak begins with today's programs: DSYNC_SOAK_FROM can name a folder with those of a release"
-  cargo nextest run --release --workspace --test soak --test-threads 6
+  DSYNC_SOAK_FROM=${DSYNC_SOAK_FROM:-$(tests/scripts/release "$latest_release")}
+  export DSYNC_SOAK_FROM
+  nextest --release --workspace --test soak --test-threads 6
 }
 
 # The load generator of tests/bench, which no other build has.
@@ -73,13 +87,13 @@ peers() {
 part() {
   case $1 in
     api) tests/suites/api; tests/suites/packaging/installed --whole ;;
-    promises) build_whole; DSYNC_QUEUE_SEEDS=1000 run_whole -E 'binary(=queue) & test(/^promises::/)' ;;
-    seldom) build_whole; run_whole -E "$seldom" ;;
+    promises) DSYNC_QUEUE_SEEDS=1000 system_tests -E 'binary(=queue) & test(/^promises::/)' ;;
+    seldom) system_tests -E "$seldom" ;;
     mutants) tests/suites/mutants/run ;;
     redis7 | valkey | redis8) with_server "$1" ;;
-    doors) tests/suites/redis-suites; tests/suites/sqs-suite; tests/suites/frameworks ;;
-    contract) build_whole; DSYNC_CONTRACT=all run_whole -E 'binary(=contract)' ;;
-    doctor) build_whole; DSYNC_DOCTOR=all run_whole -E 'binary(=doctor) & test(/^generated::/)' ;;
+    releases) suite upgrade/releases --all ;;
+    contract) DSYNC_CONTRACT=all system_tests -E 'binary(=contract)' ;;
+    doctor) DSYNC_DOCTOR=all system_tests -E 'binary(=doctor) & test(/^generated::/)' ;;
     # Each has two tests, because a test computes on one core.
     sim1) DSYNC_SIM_SEEDS=480 simulate 'test(/^lock::seeds_of_the_/)' ;;
     sim2) DSYNC_SIM_SEEDS=480 DSYNC_SIM_FROM=960 simulate 'test(/^lock::seeds_of_the_/)' ;;
@@ -87,30 +101,21 @@ part() {
     sim4) simulate 'not test(/^lock::/) - test(::members_change_)' ;;
     members) DSYNC_SIM_SEEDS=200 simulate 'test(::members_change_)' ;;
     memory) tests/suites/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
-    systemd | kubernetes) "tests/suites/rigs/$1" "${CARGO_TARGET_DIR:-target}/release" ;;
-    properties | releases | losses | containers | peers | soak) "$1" ;;
+    kubernetes) rig kubernetes ;;
+    properties | doors | losses | containers | systemd | peers | soak) "$1" ;;
   esac
 }
 
 # A part that fails does not keep the others from running.
 long() {
-  local name begun_at results=() status failed=0
+  local name
   (($#)) || set -- "${parts[@]}"
   for name in "$@"; do
     [[ " ${parts[*]} " == *" $name "* ]] || { echo "tests/run: there is no part $name: see tests/run --help" >&2; exit 2; }
   done
   if [[ " $* " == *" containers "* || " $* " == *" memory "* ]]; then engine; fi
+  fetch_redis
   programs
-  for name in "$@"; do
-    say "part $name"
-    begun_at=$SECONDS status=passed
-    # Not to the left of `||`, where `set -e` would not hold.
-    set +e
-    (set -e; part "$name")
-    (($? == 0)) || status=FAILED failed=1
-    set -e
-    results+=("$(printf '%-10s %-6s %5d s' "$name" "$status" $((SECONDS - begun_at)))")
-  done
-  printf '%s\n' "${results[@]}"
-  return "$failed"
+  for name in "$@"; do step "$name" part "$name"; done
+  report_steps
 }

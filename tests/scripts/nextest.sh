@@ -1,0 +1,54 @@
+# shellcheck shell=bash
+# Runs nextest with the requirements of the selected tests, and retries timeouts only.
+
+# Prints the tests that these arguments of `cargo nextest run` select, as "BINARY-ID TEST".
+selected_tests() {
+  local arguments=()
+  while (($#)); do
+    # `cargo nextest list` rejects the options that concern only a run.
+    case $1 in
+      --no-capture | --nocapture | --no-run | --*fail-fast | --ff | --nff | --no-output-indent | --*-progress-bar | -j?*) ;;
+      -j | --jobs | --test-threads | --retries | --max-fail | --no-tests | --stress-count | --stress-duration) shift ;;
+      --*status-level | --success-output | --failure-output | --show-progress | --debugger | --tracer) shift ;;
+      --*=*) set -- "$1" "${1%%=*}" "${1#*=}" "${@:2}" ;;
+      *) arguments+=("$1") ;;
+    esac
+    shift
+  done
+  CARGO_TERM_COLOR=never cargo nextest list --message-format oneline "${arguments[@]}"
+}
+
+# Meets a requirement if a test in $work/runnable needs it, or moves those tests to $work/skipped.
+meet_requirement() {
+  local pattern="^dsync-tests::($1)" tests reason test
+  tests=$(grep -E "$pattern" "$work/runnable") || return 0
+  reason=$("${@:2}") || { echo "tests/run: cannot install a requirement of the tests (${*:3:1})" >&2; exit 1; }
+  [[ $reason ]] || return 0
+  while read -r test; do skip "${test#dsync-tests::}" "$reason"; done <<<"$tests"
+  echo "$tests" >>"$work/skipped"
+  sed -i -E "/$pattern/d" "$work/runnable"
+}
+
+# Usage: nextest ARG…      Like `cargo nextest run`. Exits with 77 if all selected tests had to be skipped.
+# A test that times out is run up to $timeout_retries more times.
+nextest() (
+  options=()
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  selected_tests "$@" >"$work/runnable" || exit
+  each_requirement meet_requirement
+  if [[ -s $work/skipped ]]; then
+    [[ -s $work/runnable ]] || exit 77
+    # Unlike a second -E, a default filter narrows the caller's selection. nextest counts these tests as skipped.
+    awk 'BEGIN { printf "[profile.default]\ndefault-filter = \"not (none()" }
+      { printf " | (binary_id(=%s) & test(=%s))", $1, $2 } END { print ")\"" }' "$work/skipped" >"$work/skipped.toml"
+    options=(--tool-config-file "dsync:$work/skipped.toml")
+  fi
+  export NEXTEST_RETRIES=${timeout_retries:-0}
+  if ((NEXTEST_RETRIES > 0)); then
+    options+=(--config "target.$(rustc --print host-tuple).runner=[\"$PWD/tests/scripts/attempt\"]")
+  fi
+  # Otherwise a node's first fsync would wait for what the compiler has just written.
+  sync
+  DSYNC_ATTEMPTS=$work cargo nextest run "${options[@]}" "$@"
+)

@@ -1,0 +1,123 @@
+# shellcheck shell=bash
+# What tests need besides Rust, and how to get it. A test fails if it is run without something that it needs. With an
+# entry here, tests/run installs the requirement when the test is selected, or else reports the test as skipped.
+
+# Calls `$1 TESTS CHECK…` for each requirement. TESTS is a regular expression for "PROGRAM MODULE::TEST".
+# A test that starts a Redis with the harness needs no entry, because the harness fetches it.
+each_requirement() {
+  local visit=$1
+  local manual='process (documents|guides|manual|manual_start|shell_recipes|secrets|redis_backups)::'
+  local scenarios='contract [^ ]*::'
+  local networks="$scenarios|process (networks::|kubernetes::|manual_start::|http::bursts::(a|silent)|shell_doubts::without_a_cluster)"
+  local libraries='resp libraries::the_libraries_of_python' tls_clients='process http::closed::usual_clients'
+  local rails='resp libraries::(rails|redis_rb)_'
+
+  $visit 'process (node::the_advice_after_a_start_as_root|shell_owners::a_command_of_another_user)' need_root
+  $visit 'process node::(a_full_disk_ends|a_disk_without_inodes)' need_mount
+  $visit "$networks|small_disks |node log_damage::a_full_disk|process (shell_matrix::|shell_owners::as_the_first)" need_namespaces
+  $visit "$networks" need_program ip iproute2
+  $visit "$networks" need_program iptables
+
+  $visit "$manual|$scenarios|process networks::the_name_of_redis" need_server redis-server redis
+  $visit "$scenarios|process http::(proxies::|bursts::a_closed)" need_server nginx
+  $visit "$scenarios|process http::(proxies::|sqs::celery_runs)" need_server haproxy
+  $visit 'process (alerts::|observability::the_documentation|replicas::(.*_node_with_another_state|two_nodes_that_differ))' need_server promtool
+
+  $visit "$manual|$scenarios|process (levels::|shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe))" need_program jq
+  $visit "$manual|$scenarios|process (growing|kubernetes|http::(closed|proxies|probes))::" need_program curl
+  $visit 'process (closed::metrics|http::(quick::curl|frozen::the_recipe|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
+  $visit "$tls_clients" need_program wget
+  $visit 'process (shell_matrix|shell_recipes)::' need_program make
+  $visit 'process shells::zsh' need_program zsh
+  $visit 'process shells::fish' need_program fish
+  $visit 'process shells::man' need_program man man-db
+  $visit 'queue redis_durability::' need_program strace
+  $visit 'queue schedules::|sim lock::one_seed_gives|doctor (machine::a_wrong_clock|work::a_schedule_that_ran)' need_faketime
+  $visit 'process (chaos::wall_clocks|logs::a_line_is_as_old|peers::a_node_that_moves_while)' need_faketime
+
+  $visit "$manual|$tls_clients|process (networks::the_python|http::(python::|page::|quick::python|input::too_much))" need_program python3
+  $visit 'process http::(generated|verbs)::' need_python openapi
+  $visit "$scenarios|$libraries|resp libraries::django" need_python redis-clients
+  $visit "$libraries" need_python redis-py5
+  $visit 'soak |process http::sqs::' need_python sqs-clients
+  $visit "$libraries|$tls_clients|process http::quick::node" need_program node nodejs
+  $visit "$libraries" need_packages node-redis test -d /usr/share/nodejs/redis
+  $visit "$rails" need_packages 'ruby ruby-activesupport ruby-redis' ruby -e 'gem "activesupport"; gem "redis"'
+  # The package php would bring a web server.
+  $visit "$rails" need_packages 'php-cli php-nrk-predis' php -r 'require "Predis/autoload.php";'
+  $visit 'process http::(closed|quick)::java' need_program javac default-jdk-headless
+  $visit 'process http::quick::go' need_program go golang-go
+  $visit 'process http::page::' need_program chromium-headless-shell 'chromium-headless-shell fonts-dejavu-core'
+}
+
+# Each check below prints nothing if the requirement is met, and a reason to skip if it cannot be met on this machine.
+# It fails if an installation does, so that a network error does not turn tests off.
+
+as_root() {
+  if [[ $EUID -eq 0 ]]; then "$@"; else sudo -n "$@"; fi
+}
+
+has_program() { PATH=$PATH:/usr/sbin:/sbin command -v "$1" >/dev/null; }
+
+need_root() { ((EUID == 0)) || echo "needs root"; }
+
+need_mount() { unshare --mount mount -t tmpfs none /tmp 2>/dev/null || echo "needs permission to mount a file system"; }
+
+need_namespaces() {
+  unshare --map-root-user --net --pid --fork --mount-proc true 2>/dev/null || echo "needs permission to create user namespaces"
+}
+
+# Usage: need_packages 'PACKAGE…' PROBE…      The packages are installed unless the probe succeeds.
+need_packages() {
+  local packages
+  read -ra packages <<<"$1"
+  if "${@:2}" >/dev/null 2>&1; then return; fi
+  if ! has_program apt-get || ! as_root true 2>/dev/null; then
+    echo "needs packages that only root can install: apt-get install $1"
+    return
+  fi
+  say "installing $1"
+  as_root apt-get update -qq >&2 || return
+  # For example, Ubuntu has Chromium only as a snap.
+  if ! apt-get install --simulate "${packages[@]}" >/dev/null 2>&1 && apt-cache policy apt | grep 'Packages$' >/dev/null; then
+    echo "needs packages that this distribution does not offer: $1"
+    return
+  fi
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" </dev/null >/dev/null
+}
+
+# Usage: need_program PROGRAM ['PACKAGE…']
+need_program() { need_packages "${2:-$1}" has_program "$1"; }
+
+need_faketime() { need_packages faketime compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
+
+# Usage: need_server PROGRAM [NAME]      NAME is for tests/scripts/unpack.
+need_server() {
+  if has_program "$1"; then return; fi
+  if has_program apt-get; then tests/scripts/unpack "${2:-$1}" >/dev/null; else echo "needs $1"; fi
+}
+
+# Usage: need_python NAME      NAME is for tests/scripts/servers.
+need_python() {
+  local reason
+  reason=$(need_packages python3-venv python3 -c 'import ensurepip') || return
+  if [[ $reason ]]; then
+    echo "$reason"
+  elif ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
+    echo "needs Python 3.11 or later"
+  elif [[ $1 == django6 ]] && ! has_program micromamba && ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; then
+    echo "needs Python 3.12 or later, or micromamba to install it"
+  else
+    tests/scripts/servers "$1" >/dev/null
+  fi
+}
+
+# Meets a requirement of a whole suite, or ends the current step as skipped. Usage: require SUITE CHECK…
+require() {
+  local reason
+  reason=$("${@:2}") || exit 1
+  if [[ $reason ]]; then
+    skip "$1" "$reason"
+    exit 77
+  fi
+}

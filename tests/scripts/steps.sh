@@ -1,0 +1,54 @@
+# shellcheck shell=bash
+# Runs named steps, and reports each as passed, skipped or failed.
+
+reset_steps() { step_results=() step_skips=() steps_failed=0 steps_passed=0; }
+reset_steps
+
+# Usage: step NAME COMMAND…      A step that exits with 77 has tested nothing. Later steps run even after a failure.
+step() {
+  local name=$1 started=$SECONDS status result skips file
+  shift
+  say "$name"
+  file=$(mktemp)
+  # Not to the left of `||`, where `set -e` would have no effect.
+  set +e
+  (
+    set -e
+    # A step may consist of steps, with a report of their own.
+    reset_steps
+    DSYNC_SKIPPED=$file "$@"
+  )
+  status=$?
+  set -e
+  mapfile -t skips <"$file"
+  if [[ ${DSYNC_SKIPPED-} ]]; then cat "$file" >>"$DSYNC_SKIPPED"; fi
+  rm "$file"
+  # dsctl exits with 77 too, so the code alone does not prove a skip.
+  if ((status == 77 && ${#skips[@]} > 0)); then
+    result=skipped
+  elif ((status == 0)); then
+    result=passed steps_passed=$((steps_passed + 1))
+    if ((${#skips[@]} > 0)); then result="passed, but skipped ${#skips[@]}"; fi
+  else
+    result=FAILED steps_failed=$((steps_failed + 1))
+  fi
+  step_skips+=("${skips[@]}")
+  step_results+=("$(printf '%6d s  %s: %s' $((SECONDS - started)) "$name" "$result")")
+}
+
+# Prints the results. Returns 1 if a step failed, and 77 if all were skipped.
+report_steps() {
+  say results
+  if ((${#step_skips[@]} > 0)); then printf 'SKIP %s\n' "${step_skips[@]}"; fi
+  printf '%s\n' "${step_results[@]}"
+  if ((steps_failed > 0)); then return 1; fi
+  if ((steps_passed == 0)); then return 77; fi
+}
+
+# A step that waits for a command of tests/scripts/background. Usage: background_result FOLDER
+background_result() {
+  while [[ -f $1/pid ]] && kill -0 "$(<"$1/pid")" 2>/dev/null; do sleep 1; done
+  cat "$1/log"
+  say "it ran in the background for $(<"$1/seconds") s"
+  return "$(<"$1/status")"
+}

@@ -1,0 +1,48 @@
+# shellcheck shell=bash
+# Which tests belong to which tier, as filters for nextest. A test that is not named here runs in the basic tier if it
+# is a unit test, and otherwise in `tests/run --rest`.
+# shellcheck disable=SC2034 # tests/run and long.sh use these
+
+# The names of the test programs in a folder, as Cargo finds them.
+programs_in() {
+  find "$1" -maxdepth 2 -name '*.rs' -printf '%P\n' | sed -nE 's#^([^/]+)(/main)?\.rs$#\1#p' | sort
+}
+
+mapfile -t core_programs < <(programs_in shared/core/tests)
+mapfile -t system_programs < <(programs_in tests/tests | grep -Evx 'sim|docker_.*|soak|small_disks')
+unit_targets=(--lib --bin dsctl "${core_programs[@]/#/--test=}")
+
+# Exhaustive searches, which take longer than all other unit tests together.
+models='package(dsync-core) & test(/^(cache::(model|membership)_tests|ratios|speed)::/)'
+
+# The basic tier, by test program. Its tests must need neither root nor anything in requirements.sh.
+declare -A basic_tests=(
+  [architecture]='all()'
+  [sim]='test(::one_seed_that_is_asked_for)'
+  [wire]='test(/^(golden.*|records|released|rights)::/)'
+  [node]='test(/^(config|log_kill)::/)'
+  [process]='test(/^(cli|cache_cli|queue_cli|user_text|http::(cache|queues))::/)
+    | test(/^(all_roles::one_port|restart::five_hundred|http::locks::a_lock_is_held|closed::strangers)/)'
+  [queue_conformance]='test(/::(one_id_is_one_job|a_dead_consumers_job|priorities_and|dead_after_the_last_attempt|a_node_less)/)'
+  [cache]='test(/^nodes::/)'
+  [resp]='test(/^scans::/)'
+  [doctor]='test(/^habits::/)'
+)
+basic="(kind(lib) | not package(dsync-tests)) - ($models)"
+basic_targets=("${unit_targets[@]}")
+for program in "${!basic_tests[@]}"; do
+  basic+=" | (binary_id(dsync-tests::$program) & (${basic_tests[$program]}))"
+  basic_targets+=("--test=$program")
+done
+
+# The tests of the Redis store: standalone, with Sentinel and as a Cluster. The slow ones are for --long alone.
+store='binary(/^(cache|doctor|process|queue|queue_conformance)$/) & test(/redis/) - test(/^generated::/)'
+slow='binary(=process) | (test(/^(chaos|losses|redis|redis_model)::/) - binary(=doctor))'
+
+# What is slow and seldom fails, mostly a second variant of a test that stays. It is for --long alone.
+seldom='test(/^(admission::floods::seldom|busy|http::quick|redis_topologies)::/) | test(/^(http::sqs|libraries)::.*_on_redis$/)
+  | test(/^chaos::with_evictions/) | test(/^redis_model::(random_commands_are|however_few)/)'
+
+# The simulations of --rest: the usual faults of each role. --long has all of them.
+simulations='test(/^(queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(seeds_of_the_first|with_bad_links)/)
+  | test(/^cache::(three_nodes|with_a_store|with_write_back_planned)/)'
