@@ -135,6 +135,11 @@ impl RaftGroup {
         self.members.step(me, peers).await;
     }
 
+    /// Returns when this node's disk has become nearly full, or has space again.
+    pub async fn space_changed(&self) {
+        self.engine.peer_reports().space_changed.notified().await;
+    }
+
     /// Founds the cluster with these other founders, on request.
     ///
     /// # Errors

@@ -62,6 +62,8 @@ pub(super) struct PeerReports {
     in_vain: Mutex<Option<Instant>>,
     /// Since when this node's disk is nearly full.
     short: Mutex<Option<Instant>>,
+    /// Notified when that changes.
+    pub(super) space_changed: tokio::sync::Notify,
     /// The disk space of all voters, with the time of the last check.
     pub(super) disk_space: Mutex<Option<(Instant, VoterDiskSpace)>>,
     /// Cancelled when another node reports that this one was removed.
@@ -137,6 +139,7 @@ impl PeerReports {
         let news = since.is_some() != short;
         if news {
             *since = short.then(Instant::now);
+            self.space_changed.notify_one();
         }
         news
     }

@@ -25,6 +25,13 @@ pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken)
             tokio::time::sleep(IN_DOUBT).await;
             link.needs_comparing(compared).await;
         };
+        // The leader accepts data until it learns of full disks, and can fill them within one interval.
+        let space_changed = async {
+            let Some(raft) = service.parts().storage.raft() else {
+                return std::future::pending().await;
+            };
+            raft.space_changed().await;
+        };
         let formed = service.parts().storage.initialized().await;
         let warns = !service.former_peers().is_empty();
         let pause = match (formed, warns) {
@@ -35,6 +42,7 @@ pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken)
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = in_doubt => {}
+            () = space_changed => {}
             () = stop.cancelled() => {}
         }
     }
