@@ -33,6 +33,9 @@ FIND = """((name) => {
   const found = [...all].find((one) => (one.getAttribute("aria-label") ?? one.innerText).startsWith(name));
   found?.scrollIntoView({ block: "center" });
   const box = found?.getClientRects()[0];
+  window.clickHit = false;
+  const note = (event) => { window.clickHit = event.target.closest("a, button, summary, input") !== null; };
+  window.addEventListener("click", note, { capture: true, once: true });
   return box && [box.x + box.width / 2, box.y + box.height / 2];
 })"""
 KEY_CODES = {"Enter": 13, "Tab": 9, "Escape": 27}
@@ -130,10 +133,14 @@ class Browser:
     def click(self, name: str) -> None:
         """Clicks with the mouse on the control whose name begins so."""
         self.until("!document.querySelector('.loading')")
-        middle = self.until(f"{FIND}({json.dumps(name)})")
-        assert isinstance(middle, list)
-        for event in ("mousePressed", "mouseReleased"):
-            self.call("Input.dispatchMouseEvent", type=event, x=middle[0], y=middle[1], button="left", clickCount=1)
+        # Figures that arrive between aiming and clicking can move the control.
+        for _ in range(3):
+            middle = self.until(f"{FIND}({json.dumps(name)})")
+            assert isinstance(middle, list)
+            for event in ("mousePressed", "mouseReleased"):
+                self.call("Input.dispatchMouseEvent", type=event, x=middle[0], y=middle[1], button="left", clickCount=1)
+            if self.value("window.clickHit") is not False:
+                break
         # A new view is drawn when the event of its address has come.
         self.pass_time()
 
