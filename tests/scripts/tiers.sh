@@ -23,10 +23,10 @@ declare -A basic_tests=(
   [node]='test(/^(config|log_kill)::/)'
   [process]='test(/^(cli|cache_cli|queue_cli|user_text|http::(cache|queues))::/)
     | test(/^(all_roles::one_port|restart::five_hundred|http::locks::a_lock_is_held|closed::strangers)/)'
-  [queue_conformance]='test(/::(one_id_is_one_job|a_dead_consumers_job|priorities_and|dead_after_the_last_attempt|a_node_less)/)'
-  [cache]='test(/^nodes::/)'
+  [queue_conformance]='test(/::(one_id_is_one_job|a_dead_consumers_job|priorities_and|dead_after_the_last_attempt|all_bytes)/)'
+  [cache]='test(/^nodes::a_(home_ends|value_goes)/)'
   [resp]='test(/^scans::/)'
-  [doctor]='test(/^habits::/)'
+  [doctor]='test(/^(habits::|lock::(nothing_runs|stopped_nodes|a_wrong_port)|redis::a_redis_with_a_password)/)'
 )
 basic="(kind(lib) | not package(dsync-tests)) - ($models)"
 basic_targets=("${unit_targets[@]}")
