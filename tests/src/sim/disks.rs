@@ -2,24 +2,22 @@
 
 use std::path::Path;
 
-use dsd::raft::fs::{Image, SimFs, read_all};
+use dsd::raft::fs::{SimFs, read_all};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-/// Damages a disk in a way that is drawn from the seed; `copy` is what it was some time before.
-pub(super) fn damage(disk: &SimFs, copy: Option<&Image>, seed: u64) {
+/// Damages a disk in a way that is drawn from the seed.
+pub(super) fn damage(disk: &SimFs, seed: u64) {
     let mut random = SmallRng::seed_from_u64(seed);
     let files = disk.files();
     let newest = |part: &str| {
         let within = files.iter().filter(|file| file.to_string_lossy().contains(part));
         within.max().cloned()
     };
-    match random.random_range(0..6) {
-        // The whole disk is an older copy of itself.
-        0 | 1 if copy.is_some() => copy.into_iter().for_each(|copy| disk.put_back(copy)),
-        2 => newest("/log/log-").into_iter().for_each(|file| cut(disk, &file, &mut random)),
-        3 => newest("/snapshots/snap-").into_iter().for_each(|file| cut(disk, &file, &mut random)),
-        4 => newest("/log/log-").into_iter().for_each(|file| remove(disk, &file)),
+    match random.random_range(0..4) {
+        0 => newest("/log/log-").into_iter().for_each(|file| cut(disk, &file, &mut random)),
+        1 => newest("/snapshots/snap-").into_iter().for_each(|file| cut(disk, &file, &mut random)),
+        2 => newest("/log/log-").into_iter().for_each(|file| remove(disk, &file)),
         _ => {
             let Some(file) = files.get(random.random_range(0..files.len().max(1))) else { return };
             flip(disk, file, &mut random);

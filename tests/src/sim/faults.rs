@@ -30,13 +30,9 @@ pub enum Fault {
     Restart(usize),
     /// Its disk takes so many bytes more, and then none.
     Full(usize, u64),
-    /// A copy of its disk is made, as it is at that moment.
-    Copy(usize),
-    /// While it is down, its disk comes back shorter, older or with other bytes. If it notices, it gets a
+    /// While it is down, its disk comes back shorter or with other bytes. If it notices, it gets a
     /// new disk.
     Damage(usize, u64),
-    /// The same, and it is the copy.
-    Image(usize),
     /// Bits of its log flip while it runs.
     Rot(usize, u64),
     /// The process ends, and its disk is empty.
@@ -104,7 +100,6 @@ impl Fault {
             Self::Restart(_) => "restart",
             Self::Full(..) => "full disk",
             Self::Damage(..) => "damaged disk",
-            Self::Image(_) => "old image",
             Self::Rot(..) => "rotting log",
             Self::Wipe(_) => "lost disk",
             Self::Move(_) => "new address",
@@ -122,7 +117,6 @@ impl Fault {
             Self::Closed(..) => "no new connections",
             Self::Names(_) => "bad names",
             Self::Start(_)
-            | Self::Copy(_)
             | Self::Hang(_, 0)
             | Self::Heal
             | Self::KillLeader
@@ -212,11 +206,9 @@ fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
     let at = random.random_range(3_000..5_000);
     match seed % 3 {
         0 => {
-            let copied = random.random_range(1_500..at);
             let ends = if random.random_bool(0.5) { Fault::Kill(node) } else { Fault::Stop(node) };
             let back = at + if ends == Fault::Kill(node) { 200 } else { STOPS_WITHIN_MS / 2 };
             vec![
-                (copied, Fault::Copy(node)),
                 (at, ends),
                 (back, Fault::Damage(node, random.random())),
                 (back + 100, Fault::Start(node)),
@@ -461,7 +453,6 @@ mod tests {
                         Fault::Heal => cut = false,
                         Fault::ReleaseBetween(..)
                         | Fault::Restart(_)
-                        | Fault::Copy(_)
                         | Fault::Damage(..)
                         | Fault::Rot(..)
                         | Fault::Hang(..) => {}

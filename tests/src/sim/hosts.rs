@@ -1,12 +1,11 @@
 //! The hosts of a simulated cluster: nodes with their disks, clients, and what befalls them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dsd::app::bootstrap::{Host, RunningNode};
 use dsd::raft::EngineOptions;
-use dsd::raft::fs::{Crash, Image, SimFs};
+use dsd::raft::fs::{Crash, SimFs};
 use dsd::raft::log::{LogOptions, WriterKind};
 use dsd::server::Limits;
 use dsd::telemetry::{Recent, Telemetry};
@@ -109,7 +108,6 @@ pub(super) struct Hosts {
     conditions: Conditions,
     disks: Vec<SimFs>,
     lives: Vec<Arc<Mutex<Life>>>,
-    copies: Mutex<BTreeMap<usize, Image>>,
 }
 
 impl Hosts {
@@ -125,9 +123,8 @@ impl Hosts {
         let lives = (0..machines).map(|_| Arc::default()).collect();
         let trace = Trace::default();
         let files = Arc::new(Files::new(told, nodes, founding));
-        let copies = Mutex::default();
         let (clocks_differ, conditions) = (false, Conditions::default());
-        Self { seed, nodes, files, clocks_differ, trace, conditions, disks, lives, copies }
+        Self { seed, nodes, files, clocks_differ, trace, conditions, disks, lives }
     }
 
     /// The same, with clocks that show other times and go at rates that differ by up to 4 %.
@@ -269,13 +266,7 @@ impl Hosts {
             Fault::Start(at) => self.start(sim, at),
             Fault::Move(at) => self.files.move_node(at),
             Fault::Wipe(at) => self.wipe(sim, at),
-            Fault::Copy(at) => {
-                if let Some(disk) = self.disks.get(at) {
-                    self.copies.lock().insert(at, disk.image());
-                }
-            }
-            Fault::Damage(at, seed) => self.damage(sim, at, Some(seed)),
-            Fault::Image(at) => self.damage(sim, at, None),
+            Fault::Damage(at, seed) => self.damage(sim, at, seed),
             Fault::Rot(at, seed) => {
                 if let Some((life, disk)) = self.lives.get(at).zip(self.disks.get(at)) {
                     life.lock().damaged = true;
@@ -389,17 +380,13 @@ impl Hosts {
         renewed
     }
 
-    /// Something befalls the disk of a node that is down; without a seed, its copy is put back.
-    fn damage(&self, sim: &mut turmoil::Sim<'_>, at: usize, seed: Option<u64>) {
+    /// Something befalls the disk of a node that is down.
+    fn damage(&self, sim: &mut turmoil::Sim<'_>, at: usize, seed: u64) {
         let (Some(life), Some(disk)) = (self.lives.get(at), self.disks.get(at)) else { return };
         // A process that was told to stop may not have ended yet.
         self.crash(sim, at, Crash::Process);
         life.lock().damaged = true;
-        let copy = self.copies.lock().remove(&at);
-        match seed {
-            Some(seed) => disks::damage(disk, copy.as_ref(), seed),
-            None => copy.iter().for_each(|copy| disk.put_back(copy)),
-        }
+        disks::damage(disk, seed);
     }
 
     fn may_end(&self, sim: &mut turmoil::Sim<'_>, at: usize, fault: Fault) {

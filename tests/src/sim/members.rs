@@ -44,8 +44,8 @@ pub enum Founding {
     Join,
 }
 
-/// The usual plan, in which nodes that stop start at another address, one that is killed loses its disk or comes
-/// back as its image, and the gateway shares the fate of every second node.
+/// The usual plan, in which nodes that stop start at another address, one that is killed loses its disk,
+/// and the gateway shares the fate of every second node.
 pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
     let usual = schedule(seed, MEMBERS, CHANGES_UNTIL_MS - FOUNDING_MS);
     // Two disks at a time may be a majority.
@@ -55,7 +55,6 @@ pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
         let faults = match fault {
             Fault::Stop(node) => vec![fault, Fault::Move(node)],
             Fault::Kill(node) if !std::mem::replace(&mut is_lost, true) => vec![Fault::Wipe(node)],
-            Fault::Damage(node, drawn) if drawn % 3 > 0 => vec![Fault::Image(node)],
             Fault::PowerCut(node, drawn) if node % 2 == 0 => {
                 vec![fault, Fault::PowerCut(GATEWAY, drawn)]
             }

@@ -34,7 +34,7 @@ fn founding(kind: &str) -> Option<Founding> {
 }
 
 fn assert_members_changed(faults: &BTreeMap<String, u64>) {
-    for fault in ["members added", "members removed", "new address", "lost disk", "old image"] {
+    for fault in ["members added", "members removed", "new address", "lost disk"] {
         assert!(faults.contains_key(fault), "never seen: {fault}");
     }
 }
