@@ -44,5 +44,5 @@ seldom='test(/^(admission::floods::seldom|busy|http::quick|redis_topologies)::/)
   | test(/^chaos::with_evictions/) | test(/^redis_model::(random_commands_are|however_few)/)'
 
 # The simulations of --rest: the usual faults of each role. --long has all of them.
-simulations='test(/^(queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(seeds_of_the_first|with_bad_links)/)
+simulations='test(/^(deployment|queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(seeds_of_the_first|with_bad_links)/)
   | test(/^cache::(three_nodes|with_a_store|with_write_back_planned)/)'

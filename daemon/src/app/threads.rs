@@ -38,6 +38,11 @@ pub(super) struct RoleRuntime {
 }
 
 impl RoleRuntime {
+    /// Uses the caller's runtime, because a simulation must stay on one thread.
+    pub(super) fn current() -> Self {
+        Self { handle: Handle::current(), _end: oneshot::channel().0 }
+    }
+
     /// All that its threads log is in `span`.
     pub(super) async fn start(role: Role, span: Span) -> io::Result<Self> {
         let ((started, handle), (end, ended)) = (oneshot::channel(), oneshot::channel::<()>());

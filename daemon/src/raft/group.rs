@@ -75,6 +75,11 @@ impl RaftGroup {
         }
     }
 
+    /// The engine.
+    pub fn engine(&self) -> &Core {
+        &self.engine
+    }
+
     /// True while this node leads.
     pub fn leads(&self) -> bool {
         self.engine.leader_time().is_some()

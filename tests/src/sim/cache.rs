@@ -101,7 +101,6 @@ impl Faults {
                 | Fault::Stop(_)
                 | Fault::Restart(_)
                 | Fault::Full(..)
-                | Fault::Copy(_)
                 | Fault::Damage(..)
                 | Fault::Rot(..)
                 | Fault::Start(_)
@@ -269,7 +268,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     if setup.mix.evicts {
         cache.memory_bytes = FEW_KEYS;
     }
-    let told = NodeSettings { role: Role::Cache, cache };
+    let told = NodeSettings { role: Some(Role::Cache), cache };
     let founding = if let Faults::Members(founding) = setup.faults { Some(founding) } else { None };
     let hosts = Hosts::new(setup.seed, setup.nodes, told, founding).whose_clocks_differ();
     let leaders = Leaders::default();

@@ -119,7 +119,7 @@ pub fn run(setup: Setup) -> Run {
     let now = Arc::new(AtomicU64::new(0));
     let recorder = recorder(&now, setup.mix);
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
-    let told = NodeSettings { role: Role::Lock, cache: CacheConfig::default() };
+    let told = NodeSettings { role: Some(Role::Lock), cache: CacheConfig::default() };
     let world = World {
         setup,
         hosts: Hosts::new(setup.seed, setup.nodes, told, setup.members),
@@ -177,7 +177,7 @@ pub fn run(setup: Setup) -> Run {
 }
 
 /// A history on simulated time: that of the running host, else that of the last step.
-fn recorder(now: &Arc<AtomicU64>, mix: Mix) -> SharedHistory {
+pub(super) fn recorder(now: &Arc<AtomicU64>, mix: Mix) -> SharedHistory {
     let now = Arc::clone(now);
     let recorder = Recorder::new(move || {
         let last = Duration::from_micros(now.load(Ordering::Relaxed));

@@ -15,7 +15,8 @@ const PORT: u16 = 7_000;
 /// What all nodes are told.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NodeSettings {
-    pub(super) role: Role,
+    /// `None`: all roles, with `JOIN`.
+    pub(super) role: Option<Role>,
     pub(super) cache: CacheConfig,
 }
 
@@ -86,6 +87,10 @@ impl Files {
 
     pub(super) fn config(&self, at: usize) -> NodeConfig {
         let usual = self.with_peers(at);
+        if usual.has_all_roles {
+            let join = (0..self.founders).map(|at| self.address(at)).collect();
+            return NodeConfig { join, peers: Vec::new(), ..usual };
+        }
         let Some(founding) = self.founding else { return usual };
         let first = |at| Machine::default().address(at);
         let role = match (at, usual.role) {
@@ -112,9 +117,9 @@ impl Files {
         let is_listed = |other: usize| other != at && (machine.lists_all || other < self.founders);
         let peers = machines.into_iter().enumerate().filter(|(other, _)| is_listed(*other));
         NodeConfig {
-            has_all_roles: false,
+            has_all_roles: self.told.role.is_none(),
             node_id: node_name(at),
-            role: self.told.role,
+            role: self.told.role.unwrap_or(Role::Lock),
             host: "0.0.0.0".to_owned(),
             port: machine.port(),
             advertise: machine.address(at),

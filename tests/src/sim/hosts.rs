@@ -104,6 +104,7 @@ pub(super) struct Hosts {
     files: Arc<Files>,
     /// The nodes' clocks show other times and go at other rates.
     clocks_differ: bool,
+    engine: EngineOptions,
     trace: Trace,
     conditions: Conditions,
     disks: Vec<SimFs>,
@@ -124,12 +125,18 @@ impl Hosts {
         let trace = Trace::default();
         let files = Arc::new(Files::new(told, nodes, founding));
         let (clocks_differ, conditions) = (false, Conditions::default());
-        Self { seed, nodes, files, clocks_differ, trace, conditions, disks, lives }
+        let engine = EngineOptions::default();
+        Self { seed, nodes, files, clocks_differ, engine, trace, conditions, disks, lives }
     }
 
     /// The same, with clocks that show other times and go at rates that differ by up to 4 %.
     pub(super) fn whose_clocks_differ(self) -> Self {
         Self { clocks_differ: true, ..self }
+    }
+
+    /// Sets the options of the nodes' Raft engines.
+    pub(super) fn with_engine(self, engine: EngineOptions) -> Self {
+        Self { engine, ..self }
     }
 
     pub(super) fn trace(&self) -> &Trace {
@@ -172,7 +179,7 @@ impl Hosts {
                 tail_bytes: 1 << 10,
             },
             limits: Limits::default(),
-            engine: EngineOptions::default(),
+            engine: self.engine,
             // Outsiders found their own clusters, whose ids must differ above the lowest byte: that is the format.
             seed: self
                 .seed

@@ -7,6 +7,7 @@
 mod backups;
 mod cache;
 mod cluster;
+mod deployment;
 mod disks;
 mod faults;
 mod files;
@@ -21,6 +22,7 @@ mod trace;
 
 pub use cache::{CacheRun, CacheRunStats, CacheSetup, Faults, run_cache};
 pub use cluster::{Run, Setup, run};
+pub use deployment::{Scenario, run_deployment};
 pub use faults::{
     Fault, Names, cache_schedule, late_schedule, links_schedule, moves_schedule, schedule,
     stops_schedule,

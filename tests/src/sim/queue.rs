@@ -55,7 +55,7 @@ pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun 
     seed_this_thread(seed);
     let _drawn = draw(seed);
     let mut sim = simulation(seed, LONGEST_MS);
-    let told = NodeSettings { role: Role::Queue, cache: CacheConfig::default() };
+    let told = NodeSettings { role: Some(Role::Queue), cache: CacheConfig::default() };
     let nodes = members.map_or(NODES, |_| MEMBERS);
     let hosts = Hosts::new(seed, nodes, told, members);
     for at in 0..nodes {

@@ -47,7 +47,7 @@ pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
     let hosts = Hosts::new(
         seed,
         nodes,
-        NodeSettings { role: Role::Lock, cache: CacheConfig::default() },
+        NodeSettings { role: Some(Role::Lock), cache: CacheConfig::default() },
         None,
     );
     for at in 0..nodes {

@@ -1,6 +1,7 @@
 //! Whole clusters in simulated time, by seeds.
 
 mod cache;
+mod deployment;
 mod lock;
 mod queue;
 mod recovery_time;

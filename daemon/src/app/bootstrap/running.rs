@@ -17,11 +17,13 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{CannotStart, Host, build, greet};
 use crate::app::shutdown_notice::ShutdownNotice;
 use crate::app::threads::RoleRuntime;
 use crate::node::{NodeService, Roles, RunningRole, gauges};
+use crate::raft::log::WriterKind;
 use crate::raft::{Leadership, RaftGroup};
 use crate::server::{Counters, Handlers, Identity, RoleThread, Server};
 use crate::task::{join_few, spawn};
@@ -150,6 +152,12 @@ impl RunningNode {
         &self.first.service
     }
 
+    /// The Raft engine of each role that has one.
+    #[cfg(feature = "testing")]
+    pub fn engines(&self) -> Vec<crate::raft::Core> {
+        self.roles().filter_map(|role| Some(role.raft()?.engine().clone())).collect()
+    }
+
     /// The current leader of that role, as the node knows it.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.first.leadership.clone()
@@ -254,7 +262,12 @@ impl StartedRole {
             config.store.as_str().clone_into(&mut setting.value);
         }
         // The ids of members and of clusters are made from it.
-        let seed = if has_all_roles { rand::random() } else { host.seed };
+        let seed = if has_all_roles {
+            xxh3_64_with_seed(role.as_str().as_bytes(), host.seed)
+        } else {
+            host.seed
+        };
+        let is_simulated = host.log.writer != WriterKind::Thread;
         let host = Host { net: net_of(&config, &host.net), seed, ..host };
         let building = async move {
             build(config, settings, &telemetry, &host, (&shared.stop, shared.counters)).await
@@ -266,7 +279,11 @@ impl StartedRole {
         }
         let cannot =
             |error| CannotStart::internal(format!("cannot start the {role} role: {error}"));
-        let runtime = RoleRuntime::start(role, span).await.map_err(cannot)?;
+        let runtime = if is_simulated {
+            RoleRuntime::current()
+        } else {
+            RoleRuntime::start(role, span).await.map_err(cannot)?
+        };
         let built = runtime.handle.spawn(building).await;
         let (service, leadership) = built.map_err(|error| cannot(error.into()))??;
         Ok(Self { service, leadership, runtime: Some(runtime) })

@@ -84,6 +84,8 @@ pub(super) struct Shared {
     pub(super) needed: AtomicU64,
     pub(super) unreadable: watch::Sender<Option<Unreadable>>,
     pub(super) disk: Mutex<Disk>,
+    /// Size of the encoded entries that are not on disk yet.
+    pub(super) queued_bytes: watch::Sender<usize>,
     pub(super) failed: watch::Sender<Option<LogFailure>>,
     pub(super) ended: watch::Sender<bool>,
     pub(super) observer: OnceLock<Observer>,
@@ -241,6 +243,7 @@ impl LogStore {
             needed: AtomicU64::new(0),
             unreadable: watch::Sender::new(None),
             disk: Mutex::new(disk),
+            queued_bytes: watch::Sender::new(0),
             failed: watch::Sender::new(None),
             ended: watch::Sender::new(false),
             observer: OnceLock::new(),
@@ -406,6 +409,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let mut changes = encode(&entries)?;
+        let bytes: usize = changes.iter().map(Change::size).sum();
         let Some(last) = changes.pop() else {
             callback.io_completed(Ok(()));
             return Ok(());
@@ -414,6 +418,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let room = self.queue.reserve_many(changes.len() + 1).await;
         let mut room = room.map_err(|_| self.gone())?;
         self.shared.memory.write().append_all(entries)?;
+        self.shared.queued_bytes.send_modify(|queued| *queued += bytes);
         for change in changes {
             send(&mut room, change, Completion::Nobody);
         }

@@ -44,7 +44,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         match self {
             Self::Entries(record, _) => record.len(),
             Self::Vote(_) | Self::Truncate(_) | Self::Purge(_) => 0,
@@ -115,6 +115,8 @@ impl Drop for ExitGuard {
 /// Commands that were written together.
 struct Batch {
     done: Vec<Completion>,
+    /// Size of its entries.
+    bytes: usize,
     /// The records with entries, each with its last index.
     placed: Vec<(u64, Place)>,
     vote: Option<peer::Vote>,
@@ -197,6 +199,7 @@ impl Writer {
         let written = Instant::now();
         let mut batch = Batch {
             done,
+            bytes: changes.iter().map(Change::size).sum(),
             placed: Vec::new(),
             vote: None,
             purge: false,
@@ -333,6 +336,7 @@ impl Writer {
         }
         if !batch.placed.is_empty() {
             self.shared.placed(&batch.placed);
+            self.shared.queued_bytes.send_modify(|queued| *queued -= batch.bytes);
         }
         if let Some(vote) = &batch.vote {
             self.shared.vote_saved(vote);
