@@ -113,6 +113,7 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     metrics.raft_differing.set(u64::try_from(raft.differing).unwrap_or(u64::MAX));
     metrics.raft_voters.set(u64::try_from(raft.voters).unwrap_or(u64::MAX));
     metrics.raft_changing.set(u64::from(raft.is_changing));
+    metrics.raft_pending_write.set(raft.pending_write.as_secs());
     metrics.raft_memory.set(raft.memory.map_or(0, |usage| usage.used));
     metrics.raft_memory_limit.set(raft.memory.map_or(0, |usage| usage.own.min(usage.limit)));
     metrics.raft_state(raft.state);

@@ -4,6 +4,10 @@
 //! The log may always be as large as the latest snapshot. Otherwise a large state would be written
 //! again after every few megabytes, and a follower that receives a snapshot would find that the log
 //! after it was already removed.
+//!
+//! A follower that still needs old entries can delay their removal until the log is half again as
+//! large as its limit. Then it gets a snapshot. If this node's own snapshots are too slow, new entries
+//! wait once the log has twice its share of the disk.
 
 use std::time::Duration;
 
@@ -96,6 +100,10 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let due = is_postponed || is_due(sizes, || engine.state_bytes(), options, places);
             let usual = spare.or_else(|| (due && !engine.retry_at()).then_some(Step::Snapshot));
             let limit = limit.max(sizes.1);
+            // Only while compaction can succeed: otherwise it takes new entries to shrink the state.
+            let can_compact = applied > places.0 && !engine.retry_at();
+            let share = engine.part_of_disk(PART_OF_DISK).max(sizes.1);
+            engine.log().set_awaits_compaction(can_compact && log.bytes / 2 > share);
             let step = decide(log.bytes, limit, places).or(usual).or_else(|| {
                 let due = short && shortened.elapsed() >= EVERY_IF_SHORT;
                 (short && snapshot > places.0)
@@ -115,6 +123,11 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             // The engine has stopped, and reports the reason itself.
             if done.is_err() {
                 return;
+            }
+            if let Step::Purge(upto) = step
+                && (short || log.bytes > limit.saturating_add(limit / 2))
+            {
+                engine.log().withdraw(upto);
             }
         }
     };

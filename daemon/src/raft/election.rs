@@ -38,6 +38,8 @@ struct Round {
     pre: bool,
     why: String,
     answers: VecMap<String, String>,
+    /// Number of requests that have neither been answered nor timed out.
+    in_flight: usize,
     said: Instant,
 }
 
@@ -67,6 +69,7 @@ impl Elections {
     ) {
         let mut inner = self.inner.lock();
         if let Some(round) = inner.round.as_mut().filter(|r| r.term == term && r.pre == pre) {
+            round.in_flight += 1;
             self.still_asking(round);
             return;
         }
@@ -77,7 +80,7 @@ impl Elections {
         }
         tracing::info!(node = self.node, term, pre_vote = pre, reason = %why, "election begins");
         let (answers, said) = (VecMap::new(), Instant::now());
-        inner.round = Some(Round { term, pre, why, answers, said });
+        inner.round = Some(Round { term, pre, why, answers, in_flight: 1, said });
         if !pre {
             self.metrics.election(reason);
             if inner.begun.len() == REMEMBERED {
@@ -123,8 +126,15 @@ impl Elections {
             && round.term == term
             && round.pre == pre
         {
+            round.in_flight = round.in_flight.saturating_sub(1);
             round.answers.insert(node.to_owned(), said);
         }
+    }
+
+    /// Whether this node is a candidate of that term, and still waits for a voter.
+    pub(super) fn awaits_votes(&self, term: u64) -> bool {
+        let inner = self.inner.lock();
+        inner.round.as_ref().is_some_and(|it| !it.pre && it.term == term && it.in_flight > 0)
     }
 
     /// Ends the round, because there is a leader.

@@ -21,6 +21,7 @@ mod disk;
 mod format;
 mod hashes;
 mod memory;
+mod write;
 
 pub use self::core::{Core, Metrics, Progress};
 

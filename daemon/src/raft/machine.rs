@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dsync_core::doctor::Explanation;
@@ -97,8 +97,10 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(super) failed: OnceLock<Explanation>,
     /// Run blocking work in place, as needed by simulations.
     pub(super) in_place: bool,
-    /// The machine is known to have its origin, so proposals need not lock it to find out.
-    has_origin: AtomicBool,
+    /// The term of the last applied entry with an origin.
+    origin_term: AtomicU64,
+    /// How long the last entry took from its proposal until it was applied here.
+    pub(super) commit_ms: AtomicU64,
     /// Held while a snapshot is written, and while the state is replaced: that gives up the former state first, which
     /// a snapshot must neither see nor keep in memory.
     whole: Mutex<()>,
@@ -129,7 +131,8 @@ impl<M: Machine> Shared<M> {
             hashes: Hashes::default(),
             failed: OnceLock::new(),
             in_place,
-            has_origin: AtomicBool::new(false),
+            origin_term: AtomicU64::new(0),
+            commit_ms: AtomicU64::new(0),
             whole: Mutex::default(),
             machine: Mutex::new(Replica::new(machine)),
         }
@@ -195,7 +198,13 @@ impl Shared {
                         response
                     }
                 };
-                self.time.lock().applied(machine.machine.now_ms());
+                if replica::starts_with_origin(&data) {
+                    self.origin_term.store(term, Ordering::Relaxed);
+                }
+                let mut time = self.time.lock();
+                self.commit_ms.store(time.now_ms().saturating_sub(t_ms), Ordering::Relaxed);
+                time.applied(machine.machine.now_ms());
+                drop(time);
                 self.hashes.applied(at.index, before_ms, &machine.machine);
                 answer = self.pending.take(nonce, term).map(|waiting| (waiting, response));
             }
@@ -261,7 +270,6 @@ impl Shared {
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
         machine.replace_by(meta.last_log_id.as_ref(), read)?;
-        self.snapshots.publish(written)?;
         self.time.lock().applied(machine.machine.now_ms());
         self.applied.send_replace(AppliedState {
             last: meta.last_log_id,
@@ -269,7 +277,9 @@ impl Shared {
             format: machine.format(),
             roster: Arc::clone(&machine.roster),
         });
-        Ok(())
+        // The role's thread needs the machine, and must not wait for this sync.
+        drop(machine);
+        self.snapshots.publish(written)
     }
 
     /// The latest snapshot, if there is one. A damaged one is replaced, because the state is in

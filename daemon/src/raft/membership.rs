@@ -70,7 +70,12 @@ impl Members {
 
     /// True once the log contains a membership.
     pub async fn initialized(&self) -> bool {
-        self.engine.raft().is_initialized().await.unwrap_or(false)
+        // Greetings need this, and openraft does not answer while it waits for the disk.
+        let log = self.engine.log().status();
+        log.last.is_some()
+            || log.vote.is_some_and(|vote| vote.leader_id().term > 0)
+            || self.engine.log().has_term_ended(0)
+            || self.engine.raft().is_initialized().await.unwrap_or(false)
     }
 
     /// Why this node is not a member yet; empty if it is.

@@ -26,6 +26,8 @@ pub struct EngineStats {
     pub voters: usize,
     /// This node leads, and is adding or removing members.
     pub is_changing: bool,
+    /// How long the current write to the log has been running.
+    pub pending_write: Duration,
     /// The memory of the replicated state, and its limits; `None`: it has none.
     pub memory: Option<Usage>,
     /// The state of this node.
@@ -42,6 +44,7 @@ impl EngineStats {
         differing: 0,
         voters: 0,
         is_changing: false,
+        pending_write: Duration::ZERO,
         memory: None,
         state: RaftState::None,
     };
@@ -92,6 +95,7 @@ impl Core {
             differing: self.differences().len(),
             voters: raft.membership_config.membership().voter_ids().count(),
             is_changing: false,
+            pending_write: self.log().busy_for(),
             memory: Some(self.memory()).filter(|usage| usage.own < u64::MAX),
             state,
         }

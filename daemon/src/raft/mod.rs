@@ -24,6 +24,7 @@ mod engine;
 pub mod fs;
 mod group;
 mod halt;
+mod handover;
 mod hashes;
 pub mod identity;
 mod links;

@@ -12,6 +12,7 @@ use openraft::errors::Fatal;
 use tokio::sync::watch;
 
 use super::engine::Core;
+use super::handover::watch_own_disk;
 use super::stall::watch_stalls;
 use super::types::RaftNode;
 use crate::task::spawn;
@@ -36,6 +37,7 @@ pub struct Leadership {
 pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
     let (sender, receiver) = watch::channel(Leadership::default());
     let stalls = watch_stalls(engine.clone());
+    let disk = watch_own_disk(engine.clone());
     let following = async move {
         // The other metrics change several times with each entry.
         let mut changes = engine.raft().server_metrics();
@@ -69,6 +71,7 @@ pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
             biased;
             () = following => {}
             () = stalls => {}
+            () = disk => {}
         }
     });
     receiver

@@ -26,7 +26,7 @@ use openraft::raft::{
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 
-use self::line::Line;
+use self::line::{Line, first_index, unless_withdrawn};
 use self::timeouts::{PIECE_TIMEOUT, bytes_of, time_to_append, time_to_restore};
 use super::appends::worth_sending;
 use super::contact::Contact;
@@ -35,13 +35,14 @@ use super::machine::SnapshotOf;
 use super::snapshot::SnapshotData;
 use super::transport::Transport;
 use super::types::{
-    RaftNode, TypeConfig, Vote, entry_to_peer, log_id_from_peer, log_id_to_peer,
-    membership_to_peer, vote_from_peer, vote_to_peer,
+    RaftNode, TypeConfig, Vote, entry_to_peer, log_id_to_peer, membership_to_peer, vote_from_peer,
+    vote_to_peer,
 };
 use super::validate;
 
 mod line;
 mod timeouts;
+mod votes;
 
 /// Size of a piece of a snapshot.
 static SNAPSHOT_PIECE: TunableLimit =
@@ -134,7 +135,17 @@ impl PeerNetwork {
         call: RaftCall,
         within: Duration,
     ) -> Result<RaftReply, Unreachable<TypeConfig>> {
-        self.try_call(call, within).await.map_err(|why| {
+        self.connect_and_call(call, within, within).await
+    }
+
+    /// Like [`call`](Self::call), with separate timeouts for the connection and the reply.
+    async fn connect_and_call(
+        &mut self,
+        call: RaftCall,
+        connect_timeout: Duration,
+        within: Duration,
+    ) -> Result<RaftReply, Unreachable<TypeConfig>> {
+        self.try_call(call, connect_timeout, within).await.map_err(|why| {
             self.connection = None;
             self.transport.note_failure(self.target, &self.node, &why);
             if self.class == Class::Snapshot {
@@ -144,8 +155,13 @@ impl PeerNetwork {
         })
     }
 
-    async fn try_call(&mut self, call: RaftCall, within: Duration) -> Result<RaftReply, String> {
-        let (asked_at, client) = (Instant::now(), self.connect(within).await?);
+    async fn try_call(
+        &mut self,
+        call: RaftCall,
+        connect_timeout: Duration,
+        within: Duration,
+    ) -> Result<RaftReply, String> {
+        let (asked_at, client) = (Instant::now(), self.connect(connect_timeout).await?);
         let to = self.transport.destination(self.target)?;
         let reply = client
             .raft(to, call, within)
@@ -172,46 +188,6 @@ impl PeerNetwork {
         };
         self.connection = Some(connection.clone());
         Ok(connection)
-    }
-
-    async fn ask_for_vote(
-        &mut self,
-        rpc: VoteRequest<TypeConfig>,
-        pre: bool,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let call = RaftCall::Vote {
-            vote: vote_to_peer(&rpc.vote),
-            last: rpc.last_log_id.as_ref().map(log_id_to_peer),
-            pre,
-            transfer: rpc.leadership_transfer_from.is_some(),
-        };
-        let term = rpc.vote.leader_id().term;
-        let within = Duration::from_millis(self.transport.timers().election_min_ms);
-        self.transport.elections().began(term, pre, || self.transport.why_elect());
-        // If the packets of a new connection are dropped, a vote has no time to wait for its failure.
-        let (transport, target, again) = (Arc::clone(&self.transport), self.target, call.clone());
-        let by_link = async move {
-            sleep(within / 3).await;
-            let (link, to) = (transport.links().get(target)?, transport.destination(target).ok()?);
-            link.raft(to, again, within).await.ok()?.ok()
-        };
-        let answer = tokio::select! {
-            biased;
-            answer = self.call(call, within) => answer,
-            Some(reply) = by_link => Ok(reply),
-        };
-        let told = answer.as_ref().map_err(ToString::to_string);
-        self.transport.elections().answered(term, pre, &self.node.node, told);
-        let answer = answer?;
-        let RaftReply::Voted { vote, granted, last } = answer else {
-            return Err(unexpected(&answer));
-        };
-        if granted {
-            // It votes by itself if it cannot ask anybody for its position.
-            self.transport.peer_reports().check_log_of(self.target, last).map_err(unreachable)?;
-        }
-        let vote = answered(&vote, term)?;
-        Ok(VoteResponse::new(vote, last.map(log_id_from_peer), granted))
     }
 
     async fn send_snapshot(
@@ -336,7 +312,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let call = append_call(&rpc, &self.transport)?;
         let within = match self.class {
-            // Its answer waits for the follower's sync, which may take longer than the interval of heartbeats.
+            // A busy follower may need longer than the interval of heartbeats.
             Class::Heartbeat => Duration::from_millis(self.transport.timers().election_min_ms),
             Class::Append | Class::Snapshot => time_to_append(bytes_of(&call)),
         };
@@ -366,7 +342,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         }
         Box::pin(async move {
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-            let line = Line::open(self).await?;
+            let log = self.log.clone();
+            let line = unless_withdrawn(&log, first_index(&first), Line::open(self)).await?;
             let (transport, peer, term) =
                 (Arc::clone(&self.transport), self.target, first.vote.leader_id().term);
             let appends = stream::iter([first]).chain(input);
@@ -392,6 +369,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if !self.may_campaign(rpc.vote.leader_id().term) {
+            return Err(unreachable("the previous election may still succeed".to_owned()).into());
+        }
         self.ask_for_vote(rpc, true).await
     }
 

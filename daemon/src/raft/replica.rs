@@ -69,6 +69,11 @@ pub(super) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, Pro
     Ok([encode(Kind::Origin, &origin)?, entry].concat())
 }
 
+/// Whether [`with_origin`] has put an origin before this entry.
+pub(super) fn starts_with_origin(entry: &[u8]) -> bool {
+    matches!(postcard::take_from_bytes(entry), Ok((Kind::Origin, _)))
+}
+
 /// What an entry needs to be applied.
 pub(super) enum Step {
     /// Nothing more.
@@ -135,12 +140,12 @@ impl Replica {
     /// that format has one.
     pub(super) fn is_told(&self) -> bool {
         (self.is_told || !self.format.has(Rule::FormatInLog))
-            && (self.has_origin() || !self.format.has(Rule::Origin))
+            && (self.origin.is_some() || !self.format.has(Rule::Origin))
     }
 
-    /// True once an origin was applied.
-    pub(super) fn has_origin(&self) -> bool {
-        self.origin.is_some()
+    /// The first origin that was applied.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        self.origin
     }
 
     /// Activates a format, unless a higher one is active.
@@ -191,9 +196,17 @@ impl Replica {
         if let Kind::Origin = kind {
             let origin;
             ((origin, kind), rest) = postcard::take_from_bytes(rest).map_err(unreadable)?;
-            if !self.has_origin() {
-                self.origin = Some(origin);
-                self.machine.begin(origin);
+            match self.origin {
+                None => {
+                    self.origin = Some(origin);
+                    self.machine.begin(origin);
+                }
+                Some(first)
+                    if first.counts_from_clock() && self.format.has(Rule::TermFollowsClock) =>
+                {
+                    self.machine.raise_counters(origin);
+                }
+                Some(_) => {}
             }
         }
         Ok(Step::Done(match kind {

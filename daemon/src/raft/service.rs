@@ -2,11 +2,14 @@
 //! openraft.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use dsync::peer::{Destination, Membership, RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
+use futures::future::{OptionFuture, join};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use parking_lot::Mutex;
 use tokio::task::unconstrained;
@@ -22,6 +25,9 @@ use super::types::{
 };
 use super::validate;
 use crate::task::spawn;
+
+/// A node refuses entries and snapshots once a write has been running for this long.
+const DISK_HUNG: Duration = Duration::from_secs(10);
 
 /// A snapshot that is being received.
 #[derive(Debug)]
@@ -53,6 +59,8 @@ pub struct RaftService {
     /// The last authenticated sender, because most calls come from the leader.
     vouched: Mutex<Option<(u64, String)>>,
     commits: CommitGuard,
+    /// The highest term in which an append has arrived.
+    append_term: AtomicU64,
 }
 
 impl std::fmt::Debug for RaftService {
@@ -76,8 +84,8 @@ fn unusable(error: impl std::fmt::Display) -> Fault {
 impl RaftService {
     /// Creates the handler for this engine.
     pub fn new(engine: Core, identity: Arc<Mutex<Identity>>) -> Self {
-        let (incoming, installing, vouched, commits) = Default::default();
-        Self { engine, identity, incoming, installing, vouched, commits }
+        let (incoming, installing, vouched, commits, append_term) = Default::default();
+        Self { engine, identity, incoming, installing, vouched, commits, append_term }
     }
 
     /// Handles a call; `by` is the node in the sender's certificate.
@@ -96,6 +104,7 @@ impl RaftService {
         self.vouch(by, to.from, &call)?;
         validate::check(&call, || self.engine.own_numbers()).map_err(unusable)?;
         self.check_sender(to.from, &call).await?;
+        self.check_capacity(&call)?;
         match call {
             RaftCall::Append { vote, prev, commit, entries, t_ms } => {
                 let entries: Result<Vec<_>, _> = entries.into_iter().map(entry_from_peer).collect();
@@ -159,6 +168,23 @@ impl RaftService {
                 self.engine.is_told(to.from, told);
                 Ok(RaftReply::Roster(self.engine.knows(to.from)))
             }
+        }
+    }
+
+    /// Refuses data that the disk cannot take now. The leader resends it after every timeout, and the
+    /// copies would pile up here.
+    fn check_capacity(&self, call: &RaftCall) -> Result<(), Fault> {
+        let has_entries = matches!(call, RaftCall::Append { entries, .. } if !entries.is_empty());
+        let starts_snapshot = matches!(call, RaftCall::Snapshot { offset: 0, .. });
+        let log = self.engine.log();
+        if (has_entries || starts_snapshot) && log.busy_for() > DISK_HUNG {
+            Err(internal("the follower's disk hangs"))
+        } else if has_entries && log.awaits_compaction() {
+            Err(internal("the follower must compact its log before it accepts more entries"))
+        } else if starts_snapshot && self.installing.try_lock().is_err() {
+            Err(internal("the follower is still installing the previous snapshot"))
+        } else {
+            Ok(())
         }
     }
 
@@ -267,9 +293,22 @@ impl RaftService {
     ) -> Result<RaftReply, Fault> {
         let committed = index_of(request.leader_commit.as_ref());
         self.commits.limit(&mut request, || self.engine.extents().0.index);
+        let (raft, vote) = (self.engine.raft(), request.vote);
+        // openraft answers no heartbeat of a new leader until that leader's first append is on disk,
+        // and the leader gives up before a slow sync ends. So the first append is an empty one.
+        let is_first = self.append_term.fetch_max(time.0, Ordering::Relaxed) < time.0;
+        let empty = OptionFuture::from(is_first.then(|| {
+            let empty = AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            Box::pin(raft.append_entries(empty))
+        }));
         // Appends of one connection are answered in one task, so that none overtakes another.
-        let appending = unconstrained(self.engine.raft().append_entries(request));
-        let reply = appending.await.map_err(internal)?;
+        let (_, reply) = unconstrained(join(empty, raft.append_entries(request))).await;
+        let reply = reply.map_err(internal)?;
         if !matches!(reply, Err(AppendError::HigherVote(_))) {
             self.engine.transport().heard_leader(from, time, committed);
         }

@@ -4,6 +4,7 @@
 //! so no follower would ever start an election. But slow disks, large entries and snapshots delay
 //! commits too, and an election would only add to that. So a leader that commits nothing sends each
 //! follower a message of a few packets that needs no disk, and resigns only if these are lost.
+//! A single follower that makes no progress gets the same message, so that the doctor can name its link.
 
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ pub(super) async fn watch_stalls(engine: Core) {
     let patience = Duration::from_millis(engine.timers().election_max_ms);
     let (mut waiting, mut since) = (None, Instant::now());
     let (mut lost, mut checked) = (Vec::new(), Instant::now());
+    let mut behind = Vec::new();
     loop {
         sleep(POLL_INTERVAL).await;
         let now = engine.uncommitted();
@@ -57,7 +59,13 @@ pub(super) async fn watch_stalls(engine: Core) {
                 engine.report_lost(&lost);
             }
             since = Instant::now();
-        } else if !lost.is_empty() && checked.elapsed() >= AGAIN {
+        } else if checked.elapsed() >= AGAIN {
+            let behind_before = std::mem::replace(&mut behind, engine.followers_behind());
+            for (member, _) in behind.iter().filter(|follower| behind_before.contains(follower)) {
+                if !lost.contains(member) {
+                    lost.push(member.clone());
+                }
+            }
             (lost, checked) = (only_lost(engine.send_large(lost).await), Instant::now());
             engine.report_lost(&lost);
         }
@@ -77,7 +85,7 @@ impl Core {
     }
 
     /// The number of voters, and the others among them that answer this leader's heartbeats.
-    fn answering(&self) -> (usize, Vec<Member>) {
+    pub(super) fn answering(&self) -> (usize, Vec<Member>) {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let fresh = Duration::from_millis(self.timers().election_max_ms);
@@ -87,6 +95,17 @@ impl Core {
             (heard.elapsed() < fresh).then_some((id, membership.get_node(&id)?.clone()))
         });
         (membership.voter_ids().count(), answering.collect())
+    }
+
+    /// The followers that answer heartbeats but lack committed entries, each with its last index.
+    fn followers_behind(&self) -> Vec<(Member, u64)> {
+        let (matched, committed) =
+            (self.metrics().replication.unwrap_or_default(), self.reached().committed);
+        let with_index = |member: Member| {
+            let index = matched.get(&member.0)?.map_or(0, |id| id.index());
+            (index < committed).then_some((member, index))
+        };
+        self.answering().1.into_iter().filter_map(with_index).collect()
     }
 
     /// Finds out whether the network keeps this entry from being committed, and resigns if that

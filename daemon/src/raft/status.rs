@@ -17,7 +17,7 @@ use super::problems::FREE_SPACE;
 use super::types::LogId;
 
 /// A flush that takes longer than this counts as hanging, not as slow.
-const HANGS: Duration = Duration::from_secs(1);
+const HANGS: Duration = Duration::from_secs(2);
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)

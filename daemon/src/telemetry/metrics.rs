@@ -120,6 +120,8 @@ pub struct Metrics {
     pub raft_voters: Level,
     /// Raft: 1 at a leader that is adding or removing members.
     pub raft_changing: Level,
+    /// Raft: the whole seconds for which the current write to the log has been running.
+    pub raft_pending_write: Level,
     /// Raft: the memory that the replicated data takes.
     pub raft_memory: Level,
     /// Raft: what it may take.
@@ -178,6 +180,7 @@ impl Metrics {
             raft_differing: Level::default(),
             raft_voters: Level::default(),
             raft_changing: Level::default(),
+            raft_pending_write: Level::default(),
             raft_memory: Level::default(),
             raft_memory_limit: Level::default(),
             raft_leader_changes: Counter::default(),
@@ -234,6 +237,12 @@ impl Metrics {
         registry.register("differing_members", "Members with another state", differing);
         registry.register("voters", "Voters of the group", self.raft_voters.clone());
         registry.register("changing_members", "1 during a change", self.raft_changing.clone());
+        let pending = self.raft_pending_write.clone();
+        registry.register(
+            "pending_write_seconds",
+            "Age of the unfinished write to the log",
+            pending,
+        );
         let (memory, limit) = (self.raft_memory.clone(), self.raft_memory_limit.clone());
         registry.register("memory_bytes", "Memory that the replicated data takes", memory);
         registry.register("memory_limit_bytes", "Memory that the replicated data may take", limit);

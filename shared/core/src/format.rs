@@ -341,6 +341,8 @@ rules! {
     Format(5) => {
         /// A node tells other nodes the position of a `SCAN` cursor that it has issued.
         ScanCursorLookup,
+        /// Each leader raises the counters of tokens, sessions, receipts and versions to the clock.
+        TermFollowsClock,
     }
 }
 

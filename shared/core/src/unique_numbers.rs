@@ -95,6 +95,17 @@ impl Origin {
         let is_new = cluster.format().has(Rule::Origin) && from == CountFrom::Clock;
         Self { cluster, base: if is_new { of_clock(wall_ms) } else { 0 } }
     }
+
+    /// Whether the cluster's numbers began at the clock. Those of other clusters must stay small.
+    pub fn counts_from_clock(self) -> bool {
+        self.base > 0
+    }
+
+    /// The origin with which a later leader raises the counters.
+    #[must_use]
+    pub fn renewed(self, wall_ms: u64) -> Self {
+        Self { base: if self.counts_from_clock() { of_clock(wall_ms) } else { 0 }, ..self }
+    }
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ pub mod redis_sets;
 pub mod resp;
 pub mod rules;
 pub mod shape;
+pub mod slow_disk;
 pub mod slow_link;
 pub mod stats;
 pub mod steps;

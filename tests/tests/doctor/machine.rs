@@ -1,40 +1,14 @@
 //! `dsctl doctor` on clusters where one machine has something wrong: its disk, its clock.
-#![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
-
-use std::path::Path;
-use std::process::Command;
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::{Cluster, Plan, clock};
+use dsync_tests::process::slow_disk::SlowDisk;
+use dsync_tests::process::{Cluster, Node, Plan, clock};
 
-/// A disk that takes its time: the real `fdatasync`, 150 ms later.
-const SLOW_DISK: &str = "
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <unistd.h>
-
-int fdatasync(int file) {
-  int (*flush)(int) = (int (*)(int))dlsym(RTLD_NEXT, \"fdatasync\");
-  usleep(150000);
-  return flush(file);
-}
-";
-
-/// The environment of a process whose disk is slow.
-fn slow_disk(folder: &Path) -> Vec<(String, String)> {
-    let (source, library) = (folder.join("slow.c"), folder.join("slow.so"));
-    std::fs::write(&source, SLOW_DISK).expect("the folder is writable");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).arg("-ldl");
-    assert!(compiler.status().expect("cc, which links Rust as well").success());
-    vec![("LD_PRELOAD".to_owned(), library.display().to_string())]
-}
-
-/// A cluster whose second node has that in its environment.
-async fn with(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Cluster {
+/// A cluster whose second node has that fault.
+async fn with(fault: impl FnOnce(&mut Node)) -> Cluster {
     let mut cluster = Cluster::prepare(Plan::default());
-    let environment = environment(cluster.folder());
-    cluster.node(1).environment = environment;
+    fault(cluster.node(1));
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     cluster
@@ -50,16 +24,16 @@ async fn finds(cluster: &Cluster, id: &str) {
 
 #[tokio::test]
 async fn a_slow_disk() {
-    let cluster = with(slow_disk).await;
+    let cluster = with(|node| SlowDisk::attach(node).delay(150)).await;
     finds(&cluster, "DS-RAFT-008").await;
 }
 
 #[tokio::test]
 async fn a_wrong_clock() {
-    let behind = |folder: &Path| {
-        let file = folder.join("clock");
+    let behind = |node: &mut Node| {
+        let file = node.env_file.with_extension("clock");
         std::fs::write(&file, "-3600").expect("the folder is writable");
-        clock::environment(&file)
+        node.environment = clock::environment(&file);
     };
     let cluster = with(behind).await;
     finds(&cluster, "DS-HOST-005").await;

@@ -146,6 +146,8 @@ mod replicas;
 mod restart;
 #[path = "raft/restore.rs"]
 mod restore;
+#[path = "raft/slow_disks.rs"]
+mod slow_disks;
 #[path = "raft/upgrade.rs"]
 mod upgrade;
 

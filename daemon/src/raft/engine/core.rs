@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use dsync_core::config::Timers;
@@ -14,12 +14,11 @@ use dsync_core::unique_numbers::CountFrom;
 use dsync_core::vec_map::VecMap;
 use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
-use openraft::impls::ProgressResponder;
+use openraft::errors::RaftError;
 use openraft::storage::RaftLogStorage as _;
 use openraft::{Instant as _, Raft, ReadPolicy};
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::ProposeError;
@@ -32,7 +31,7 @@ use crate::raft::network::PeerNetworkFactory;
 use crate::raft::options::{EngineOptions, raft_config};
 use crate::raft::replica::{Kind, Piece, Response, encode};
 use crate::raft::transport::Transport;
-use crate::raft::types::{LogId, Proposal, RaftNode, TypeConfig};
+use crate::raft::types::{LogId, RaftNode, TypeConfig};
 use crate::raft::validate::OwnNumbers;
 
 /// The metrics that openraft publishes.
@@ -78,11 +77,13 @@ pub(super) struct Inner {
     log: LogWatch,
     pub(super) entries: LogReader,
     clock: Mutex<Option<(u64, LeaderClock)>>,
-    nonce: AtomicU64,
+    pub(super) nonce: AtomicU64,
+    /// Keeps proposals in order while they wait for capacity.
+    pub(super) proposal_order: tokio::sync::Mutex<()>,
     pub(super) started: Instant,
     timers: Timers,
-    command_max: usize,
-    count_from: CountFrom,
+    pub(super) command_max: usize,
+    pub(super) count_from: CountFrom,
     state_hash: Mutex<Hashed>,
     pub(super) memory: Mutex<Memory>,
 }
@@ -121,6 +122,7 @@ impl Core {
             entries,
             clock: Mutex::new(None),
             nonce: AtomicU64::new(1),
+            proposal_order: tokio::sync::Mutex::default(),
             started: Instant::now(),
             timers,
             command_max: options.command_max,
@@ -246,34 +248,6 @@ impl Core {
         }
     }
 
-    /// Writes an entry to the log, and waits until it is applied here.
-    pub(in crate::raft) async fn write(&self, data: Vec<u8>) -> Result<Response, ProposeError> {
-        let most = self.inner.command_max;
-        if data.len() > most {
-            return Err(ProposeError::Refused(format!(
-                "the command is {} bytes, at most {most} fit in a log entry",
-                data.len()
-            )));
-        }
-        let (leader, t_ms) = self.inner.lead()?;
-        let data = self.inner.shared.with_origin(data, self.inner.count_from)?;
-        let nonce = self.inner.nonce.fetch_add(1, Ordering::Relaxed);
-        let applied = self.inner.shared.pending.insert(nonce, leader);
-        let forget = ProposalGuard { shared: &self.inner.shared, nonce };
-        let (responder, written) = ProgressResponder::complete_only();
-        let proposal = Proposal { t_ms, nonce, data: data.into() };
-        self.inner
-            .raft
-            .write(proposal)
-            .with_leader(leader)
-            .responder(responder)
-            .await
-            .map_err(|fatal| ProposeError::Stopped(self.why(&fatal).message))?;
-        let result = first_of(applied, written).await;
-        drop(forget);
-        result
-    }
-
     /// Returns when the machine has applied all proposals that were answered before the call.
     ///
     /// # Errors
@@ -358,50 +332,6 @@ pub(super) fn other_answer() -> ProposeError {
     ProposeError::Refused("the log has another entry at this index".to_owned())
 }
 
-/// Removes a proposal whose caller has gone or has its answer.
-struct ProposalGuard<'a> {
-    shared: &'a Shared,
-    nonce: u64,
-}
-
-impl Drop for ProposalGuard<'_> {
-    fn drop(&mut self) {
-        self.shared.pending.remove(self.nonce);
-    }
-}
-
-type Written =
-    Result<openraft::raft::ClientWriteResponse<TypeConfig>, ClientWriteError<TypeConfig>>;
-
-/// Waits for the response after the entry is applied, or for the reason why it will not be.
-async fn first_of(
-    applied: oneshot::Receiver<Response>,
-    written: impl Future<Output = Result<Written, impl std::error::Error>>,
-) -> Result<Response, ProposeError> {
-    let mut applied = std::pin::pin!(applied);
-    let written = std::pin::pin!(written);
-    tokio::select! {
-        biased;
-        response = &mut applied => {
-            response.map_err(|_| ProposeError::Stopped("the proposal was dropped".to_owned()))
-        }
-        outcome = written => match outcome {
-            // The entry was applied, and its response was sent before.
-            Ok(Ok(_)) => applied.await.map_err(|_| ProposeError::NotLeader(None)),
-            Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
-                Err(ProposeError::NotLeader(to.leader_id.zip(to.leader_node)))
-            }
-            Ok(Err(ClientWriteError::ChangeMembershipError(error))) => {
-                Err(ProposeError::Refused(error.to_string()))
-            }
-            Ok(Err(
-                ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_),
-            ))
-            | Err(_) => Err(ProposeError::NotLeader(None)),
-        },
-    }
-}
-
 impl Inner {
     fn local_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
@@ -421,7 +351,7 @@ impl Inner {
     }
 
     /// Term and time, if this node leads.
-    fn lead(&self) -> Result<(u64, u64), ProposeError> {
+    pub(super) fn lead(&self) -> Result<(u64, u64), ProposeError> {
         self.leader_time().ok_or_else(|| {
             let metrics = self.raft.metrics();
             let seen = metrics.borrow_watched();
@@ -434,7 +364,7 @@ impl Inner {
 
     fn leader_time(&self) -> Option<(u64, u64)> {
         let leader = self.raft.as_leader().ok()?;
-        let term = leader.term();
+        let term = Some(leader.term()).filter(|term| !self.log.has_term_ended(*term))?;
         let local = self.local_ms();
         let acked = self
             .quorum_ack_age()

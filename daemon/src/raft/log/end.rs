@@ -2,6 +2,11 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// A position in the log up to which everything is on disk, with a checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +25,56 @@ pub trait LogEndFile: fmt::Debug + Send + Sync + 'static {
     fn known(&self) -> Option<LogEnd>;
     /// Stores a new position. If this fails, the previous one remains valid.
     fn keep(&self, end: LogEnd);
+}
+
+/// Updates a [`LogEndFile`] on another thread. An update takes several syncs, which must not delay
+/// votes and entries.
+#[derive(Debug)]
+pub(super) struct EndWriter {
+    file: Option<Arc<dyn LogEndFile>>,
+    /// A simulation must stay on one thread.
+    is_simulated: bool,
+    pub(super) stored: Option<LogEnd>,
+    stored_at: Instant,
+    running: Option<JoinHandle<()>>,
+}
+
+impl EndWriter {
+    pub(super) fn new(file: Option<Arc<dyn LogEndFile>>, is_simulated: bool) -> Self {
+        let stored = file.as_ref().and_then(|file| file.known());
+        Self { file, is_simulated, stored, stored_at: Instant::now(), running: None }
+    }
+
+    /// Whether there is a file, and its last update began at least that long ago.
+    pub(super) fn is_older_than(&self, age: Duration) -> bool {
+        self.file.is_some() && self.stored_at.elapsed() >= age
+    }
+
+    /// Starts an update, unless the previous one is still running. The earlier position then stays valid.
+    pub(super) fn store(&mut self, end: LogEnd) {
+        let is_idle = self.running.as_ref().is_none_or(JoinHandle::is_finished);
+        let Some(file) = self.file.as_ref().filter(|_| is_idle) else { return };
+        (self.stored, self.stored_at) = (Some(end), Instant::now());
+        if !self.is_simulated {
+            let (file, thread) = (Arc::clone(file), std::thread::Builder::new());
+            self.running =
+                thread.name("raft-log-end".to_owned()).spawn(move || file.keep(end)).ok();
+        }
+        if self.running.is_none() {
+            file.keep(end);
+        }
+    }
+
+    /// Blocks until the running update has finished.
+    pub(super) fn wait(&mut self) {
+        drop(self.running.take().map(JoinHandle::join));
+    }
+}
+
+impl Drop for EndWriter {
+    fn drop(&mut self) {
+        self.wait();
+    }
 }
 
 /// The format in the file `identity`.

@@ -12,6 +12,7 @@
 //!
 //! # Invariants
 //! 1. An append is reported as flushed, and a vote as saved, only after `sync_data` has returned.
+//!    The note that a saved vote has won its election is synced with the next record.
 //! 2. All records go through one queue in order; callbacks complete in the same order.
 //! 3. The first failed write or sync stops the log permanently: all later calls fail with that
 //!    error, nothing is retried, and the process should exit.
@@ -41,12 +42,13 @@
 //! # Limits
 //! Only the last entries are kept in memory ([`LogOptions::tail_bytes`]); older ones are read from their
 //! segments, and verified each time. One encoded entry has at most [`RECORD_MAX`] bytes. The queue holds
-//! [`QUEUE_MAX`] calls; further appends wait.
+//! [`QUEUE_MAX`] calls; further appends wait. A leader limits its bytes with [`LogWatch::capacity`].
 
 mod committed;
 mod end;
 mod error;
 mod memory;
+mod pressure;
 mod reader;
 mod record;
 mod recover;

@@ -15,9 +15,10 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::end::LogEndFile;
+use super::end::{EndWriter, LogEndFile};
 use super::error::{LogError, LogFailure};
 use super::memory::{Memory, weight};
+use super::pressure::Pressure;
 use super::reader::{LogReader, Unreadable};
 use super::record::{self, RECORD_MAX};
 use super::recover::recover;
@@ -84,8 +85,7 @@ pub(super) struct Shared {
     pub(super) needed: AtomicU64,
     pub(super) unreadable: watch::Sender<Option<Unreadable>>,
     pub(super) disk: Mutex<Disk>,
-    /// Size of the encoded entries that are not on disk yet.
-    pub(super) queued_bytes: watch::Sender<usize>,
+    pub(super) pressure: Pressure,
     pub(super) failed: watch::Sender<Option<LogFailure>>,
     pub(super) ended: watch::Sender<bool>,
     pub(super) observer: OnceLock<Observer>,
@@ -105,8 +105,10 @@ impl Debug for Observer {
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     pub(super) latencies: Latencies,
-    /// When the current sync started.
+    /// When the current write or sync started.
     pub(super) syncing: Option<Instant>,
+    /// When the last vote was synced.
+    pub(super) voted_at: Option<Instant>,
     pub(super) flushed: Option<peer::LogId>,
     pub(super) segments: usize,
     pub(super) bytes: usize,
@@ -151,18 +153,20 @@ impl Shared {
             observe(took);
         }
         let mut disk = self.disk.lock();
-        disk.syncing = None;
         disk.latencies.record(Instant::now(), took);
         disk.flushed = last;
     }
 
-    pub(super) fn segments(&self, segments: usize, bytes: usize) {
+    /// Ends a batch, and records the number and size of the segments.
+    pub(super) fn batch_done(&self, segments: usize, bytes: usize) {
         let mut disk = self.disk.lock();
+        disk.syncing = None;
         disk.segments = segments;
         disk.bytes = bytes;
     }
 
     pub(super) fn vote_saved(&self, vote: &peer::Vote) {
+        self.disk.lock().voted_at = Some(Instant::now());
         // The vote came from openraft, so it has a candidate.
         if let Ok(vote) = vote_from_peer(vote) {
             self.memory.write().vote = Some(vote);
@@ -243,7 +247,7 @@ impl LogStore {
             needed: AtomicU64::new(0),
             unreadable: watch::Sender::new(None),
             disk: Mutex::new(disk),
-            queued_bytes: watch::Sender::new(0),
+            pressure: Pressure::default(),
             failed: watch::Sender::new(None),
             ended: watch::Sender::new(false),
             observer: OnceLock::new(),
@@ -259,9 +263,7 @@ impl LogStore {
             state,
             segment_bytes: options.segment_bytes,
             step: options.step_bytes,
-            keeper,
-            kept: known,
-            kept_at: Instant::now(),
+            end_file: EndWriter::new(keeper, shared.is_simulated),
             lock,
             ended: ExitGuard(Arc::clone(&shared)),
         };
@@ -384,6 +386,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let saved = self.shared.memory.read().vote;
+        if saved.is_some_and(|saved| saved.leader_id() == vote.leader_id()) && vote.is_committed() {
+            // Raft needs only the term and the candidate on disk. openraft also records that the
+            // candidate has won, for lease reads and for resuming leadership after a restart, and we
+            // use neither. Waiting for that sync would silence a new leader until it is deposed.
+            let permit = self.room().await?;
+            self.shared.memory.write().vote = Some(*vote);
+            permit.send(Command {
+                change: Change::Elected(vote_to_peer(vote)),
+                done: Completion::Nobody,
+            });
+            return Ok(());
+        }
+        self.shared.pressure.vote_term.send_replace(vote.leader_id().term);
         // Readers only see it after it is saved: the writer puts it into memory.
         self.durably(Change::Vote(vote_to_peer(vote)), |_| ()).await
     }
@@ -418,7 +434,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let room = self.queue.reserve_many(changes.len() + 1).await;
         let mut room = room.map_err(|_| self.gone())?;
         self.shared.memory.write().append_all(entries)?;
-        self.shared.queued_bytes.send_modify(|queued| *queued += bytes);
+        self.shared.pressure.load.send_modify(|load| load.queued_bytes += bytes);
         for change in changes {
             send(&mut room, change, Completion::Nobody);
         }

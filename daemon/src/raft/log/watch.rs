@@ -70,11 +70,6 @@ impl LogWatch {
         }
     }
 
-    /// Size of the entries that wait to be written or synced.
-    pub fn queued_bytes(&self) -> usize {
-        *self.0.queued_bytes.borrow()
-    }
-
     /// Changes when entries could not be read for a follower.
     pub fn unreadable(&self) -> watch::Receiver<Option<Unreadable>> {
         self.0.unreadable.subscribe()

@@ -14,7 +14,7 @@ use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::end::{LogEnd, LogEndFile};
+use super::end::EndWriter;
 use super::error::{LogError, LogFailure};
 use super::record::{self, Kind, SMALL, SegmentHeader};
 use super::recover::SealedSegment;
@@ -39,6 +39,8 @@ pub(super) enum Change {
     /// Entries, encoded as one record, and the position of the last one.
     Entries(Vec<u8>, peer::LogId),
     Vote(peer::Vote),
+    /// The saved vote again, after its candidate has won. It needs no sync of its own.
+    Elected(peer::Vote),
     Truncate(Option<peer::LogId>),
     Purge(peer::LogId),
 }
@@ -47,7 +49,7 @@ impl Change {
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Entries(record, _) => record.len(),
-            Self::Vote(_) | Self::Truncate(_) | Self::Purge(_) => 0,
+            Self::Vote(_) | Self::Elected(_) | Self::Truncate(_) | Self::Purge(_) => 0,
         }
     }
 }
@@ -91,10 +93,7 @@ pub(super) struct Writer {
     pub(super) state: SegmentHeader,
     pub(super) segment_bytes: usize,
     pub(super) step: usize,
-    /// Stores the end of the log separately; with what it was last given, and when.
-    pub(super) keeper: Option<Arc<dyn LogEndFile>>,
-    pub(super) kept: Option<LogEnd>,
-    pub(super) kept_at: Instant,
+    pub(super) end_file: EndWriter,
     /// Dropped before `ended`, because of the field order.
     #[expect(dead_code, reason = "held until the writer has ended")]
     pub(super) lock: Box<dyn FsLock>,
@@ -182,9 +181,9 @@ impl Writer {
     /// Uses a pause to store what would wait for the next write, which may never come: the committed
     /// position, and the end of the log. After a crash, they tell that the node had these entries.
     fn pause(&mut self) -> Option<Batch> {
-        let is_due = self.keeper.is_some() && self.kept_at.elapsed() >= KEEP_IN_PAUSES;
-        let is_new =
-            self.kept != Some(self.active.on_disk()) || self.shared.has_committed(self.state.last);
+        let is_due = self.end_file.is_older_than(KEEP_IN_PAUSES);
+        let is_new = self.end_file.stored != Some(self.active.on_disk())
+            || self.shared.has_committed(self.state.last);
         if !(is_due && is_new) {
             return None;
         }
@@ -208,6 +207,7 @@ impl Writer {
             written,
         };
         let failure = self.shared.failure().or_else(|| {
+            self.shared.syncs();
             let error = self.put(changes, &mut batch).err()?;
             Some(self.fail(&error))
         });
@@ -224,7 +224,7 @@ impl Writer {
         let mut after = self.state;
         let mut lasts = Vec::new();
         for change in changes {
-            batch.sync = true;
+            batch.sync |= !matches!(change, Change::Elected(_));
             match change {
                 Change::Entries(record, last) => {
                     payloads.push((Kind::Entries, record));
@@ -234,6 +234,10 @@ impl Writer {
                 Change::Vote(vote) => {
                     payloads.push((Kind::Vote, record::encode(&vote, SMALL)?));
                     batch.vote = Some(vote);
+                    after.vote = Some(vote);
+                }
+                Change::Elected(vote) => {
+                    payloads.push((Kind::Vote, record::encode(&vote, SMALL)?));
                     after.vote = Some(vote);
                 }
                 Change::Truncate(place) => {
@@ -304,11 +308,7 @@ impl Writer {
 
     /// Stores the end of the log separately.
     fn keep(&mut self) {
-        let end = self.active.on_disk();
-        (self.kept, self.kept_at) = (Some(end), Instant::now());
-        if let Some(keeper) = &self.keeper {
-            keeper.keep(end);
-        }
+        self.end_file.store(self.active.on_disk());
     }
 
     /// Syncs a batch and answers its commands.
@@ -317,7 +317,7 @@ impl Writer {
             Ok(()) => {
                 batch.done.into_iter().for_each(|done| done.tell(Ok(())));
                 // No caller waits for this.
-                if batch.keep || batch.sync && self.kept_at.elapsed() >= KEEP_EVERY {
+                if batch.keep || batch.sync && self.end_file.is_older_than(KEEP_EVERY) {
                     self.keep();
                 }
             }
@@ -336,7 +336,7 @@ impl Writer {
         }
         if !batch.placed.is_empty() {
             self.shared.placed(&batch.placed);
-            self.shared.queued_bytes.send_modify(|queued| *queued -= batch.bytes);
+            self.shared.pressure.load.send_modify(|load| load.queued_bytes -= batch.bytes);
         }
         if let Some(vote) = &batch.vote {
             self.shared.vote_saved(vote);
@@ -345,7 +345,7 @@ impl Writer {
             self.remove_purged()?;
         }
         let older: usize = self.complete.iter().map(|segment| segment.bytes).sum();
-        self.shared.segments(self.complete.len() + 1, older + self.active.allocated());
+        self.shared.batch_done(self.complete.len() + 1, older + self.active.allocated());
         Ok(())
     }
 
@@ -392,6 +392,7 @@ impl Writer {
             self.fail(&error);
             return;
         }
+        self.end_file.wait();
         self.keep();
     }
 

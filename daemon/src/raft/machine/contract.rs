@@ -75,6 +75,10 @@ pub trait Machine: Send + 'static {
     /// Continues all numbers that must never be reused above the base of the origin. Called before
     /// the first command of its format, and again after each snapshot, whose state must not change.
     fn begin(&mut self, _origin: Origin) {}
+    /// Raises the counters to the base of a later origin. It may change only what a snapshot contains.
+    fn raise_counters(&mut self, origin: Origin) {
+        Machine::begin(self, origin);
+    }
 }
 
 /// A [`Machine::State`] of any machine.
@@ -104,6 +108,7 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     fn now_ms(&self) -> u64;
     fn set_format(&mut self, format: Format);
     fn begin(&mut self, origin: Origin);
+    fn raise_counters(&mut self, origin: Origin);
 }
 
 impl<M: Machine> AnyMachine for M {
@@ -163,5 +168,9 @@ impl<M: Machine> AnyMachine for M {
 
     fn begin(&mut self, origin: Origin) {
         Machine::begin(self, origin);
+    }
+
+    fn raise_counters(&mut self, origin: Origin) {
+        Machine::raise_counters(self, origin);
     }
 }

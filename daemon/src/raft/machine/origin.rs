@@ -1,4 +1,7 @@
 //! Gets the [`Origin`] of a cluster into its log, ahead of all commands.
+//!
+//! Each leader repeats it with the current time, which raises the counters. So a cluster whose
+//! machines were all restored from snapshots does not issue the same numbers again.
 
 use std::sync::atomic::Ordering;
 
@@ -11,24 +14,27 @@ use crate::raft::replica;
 use crate::telemetry::wall_ms;
 
 impl Shared {
-    /// The data of a log entry, with an origin before it unless one was applied here. Every entry
-    /// has it until then, because any of them may become the first one.
+    /// The data of a log entry, with an origin before it unless one of this term was applied here. Every
+    /// entry has it until then, because any of them may become the first one.
     ///
     /// # Errors
     /// [`ProposeError::Refused`]: it cannot be encoded.
     pub(in crate::raft) fn with_origin(
         &self,
         entry: Vec<u8>,
+        term: u64,
         from: CountFrom,
     ) -> Result<Vec<u8>, ProposeError> {
-        if self.has_origin.load(Ordering::Relaxed) || !self.format().has(Rule::Origin) {
-            return Ok(entry);
-        }
-        if self.machine.lock().has_origin() {
-            self.has_origin.store(true, Ordering::Relaxed);
+        if self.origin_term.load(Ordering::Relaxed) == term || !self.format().has(Rule::Origin) {
             return Ok(entry);
         }
         let Some(cluster) = *self.cluster.borrow() else { return Ok(entry) };
-        replica::with_origin(Origin::new(cluster, from, wall_ms()), entry)
+        let first = self.machine.lock().origin();
+        let origin = match first {
+            None => Origin::new(cluster, from, wall_ms()),
+            Some(first) if self.format().has(Rule::TermFollowsClock) => first.renewed(wall_ms()),
+            Some(_) => return Ok(entry),
+        };
+        replica::with_origin(origin, entry)
     }
 }

@@ -9,11 +9,32 @@ use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::Instant;
 
-use super::timeouts::{APPEND_TIMEOUT, bytes_of, time_to_append};
+use super::timeouts::{CONNECT_TIMEOUT, bytes_of, time_to_append};
 use super::{PeerNetwork, append_call, appended, unreachable};
 use crate::raft::log::LogWatch;
 use crate::raft::transport::Transport;
 use crate::raft::types::{RaftNode, TypeConfig};
+
+/// The index of the first entry that the follower needs.
+pub(super) fn first_index(rpc: &AppendEntriesRequest<TypeConfig>) -> u64 {
+    rpc.prev_log_id.map_or(0, |id| id.index() + 1)
+}
+
+/// Fails a step of replication as soon as the entry at `index` has to be purged. openraft postpones
+/// the purge until then, however far behind the follower is. It sends a snapshot next.
+pub(super) async fn unless_withdrawn<T>(
+    log: &LogWatch,
+    index: u64,
+    step: impl Future<Output = Result<T, RPCError<TypeConfig>>>,
+) -> Result<T, RPCError<TypeConfig>> {
+    tokio::select! {
+        biased;
+        () = log.withdrawn(index) => {
+            Err(unreachable("the follower is too far behind, and needs a snapshot".to_owned()).into())
+        }
+        result = step => result,
+    }
+}
 
 /// One connection on which appends follow each other without waiting.
 #[derive(Clone)]
@@ -33,7 +54,7 @@ impl Line {
         if peer.broken.load(Ordering::Relaxed) {
             peer.connection = None;
         }
-        let connection = peer.connect(APPEND_TIMEOUT).await.map_err(|why| {
+        let connection = peer.connect(CONNECT_TIMEOUT).await.map_err(|why| {
             peer.transport.note_failure(peer.target, &peer.node, &why);
             unreachable(why)
         })?;
@@ -54,8 +75,7 @@ impl Line {
         self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        if rpc.entries.is_empty() && self.log.lacks(rpc.prev_log_id.map_or(0, |id| id.index() + 1))
-        {
+        if rpc.entries.is_empty() && self.log.lacks(first_index(&rpc)) {
             // openraft purges no entries that are on their way to a follower, until an append has failed.
             return Err(
                 unreachable("this node cannot read the entries that it lacks".to_owned()).into()
@@ -65,7 +85,8 @@ impl Line {
         let bytes = bytes_of(&call);
         let within = time_to_append(self.under_way.fetch_add(bytes, Ordering::Relaxed) + bytes);
         let asked_at = Instant::now();
-        let sent = self.connection.raft(self.to, call, within).await;
+        let sending = async { Ok(self.connection.raft(self.to, call, within).await) };
+        let sent = unless_withdrawn(&self.log, first_index(&rpc), sending).await?;
         self.under_way.fetch_sub(bytes, Ordering::Relaxed);
         let (transport, peer) = (&self.transport, self.to.to);
         let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {

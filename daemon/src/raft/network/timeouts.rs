@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync::peer::{self, RaftCall};
+use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 
-/// An append waits for the follower's disk; openraft's own timeout is only a fraction of the
-/// heartbeat interval.
-pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for opening the connection of appends.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The slowest connection on which a follower can catch up.
 const BYTES_PER_MS: usize = 200;
 /// Timeout of a piece of a snapshot.
@@ -19,7 +19,7 @@ pub(super) fn time_to_restore(bytes: usize) -> Duration {
 
 /// The timeout of an append while that many bytes are in flight to its follower.
 pub(super) fn time_to_append(bytes: usize) -> Duration {
-    APPEND_TIMEOUT + Duration::from_millis(u64::try_from(bytes / BYTES_PER_MS).unwrap_or(u64::MAX))
+    WRITE_TIMEOUT + Duration::from_millis(u64::try_from(bytes / BYTES_PER_MS).unwrap_or(u64::MAX))
 }
 
 /// Size of what a call contains.

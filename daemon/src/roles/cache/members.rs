@@ -360,7 +360,9 @@ impl Members {
     /// The answer to a command that can be repeated safely.
     async fn done(&self, command: Command) -> Option<bool> {
         let shared = &*self.cache.shared;
-        let until = Instant::now() + Duration::from_millis(shared.config.lease_ms / 2);
+        let until = Instant::now()
+            + Duration::from_millis(shared.config.lease_ms / 2)
+            + shared.backing.commit_allowance();
         match self.cache.ask_memory(&StoreRequest::Do(command), until).await {
             Ok(StoreReply::Done(CommandResult::Is(done))) => Some(done),
             Ok(_) | Err(_) => None,

@@ -315,7 +315,8 @@ impl Cache {
     }
 
     pub(super) async fn read_for_home(&self, epoch: u64, key: Key, tried: Tried) -> Vec<HomeWork> {
-        let until = tried.begun + READ;
+        // Reading a key that has just expired takes a commit.
+        let until = tried.begun + READ + self.shared.backing.commit_allowance();
         let found = self.read_memory(&key, until).await.ok();
         self.shared.home.read(epoch, &key, found)
     }
@@ -329,7 +330,7 @@ impl Cache {
         let req = StoreRequest::Look(Query::Get(key.clone()));
         let mut pause = PAUSE;
         loop {
-            let by = until.min(Instant::now() + ANSWER);
+            let by = until.min(Instant::now() + ANSWER + self.shared.backing.commit_allowance());
             match self.ask_memory(&req, by).await {
                 Ok(StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })) => {
                     return Ok((item, ttl_ms, versions));

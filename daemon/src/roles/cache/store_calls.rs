@@ -72,7 +72,9 @@ impl Cache {
         let (mut pause, mut attempts) = (PAUSE, Attempts { is_uncertain, ..Attempts::default() });
         loop {
             let sent = self.now();
-            let until = Instant::now() + Duration::from_millis(attempts.patience_ms);
+            let until = Instant::now()
+                + Duration::from_millis(attempts.patience_ms)
+                + self.shared.backing.commit_allowance();
             let fault = match self.ask_memory(&req, until).await {
                 Ok(StoreReply::Done(done)) if attempts.is_uncertain && leaves_doubt(&done) => {
                     return (sent, Answered::Unknown, true);

@@ -71,7 +71,8 @@ impl Cache {
 
     async fn run_errands(self, requests: Vec<StoreRequest>, errands: Vec<(Key, Errand)>) {
         let (sent, begun) = (self.now(), Instant::now());
-        let replies = self.shared.backing.ask_together(&requests, begun + ANSWER).await;
+        let until = begun + ANSWER + self.shared.backing.commit_allowance();
+        let replies = self.shared.backing.ask_together(&requests, until).await;
         drop(requests);
         let replies = replies.into_iter().chain(std::iter::repeat(Err(Effect::Unknown)));
         let mut work = Vec::new();

@@ -294,6 +294,11 @@ impl Machine for LockState {
         self.machine.set_format(format);
     }
 
+    /// The ids of events keep their base, so that watches continue across a failover.
+    fn raise_counters(&mut self, origin: Origin) {
+        self.machine.begin(origin);
+    }
+
     fn begin(&mut self, origin: Origin) {
         self.machine.begin(origin);
         // If it changes, no events are kept: it comes before all commands, or after a snapshot.

@@ -13,6 +13,7 @@ mod pipeline;
 mod position;
 pub mod replicas;
 pub mod roster;
+pub mod slow_disks;
 pub mod stall;
 mod ticks;
 

@@ -81,6 +81,14 @@ impl BackingStore {
         }
     }
 
+    /// The time to add to the timeout of a write, because the disks are slow.
+    pub fn commit_allowance(&self) -> std::time::Duration {
+        match self {
+            Self::Raft(backing) => backing.engine().commit_allowance(),
+            Self::Redis(_) => std::time::Duration::ZERO,
+        }
+    }
+
     /// The kind of store.
     pub fn store(&self) -> StoreKind {
         match self {

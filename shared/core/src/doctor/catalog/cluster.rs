@@ -255,7 +255,7 @@ pub(super) const CHECKS: &[Entry] = &[
         Raft,
         28,
         "disks do not hang",
-        "A write to the disk of DATA_DIR has not finished for a second or more: the disk, its \
+        "A write to the disk of DATA_DIR has not finished for 2 s or more: the disk, its \
          controller or a network file system hangs. The other nodes continue if they are a \
          majority; this node acknowledges nothing.",
     ),

@@ -1,0 +1,120 @@
+//! Proposes log entries, no faster than the leader's own disk takes them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dsync_core::raft::slow_disks::{WRITE_TIMEOUT, commit_allowance};
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
+use tokio::sync::oneshot;
+
+use super::{Core, ProposeError};
+use crate::raft::machine::Shared;
+use crate::raft::replica::Response;
+use crate::raft::types::{Proposal, TypeConfig};
+
+impl Core {
+    /// Writes an entry to the log, and waits until it is applied here.
+    pub(in crate::raft) async fn write(&self, data: Vec<u8>) -> Result<Response, ProposeError> {
+        let most = self.inner.command_max;
+        if data.len() > most {
+            return Err(ProposeError::Refused(format!(
+                "the command is {} bytes, at most {most} fit in a log entry",
+                data.len()
+            )));
+        }
+        self.wait_for_capacity().await?;
+        let (leader, t_ms) = self.inner.lead()?;
+        let data = self.inner.shared.with_origin(data, leader, self.inner.count_from)?;
+        let nonce = self.inner.nonce.fetch_add(1, Ordering::Relaxed);
+        let applied = self.inner.shared.pending.insert(nonce, leader);
+        let forget = ProposalGuard { shared: &self.inner.shared, nonce };
+        let (responder, written) = ProgressResponder::complete_only();
+        let proposal = Proposal { t_ms, nonce, data: data.into() };
+        self.inner
+            .raft
+            .write(proposal)
+            .with_leader(leader)
+            .responder(responder)
+            .await
+            .map_err(|fatal| ProposeError::Stopped(self.why(&fatal).message))?;
+        // A deposed leader whose disk hangs never learns the outcome.
+        let abandoned = async {
+            self.log().term_ended(leader).await;
+            tokio::time::sleep(WRITE_TIMEOUT).await;
+        };
+        let result = tokio::select! {
+            biased;
+            result = first_of(applied, written) => result,
+            () = abandoned => Err(ProposeError::NotLeader(None)),
+        };
+        drop(forget);
+        result
+    }
+
+    /// Waits until the log can take another entry. The followers may commit without this node's disk,
+    /// so nothing else keeps the entries from piling up in memory.
+    async fn wait_for_capacity(&self) -> Result<(), ProposeError> {
+        let (term, _) = self.inner.lead()?;
+        let _turn = self.inner.proposal_order.lock().await;
+        tokio::select! {
+            biased;
+            () = self.log().capacity() => Ok(()),
+            () = self.log().term_ended(term) => Err(ProposeError::NotLeader(None)),
+        }
+    }
+
+    /// The time to add to a timeout that covers a commit. On fast disks it is a few milliseconds.
+    pub fn commit_allowance(&self) -> Duration {
+        commit_allowance(self.last_commit())
+    }
+
+    /// How long the last entry took from its proposal until it was applied here.
+    pub fn last_commit(&self) -> Duration {
+        Duration::from_millis(self.inner.shared.commit_ms.load(Ordering::Relaxed))
+    }
+}
+
+/// Removes a proposal whose caller has gone or has its answer.
+struct ProposalGuard<'a> {
+    shared: &'a Shared,
+    nonce: u64,
+}
+
+impl Drop for ProposalGuard<'_> {
+    fn drop(&mut self) {
+        self.shared.pending.remove(self.nonce);
+    }
+}
+
+type Written =
+    Result<openraft::raft::ClientWriteResponse<TypeConfig>, ClientWriteError<TypeConfig>>;
+
+/// Waits for the response after the entry is applied, or for the reason why it will not be.
+async fn first_of(
+    applied: oneshot::Receiver<Response>,
+    written: impl Future<Output = Result<Written, impl std::error::Error>>,
+) -> Result<Response, ProposeError> {
+    let mut applied = std::pin::pin!(applied);
+    let written = std::pin::pin!(written);
+    tokio::select! {
+        biased;
+        response = &mut applied => {
+            response.map_err(|_| ProposeError::Stopped("the proposal was dropped".to_owned()))
+        }
+        outcome = written => match outcome {
+            // The entry was applied, and its response was sent before.
+            Ok(Ok(_)) => applied.await.map_err(|_| ProposeError::NotLeader(None)),
+            Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
+                Err(ProposeError::NotLeader(to.leader_id.zip(to.leader_node)))
+            }
+            Ok(Err(ClientWriteError::ChangeMembershipError(error))) => {
+                Err(ProposeError::Refused(error.to_string()))
+            }
+            Ok(Err(
+                ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_),
+            ))
+            | Err(_) => Err(ProposeError::NotLeader(None)),
+        },
+    }
+}

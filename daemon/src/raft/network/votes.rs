@@ -1,0 +1,71 @@
+//! Requests for votes and pre-votes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync::peer::{RaftCall, RaftReply};
+use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
+use openraft::errors::RPCError;
+use openraft::raft::{VoteRequest, VoteResponse};
+use tokio::time::sleep;
+
+use super::{PeerNetwork, answered, unexpected, unreachable};
+use crate::raft::types::{TypeConfig, log_id_from_peer, log_id_to_peer, vote_to_peer};
+
+impl PeerNetwork {
+    /// Whether this node may start an election. openraft's timers are fixed, so a node backs off by
+    /// not sending its pre-votes; openraft tries again after another random timeout.
+    pub(super) fn may_campaign(&self, term: u64) -> bool {
+        let timeout = Duration::from_millis(self.transport.timers().election_min_ms);
+        let awaits_votes = self.transport.elections().awaits_votes(term.saturating_sub(1));
+        let open = self.log.open_election();
+        open.is_none_or(|(election, since)| election.may_restart(since, awaits_votes, timeout))
+    }
+
+    pub(super) async fn ask_for_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        pre: bool,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let call = RaftCall::Vote {
+            vote: vote_to_peer(&rpc.vote),
+            last: rpc.last_log_id.as_ref().map(log_id_to_peer),
+            pre,
+            transfer: rpc.leadership_transfer_from.is_some(),
+        };
+        let term = rpc.vote.leader_id().term;
+        let connect_timeout = Duration::from_millis(self.transport.timers().election_min_ms);
+        // Only a real vote is written to the voter's disk.
+        let within = match self.log.open_election() {
+            _ if pre => connect_timeout,
+            open => open
+                .map_or(WRITE_TIMEOUT, |(election, _)| election.vote_timeout())
+                .max(connect_timeout),
+        };
+        self.transport.elections().began(term, pre, || self.transport.why_elect());
+        // If the packets of a new connection are dropped, a vote has no time to wait for its failure.
+        let (transport, target, again) = (Arc::clone(&self.transport), self.target, call.clone());
+        let by_link = async move {
+            sleep(connect_timeout / 3).await;
+            let (link, to) = (transport.links().get(target)?, transport.destination(target).ok()?);
+            link.raft(to, again, within).await.ok()?.ok()
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.connect_and_call(call, connect_timeout, within) => answer,
+            Some(reply) = by_link => Ok(reply),
+        };
+        let told = answer.as_ref().map_err(ToString::to_string);
+        self.transport.elections().answered(term, pre, &self.node.node, told);
+        let answer = answer?;
+        let RaftReply::Voted { vote, granted, last } = answer else {
+            return Err(unexpected(&answer));
+        };
+        if granted {
+            // It votes by itself if it cannot ask anybody for its position.
+            self.transport.peer_reports().check_log_of(self.target, last).map_err(unreachable)?;
+        }
+        let vote = answered(&vote, term)?;
+        Ok(VoteResponse::new(vote, last.map(log_id_from_peer), granted))
+    }
+}

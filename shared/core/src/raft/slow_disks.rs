@@ -1,0 +1,107 @@
+//! Timeouts and decisions that keep a Raft group working on slow disks.
+//!
+//! The election timers detect a dead leader, and assume that messages are answered within
+//! milliseconds. But votes and entries are answered only after a sync, which may take a second.
+
+use std::time::Duration;
+
+/// How long a write may take to reach a slow disk: one second for the sync in progress, another for
+/// its own, and a margin.
+pub const WRITE_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How often the waits of an election double.
+const DOUBLINGS_MAX: u64 = 3;
+
+/// An election in which this node has voted, and whose winner has not committed an entry yet.
+#[derive(Debug, Clone, Copy)]
+pub struct OpenElection {
+    /// Doubles with each earlier term in a row that committed nothing.
+    backoff: u32,
+}
+
+impl OpenElection {
+    /// Returns the open election, given the terms of this node's vote and of its last committed entry.
+    pub fn of(voted_term: u64, committed_term: u64) -> Option<Self> {
+        let failed = voted_term.checked_sub(committed_term)?.checked_sub(1)?;
+        Some(Self { backoff: 1 << failed.min(DOUBLINGS_MAX) })
+    }
+
+    /// How long a candidate waits for a voter that it has reached.
+    pub fn vote_timeout(self) -> Duration {
+        WRITE_TIMEOUT * self.backoff
+    }
+
+    /// Whether this node may start another election, which would cancel this one.
+    ///
+    /// `since_vote` counts from the end of the vote's sync, because the sync alone can outlast the
+    /// election timeout.
+    pub fn may_restart(self, since_vote: Duration, awaits_votes: bool, timeout: Duration) -> bool {
+        !awaits_votes && since_vote >= timeout * self.backoff
+    }
+}
+
+/// Detects a leader whose disk cannot keep up with those of its followers.
+#[derive(Debug, Default)]
+pub struct LeaderLag {
+    /// A committed index that the leader's disk lacks, and since when.
+    missing: Option<(u64, Duration)>,
+}
+
+impl LeaderLag {
+    /// Returns true once an entry has been committed for [`WRITE_TIMEOUT`] without reaching the leader's disk.
+    ///
+    /// Such a commit proves that the followers are a majority with faster disks. If all disks stall
+    /// together, nothing is committed, and an election would not help.
+    pub fn should_hand_over(&mut self, now: Duration, committed: u64, flushed: u64) -> bool {
+        let missing = self.missing.filter(|(index, _)| *index > flushed);
+        self.missing = missing.or((committed > flushed).then_some((committed, now)));
+        self.missing.take_if(|(_, since)| now.saturating_sub(*since) >= WRITE_TIMEOUT).is_some()
+    }
+}
+
+/// The time to add to a timeout that covers a commit, given how long the last commit took.
+///
+/// A request may wait for the entries in flight, then for a sync in progress, and then for its own.
+pub fn commit_allowance(last_commit: Duration) -> Duration {
+    last_commit.saturating_mul(4).min(WRITE_TIMEOUT * 2)
+}
+
+/// How long a client should wait for a write before it tries another node, given how long its last write took.
+///
+/// A retry must be committed like the first attempt, so attempts that are shorter than a commit all fail.
+pub fn attempt_timeout(usual: Duration, last_write: Duration) -> Duration {
+    usual.max(last_write.saturating_mul(3).min(WRITE_TIMEOUT * 3 / 2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    #[test]
+    fn only_failed_elections_delay_the_next_one() {
+        assert!(OpenElection::of(5, 5).is_none());
+        for (term, wait) in [(6, 300), (7, 600), (8, 1_200), (9, 2_400), (99, 2_400)] {
+            let election = OpenElection::of(term, 5).unwrap();
+            assert!(!election.may_restart(ms(wait - 1), false, ms(300)));
+            assert!(election.may_restart(ms(wait), false, ms(300)));
+            assert!(!election.may_restart(ms(wait), true, ms(300)));
+        }
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_if_its_followers_stay_ahead() {
+        let first_handover = |positions: fn(u64) -> (u64, u64)| {
+            let mut lag = LeaderLag::default();
+            (0..60).find(|second| {
+                let (committed, flushed) = positions(*second);
+                lag.should_hand_over(Duration::from_secs(*second), committed, flushed)
+            })
+        };
+        assert_eq!(first_handover(|second| (second + 1, 0)), Some(3), "its disk hangs");
+        assert_eq!(first_handover(|second| (second + 2, second)), None, "its disk keeps up");
+        assert_eq!(first_handover(|_| (7, 7)), None, "all disks hang");
+    }
+}

@@ -1,0 +1,206 @@
+//! Three closed nodes with all roles and default timers, on disks that are slow, hang or are restored.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::process::Command;
+
+use dsync_tests::cache::test_client::CacheTestClient;
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::local::wait_until_ready;
+use dsync_tests::process::machines::{self, has, put};
+use dsync_tests::process::namespace::Namespace;
+use dsync_tests::process::slow_disk::SlowDisk;
+use dsync_tests::process::stats::Usage;
+use dsync_tests::process::{Cluster, Node, dsctl};
+use futures::future::join_all;
+
+use super::cluster_tokens::closed;
+
+const MIB: u64 = 1 << 20;
+
+/// Starts the smallest documented cluster, and makes its first node lead every role.
+async fn start() -> (Cluster, Vec<SlowDisk>) {
+    let mut cluster = machines::prepare(3, 3, &(closed() + "MAX_MEMORY_BYTES=460MiB"));
+    let disks = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
+    machines::found(&mut cluster).await;
+    for role in ["lock", "queue", "cache"] {
+        repeat_until_served(&cluster.nodes[0], &["raft", "transfer", "m1", "--role", role]).await;
+    }
+    put(&cluster, "before").await;
+    (cluster, disks)
+}
+
+async fn repeat_until_served(node: &Node, arguments: &[&str]) {
+    let served = async || (dsctl::run(&node.listen, arguments).await.code == 0).then_some(());
+    wait_until_ready(&format!("{} to serve {arguments:?}", node.name), served).await;
+}
+
+/// Waits until the node serves a write to each role within the default timeout.
+async fn every_role_serves(node: &Node) {
+    let writes = [
+        ["lock", "acquire", "l", "--shared"],
+        ["queue", "push", "q", "x"],
+        ["cache", "set", "k", "x"],
+    ];
+    join_all(writes.iter().map(|write| repeat_until_served(node, write))).await;
+}
+
+/// Writes 300 MB to four keys, and calls `check` after each write.
+async fn overwrite_large_values(cluster: &Cluster, check: impl Fn()) {
+    let (client, value) = (CacheTestClient::new(cluster.client("bulk")), "x".repeat(400_000));
+    let writer = async |key| {
+        for _ in 0..188 {
+            wait_until_ready("a write", async || client.set(key, &value).await.ok()).await;
+            check();
+            // At most 40 MB a second, so that the bounds do not depend on the speed of the machine.
+            tokio::time::sleep(std::time::Duration::from_millis(40)).await;
+        }
+    };
+    join_all(["a", "b", "c", "d"].map(writer)).await;
+}
+
+async fn doctor_names(cluster: &Cluster, check: &str, node: &str) {
+    let is_named = async || {
+        let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
+        findings.into_iter().find(|(id, _, at)| id == check && at == node)
+    };
+    cluster.wait_until(&format!("the doctor to report {check} at {node}"), is_named).await;
+}
+
+async fn leader_is_replaced(delays_ms: [u64; 3]) {
+    let (mut cluster, disks) = start().await;
+    disks.iter().zip(delays_ms).for_each(|(disk, ms)| disk.delay(ms));
+    every_role_serves(&cluster.nodes[0]).await;
+    cluster.node(0).kill();
+    join_all(cluster.nodes[1..].iter().map(every_role_serves)).await;
+    assert_eq!(has(&cluster, "before").await, [true; 3]);
+    doctor_names(&cluster, "DS-RAFT-008", "m3").await;
+}
+
+#[tokio::test]
+async fn a_leader_is_replaced_although_one_disk_is_slow() {
+    leader_is_replaced([0, 0, 700]).await;
+}
+
+#[tokio::test]
+async fn a_leader_is_replaced_although_all_disks_are_slow() {
+    leader_is_replaced([1_000; 3]).await;
+}
+
+#[tokio::test]
+async fn holders_keep_their_leases_when_all_disks_are_slow() {
+    let (cluster, disks) = start().await;
+    for disk in &disks {
+        disk.delay(1_000);
+    }
+    // With several holders, each renewal also waits for the syncs of the others.
+    let hold = async |lock| {
+        let arguments = ["lock", "run", lock, "--timeout", "20s", "--", "sleep", "20"];
+        let ran = cluster.dsctl(&arguments).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+    };
+    join_all(["a", "b", "c", "d", "e", "f"].map(hold)).await;
+}
+
+#[tokio::test]
+async fn a_slow_follower_does_not_fill_the_disk_of_the_leader() {
+    let (mut cluster, disks) = start().await;
+    disks[2].delay(1_000);
+    let log = cluster.nodes[0].data_dir.join("cache/log");
+    overwrite_large_values(&cluster, || {
+        let files = fs::read_dir(&log).unwrap().filter_map(|file| file.ok()?.metadata().ok());
+        let bytes: u64 = files.map(|file| file.len()).sum();
+        assert!(bytes < 192 * MIB, "the log has {} MiB", bytes / MIB);
+    })
+    .await;
+    doctor_names(&cluster, "DS-RAFT-008", "m3").await;
+    // From now on every write needs the slow follower, so it must catch up.
+    cluster.node(1).kill();
+    every_role_serves(&cluster.nodes[0]).await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_disk_hangs_hands_over_within_its_memory() {
+    let (mut cluster, disks) = start().await;
+    disks[0].hang();
+    every_role_serves(&cluster.nodes[0]).await;
+    overwrite_large_values(&cluster, || {}).await;
+    let peak = Usage::of(cluster.nodes[0].pid().unwrap()).peak_kib * 1_024;
+    assert!(peak < 200 * MIB, "the node grew to {} MiB", peak / MIB);
+    assert_ne!(cluster.wait_for_leader().await.at, 0);
+    join_all(cluster.nodes.iter().map(every_role_serves)).await;
+    doctor_names(&cluster, "DS-RAFT-011", "m1").await;
+
+    disks[0].delay(0);
+    cluster.node(1).kill();
+    every_role_serves(&cluster.nodes[0]).await;
+    assert_eq!(has(&cluster, "before").await, [true; 3]);
+}
+
+#[tokio::test]
+async fn the_doctor_names_a_follower_that_gets_no_large_packets() {
+    let test = "slow_disks::the_doctor_names_a_follower_that_gets_no_large_packets";
+    let Some(network) = Namespace::enter(test) else { return };
+    let (cluster, _disks) = start().await;
+    network.filter(&cluster.nodes[2].listen, "-m length --length 1451:65535 -j DROP");
+    repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", &"x".repeat(5_000)]).await;
+    let (_, fix) = Diagnosis::finding(&cluster, "but large ones do not, at m3").await;
+    assert!(fix.contains("check the MTU"), "{fix}");
+}
+
+/// Returns a new fencing token, job token and cache version.
+async fn issue_numbers(cluster: &Cluster) -> [u64; 3] {
+    let number = async |command: &str, pointer| {
+        let arguments: Vec<_> =
+            command.split(' ').chain(["--timeout", "30s", "-o", "json"]).collect();
+        let answer = cluster.dsctl(&arguments).await.ok();
+        answer
+            .pointer(pointer)
+            .unwrap()
+            .as_str()
+            .unwrap()
+            .rsplit(':')
+            .next()
+            .unwrap()
+            .parse()
+            .unwrap()
+    };
+    [
+        number("lock acquire fenced", "/token").await,
+        number("queue pop before", "/items/0/receipt").await,
+        number("cache set fenced x", "/version").await,
+    ]
+}
+
+#[tokio::test]
+async fn numbers_keep_rising_after_all_machines_are_restored_from_snapshots() {
+    let mut cluster = machines::prepare(3, 3, &closed());
+    for node in &mut cluster.nodes {
+        node.environment.push(("COUNT_FROM".to_owned(), String::new()));
+    }
+    machines::found(&mut cluster).await;
+    put(&cluster, "before").await;
+    cluster.kill_all();
+    let image = |node: &Node| node.data_dir.with_extension("image");
+    for node in &cluster.nodes {
+        fs::rename(&node.data_dir, image(node)).unwrap();
+    }
+
+    let mut issued = [0; 3];
+    for _ in 0..2 {
+        for node in &cluster.nodes {
+            let copy = Command::new("cp").arg("-a").arg(image(node)).arg(&node.data_dir).status();
+            assert!(copy.unwrap().success());
+        }
+        cluster.spawn_all().await;
+        machines::all_serve(&cluster).await;
+        let numbers = issue_numbers(&cluster).await;
+        assert!(
+            numbers.iter().zip(issued).all(|(new, old)| *new > old),
+            "{numbers:?} after {issued:?}"
+        );
+        issued = numbers;
+        cluster.kill_all();
+        cluster.nodes.iter().for_each(|node| fs::remove_dir_all(&node.data_dir).unwrap());
+    }
+}
