@@ -283,8 +283,9 @@ impl<M: Batched> Task<M> {
 
     fn may_send(&self, in_flight: usize) -> bool {
         let (last, waiting) = (self.last_requests, self.waiting.len());
-        Pipeline { in_flight, last, waiting, is_full: Self::is_full(waiting, self.bytes) }
-            .has_room()
+        let (is_full, last_commit) =
+            (Self::is_full(waiting, self.bytes), self.engine.last_commit());
+        Pipeline { in_flight, last, waiting, is_full, last_commit }.has_room()
     }
 
     /// Whether an entry with so many requests and bytes takes no more.

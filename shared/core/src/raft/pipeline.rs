@@ -1,5 +1,9 @@
 //! Decides when a leader proposes an entry while earlier ones are still being replicated.
 
+use std::time::Duration;
+
+/// A commit that takes this long has spent its time in syncs, which do not overlap as round trips do.
+const SLOW_COMMIT: Duration = Duration::from_millis(300);
 /// Maximum number of entries in progress: one being written, and the next one.
 const IN_FLIGHT: usize = 2;
 
@@ -14,15 +18,20 @@ pub struct Pipeline {
     pub waiting: usize,
     /// The next one takes no more requests.
     pub is_full: bool,
+    /// How long the last commit took.
+    pub last_commit: Duration,
 }
 
 impl Pipeline {
     /// Whether the next entry may leave. A small one waits for a larger one before it: it would cost
     /// every node as much, and save its few requests little time. Keep-alives and deadlines then wait
     /// with them, for one commit at most; an entry that has only these is not held back.
+    ///
+    /// On a slow disk, a second entry would only wait for the sync of the first. Keeping it open until
+    /// then saves later requests a whole sync.
     pub fn has_room(self) -> bool {
-        let is_small = (1..self.last).contains(&self.waiting) && !self.is_full;
-        self.in_flight == 0 || (self.in_flight < IN_FLIGHT && !is_small)
+        let should_grow = (1..self.last).contains(&self.waiting) || self.last_commit >= SLOW_COMMIT;
+        self.in_flight == 0 || (self.in_flight < IN_FLIGHT && (self.is_full || !should_grow))
     }
 }
 
@@ -33,7 +42,8 @@ mod tests {
     #[test]
     fn a_second_entry_leaves_unless_it_is_smaller_and_can_grow() {
         let has_room = |in_flight, waiting, is_full| {
-            Pipeline { in_flight, last: 10, waiting, is_full }.has_room()
+            Pipeline { in_flight, last: 10, waiting, is_full, last_commit: Duration::ZERO }
+                .has_room()
         };
         assert!(has_room(0, 1, false), "nothing waits for an idle disk");
         assert_eq!(
@@ -42,5 +52,19 @@ mod tests {
         );
         assert!(has_room(1, 1, true), "one large request");
         assert!(!has_room(2, 1_000, true));
+    }
+
+    #[test]
+    fn on_a_slow_disk_a_second_entry_leaves_only_when_full() {
+        let slow = Pipeline {
+            in_flight: 1,
+            last: 1,
+            waiting: 5,
+            is_full: false,
+            last_commit: SLOW_COMMIT,
+        };
+        assert!(!slow.has_room());
+        assert!(Pipeline { is_full: true, ..slow }.has_room());
+        assert!(Pipeline { in_flight: 0, ..slow }.has_room());
     }
 }
