@@ -14,9 +14,11 @@
 //!   yet, because they may form another one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::node::{ClusterId, Role};
+use dsync_core::raft::slow_disks::attempt_timeout;
 use dsync_core::{Code, Fault, error};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -169,6 +171,12 @@ impl Client {
     /// The network and clock that this client uses.
     pub fn net(&self) -> &Net {
         &self.routes.net
+    }
+
+    /// The timeout for one attempt of a write: `usual`, or longer while the cluster commits slowly.
+    pub(crate) fn write_timeout(&self, usual: Duration) -> Duration {
+        let last_write_ms = self.routes.last_write_ms.load(Ordering::Relaxed);
+        attempt_timeout(usual, Duration::from_millis(last_write_ms))
     }
 
     /// Its configuration.

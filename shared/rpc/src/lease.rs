@@ -27,7 +27,8 @@ const LEAST: Duration = Duration::from_millis(200);
 /// See [`has_ended`]; after all others it can be tried again, and there is time left for that.
 pub async fn renew(client: &Client, session: SessionId, lease: Lease) -> Result<Duration, Fault> {
     let left = lease.left(client.net().boot_time()).max(LEAST);
-    let options = CallOptions { timeout: left.min(lease.attempt()), ..CallOptions::default() };
+    let timeout = left.min(client.write_timeout(lease.attempt()));
+    let options = CallOptions { timeout, ..CallOptions::default() };
     let reply = client.lock(LockRequest::KeepAlive { session }, options).await?.result?;
     let LockReply::KeptAlive { expires_in_ms } = reply else { return Err(unexpected(&reply)) };
     Ok(Duration::from_millis(expires_in_ms))

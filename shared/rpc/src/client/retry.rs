@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::error::Fault;
@@ -15,7 +16,7 @@ use super::route::Routes;
 use super::{Client, DEFAULT_TIMEOUT, GivesUp};
 use crate::api::{Affinity, NodeAnswer, RequestHeader, Rules, ServiceRequest};
 use crate::connection::CallError;
-use crate::dial::{Class, ConnectError, whole_ms};
+use crate::dial::{Class, ConnectError, millis, whole_ms};
 
 /// Maximum timeout of a call.
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -150,10 +151,12 @@ impl<'a> CallInProgress<'a> {
         self.sent = self.begun.elapsed();
         // If there are other nodes to try, one attempt may use only a part of the timeout.
         let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
-        let limit = if hurries { left.min(self.rules.wait + self.attempt_timeout) } else { left };
+        let attempt_timeout = self.client.write_timeout(self.attempt_timeout);
+        let limit = if hurries { left.min(self.rules.wait + attempt_timeout) } else { left };
         let result = lane.connection.send(self.head.clone(), request.clone(), limit).await;
         match result {
             Ok(answer) => {
+                self.record_latency(answer.result.as_ref().err());
                 if answer.result.is_ok()
                     && let Err(error) =
                         self.check_cluster(link, &lane, &answer.served_by, &answer.address).await
@@ -195,6 +198,18 @@ impl<'a> CallInProgress<'a> {
                 }
                 Err(AttemptError::Call(error))
             }
+        }
+    }
+
+    /// Records how long the attempt of a write took. A silent node is not counted: it may be dead.
+    fn record_latency(&self, fault: Option<&Fault>) {
+        let is_plain_write =
+            self.affinity.is_some() && !(self.rules.is_read() || self.rules.is_slow);
+        // The time of a long poll counts only if its commit timed out.
+        let counts = fault.map_or(!self.rules.is_wait(), |fault| fault.code == Code::Timeout);
+        if is_plain_write && counts {
+            let took = self.begun.elapsed().saturating_sub(self.sent + self.rules.wait);
+            self.client.routes.last_write_ms.store(millis(took), Ordering::Relaxed);
         }
     }
 

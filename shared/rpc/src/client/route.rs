@@ -44,6 +44,8 @@ pub(super) struct Routes {
     avoid: Mutex<HashMap<String, Instant>>,
     /// The cluster of each role; 0: unknown.
     clusters: [AtomicU64; 3],
+    /// How long a node took to commit the last write, or to report that it needed more time.
+    pub(super) last_write_ms: AtomicU64,
 }
 
 impl Routes {
@@ -70,6 +72,7 @@ impl Routes {
             following: Arc::default(),
             avoid: Mutex::default(),
             clusters: Default::default(),
+            last_write_ms: AtomicU64::new(0),
         }
     }
 

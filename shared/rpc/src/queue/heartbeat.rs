@@ -95,8 +95,8 @@ async fn beat(held: &JobLease) -> Option<Duration> {
         return None;
     }
     // There must be time for another attempt before the lease ends.
-    let options =
-        CommandOptions { timeout: Some(lease.attempt().min(left)), ..CommandOptions::default() };
+    let timeout = held.client.write_timeout(lease.attempt()).min(left);
+    let options = CommandOptions { timeout: Some(timeout), ..CommandOptions::default() };
     match extend(held, None, options).await {
         Ok(()) => Some(Duration::ZERO),
         Err(QueueError::Stale { .. }) => {
