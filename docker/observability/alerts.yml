@@ -47,7 +47,7 @@ groups:
           summary: "the {{ $labels.role }} nodes keep holding elections"
           description: "Slow disks or overloaded CPUs; dsctl doctor cluster raft (DS-RAFT-005)."
       - alert: DsyncSlowDisk
-        expr: histogram_quantile(0.99, sum by (instance, role, le) (rate(dsync_raft_fsync_duration_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (instance, role, le) (rate(dsync_raft_fsync_duration_seconds_bucket[5m]))) > 0.1 or max by (instance, role) (dsync_raft_pending_write_seconds) > 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -295,6 +295,14 @@ async fn a_disk_that_is_slow() {
     write().await;
     look(&mut watch);
     raised(&watch, &["DsyncSlowDisk"]);
+
+    // A sync that does not end adds nothing to the histogram.
+    disks[slow].hang(Duration::from_secs(8));
+    dsctl::run(&local.endpoints(), &["lock", "acquire", "hung"]).await.expect(0);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let mut watch = Watch::default();
+    (0..3).for_each(|_| look(&mut watch));
+    raised(&watch, &["DsyncSlowDisk"]);
     disks[slow].hang(Duration::ZERO);
 }
 
