@@ -6,11 +6,13 @@
 //! after it was already removed.
 //!
 //! A follower that still needs old entries can delay their removal until the log is half again as
-//! large as its limit. Then it gets a snapshot. If this node's own snapshots are too slow, new entries
+//! large as its limit. Then it gets a snapshot. It gets one earlier if commits are waiting for it, and
+//! the state is much smaller than the log. If this node's own snapshots are too slow, new entries
 //! wait once the log has twice its share of the disk.
 
 use std::time::Duration;
 
+use dsync_core::raft::slow_disks::CommitStall;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +28,8 @@ const PART_OF_DISK: u64 = 10;
 const EVERY_IF_SHORT: Duration = Duration::from_secs(10);
 /// A snapshot that is due by the number of entries is at most this many times as large as they are.
 const SNAPSHOT_PER_LOG: u64 = 4;
+/// A slow follower replays this much of the log about as fast as it installs a small snapshot.
+const REPLAY_BYTES: usize = 8 << 20;
 
 /// What to do about a log that is too large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +90,8 @@ fn is_due(
 /// Watches the size of an engine's log and its free disk space until `stop`.
 pub async fn keep_short(engine: Core, options: EngineOptions, stop: CancellationToken) {
     let watching = async {
-        let mut shortened = Instant::now();
+        let (started, mut stall) = (Instant::now(), CommitStall::default());
+        let mut shortened = started;
         loop {
             tokio::time::sleep(EVERY).await;
             engine.look_for_room();
@@ -99,12 +104,18 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let is_postponed = !short && engine.active_problems().has(ProblemKind::Room);
             let due = is_postponed || is_due(sizes, || engine.state_bytes(), options, places);
             let usual = spare.or_else(|| (due && !engine.retry_at()).then_some(Step::Snapshot));
-            let limit = limit.max(sizes.1);
+            let last = log.last.map_or(0, |id| id.index());
+            let skips_replay = stall.is_stalled(started.elapsed(), applied, last)
+                && log.bytes > REPLAY_BYTES.max(engine.state_bytes().saturating_mul(2))
+                && !engine.retry_at();
+            let limit = if skips_replay { 0 } else { limit.max(sizes.1) };
             // Only while compaction can succeed: otherwise it takes new entries to shrink the state.
             let can_compact = applied > places.0 && !engine.retry_at();
             let share = engine.part_of_disk(PART_OF_DISK).max(sizes.1);
             engine.log().set_awaits_compaction(can_compact && log.bytes / 2 > share);
-            let step = decide(log.bytes, limit, places).or(usual).or_else(|| {
+            // Cover the whole log first, so that the follower needs only one snapshot.
+            let cover = (skips_replay && applied > snapshot).then_some(Step::Snapshot);
+            let step = cover.or(decide(log.bytes, limit, places)).or(usual).or_else(|| {
                 let due = short && shortened.elapsed() >= EVERY_IF_SHORT;
                 (short && snapshot > places.0)
                     .then_some(Step::Purge(snapshot))

@@ -58,6 +58,23 @@ impl LeaderLag {
     }
 }
 
+/// Detects entries that wait for their commit for longer than a slow sync explains.
+#[derive(Debug, Default)]
+pub struct CommitStall {
+    applied: u64,
+    since: Duration,
+}
+
+impl CommitStall {
+    /// Returns true if the log has had unapplied entries, and none was applied, for [`WRITE_TIMEOUT`].
+    pub fn is_stalled(&mut self, now: Duration, applied: u64, last: u64) -> bool {
+        if applied != self.applied || applied >= last {
+            *self = Self { applied, since: now };
+        }
+        now.saturating_sub(self.since) >= WRITE_TIMEOUT
+    }
+}
+
 /// The time to add to a timeout that covers a commit, given how long the last commit took.
 ///
 /// A request may wait for the entries in flight, then for a sync in progress, and then for its own.
@@ -89,6 +106,14 @@ mod tests {
             assert!(election.may_restart(ms(wait), false, ms(300)));
             assert!(!election.may_restart(ms(wait), true, ms(300)));
         }
+    }
+
+    #[test]
+    fn neither_an_idle_nor_an_advancing_log_is_stalled() {
+        let mut stall = CommitStall::default();
+        let readings = [(0, 5, 5), (9_000, 5, 5), (9_250, 5, 6), (11_500, 5, 7), (11_750, 6, 7)];
+        let stalled = readings.map(|(now, applied, last)| stall.is_stalled(ms(now), applied, last));
+        assert_eq!(stalled, [false, false, false, true, false]);
     }
 
     #[test]
