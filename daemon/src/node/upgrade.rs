@@ -10,6 +10,9 @@ use dsync_core::format::Format;
 use super::NodeService;
 use crate::raft::RaftNode;
 
+/// How long a report of the formats waits for new greetings.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
+
 impl NodeService {
     /// True if that member of this node's role has announced the format or a later one.
     pub(super) fn has_announced(&self, member: &RaftNode, format: Format) -> bool {
@@ -21,7 +24,13 @@ impl NodeService {
 
     /// The formats that the nodes of this role support.
     pub(super) async fn upgrade(&self) -> Result<AdminReply, Fault> {
-        let upgrade = self.parts().storage.upgrade(&self.parts().greeter).await?;
+        let parts = self.parts();
+        let mut upgrade = parts.storage.upgrade(&parts.greeter).await?;
+        if upgrade.check().is_err() {
+            // A member may have been upgraded since its last greeting. A silent one must not delay the answer.
+            drop(tokio::time::timeout(REFRESH_TIMEOUT, self.greet()).await);
+            upgrade = parts.storage.upgrade(&parts.greeter).await?;
+        }
         Ok(AdminReply::Formats(Box::new(upgrade)))
     }
 
