@@ -9,11 +9,12 @@ use crate::format::Rule;
 const PREFIX: &str = "has(Rule.";
 
 /// Replaces each test of a rule by a comparison with the rule's format. Unknown names are left as
-/// they are.
+/// they are. So are rules from before format 3, because Redis stores no earlier format.
 pub(crate) fn resolve(script: &str) -> String {
     let resolve_one = |part: &str| {
         let (name, rest) = part.split_once(')')?;
-        Some(format!("(format >= {}){rest}", Rule::from_name(name)?.since()))
+        let since = Rule::from_name(name)?.since();
+        (since >= Rule::RedisFence.since()).then(|| format!("(format >= {since}){rest}"))
     };
     let mut parts = script.split(PREFIX);
     let mut resolved = parts.next().unwrap_or_default().to_owned();
@@ -31,7 +32,7 @@ mod tests {
     fn rule_names_resolve_to_their_formats() {
         assert_eq!(
             resolve("if has(Rule.Once) and not has(Rule.Generations) or has(Rule.Typo) then"),
-            "if (format >= 2) and not (format >= 4) or has(Rule.Typo) then"
+            "if has(Rule.Once) and not (format >= 4) or has(Rule.Typo) then"
         );
     }
 

@@ -7,7 +7,7 @@ local COUNTED_AT_ONCE = 500
 local function evict()
   if not takes(ARGV[2], ARGV[3], ARGV[4]) then return { 'x' } end
   local keys = {}
-  if fenced and call('HGET', S, 'policy') == 'evict' then
+  if has(Rule.Eviction) and call('HGET', S, 'policy') == 'evict' then
     has_marks = call('EXISTS', M) == 1
     for at = 5, #ARGV, 2 do
       local name = ARGV[at]

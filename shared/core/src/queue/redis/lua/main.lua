@@ -68,7 +68,7 @@ end
 if s.due > 0 and s.due <= now and not resumed then need('settle').sweep() end
 if full or #ARGV == 3 then need('once').forget() end
 if not existed and #ARGV > 3 and call('ZCARD', NAMES) >= NAMES_MAX
-  and not (fenced and need('set').forget_spare_queue()) then
+  and not (has(Rule.ForgetSpareQueues) and need('set').forget_spare_queue()) then
   return { now, 0, 0, -1, 'full', { 0, 0, 0, 0 }, -1 }
 end
 -- All that commands see is in order, or they are not carried out yet.
