@@ -12,8 +12,8 @@ use futures::stream::FuturesUnordered;
 
 use super::Parts;
 
-/// How long to wait for each node's answer.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for each node's answer: less than the usual timeouts of Redis clients.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks all known nodes at once, and returns as soon as one has the cursor, so that an unresponsive
 /// node delays no other node's scans. Nodes of any role answer Redis clients.
