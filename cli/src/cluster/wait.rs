@@ -108,9 +108,9 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
         if ctx.left() <= PAUSE {
             spinner.finish_and_clear();
             let given = human::ms(human::millis(given));
-            let hint = advice
-                .as_deref()
-                .unwrap_or("wait longer with --timeout 60s, or check with `dsctl cluster status`");
+            let hint = advice.as_deref().unwrap_or(
+                "wait longer with a higher --timeout, or check with `dsctl cluster status`",
+            );
             let text = format!("not reached within {given}: {last}");
             return Err(Failure::new(Code::Timeout, text).hint(hint));
         }
