@@ -10,12 +10,15 @@ selected_tests() {
       --no-capture | --nocapture | --no-run | --*fail-fast | --ff | --nff | --no-output-indent | --*-progress-bar | -j?*) ;;
       -j | --jobs | --test-threads | --retries | --max-fail | --no-tests | --stress-count | --stress-duration) shift ;;
       --*status-level | --success-output | --failure-output | --show-progress | --debugger | --tracer) shift ;;
+      # These would change the format of the list.
+      -v | --verbose) ;;
+      --color) shift ;;
       --*=*) set -- "$1" "${1%%=*}" "${1#*=}" "${@:2}" ;;
       *) arguments+=("$1") ;;
     esac
     shift
   done
-  CARGO_TERM_COLOR=never cargo nextest list --message-format oneline "${arguments[@]}"
+  NEXTEST_VERBOSE=false CARGO_TERM_COLOR=never cargo nextest list --message-format oneline "${arguments[@]}"
 }
 
 # Meets a requirement if a test in $work/runnable needs it, or moves those tests to $work/skipped.
@@ -36,16 +39,17 @@ nextest() (
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
   selected_tests "$@" >"$work/runnable" || exit
-  each_requirement meet_requirement
+  if [[ " $* " != *" --no-run "* ]]; then each_requirement meet_requirement; fi
   if [[ -s $work/skipped ]]; then
     [[ -s $work/runnable ]] || exit 77
     # Unlike a second -E, a default filter narrows the caller's selection. nextest counts these tests as skipped.
-    awk 'BEGIN { printf "[profile.default]\ndefault-filter = \"not (none()" }
+    # It reads a tool's default filter only from an override.
+    awk 'BEGIN { printf "[[profile.default.overrides]]\nplatform = \"cfg(unix)\"\ndefault-filter = \"not (none()" }
       { printf " | (binary_id(=%s) & test(=%s))", $1, $2 } END { print ")\"" }' "$work/skipped" >"$work/skipped.toml"
     options=(--tool-config-file "dsync:$work/skipped.toml")
   fi
   export NEXTEST_RETRIES=${timeout_retries:-0}
-  if ((NEXTEST_RETRIES > 0)); then
+  if ((NEXTEST_RETRIES > 0)) || [[ " $*" == *" --retries"* ]]; then
     options+=(--config "target.$(rustc --print host-tuple).runner=[\"$PWD/tests/scripts/attempt\"]")
   fi
   # Otherwise a node's first fsync would wait for what the compiler has just written.

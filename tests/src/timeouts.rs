@@ -22,3 +22,9 @@ pub fn assert_within(elapsed: Duration, limit: Duration) {
         timed_out(format_args!("the operation took {elapsed:?}, but the limit is {limit:?}"));
     }
 }
+
+/// Makes any failure of this test final, because a timeout could now hide a wrong result.
+#[expect(clippy::print_stderr, reason = "`tests/scripts/attempt` reads the test's output")]
+pub fn forbid_retry(reason: impl Display) {
+    eprintln!("not retryable: {reason}");
+}

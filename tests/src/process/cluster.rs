@@ -288,6 +288,7 @@ impl Drop for Cluster {
     #[expect(clippy::print_stderr, reason = "the logs belong to a failed test's output")]
     fn drop(&mut self) {
         for node in &mut self.nodes {
+            node.report_crash();
             node.kill();
         }
         let panicked = self.nodes.iter().any(|node| !panics(&node.logged()).is_empty());

@@ -46,6 +46,8 @@ pub struct Node {
     pub program: Option<PathBuf>,
     child: Option<Child>,
     starts: u32,
+    /// Whether its latest process has exited with an error.
+    has_failed: bool,
 }
 
 impl Node {
@@ -86,6 +88,7 @@ impl Node {
             program: None,
             child: None,
             starts: 0,
+            has_failed: false,
         }
     }
 
@@ -98,6 +101,7 @@ impl Node {
     pub fn spawn_with(&mut self, arguments: &[&str]) {
         assert!(!self.is_running(), "{} runs already", self.name);
         self.starts += 1;
+        self.has_failed = false;
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.expect("the log file can be opened");
         // By its descriptor: the folders above the program may be closed to another user.
@@ -158,7 +162,8 @@ impl Node {
     /// Exit status, once there is one.
     pub fn poll_exit(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().expect("a child can be waited for");
-        if status.is_some() {
+        if let Some(status) = status {
+            self.has_failed = !status.success();
             self.child = None;
         }
         status
@@ -199,6 +204,17 @@ impl Node {
     /// Ends the test if the log tells of a panic.
     pub fn assert_no_panic(&self) {
         panics::assert_none(&self.name, &self.logged());
+    }
+
+    /// Forbids a retry of a failing test if this node has panicked or exited by itself.
+    pub(super) fn report_crash(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        self.poll_exit();
+        if self.has_failed || !panics::panics(&self.logged()).is_empty() {
+            crate::timeouts::forbid_retry(format_args!("{} has crashed", self.name));
+        }
     }
 
     /// The last lines of the log.
@@ -258,6 +274,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        self.report_crash();
         if let Some(mut child) = self.child.take() {
             // Nothing can be done about a failure here; a stopped process dies of it as well.
             drop(child.kill());

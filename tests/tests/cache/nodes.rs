@@ -192,10 +192,10 @@ async fn a_silent_sharer_holds_a_writer_up_for_its_lease(on_redis: bool) {
     nodes.at(writer).set("k", "two").await.unwrap();
     let took = begun.elapsed();
     println!("a writer was held up for {took:?} by a node that stands still");
-    assert_within(took, LEASE.mul_f64(1.1) + Duration::from_secs(1));
     nodes.cluster.nodes[sharer].signal(Signal::CONT);
     let read = nodes.at(sharer).get("k").await.unwrap();
     assert_eq!(read.as_deref(), Some("two"), "what it had is over");
+    assert_within(took, LEASE.mul_f64(1.1) + Duration::from_secs(1));
     nodes.all_serve(3).await;
     assert_eq!(nodes.at(sharer).get("k").await.unwrap().as_deref(), Some("two"));
     nodes.cluster.node(sharer).kill();

@@ -113,8 +113,8 @@ async fn a_frozen_redis_is_told_and_forgiven() {
     redis.stop();
     let begun = Instant::now();
     let fault = push(&cluster, 2, Duration::from_secs(4)).await.unwrap_err();
-    assert_within(begun.elapsed(), Duration::from_millis(4_500));
     assert!(fault.message.contains("Redis at 127.0.0.1"), "{fault:?}");
+    assert_within(begun.elapsed(), Duration::from_millis(4_500));
     sleep(Duration::from_secs(20).saturating_sub(begun.elapsed())).await;
     redis.cont();
     let begun = Instant::now();

@@ -35,8 +35,8 @@ pub(crate) async fn nacked_with_a_pause(place: &Deployment) {
         taken = three.take(LONG, SOON).await;
         let pause = Duration::from_millis(pause);
         assert!(begun.elapsed() + Duration::from_millis(1) >= pause, "{:?}", begun.elapsed());
-        assert_within(nacked.elapsed(), pause + SLACK);
         assert_eq!(taken.last_error, Some(error));
+        assert_within(nacked.elapsed(), pause + SLACK);
     }
     let shown = one.show("a").await.unwrap();
     assert_eq!((shown.attempts, shown.errors.len()), (4, 3));

@@ -21,10 +21,10 @@ pub(crate) async fn a_dead_consumers_job_comes_back(place: &Deployment) {
     assert!(two.pop(2, LONG, NONE).await.is_empty(), "both are taken");
     let again = two.take(LONG, SOON).await;
     assert!(begun.elapsed() + Duration::from_millis(1) >= lease, "{:?}", begun.elapsed());
-    assert_within(taken.elapsed(), lease + SLACK);
     assert_eq!((again.receipt.id.as_str(), again.attempt), ("a", 2));
     assert_eq!(again.last_error.as_deref(), Some("the lease of tester ran out"));
     assert!(again.receipt.token > kept.receipt.token, "tokens rise");
+    assert_within(taken.elapsed(), lease + SLACK);
     assert_eq!(three.all_five(&lost.receipt).await, [Settled::Stale; 5]);
     assert_eq!(one.ids(State::Leased).await.len(), 2, "what is stale has no effect");
     let settled = three.ack(vec![again.receipt, kept.receipt, lost.receipt]).await;

@@ -58,16 +58,17 @@ pub(crate) async fn delays_are_never_early(place: &Deployment) {
     one.create(delays.map(|delay_ms| NewJob { delay_ms, ..job(&delay_ms.to_string(), "") })).await;
     assert!(two.pop(4, LONG, NONE).await.is_empty(), "none is due");
     let pushed = Instant::now();
-    let mut seen = Vec::new();
+    let (mut seen, mut lateness) = (Vec::new(), Duration::ZERO);
     while seen.len() < delays.len() {
         for job in two.pop(4, LONG, SOON).await {
             let delay: u64 = job.receipt.id.as_str().parse().unwrap();
             let due = Duration::from_millis(delay);
             // The clock of the store counts whole milliseconds, from after the push was sent.
             assert!(begun.elapsed() + Duration::from_millis(1) >= due, "{delay} came early");
-            assert_within(pushed.elapsed(), due + SLACK);
+            lateness = lateness.max(pushed.elapsed().saturating_sub(due));
             seen.push(delay);
         }
     }
     assert_eq!(seen, [1_400, 1_401, 1_800, 2_200]);
+    assert_within(lateness, SLACK);
 }
