@@ -106,6 +106,8 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let usual = spare.or_else(|| (due && !engine.retry_at()).then_some(Step::Snapshot));
             let last = log.last.map_or(0, |id| id.index());
             let skips_replay = stall.is_stalled(started.elapsed(), applied, last)
+                && engine.leader_time().is_some()
+                && log.flushed == log.last
                 && log.bytes > REPLAY_BYTES.max(engine.state_bytes().saturating_mul(2))
                 && !engine.retry_at();
             let limit = if skips_replay { 0 } else { limit.max(sizes.1) };

@@ -29,6 +29,7 @@ struct Inner {
     begun: VecDeque<Instant>,
     round: Option<Round>,
     last: Option<String>,
+    is_stopping: bool,
 }
 
 /// One round of vote requests.
@@ -135,6 +136,15 @@ impl Elections {
     pub(super) fn awaits_votes(&self, term: u64) -> bool {
         let inner = self.inner.lock();
         inner.round.as_ref().is_some_and(|it| !it.pre && it.term == term && it.in_flight > 0)
+    }
+
+    /// Records that this node is stopping. If it won an election now, the others would need another one.
+    pub(super) fn stop_campaigning(&self) {
+        self.inner.lock().is_stopping = true;
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.inner.lock().is_stopping
     }
 
     /// Ends the round, because there is a leader.

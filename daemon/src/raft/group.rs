@@ -298,6 +298,7 @@ impl RaftGroup {
 
     /// Transfers leadership, if this node leads.
     pub async fn hand_over(&self, within: Duration) {
+        self.engine.transport().elections().stop_campaigning();
         if self.leadership.borrow().mine {
             self.members.hand_over(within).await;
             // Once its server stops, it cannot learn what became of the entries that callers wait for.

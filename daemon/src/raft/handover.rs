@@ -19,7 +19,8 @@ pub(super) async fn watch_own_disk(engine: Core) {
             continue;
         }
         let flushed = engine.log().status().flushed.map_or(0, |id| id.index());
-        if !lag.should_hand_over(engine.uptime(), engine.reached().committed, flushed) {
+        let (committed, queued_bytes) = (engine.reached().committed, engine.log().queued_bytes());
+        if !lag.should_hand_over(engine.uptime(), committed, flushed, queued_bytes) {
             continue;
         }
         let matched = engine.metrics().replication.unwrap_or_default();

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{self, RaftCall, RaftReply};
+use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 use dsync_core::tunable_limit::TunableLimit;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
@@ -370,7 +371,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         if !self.may_campaign(rpc.vote.leader_id().term) {
-            return Err(unreachable("the previous election may still succeed".to_owned()).into());
+            return Err(unreachable("this node starts no election now".to_owned()).into());
         }
         self.ask_for_vote(rpc, true).await
     }
@@ -409,7 +410,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             last: req.last_log_id().map(log_id_to_peer),
         };
         let within = Duration::from_millis(self.transport.timers().election_min_ms);
-        let reply = self.call(call, within).await?;
+        // The new leader answers once it has synced the whole log.
+        let reply = self.connect_and_call(call, within, within + WRITE_TIMEOUT).await?;
         if reply == RaftReply::Transferring { Ok(Ok(())) } else { Err(unexpected(&reply)) }
     }
 }

@@ -15,10 +15,9 @@ pub const COMMAND_MAX: usize = 128 * 1024;
 const LOG_BYTES: usize = 64 << 20;
 /// Size that the log may always have.
 const KEPT_BYTES: usize = 4 << 20;
-/// Maximum size of the entries in one append, below the frame limit of 16 MiB between nodes.
-const APPEND_MAX: usize = 13 << 20;
-/// Maximum number of entries in one append.
-static ENTRIES_PER_APPEND: TunableLimit = TunableLimit::new("raft: entries sent at once", 1, 100);
+/// Maximum number of entries in one append. It must be high, because a slow follower takes only a few
+/// appends for each sync. The log reader limits their size.
+static ENTRIES_PER_APPEND: TunableLimit = TunableLimit::new("raft: entries sent at once", 1, 4_096);
 /// Number of entries between two snapshots.
 static SNAPSHOT_EVERY: TunableLimit =
     TunableLimit::new("raft: entries between snapshots", 16, 20_000);
@@ -77,11 +76,6 @@ impl EngineOptions {
     pub(super) fn kept(self) -> u64 {
         self.snapshot_every / 10
     }
-
-    fn entries_per_append(self) -> u64 {
-        let fit = APPEND_MAX / self.command_max.max(1);
-        u64::try_from(fit.clamp(1, ENTRIES_PER_APPEND.get())).unwrap_or(1)
-    }
 }
 
 /// The configuration of openraft for these timers and options.
@@ -97,7 +91,7 @@ pub(super) fn raft_config(timers: &Timers, options: EngineOptions) -> io::Result
         quorum_loss_probe_interval: Some(2 * timers.election_max_ms),
         backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         install_snapshot_timeout: 30_000,
-        max_payload_entries: options.entries_per_append(),
+        max_payload_entries: u64::try_from(ENTRIES_PER_APPEND.get()).unwrap_or(1),
         // If a size is given, `keep_short` decides both.
         snapshot_policy: match options.kept_bytes {
             Some(_) => SnapshotPolicy::Never,

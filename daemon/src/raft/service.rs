@@ -9,10 +9,14 @@ use dsync::peer::{Destination, Membership, RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
+use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 use futures::future::{OptionFuture, join};
-use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+};
 use parking_lot::Mutex;
 use tokio::task::unconstrained;
+use tokio::time::Instant;
 
 use super::appends::CommitGuard;
 use super::engine::Core;
@@ -149,13 +153,7 @@ impl RaftService {
                     to,
                     last.map(log_id_from_peer),
                 );
-                self.engine
-                    .raft()
-                    .handle_transfer_leader(request)
-                    .await
-                    .map_err(internal)?
-                    .map_err(internal)?;
-                Ok(RaftReply::Transferring)
+                self.transfer(request).await
             }
             RaftCall::Standing { has: _, kept, short } => {
                 Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
@@ -167,6 +165,25 @@ impl RaftService {
             RaftCall::Roster(told) => {
                 self.engine.is_told(to.from, told);
                 Ok(RaftReply::Roster(self.engine.knows(to.from)))
+            }
+        }
+    }
+
+    /// Handles a transfer of leadership. openraft gives the new leader only an election timeout to sync
+    /// its log, so this tries again while the disk is writing.
+    async fn transfer(
+        &self,
+        request: TransferLeaderRequest<TypeConfig>,
+    ) -> Result<RaftReply, Fault> {
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        loop {
+            let result = self.engine.raft().handle_transfer_leader(request.clone()).await;
+            let Err(error) = result.map_err(internal)? else { return Ok(RaftReply::Transferring) };
+            if matches!(error, TransferLeaderError::VoteChanged { .. })
+                || self.engine.log().queued_bytes() == 0
+                || Instant::now() >= deadline
+            {
+                return Err(internal(error));
             }
         }
     }

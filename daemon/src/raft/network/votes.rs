@@ -19,7 +19,9 @@ impl PeerNetwork {
         let timeout = Duration::from_millis(self.transport.timers().election_min_ms);
         let awaits_votes = self.transport.elections().awaits_votes(term.saturating_sub(1));
         let open = self.log.open_election();
-        open.is_none_or(|(election, since)| election.may_restart(since, awaits_votes, timeout))
+        !self.transport.elections().is_stopping()
+            && open
+                .is_none_or(|(election, since)| election.may_restart(since, awaits_votes, timeout))
     }
 
     pub(super) async fn ask_for_vote(

@@ -8,6 +8,8 @@ use std::time::Duration;
 /// How long a write may take to reach a slow disk: one second for the sync in progress, another for
 /// its own, and a margin.
 pub const WRITE_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// A leader that keeps this many bytes waiting for its disk is about to delay writes.
+const BACKLOG_BYTES: usize = 3 << 20;
 /// How often the waits of an election double.
 const DOUBLINGS_MAX: u64 = 3;
 
@@ -47,12 +49,20 @@ pub struct LeaderLag {
 }
 
 impl LeaderLag {
-    /// Returns true once an entry has been committed for [`WRITE_TIMEOUT`] without reaching the leader's disk.
+    /// Returns true once an entry has been committed for [`WRITE_TIMEOUT`] without reaching the leader's disk,
+    /// or the disk has been behind the commits with a large backlog for that long.
     ///
     /// Such a commit proves that the followers are a majority with faster disks. If all disks stall
     /// together, nothing is committed, and an election would not help.
-    pub fn should_hand_over(&mut self, now: Duration, committed: u64, flushed: u64) -> bool {
-        let missing = self.missing.filter(|(index, _)| *index > flushed);
+    pub fn should_hand_over(
+        &mut self,
+        now: Duration,
+        committed: u64,
+        flushed: u64,
+        queued_bytes: usize,
+    ) -> bool {
+        let has_backlog = committed > flushed && queued_bytes >= BACKLOG_BYTES;
+        let missing = self.missing.filter(|(index, _)| *index > flushed || has_backlog);
         self.missing = missing.or((committed > flushed).then_some((committed, now)));
         self.missing.take_if(|(_, since)| now.saturating_sub(*since) >= WRITE_TIMEOUT).is_some()
     }
@@ -118,15 +128,17 @@ mod tests {
 
     #[test]
     fn a_leader_hands_over_only_if_its_followers_stay_ahead() {
-        let first_handover = |positions: fn(u64) -> (u64, u64)| {
+        let first_handover = |queued_bytes, positions: fn(u64) -> (u64, u64)| {
             let mut lag = LeaderLag::default();
             (0..60).find(|second| {
                 let (committed, flushed) = positions(*second);
-                lag.should_hand_over(Duration::from_secs(*second), committed, flushed)
+                lag.should_hand_over(Duration::from_secs(*second), committed, flushed, queued_bytes)
             })
         };
-        assert_eq!(first_handover(|second| (second + 1, 0)), Some(3), "its disk hangs");
-        assert_eq!(first_handover(|second| (second + 2, second)), None, "its disk keeps up");
-        assert_eq!(first_handover(|_| (7, 7)), None, "all disks hang");
+        assert_eq!(first_handover(1, |second| (second + 1, 0)), Some(3), "its disk hangs");
+        assert_eq!(first_handover(1, |second| (second + 2, second)), None, "its disk keeps up");
+        let throttled = first_handover(BACKLOG_BYTES, |second| (second + 2, second));
+        assert_eq!(throttled, Some(3), "its disk keeps up only by delaying writes");
+        assert_eq!(first_handover(BACKLOG_BYTES, |_| (7, 7)), None, "all disks hang");
     }
 }
