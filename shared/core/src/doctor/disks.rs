@@ -57,7 +57,7 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
                         others(group, node)
                     ))
                     .fix(Fix::restart(format!(
-                        "move the DATA_DIR of {} to its own disk",
+                        "while the other nodes are up, stop {} and move its DATA_DIR to its own disk",
                         node.node
                     ))),
             );

@@ -341,6 +341,10 @@ fn two_leaders(group: &Group<'_>) -> Option<Check> {
         let fix = format!("stop {} and keep its DATA_DIR; then report this bug", old.node);
         return Some(Check::fail("DS-RAFT-007", text).at(&old.node).evidence(said).fix(fix));
     }
+    // A node whose disk hangs cannot save the new term. That has its own finding.
+    if old.problems.iter().any(|problem| problem.check == "DS-RAFT-011") {
+        return None;
+    }
     let text = format!("{} still claims to lead term {}", old.node, before.term);
     let fix =
         format!("check the network of {}: it does not know about term {}", old.node, now.term);

@@ -107,7 +107,15 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
             found.push(finding(node, &Problem::of_redis(failure, message(first))));
         }
         let names = list(&at_own.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>());
-        let text = format!("clients cannot {} at {names}: {}", steps(role), message(first));
+        // The probe makes several commits in the time that a client has for one, so clients may still succeed.
+        let has_slow_disk = |check: &Check| check.id == "DS-RAFT-008" && check.is_finding();
+        let timed_out = first.fault.as_ref().is_some_and(|fault| fault.code == Code::Timeout);
+        let problem = if timed_out && found.iter().any(has_slow_disk) {
+            "it takes too long to"
+        } else {
+            "clients cannot"
+        };
+        let text = format!("{problem} {} at {names}: {}", steps(role), message(first));
         let said = failed.iter().map(|one| format!("through {}: {}", one.by, message(one)));
         let hint = first.fault.as_ref().and_then(|fault| fault.hint.clone());
         let check = Check::fail("DS-WRITE-007", text).at(&first.by).about(Subject::Group(role));

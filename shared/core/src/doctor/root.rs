@@ -158,8 +158,13 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
     let is_alike = |check: &&Check| {
         check.id == root.id && check.status == root.status && check.node != root.node
     };
-    let too: Vec<&str> =
-        checks.iter().filter(is_alike).filter_map(|one| one.node.as_deref()).collect();
+    let mut too = Vec::new();
+    // A node with all roles has the same finding for each of them.
+    for node in checks.iter().filter(is_alike).filter_map(|one| one.node.as_deref()) {
+        if !too.contains(&node) {
+            too.push(node);
+        }
+    }
     let summary = if too.is_empty() {
         root.summary.clone()
     } else {

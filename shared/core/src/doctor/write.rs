@@ -137,7 +137,7 @@ fn slow(probe: &ProbeObservation) -> Option<Check> {
         return Some(Check::warn("DS-WRITE-002", text).at(leader).because(stages(probe)).fix(
             Fix::restart(format!(
                 "move the DATA_DIR of {leader} to its own disk, or transfer leadership: dsctl \
-                     raft transfer"
+                     raft transfer NODE"
             )),
         ));
     }
