@@ -50,6 +50,12 @@ class TimeLimits(unittest.TestCase):
     def test_on_a_slow_line_each_attempt_has_time_for_an_answer(self) -> None:
         self.assertEqual([one.limit for one in attempts_of(PUSH, latency=1.2)][:5], [2, 2, 2, 4, 4])
 
+    def test_attempts_outlast_the_commits_of_slow_disks(self) -> None:
+        acquire = post("lock/acquire", "a")
+        self.assertEqual(attempts_of(PUSH, latency=2)[0].limit, 3)
+        self.assertGreater(attempts_of(acquire, latency=1.5)[0].limit, 6)
+        self.assertGreater(max(one.limit for one in attempts_of(acquire, within=15)), 6)
+
     def test_a_short_limit_is_not_split(self) -> None:
         self.assertEqual([one.limit for one in attempts_of(PUSH, patience=0.75)][:4], [0.75, 0.75, 0.75, 1.5])
 
