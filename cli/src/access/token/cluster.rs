@@ -17,8 +17,8 @@ use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
 use crate::survey::silent_endpoints;
 
-/// Maximum time for one node, which writes to its disk with two syncs.
-const EACH: Duration = Duration::from_secs(3);
+/// Maximum time for one node, which writes to its disk with two syncs, perhaps after another write.
+const EACH: Duration = Duration::from_secs(5);
 
 /// What the nodes have answered.
 #[derive(Debug, Default)]

@@ -174,7 +174,7 @@ impl ServiceRequest for AdminRequest {
             Self::Tokens(change) if change.list.is_empty() => {
                 spec("token list", Admin, ReadOnly, Rule::ClusterTokens.since()).unaudited()
             }
-            Self::Tokens(_) => spec("token", Admin, Idempotent, Rule::ClusterTokens.since()),
+            Self::Tokens(_) => spec("token", Admin, Idempotent, Rule::ClusterTokens.since()).slow(),
             Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
             Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
             Self::Members(MemberRequest::Show) => {

@@ -88,6 +88,28 @@ async fn a_leader_is_replaced_although_all_disks_are_slow() {
 }
 
 #[tokio::test]
+async fn a_slow_follower_keeps_up_with_many_small_writes() {
+    let (mut cluster, disks) = start().await;
+    disks[2].delay(700);
+    let client = CacheTestClient::new(cluster.client("steady"));
+    for _ in 0..2_000 {
+        wait_until_ready("a write", async || client.set("small", "x").await.ok()).await;
+    }
+    cluster.node(0).kill();
+    every_role_serves(&cluster.nodes[1]).await;
+}
+
+#[tokio::test]
+async fn a_token_is_created_when_all_disks_are_slow() {
+    let (cluster, disks) = start().await;
+    for disk in &disks {
+        disk.delay(1_000);
+    }
+    let ran = cluster.dsctl(&["token", "create", "app", "--role", "writer"]).await;
+    assert_eq!(ran.code, 0, "{ran:?}");
+}
+
+#[tokio::test]
 async fn holders_keep_their_leases_when_all_disks_are_slow() {
     let (cluster, disks) = start().await;
     for disk in &disks {
