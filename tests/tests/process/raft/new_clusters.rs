@@ -194,11 +194,11 @@ async fn a_holder_of_the_lost_cluster_can_do_nothing_with_its_token() {
     post(&format!("release/leader?token={token}")).await.expect(409);
     assert!(number(&new["token"]) > token && number(&new["session"]) > number(&old["session"]));
 
-    // All nodes have the beginning from their logs, and none begins again.
+    // The new leader raises the tokens to its clock, and all nodes take that from the log.
     cluster.kill_all();
     run(&mut cluster).await;
     let next = json(&cluster, "lock acquire next --ttl 1h").await;
-    assert_eq!(number(&next["token"]), number(&new["token"]) + 1);
+    assert!(number(&next["token"]) > number(&new["token"]));
     let agree = async || one_state(&cluster.raft().await.into_iter().collect::<Option<Vec<_>>>()?);
     cluster.wait_until("one state on all nodes", agree).await;
 }
