@@ -209,7 +209,13 @@ impl<'a> CallInProgress<'a> {
         let counts = fault.map_or(!self.rules.is_wait(), |fault| fault.code == Code::Timeout);
         if is_plain_write && counts {
             let took = self.begun.elapsed().saturating_sub(self.sent + self.rules.wait);
-            self.client.routes.last_write_ms.store(millis(took), Ordering::Relaxed);
+            let last_write_ms = &self.client.routes.last_write_ms;
+            if fault.is_some() {
+                // A timeout is only a lower bound, and the last attempt of a call may be very short.
+                last_write_ms.fetch_max(millis(took), Ordering::Relaxed);
+            } else {
+                last_write_ms.store(millis(took), Ordering::Relaxed);
+            }
         }
     }
 
