@@ -136,8 +136,7 @@ fn slow(probe: &ProbeObservation) -> Option<Check> {
         let text = format!("the disk of {leader} is slow");
         return Some(Check::warn("DS-WRITE-002", text).at(leader).because(stages(probe)).fix(
             Fix::restart(format!(
-                "move the DATA_DIR of {leader} to its own disk, or transfer leadership: dsctl \
-                     raft transfer NODE"
+                "while the other nodes are up, stop {leader} and move its DATA_DIR to its own disk"
             )),
         ));
     }
