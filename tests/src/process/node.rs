@@ -46,7 +46,7 @@ pub struct Node {
     pub program: Option<PathBuf>,
     child: Option<Child>,
     starts: u32,
-    /// Whether its latest process has exited with an error.
+    /// Whether one of its processes has exited with an error.
     has_failed: bool,
 }
 
@@ -101,7 +101,6 @@ impl Node {
     pub fn spawn_with(&mut self, arguments: &[&str]) {
         assert!(!self.is_running(), "{} runs already", self.name);
         self.starts += 1;
-        self.has_failed = false;
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.expect("the log file can be opened");
         // By its descriptor: the folders above the program may be closed to another user.
@@ -163,7 +162,7 @@ impl Node {
     pub fn poll_exit(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().expect("a child can be waited for");
         if let Some(status) = status {
-            self.has_failed = !status.success();
+            self.has_failed |= !status.success();
             self.child = None;
         }
         status
@@ -171,6 +170,8 @@ impl Node {
 
     /// Kills it as `kill -9` does, and waits until it is gone.
     pub fn kill(&mut self) {
+        // Records a crash that happened before.
+        self.poll_exit();
         if let Some(mut child) = self.child.take() {
             child.kill().expect("a child can be killed");
             child.wait().expect("a child can be waited for");
