@@ -42,7 +42,7 @@ class Dsync:
         return ["env", "NODE_TYPE=all", *settings, str(self.programs / "dsd")]
 
     def dsctl(self, *arguments: str) -> bytes:
-        return subprocess.run([self.programs / "dsctl", "-e", ",".join(NODES), *arguments], check=True, capture_output=True).stdout
+        return subprocess.check_output([self.programs / "dsctl", "-e", ",".join(NODES), *arguments])
 
     def found(self) -> None:
         self.dsctl("cluster", "init", "--timeout", "30s")
@@ -92,7 +92,8 @@ def failover(system: Dsync | Etcd, delay_ms: int) -> float:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
 
         def spawn(command: list[str]) -> subprocess.Popen[bytes]:
-            process = stack.enter_context(subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+            process = subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            stack.enter_context(process)
             stack.callback(process.kill)
             return process
 
@@ -120,7 +121,8 @@ def main() -> None:
         results = [(failover(dsync, delay_ms), failover(Etcd(), delay_ms)) for _ in range(rounds)]
         for column, name in enumerate(("dsync", "etcd")):
             times = [result[column] for result in results]
-            print(f"delay {delay_ms:4} ms  {name:5}  median {statistics.median(times):.2f} s, {min(times):.2f} to {max(times):.2f}", flush=True)
+            summary = f"median {statistics.median(times):.2f} s, {min(times):.2f} to {max(times):.2f}"
+            print(f"delay {delay_ms:4} ms  {name:5}  {summary}", flush=True)
 
 
 if __name__ == "__main__":
