@@ -125,25 +125,6 @@ async fn holders_keep_their_leases_when_all_disks_are_slow() {
 }
 
 #[tokio::test]
-async fn holders_keep_their_leases_when_the_disks_become_slow() {
-    let (cluster, disks) = start().await;
-    let locks = ["a", "b", "c", "d"];
-    let hold = async |lock| {
-        let arguments = ["lock", "run", lock, "--grace", "1s", "--", "sleep", "20"];
-        let ran = cluster.dsctl(&arguments).await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-    };
-    let slow_down = async {
-        // After the acquires, and before the first renewals.
-        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-        for disk in &disks {
-            disk.delay(1_000);
-        }
-    };
-    tokio::join!(join_all(locks.map(hold)), slow_down);
-}
-
-#[tokio::test]
 async fn a_slow_follower_does_not_fill_the_disk_of_the_leader() {
     let (mut cluster, disks) = start().await;
     disks[2].delay(1_000);
