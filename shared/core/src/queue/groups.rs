@@ -251,7 +251,7 @@ impl Queue {
         self.extra.settings.map(|settings| settings.max_per_group).filter(|limit| *limit > 0)
     }
 
-    /// Whether a group whose limit is taken up by so many jobs has room for another.
+    /// Whether a group has capacity for another job, given how many count toward its limit.
     fn is_within_limit(&self, jobs: impl FnOnce() -> usize) -> bool {
         self.group_limit().is_none_or(|limit| u32::try_from(jobs()).is_ok_and(|jobs| jobs < limit))
     }
