@@ -120,6 +120,9 @@ fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
     if ended.is_err() {
         // Its greetings would make the others forget its last words, and its disk may hang.
         runtime.shutdown_background();
+    } else {
+        // Dropping the runtime would wait forever for a write to a disk that hangs.
+        runtime.shutdown_timeout(dsync_core::raft::slow_disks::WRITE_TIMEOUT);
     }
     ended
 }

@@ -14,6 +14,7 @@ use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::change::MemberList;
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::raft::roster::Roster;
+use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -300,7 +301,9 @@ impl RaftGroup {
     pub async fn hand_over(&self, within: Duration) {
         self.engine.transport().elections().stop_campaigning();
         if self.leadership.borrow().mine {
-            self.members.hand_over(within).await;
+            // The successor may need the vote of this node, which takes two syncs.
+            let allowance = self.engine.commit_allowance().min(WRITE_TIMEOUT);
+            self.members.hand_over(within + allowance).await;
             // Once its server stops, it cannot learn what became of the entries that callers wait for.
             let (last, mut applied) = (self.engine.extents().0.index, self.engine.applied());
             let settled = applied.wait_for(|state| state.last.is_some_and(|id| id.index() >= last));

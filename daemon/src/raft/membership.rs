@@ -11,6 +11,7 @@ use dsync_core::error::Fault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::{self, Decision, PeerAnswer};
+use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -244,12 +245,25 @@ impl Members {
             return Ok(format!("{node} leads"));
         }
         self.can_take_over(to, node)?;
-        let raft = self.engine.raft();
-        raft.trigger().transfer_leader(to).await.map_err(|e| Fault::unavailable(e.to_string()))?;
         let until = Instant::now() + within;
+        let term = self.engine.metrics().current_term;
+        let started = tokio::time::timeout(within.min(WRITE_TIMEOUT), self.start_transfer(to));
+        started.await.map_err(|_| {
+            Fault::unavailable(format!("{node} did not sync the log in time; nothing was changed"))
+                .hint("`dsctl doctor cluster health` shows whether its disk is slow")
+        })??;
         while Instant::now() < until {
-            if self.engine.leader().is_some_and(|(id, _)| id == to) {
-                return Ok(format!("{node} leads"));
+            let is_new_term = self.engine.metrics().current_term > term;
+            match self.engine.leader() {
+                Some((id, _)) if id == to => return Ok(format!("{node} leads")),
+                Some((_, winner)) if is_new_term => {
+                    let text =
+                        format!("{node} did not take over: {} was elected first", winner.node);
+                    return Err(Fault::unavailable(text).hint(format!(
+                        "`dsctl doctor cluster health` shows whether the disk of {node} is slow"
+                    )));
+                }
+                Some(_) | None => {}
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -259,17 +273,33 @@ impl Members {
         )))
     }
 
+    /// Starts the transfer once the target has synced the whole log. The other voters campaign after one
+    /// election timeout, which is too short for a slow sync.
+    async fn start_transfer(&self, to: RaftId) -> Result<(), Fault> {
+        let _paused = self.engine.pause_proposals().await;
+        while self.entries_behind(to).is_some_and(|behind| behind > 0) {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        let started = self.engine.raft().trigger().transfer_leader(to).await;
+        started.map_err(|error| Fault::unavailable(error.to_string()))
+    }
+
+    /// How many entries that member has not acknowledged; `None` if this node does not lead.
+    fn entries_behind(&self, id: RaftId) -> Option<u64> {
+        let metrics = self.engine.metrics();
+        let matched = metrics.replication.as_ref()?.get(&id).and_then(Option::as_ref);
+        let last = metrics.last_log_index.unwrap_or(0);
+        Some(last.saturating_sub(matched.map_or(0, openraft::LogId::index)))
+    }
+
     /// Refuses a transfer to a voter that could not take over soon, because no writes are possible
     /// until there is a new leader.
     fn can_take_over(&self, to: RaftId, node: &str) -> Result<(), Fault> {
-        let metrics = self.engine.metrics();
-        let Some(replication) = &metrics.replication else { return Ok(()) };
+        let Some(behind) = self.entries_behind(to) else { return Ok(()) };
         if !self.answers(to) {
             return Err(Fault::unavailable(format!("{node} does not answer; nothing was changed"))
                 .hint("start it, or name a node that `dsctl raft status` shows as reachable"));
         }
-        let has = replication.get(&to).and_then(Option::as_ref).map_or(0, openraft::LogId::index);
-        let behind = metrics.last_log_index.unwrap_or(0).saturating_sub(has);
         if behind > BEHIND_MAX {
             let text = format!("{node} is {behind} log entries behind; nothing was changed");
             return Err(Fault::unavailable(text).hint("try again when it has caught up"));

@@ -35,10 +35,20 @@ fn index(id: Option<&LogId>) -> u64 {
     id.map_or(0, LogId::index)
 }
 
+/// The metrics of openraft, corrected for a deposed leader that cannot publish them because its disk hangs.
+fn current_metrics(engine: &Core) -> Metrics {
+    let mut metrics = engine.metrics();
+    if metrics.state == ServerState::Leader && engine.log().has_term_ended(metrics.current_term) {
+        metrics.state = ServerState::Follower;
+        (metrics.current_leader, metrics.replication) = (None, None);
+    }
+    metrics
+}
+
 /// Creates the status from the engine and from `me`.
 pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
     let (applied, state_hash) = engine.state_hash();
-    let m = engine.metrics();
+    let m = current_metrics(engine);
     let membership = m.membership_config.membership();
     let transport = engine.transport();
     let member = |id: RaftId| {
@@ -121,7 +131,7 @@ fn replication(engine: &Core, m: &Metrics) -> Vec<Replication> {
 
 /// Current problems.
 pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
-    let m = &engine.metrics();
+    let m = &current_metrics(engine);
     let mut found = Vec::new();
     if let Err(fatal) = &m.running_state {
         found

@@ -64,6 +64,11 @@ impl Core {
         }
     }
 
+    /// Delays all proposals until the returned guard is dropped.
+    pub(in crate::raft) async fn pause_proposals(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.inner.proposal_order.lock().await
+    }
+
     /// The time to add to a timeout that covers a commit. On fast disks it is a few milliseconds.
     pub fn commit_allowance(&self) -> Duration {
         commit_allowance(self.last_commit())
