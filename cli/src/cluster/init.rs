@@ -9,10 +9,13 @@ use dsync_core::Code;
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
+use crate::settings::Settings;
 use crate::verbs::Execute;
 
 /// Time between two attempts to reach a node.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The minimum timeout once a node answers. Founding takes about a dozen syncs in a row.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Found the cluster of nodes that have JOIN, once
 ///
@@ -31,6 +34,11 @@ impl Execute for Init {
         while ctx.left() > 2 * PAUSE && is_down().await {
             tokio::time::sleep(PAUSE).await;
         }
-        dsync_ops::cluster::Init.execute(ctx).await
+        if ctx.left() <= 2 * PAUSE {
+            return dsync_ops::cluster::Init.execute(ctx).await;
+        }
+        let timeout = ctx.settings.timeout.max(FOUNDING_TIMEOUT);
+        let ctx = Ctx::new(Settings { timeout, ..ctx.settings.clone() }, ctx.out.clone());
+        dsync_ops::cluster::Init.execute(&ctx).await
     }
 }

@@ -29,6 +29,8 @@ struct TokenStatus {
 /// Asks until no node accepts the token, or the time of the command is over.
 pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
+    // On slow disks, the revocation itself may have used the whole timeout.
+    ctx.renew_time();
     let mut nodes = Vec::new();
     let state = loop {
         update(&mut nodes, processes(ctx).await.unwrap_or_default());

@@ -24,6 +24,12 @@ pub(crate) fn grace(lease: Lease, asked: Option<Duration>) -> Duration {
     asked.unwrap_or(GRACE).min(lease.ttl / 3)
 }
 
+/// When the next renewal is due. The last third of the lease is reserved for stopping the command, so
+/// renewing after the usual third would leave too little time for a failover on slow disks.
+pub(crate) fn renew_at(lease: Lease) -> Duration {
+    lease.renew_at().min(lease.confirmed + (lease.ttl / 15).max(Duration::from_secs(1)))
+}
+
 /// The next step for the child process at `now`.
 pub(crate) fn phase(lease: Lease, now: Duration, grace: Duration) -> Phase {
     let deadline = lease.deadline();
@@ -78,7 +84,7 @@ mod tests {
         for ttl in [1_000, 1_500, 15_000, 86_400_000] {
             let lease = Lease { confirmed: ms(0), ttl: ms(ttl) };
             let term = lease.deadline().saturating_sub(grace(lease, None));
-            assert!(lease.renew_at() < term, "{ttl}");
+            assert!(renew_at(lease) < term, "{ttl}");
         }
     }
 }

@@ -149,9 +149,9 @@ impl Work {
     async fn renew(&self) -> String {
         loop {
             let lease = self.sender.borrow().lease;
-            let due = lease.renew_at().saturating_sub(self.net.boot_time());
+            let due = deadline::renew_at(lease).saturating_sub(self.net.boot_time());
             tokio::time::sleep(due.min(POLL_INTERVAL)).await;
-            if self.net.boot_time() >= lease.renew_at()
+            if self.net.boot_time() >= deadline::renew_at(lease)
                 && let Some(why) = self.keep_alive(lease).await
             {
                 return why;

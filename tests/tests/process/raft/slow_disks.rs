@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use dsync_tests::cache::test_client::CacheTestClient;
 use dsync_tests::process::doctor::Diagnosis;
@@ -13,6 +14,7 @@ use dsync_tests::process::slow_disk::SlowDisk;
 use dsync_tests::process::stats::Usage;
 use dsync_tests::process::{Cluster, Node, dsctl};
 use futures::future::join_all;
+use tokio::time::sleep;
 
 use super::cluster_tokens::closed;
 
@@ -53,7 +55,7 @@ async fn overwrite_large_values(cluster: &Cluster, check: impl Fn()) {
             wait_until_ready("a write", async || client.set(key, &value).await.ok()).await;
             check();
             // At most 40 MB a second, so that the bounds do not depend on the speed of the machine.
-            tokio::time::sleep(std::time::Duration::from_millis(40)).await;
+            sleep(Duration::from_millis(40)).await;
         }
     };
     join_all(["a", "b", "c", "d"].map(writer)).await;
@@ -100,13 +102,64 @@ async fn a_slow_follower_keeps_up_with_many_small_writes() {
 }
 
 #[tokio::test]
-async fn a_token_is_created_when_all_disks_are_slow() {
+async fn a_cluster_is_founded_on_slow_disks() {
+    let mut cluster = machines::prepare(3, 3, &closed());
+    let disks: Vec<_> = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
+    cluster.spawn_all().await;
+    for disk in &disks {
+        disk.delay(1_000);
+    }
+    cluster.dsctl(&["cluster", "init", "--timeout", "5s"]).await.expect(0);
+}
+
+#[tokio::test]
+async fn leadership_is_transferred_under_load_when_all_disks_are_slow() {
+    let (cluster, disks) = start().await;
+    for disk in &disks {
+        disk.delay(700);
+    }
+    let client = CacheTestClient::new(cluster.client("steady"));
+    let write = async |key| loop {
+        drop(client.set(key, "x").await);
+    };
+    let transfer = async {
+        every_role_serves(&cluster.nodes[0]).await;
+        cluster.dsctl(&["raft", "transfer", "m3", "--role", "cache", "--timeout", "20s"]).await
+    };
+    tokio::select! {
+        _ = join_all(["a", "b", "c"].map(write)) => {}
+        ran = transfer => assert_eq!(ran.code, 0, "{ran:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_default_lease_survives_a_failover_to_a_slow_majority() {
+    let (mut cluster, disks) = start().await;
+    disks[2].delay(1_000);
+    let endpoints = cluster.endpoints();
+    // The holders start at different times, so that the leader dies just before one of them renews.
+    let hold = async |number: u64| {
+        sleep(Duration::from_secs(number)).await;
+        let arguments = ["lock", "run", &number.to_string(), "--", "sleep", "20"];
+        let ran = dsctl::run(&endpoints, &arguments).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+    };
+    tokio::join!(join_all((0..5).map(hold)), async {
+        sleep(Duration::from_secs(9)).await;
+        cluster.node(0).kill();
+    });
+}
+
+#[tokio::test]
+async fn a_token_is_created_and_revoked_when_all_disks_are_slow() {
     let (cluster, disks) = start().await;
     for disk in &disks {
         disk.delay(1_000);
     }
     let ran = cluster.dsctl(&["token", "create", "app", "--role", "writer"]).await;
     assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = cluster.dsctl(&["token", "revoke", "app"]).await;
+    assert!(format!("{ran:?}").contains("nodes already refuse it"), "{ran:?}");
 }
 
 #[tokio::test]
@@ -152,6 +205,9 @@ async fn a_leader_whose_disk_hangs_hands_over_within_its_memory() {
     assert_ne!(cluster.wait_for_leader().await.at, 0);
     join_all(cluster.nodes.iter().map(every_role_serves)).await;
     doctor_names(&cluster, "DS-RAFT-011", "m1").await;
+    let status = cluster.dsctl(&["raft", "status", "--role", "cache", "-o", "json"]).await.json();
+    let nodes = status["items"].as_array().unwrap();
+    assert_eq!(nodes.iter().filter(|node| node["state"] == "leader").count(), 1, "{status}");
 
     disks[0].delay(0);
     cluster.node(1).kill();
