@@ -26,7 +26,12 @@ impl Backend for Ctx {
         served(self.lock_waiting(request, Duration::ZERO).await)
     }
 
-    async fn queue(&self, request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
+    async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
+        if dsync::queue::is_in_job()
+            && let QueueRequest::Do { command, .. } = &mut request
+        {
+            command.mark_follow_up();
+        }
         let is_remembered = request.rules().known_for() >= RETRY_BY_HAND;
         let options = self.options(self.settings.timeout + call.wait, None);
         let answer = self.client().call(request, &CallOptions { request_id: call.id, ..options });

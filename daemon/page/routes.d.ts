@@ -58,7 +58,7 @@ interface LockView {
 }
 
 type Counts = Record<JobState, number> & { queue: string; oldest_ms: number | null; paused: string | null };
-type QueueTrend = Counts & { trend: number[] };
+type QueueTrend = Counts & { trend: number[]; memory?: { total_bytes: number } };
 type QueueOverview = Record<JobState, number> & { age_ms: number | null; queues: number; items: QueueTrend[] };
 type Step = Record<"ago_ms" | "length_ms" | "pushed" | "done" | "failed" | "ready", number>;
 type ErrorGroup = { job_kind?: string; error: string; ids: string[] };

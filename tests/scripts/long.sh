@@ -1,6 +1,6 @@
 # The parts of `tests/run --long`.
 
-parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory systemd kubernetes peers sim1 sim2 sim3 sim4 members soak)
+parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak)
 
 with_server() {
   local folder
@@ -101,6 +101,7 @@ part() {
     sim4) simulate 'not test(/^lock::/) - test(::members_change_)' ;;
     members) DSYNC_SIM_SEEDS=200 simulate 'test(::members_change_)' ;;
     memory) tests/suites/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
+    backlog) NODE_MIB=512 suite frameworks -s -k test_full_cluster ;;
     kubernetes) rig kubernetes ;;
     properties | doors | losses | containers | systemd | peers | soak) "$1" ;;
   esac

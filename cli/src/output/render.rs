@@ -10,7 +10,8 @@ use super::{fit, human};
 /// Columns with headings and without borders, for a terminal of this width.
 pub(crate) fn table(view: &View, color: bool, width: usize) -> String {
     let mut text = String::new();
-    for section in &view.sections {
+    let at_terminal = view.terminal_sections.as_ref().filter(|_| width < usize::MAX);
+    for section in at_terminal.unwrap_or(&view.sections) {
         match section {
             Section::Table(table) => push_lines(&mut text, &fitted(table, color, width)),
             Section::Fields(fields) => push_lines(&mut text, &draw_fields(fields, color)),

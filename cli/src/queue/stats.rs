@@ -47,10 +47,16 @@ impl Stats {
             |now: &[core::Stats]| previous.map(|previous| previous.rates(now, Instant::now()));
         let Some(queue) = &self.queue else {
             let (all, more) = List::default().fetch(ctx).await?;
-            return Ok(QueueList::of(&all, more, rates(&all).as_ref()).view());
+            return Ok(QueueList::of(&all, more, rates(&all).as_ref())
+                .with_memory(ctx)
+                .await?
+                .view());
         };
         let one = get(ctx, queue).await?;
-        Ok(QueueStats::of(&one, rates(std::slice::from_ref(&one.found)).as_ref()).view())
+        Ok(QueueStats::of(&one, rates(std::slice::from_ref(&one.found)).as_ref())
+            .with_memory(ctx)
+            .await?
+            .view())
     }
 }
 

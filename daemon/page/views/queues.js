@@ -1,7 +1,7 @@
 // All queues.
 
 import { h } from "../dom.js";
-import { duration } from "../format.js";
+import { bytes, duration } from "../format.js";
 import { isStale, watch } from "../live.js";
 import * as parts from "../parts.js";
 import { href, nearby } from "../place.js";
@@ -52,7 +52,11 @@ export function counted(one, draw) {
 export function queues(me, { query: { q, sort = "name" } }) {
   const list = watch("queue/overview", { query: { contains: q, sort, skip: parts.skipped(), limit: parts.ROWS } });
   /** @type {parts.Column<QueueTrend>[]} */
-  const columns = [...Object.values(QUEUE), ["Backlog, 5 min", (queue) => sparkline(queue.trend, "wait"), "figure"]];
+  const columns = [
+    ...Object.values(QUEUE),
+    ["Memory", ({ memory }) => (memory ? bytes(memory.total_bytes) : ""), "figure"],
+    ["Backlog, 5 min", (queue) => sparkline(queue.trend, "wait"), "figure"],
+  ];
   const orders = { name: "By name", ready: "Most ready", oldest: "Longest wait", dead: "Most dead" };
   const links = Object.entries(orders).map(([by, text]) => ({
     text,

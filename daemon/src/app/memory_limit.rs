@@ -4,27 +4,46 @@ use std::path::{Path, PathBuf};
 
 use dsync_core::memory::default_budget;
 
-/// The budget of the process: `MAX_MEMORY_BYTES`, or its share of what the system allows.
+/// Returns and logs the budget of the process: `MAX_MEMORY_BYTES`, or its share of what the system allows.
 pub(super) fn budget(configured: Option<u64>) -> u64 {
-    let allowed = allowed();
-    if configured.is_some_and(|budget| budget > allowed) {
-        tracing::warn!(
-            "MAX_MEMORY_BYTES is more than the {} MiB that the system allows, so a backlog can kill this node: lower it",
-            allowed >> 20
-        );
-    }
-    configured.unwrap_or_else(|| default_budget(allowed))
-}
-
-/// The lowest limit of its cgroup and those above it, or the memory of the machine.
-fn allowed() -> u64 {
     let system = rustix::system::sysinfo();
     let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
-    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    // Without a limit, a file has "max" or a huge number.
-    let limit = |file| std::fs::read_to_string(file).ok()?.trim().parse().ok();
-    let limits = files(&cgroups).into_iter().filter_map(limit);
-    limits.fold(u64::try_from(machine).unwrap_or(u64::MAX), u64::min)
+    let machine =
+        (u64::try_from(machine).unwrap_or(u64::MAX), "the memory of the machine".to_owned());
+    let lowest = lowest_limit(|file| std::fs::read_to_string(file).ok());
+    let (allowed, source) = lowest.filter(|(limit, _)| *limit < machine.0).unwrap_or(machine);
+    let budget = configured.unwrap_or_else(|| default_budget(allowed));
+    let (budget_mib, allowed_mib) = (budget >> 20, allowed >> 20);
+    if configured.is_some() {
+        tracing::info!("the memory budget is {budget_mib} MiB, set by MAX_MEMORY_BYTES");
+    } else {
+        tracing::info!(
+            "the memory budget is {budget_mib} MiB: 90 % of {allowed_mib} MiB, from {source}"
+        );
+    }
+    if budget > allowed {
+        tracing::warn!(
+            "MAX_MEMORY_BYTES is more than the {allowed_mib} MiB that the system allows ({source}), so a backlog can kill this node: lower it"
+        );
+    }
+    budget
+}
+
+/// Returns the lowest memory limit that applies to this process, and the file that has it.
+fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, String)> {
+    let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    // In a container with lxcfs, only this file shows the limit.
+    let files = files(&cgroups).into_iter().chain([PathBuf::from("/proc/meminfo")]);
+    files.filter_map(|file| Some((parse_limit(&read(&file)?)?, file.display().to_string()))).min()
+}
+
+/// Finds the limit in the text of one of those files. Without a limit, it has "max" or a huge number.
+fn parse_limit(text: &str) -> Option<u64> {
+    text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [bytes] | ["hierarchical_memory_limit", bytes] => bytes.parse().ok(),
+        ["MemTotal:", kib, "kB"] => kib.parse::<u64>().ok()?.checked_mul(1_024),
+        _ => None,
+    })
 }
 
 /// The files with limits, for the text of `/proc/self/cgroup`. A container may see its own cgroup as the root.
@@ -32,15 +51,17 @@ fn files(cgroups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in cgroups.lines() {
         let [_, controllers, path] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
-        let (root, name) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
+        let (root, names) = match controllers {
+            "" => ("/sys/fs/cgroup", ["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|one| one == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("/sys/fs/cgroup/memory", ["memory.limit_in_bytes", "memory.stat"])
             }
             _ => continue,
         };
         let above = Path::new(path.trim_start_matches('/')).ancestors();
-        files.extend(above.map(|cgroup| Path::new(root).join(cgroup).join(name)));
+        files.extend(
+            above.flat_map(|cgroup| names.map(|name| Path::new(root).join(cgroup).join(name))),
+        );
     }
     files
 }
@@ -50,12 +71,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_versions_of_cgroups_are_read_up_to_the_root() {
-        let of_systemd = ["system.slice/dsd.service/", "system.slice/", ""];
-        let wanted = of_systemd.map(|at| PathBuf::from(format!("/sys/fs/cgroup/{at}memory.max")));
-        assert_eq!(files("0::/system.slice/dsd.service\n"), wanted);
-        let wanted =
-            ["a:b/", ""].map(|at| format!("/sys/fs/cgroup/memory/{at}memory.limit_in_bytes"));
-        assert_eq!(files("5:pids:/x\n4:cpu,memory:/a:b\n"), wanted.map(PathBuf::from));
+    fn the_lowest_limit_is_found_in_any_file_up_to_the_root() {
+        for (file, text) in [
+            ("/sys/fs/cgroup/system.slice/dsd.service/memory.max", "1048576\n"),
+            ("/sys/fs/cgroup/system.slice/memory.high", "1048576\n"),
+            ("/sys/fs/cgroup/memory/a:b/memory.limit_in_bytes", "1048576\n"),
+            ("/sys/fs/cgroup/memory/memory.stat", "rss 7\nhierarchical_memory_limit 1048576\n"),
+            ("/proc/meminfo", "MemTotal:   1024 kB\nMemFree:   7 kB\n"),
+        ] {
+            let read = |path: &Path| {
+                Some(String::from(match path.to_str()? {
+                    "/proc/self/cgroup" => {
+                        "5:pids:/x\n4:cpu,memory:/a:b\n0::/system.slice/dsd.service\n"
+                    }
+                    "/sys/fs/cgroup/memory.max" => "2000000\n",
+                    other if other == file => text,
+                    _ => "max\n",
+                }))
+            };
+            assert_eq!(lowest_limit(read), Some((1 << 20, file.to_owned())));
+        }
     }
 }

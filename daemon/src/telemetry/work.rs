@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use dsync_core::lock::Applied;
-use dsync_core::queue::Stats;
+use dsync_core::queue::{QueueMemory, Stats};
 use dsync_core::work::{QueueReport, Timing};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -54,6 +54,8 @@ impl Default for Durations {
 #[derive(Debug, Default)]
 pub struct WorkMetrics {
     depth: Family<Labels, Level>,
+    memory: Family<Labels, Level>,
+    discarded: Family<Labels, Counter>,
     oldest_job: Family<Labels, Seconds>,
     consumers: Family<Labels, Level>,
     warning: Family<Labels, Level>,
@@ -88,6 +90,10 @@ impl WorkMetrics {
         all.register("certificate_left_seconds", about, self.certificate.clone());
         let queue = all.sub_registry_with_prefix("queue");
         queue.register("depth", "Jobs of a queue in a state", self.depth.clone());
+        queue.register("memory_bytes", "Memory of a queue, by what takes it", self.memory.clone());
+        let about =
+            "Results, errors and dead letters that a queue deleted to stay within its limits";
+        queue.register("discarded", about, self.discarded.clone());
         queue.register(
             "oldest_job_seconds",
             "Age of the oldest job that is due",
@@ -141,8 +147,11 @@ impl WorkMetrics {
     /// Replaces the figures.
     pub fn show(&self, queues: &QueueFigures, locks: LockFigures) {
         let _whole = self.whole.lock();
-        [&self.depth, &self.consumers, &self.warning].into_iter().for_each(Family::clear);
+        [&self.depth, &self.memory, &self.consumers, &self.warning]
+            .into_iter()
+            .for_each(Family::clear);
         self.oldest_job.clear();
+        self.discarded.clear();
         for (stats, report) in &queues.queues {
             self.show_queue(report.as_ref().map_or(stats, |it| &it.stats), report.as_ref());
         }
@@ -169,6 +178,22 @@ impl WorkMetrics {
         let oldest = report.map_or(stats.oldest_ms, |report| report.oldest_ms);
         self.oldest_job.get_or_create(&queue).set(seconds(oldest.unwrap_or(0)));
         let Some(report) = report else { return };
+        let QueueMemory { bytes, discarded, .. } = report.memory;
+        for (kind, size) in [
+            ("jobs", bytes.jobs),
+            ("dead_letters", bytes.dead_letters),
+            ("history", bytes.history()),
+            ("other", bytes.other),
+        ] {
+            self.memory.get_or_create(&with("kind", kind)).set(size);
+        }
+        for (kind, count) in [
+            ("results", discarded.results),
+            ("errors", discarded.errors),
+            ("dead_letters", discarded.dead_letters),
+        ] {
+            self.discarded.get_or_create(&with("kind", kind)).inc_by(count);
+        }
         let present = report.consumers.iter().map(|one| u64::from(one.seen_ms_ago < PRESENT_MS));
         self.consumers.get_or_create(&queue).set(present.sum());
         for finding in report.findings.iter().filter(|one| one.is_warning) {
@@ -179,10 +204,11 @@ impl WorkMetrics {
     /// Gives each family a series, without which it is not on the page.
     #[cfg(test)]
     pub(super) fn fill(&self) {
-        for family in [&self.depth, &self.consumers, &self.warning] {
+        for family in [&self.depth, &self.memory, &self.consumers, &self.warning] {
             family.get_or_create(&Labels::new()).set(1);
         }
         self.oldest_job.get_or_create(&Labels::new()).set(1.0);
+        self.discarded.get_or_create(&Labels::new()).inc();
         self.refusals(("http", "invalid"), 1);
         self.certificate(true, 1);
     }

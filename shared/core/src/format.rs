@@ -343,6 +343,14 @@ rules! {
         ScanCursorLookup,
         /// Each leader raises the counters of tokens, sessions, receipts and versions to the clock.
         TermFollowsClock,
+        /// Queues report their memory, and results and errors are trimmed when it is short.
+        TrimHistory,
+        /// A full Redis still accepts follow-ups, and pushes to small queues.
+        PushReserve,
+        /// A queue counts the dead letters that its limits have deleted.
+        CountDroppedDeadLetters,
+        /// While many lock outcomes are remembered, refusals are remembered without their holders.
+        CompactRefusals,
     }
 }
 

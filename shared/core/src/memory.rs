@@ -7,7 +7,7 @@ use crate::config::{CacheConfig, NodeConfig, Store};
 use crate::node::Role;
 
 /// For the program, the end of the log, and requests on their way; at most half of the budget.
-const RESERVE: u64 = 128 << 20;
+pub(crate) const RESERVE: u64 = 128 << 20;
 /// The counters in front of shared bytes.
 pub(crate) const SHARED: usize = 16;
 /// The percentage of its limit at which a cache evicts: below the level of a warning.
@@ -25,7 +25,7 @@ pub(crate) fn of_records(count: usize, each: u64) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX).saturating_mul(each)
 }
 
-fn percent(of: u64, percent: u64) -> u64 {
+pub(crate) fn percent(of: u64, percent: u64) -> u64 {
     of / 100 * percent
 }
 
@@ -91,6 +91,20 @@ pub struct Usage {
     pub limit: u64,
 }
 
+/// What takes most of the memory of a role, for refusals and for the doctor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LargestUse {
+    /// A clause such as "the jobs of queue mails take 90 MiB".
+    pub what: String,
+    /// How to free that memory.
+    pub fix: String,
+}
+
+/// Converts bytes to MiB, rounding up.
+pub const fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
+}
+
 /// What is wrong with the memory of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
@@ -135,12 +149,6 @@ impl Usage {
     /// The limit of the keys of a cache: what is `configured`, if the majority has the memory for it.
     pub fn for_keys(self, configured: u64) -> u64 {
         configured.min(percent(self.limit, EVICTS_AT))
-    }
-
-    /// True if deliveries must wait. They empty a backlog, so only what they have `added` can stop them: results,
-    /// and the errors of jobs that failed.
-    pub fn stops_deliveries(self, added: impl FnOnce() -> u64) -> bool {
-        !self.takes(0) && added() > self.margin()
     }
 
     /// What an operator must know.
@@ -210,11 +218,8 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_of_any_size_can_be_drained() {
+    fn a_state_survives_a_quarter_above_its_limit() {
         let usage = |used| Usage { used, own: 800, limit: 800 };
-        assert!(!usage(5_000).stops_deliveries(|| 100));
-        assert!(!usage(900).stops_deliveries(|| 900));
-        assert!(usage(901).stops_deliveries(|| 101));
         assert!(usage(1_000).survives(0) && !usage(1).survives(1_000));
     }
 

@@ -26,6 +26,8 @@ pub struct View {
     pub document: Document,
     /// The sections for people, in order.
     pub sections: Vec<Section>,
+    /// What a terminal shows instead of `sections`, whose layout scripts rely on.
+    pub terminal_sections: Option<Vec<Section>>,
     /// What `-o name` prints.
     pub names: Vec<String>,
 }
@@ -217,7 +219,7 @@ impl Table {
 
 impl From<Document> for View {
     fn from(document: Document) -> Self {
-        Self { document, sections: Vec::new(), names: Vec::new() }
+        Self { document, sections: Vec::new(), terminal_sections: None, names: Vec::new() }
     }
 }
 
@@ -302,6 +304,12 @@ impl View {
     pub fn note(mut self, text: impl Into<String>) -> Self {
         self.sections.push(Section::Note(text.into()));
         self
+    }
+
+    /// Shows these sections at a terminal, instead of all others.
+    #[must_use]
+    pub fn at_terminal(self, sections: Vec<Section>) -> Self {
+        Self { terminal_sections: Some(sections), ..self }
     }
 
     /// Adds names for `-o name`.

@@ -50,6 +50,7 @@ mod batch;
 mod call;
 mod consumer;
 mod error;
+mod follow_up;
 mod gather;
 mod guard;
 mod handle;
@@ -65,6 +66,8 @@ mod stop;
 mod turns;
 mod worker;
 
+#[doc(hidden)]
+pub use self::follow_up::is_in_job;
 pub use crate::api::Durability;
 pub use batch::{Batcher, SubmissionBatcher};
 pub use consumer::{Consumer, ConsumerOptions};

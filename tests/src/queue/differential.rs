@@ -189,6 +189,12 @@ impl<'a> Differential<'a> {
                     .chain(&mut facts.in_group)
                     .for_each(|job| self.with_token_of_redis(job));
             }
+            if let (QueryResult::Facts(Some(exact)), QueryResult::Facts(Some(estimate))) =
+                (&mut machine, redis)
+            {
+                exact.memory.bytes = estimate.memory.bytes;
+                exact.memory.long_error_count = estimate.memory.long_error_count;
+            }
             same(&format!("{query:?}"), &machine, redis)?;
         }
         Ok(())

@@ -4,7 +4,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{
     Backoff, Command, Fence, Fire, History, IfExists, JobChange, JobId, JobOptions, JobResult,
     Overflow, PushItem, Rate, ScheduleSwap, Settings, SettingsChange, SqsSettings, Standing,
-    StoredSchedule, Submission,
+    StoredSchedule, Submission, Trim,
 };
 
 use super::Random;
@@ -36,8 +36,20 @@ impl Random {
         commands
     }
 
-    /// Commands of one call, also of format 4.
+    /// Commands of one call, of any format.
     pub fn latest_commands(&mut self, now: u64) -> Vec<Command> {
+        let mut commands = self.commands_of_format4(now);
+        commands.iter_mut().filter(|_| self.chance(30)).for_each(Command::mark_follow_up);
+        if self.chance(5) {
+            // The stores choose different jobs, so errors are trimmed all at once.
+            let trims = [Trim::Results { count: 1_000, keep: 0 }, Trim::Errors { count: 1_000 }];
+            commands.push(Command::Trim(self.one(&trims)));
+        }
+        commands
+    }
+
+    /// Commands of one call, also of format 4.
+    pub fn commands_of_format4(&mut self, now: u64) -> Vec<Command> {
         let mut commands = self.commands_with_options(now);
         for command in &mut commands {
             if self.chance(50) {

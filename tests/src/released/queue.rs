@@ -15,7 +15,8 @@ variants! {
         Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack
         Delete Once,
         since 3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock,
-        since 4: Enqueue Finish Adjust Postpone Abandon Fire Suspend
+        since 4: Enqueue Finish Adjust Postpone Abandon Fire Suspend,
+        since 5: Trim
     }
     // `LimitReached` takes ten thousand queues.
     Outcome { Pushed Popped Settled Set Moved Invalid, since 3: JobChanged Swapped, since 4: Awaited; never: LimitReached }
@@ -75,6 +76,8 @@ impl Source for Jobs {
                 vec![Command::SetClock { offset_ms }]
             } else if self.format < FOURTH {
                 random.commands_with_options(EPOCH_MS + machine.now_ms())
+            } else if self.format == FOURTH {
+                random.commands_of_format4(EPOCH_MS + machine.now_ms())
             } else {
                 random.latest_commands(EPOCH_MS + machine.now_ms())
             };

@@ -146,6 +146,8 @@ class Data:
             return
         elif self.kind == "results":
             names = self.names(20)
+            if int(names[0], 16) * self.size > self.group.mib << 20:
+                raise Full("results are trimmed instead of refused")
             post("queue/push-batch/q", jobs=[{"id": name, "payload": "x"} for name in names])
             for job in post("queue/pop/q", max=20)["items"]:
                 post("queue/ack/q", receipt=[job["receipt"]], result=text)
@@ -161,7 +163,8 @@ class Data:
         if self.kind == "keys":
             return {one["key"] for one in json.loads(self.group.dsctl("cache", "keys", "-o", "json"))["items"]}
         if self.kind == "results":
-            return {name for name in wanted if self.has_result(name)}
+            # Only the latest results must have survived trimming.
+            return wanted - {name for name in sorted(wanted)[-1_000:] if not self.has_result(name)}
         found: set[str] = set()
         while jobs := post("queue/pop/q", max=1_000, lease="10m")["items"]:
             post("queue/ack/q", receipt=[job["receipt"] for job in jobs])

@@ -139,6 +139,20 @@ def test_a_retry_in_a_full_queue_is_kept_by_a_redrive_policy(shop: Shop) -> None
     assert shop.by_http("stats")["totals"]["refused"] == 1
 
 
+def test_a_refused_retry_is_kept_by_the_queue_of_the_manual(shop: Shop) -> None:
+    manual = (Path(__file__).parents[3] / "docs/clients/sqs.md").read_text()
+    (line,) = (line for line in manual.splitlines() if line.startswith("dsctl queue create celery"))
+    arguments = line.replace("celery", shop.queue).split()[1:]
+    subprocess.run([os.environ["DSCTL"], "-e", shop.node.removeprefix("http://"), *arguments], check=True)
+    shop.by_http("defaults", "lease=2s", b"")
+    shop.start_worker()
+    shop.begin("slow", "retried")
+    shop.by_http("limit", "max_jobs=1", b"")
+    shop.end("slow")
+    shop.wait_for("slow again")
+    assert shop.by_http("stats")["totals"]["refused"] == 1
+
+
 def test_a_producer_is_told_what_is_refused(shop: Shop) -> None:
     with pytest.raises(Exception, match="no FIFO queues"):
         shop.send("note", "x", queue="orders.fifo")

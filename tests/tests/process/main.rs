@@ -130,6 +130,8 @@ mod backups;
 mod belonging;
 #[path = "raft/disks.rs"]
 mod disks;
+#[path = "queue/full.rs"]
+mod full_queues;
 #[path = "raft/growing.rs"]
 mod growing;
 #[path = "raft/members.rs"]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dsync_core::format::Format;
 use dsync_core::tunable_limit::draw;
 use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::promises::memory::check_recovery;
 use dsync_tests::queue::promises::{Broken, InMachine, InRedis, Promise, history};
 
 /// `DSYNC_QUEUE_SEEDS` asks for another number.
@@ -38,6 +39,21 @@ async fn redis_keeps_them() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut store = InRedis::new(&server, Format::LATEST);
     all_are_kept(seeds(40).map(|seed| history(seed, &mut store)));
+}
+
+#[test]
+fn a_full_machine_recovers_without_an_operator() {
+    for seed in seeds(40).step_by(10) {
+        check_recovery(&mut InMachine::new(Format::LATEST), seed);
+    }
+}
+
+#[tokio::test]
+async fn a_full_redis_recovers_without_an_operator() {
+    for seed in seeds(40).step_by(10) {
+        let server = Redis::start(RedisPlan::default()).await;
+        check_recovery(&mut InRedis::new(&server, Format::LATEST), seed);
+    }
 }
 
 /// Format 3 has the rules of 0.1.1, and its callers do what those of that version did.

@@ -178,7 +178,9 @@ async fn a_redis_that_takes_no_writes_is_named() {
         cluster.wait_until(what, told).await;
     };
     set("maxmemory", "1");
-    refused(1, "out of memory (maxmemory)").await;
+    let fault = push(&cluster, 1, within).await.unwrap_err();
+    assert_eq!(fault.code, Code::LimitReached, "{fault:?}");
+    assert!(fault.message.contains("out of memory (maxmemory)"), "{fault:?}");
     set("maxmemory", "0");
     assert!(is_created(&push(&cluster, 1, within).await), "nothing was done the first time");
     set("min-replicas-to-write", "1");

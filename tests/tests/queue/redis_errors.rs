@@ -71,8 +71,13 @@ async fn a_full_server_lets_jobs_out() {
     client.create([job("held", "x"), NewJob { ttl_ms: 1_000, ..job("short", "x") }]).await;
     let held = client.pop(2, Duration::from_secs(5), WITHIN).await;
     assert_eq!(ids(&held), ["first", "held"]);
-    run(&redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
-    refused(&cluster, &client, "out of memory").await;
+    run(&redis, &["CONFIG", "SET", "maxmemory", "500kb"]);
+    let fault = push(&client, "refused").await.unwrap_err();
+    assert_eq!(
+        (fault.code, fault.effect, fault.retryable),
+        (Code::LimitReached, Effect::None, false)
+    );
+    assert!(fault.message.contains("out of memory"), "{fault}");
     // Leases live on, and what is over for others is in nobody's way.
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let extend = Command::Extend { receipts: receipts(&held), lease_ms: 60_000 };

@@ -87,6 +87,7 @@ pub(super) fn latest_commands() -> Vec<Command> {
         Command::abandon(1),
         Command::Fire(Fire { swap: Box::new(swap), redrive_ttl_ms: 1 }),
         Command::Suspend(Suspend { reason: "r".into(), by: name("b") }),
+        Command::Trim(dsync_core::queue::Trim::Results { count: 1, keep: 2 }),
     ]
 }
 
@@ -109,6 +110,7 @@ pub(super) fn queries() -> [Query; 9] {
         Query::Census { queue: name("q"), cursor: vec![1], with_dead: true },
         Query::Fetch { queue: name("q"), keys: vec![JobKey(vec![1])] },
         Query::Facts { queue: name("q"), group: Some(name("g")), lately_ms: 1 },
+        Query::Memory(vec![name("q")]),
     ]
 }
 
@@ -153,6 +155,7 @@ pub(super) fn results() -> [QueryResult; 8] {
         }),
         QueryResult::Fetched(Fetched { now_ms: 1, jobs: vec![None, Some(exported)] }),
         QueryResult::Facts(None),
+        QueryResult::Memory(vec![dsync_core::queue::QueueMemory::default()]),
     ]
 }
 

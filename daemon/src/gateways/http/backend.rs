@@ -26,6 +26,8 @@ pub(super) struct NodeBackend {
     pub(super) id: u128,
     /// The id follows from the caller's `Idempotency-Key`, so the caller may retry.
     pub(super) has_key: bool,
+    /// The request has the header `Dsync-Follow-Up`: a running job makes it.
+    pub(super) is_follow_up: bool,
     /// When the response is due.
     pub(super) until: Instant,
     /// NODE_ID of the node that sent the latest reply.
@@ -35,7 +37,7 @@ pub(super) struct NodeBackend {
 impl NodeBackend {
     pub(super) fn new(node: Node, id: u128) -> Self {
         let until = Instant::now() + ANSWER_TIMEOUT;
-        Self { node, id, has_key: false, until, served_by: Arc::default() }
+        Self { node, id, has_key: false, is_follow_up: false, until, served_by: Arc::default() }
     }
 
     /// The same with a new time limit, for a rollback.
@@ -87,7 +89,12 @@ impl Backend for NodeBackend {
     }
 
     /// The route of a verb that waits has added that time to the limit.
-    async fn queue(&self, request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
+    async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
+        if self.is_follow_up
+            && let QueueRequest::Do { command, .. } = &mut request
+        {
+            command.mark_follow_up();
+        }
         self.send(request, call.id).await
     }
 

@@ -33,6 +33,8 @@ use crate::inbound::web_token::token;
 const BODY_MAX: usize = 1024 * 1024;
 /// The client's key for deduplicating retries.
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// A header instead of a parameter, because older nodes refuse unknown parameters.
+const FOLLOW_UP: HeaderName = HeaderName::from_static("dsync-follow-up");
 /// Maximum length of that key.
 const KEY_MAX: usize = 255;
 /// Headers that make a change conditional or partial.
@@ -115,6 +117,8 @@ async fn answer(
     let (field, backend) = (given.field()?, NodeBackend::new(admitted.node.clone(), *id));
     let (waits, sampler) = (Arc::clone(&state.waits), Arc::clone(&state.sampler));
     let mut context = Context { backend, given, headers: head.headers, waits, sampler };
+    context.backend.is_follow_up =
+        context.headers.get(FOLLOW_UP).is_some_and(|value| value == "true");
     let mut usage = None;
     if let Some(key) = key {
         *id = id_of(&key, &context, endpoint)?;

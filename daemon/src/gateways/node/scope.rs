@@ -73,6 +73,9 @@ pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
         | QueueRequest::Schedule { queue, .. } => NameScope::Names(vec![queue.as_str()]),
         QueueRequest::AckAndPop(both) => NameScope::Names(vec![both.queue.as_str()]),
         QueueRequest::Read(Query::Queues { prefix, .. }) => NameScope::Visible(prefix),
+        QueueRequest::Read(Query::Memory(queues)) => {
+            NameScope::Names(queues.iter().map(AsRef::as_ref).collect())
+        }
         QueueRequest::Read(query) => {
             query.queue().map_or(NameScope::All(""), |queue| NameScope::Names(vec![queue.as_str()]))
         }

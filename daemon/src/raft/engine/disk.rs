@@ -60,7 +60,10 @@ impl Core {
     }
 
     /// The same for the disks alone.
-    pub(in crate::raft) fn check_disks(&self) -> Result<(), Fault> {
+    ///
+    /// # Errors
+    /// `LimitReached`; nothing was done.
+    pub fn check_disks(&self) -> Result<(), Fault> {
         let last = *self.peer_reports().disk_space.lock();
         let disk_space = match last {
             Some((at, disk_space)) if at.elapsed() < RECHECK_INTERVAL => disk_space,

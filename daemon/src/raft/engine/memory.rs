@@ -8,7 +8,7 @@ use dsync_core::Code;
 use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
 use dsync_core::format::Rule;
-use dsync_core::memory::{Shortage, Usage};
+use dsync_core::memory::{LargestUse, Shortage, Usage, mib};
 use dsync_core::node::RaftId;
 use dsync_core::vec_map::VecMap;
 
@@ -17,7 +17,8 @@ use crate::raft::types::RaftNode;
 
 /// Timeout of a request for a member's limit.
 const WITHIN: Duration = Duration::from_secs(1);
-const MAKE_ROOM: &str = "work off or purge what waits, dead letters too, or give the nodes more memory (MAX_MEMORY_BYTES): docs/operate/sizing.md, \"Memory\"";
+const ADD_MEMORY: &str =
+    "give the nodes more memory (MAX_MEMORY_BYTES): docs/operate/sizing.md, \"Memory\"";
 
 /// What a node knows of the memory of its group.
 #[derive(Debug)]
@@ -33,10 +34,6 @@ impl Memory {
         let own = own.unwrap_or(u64::MAX);
         Self { usage: Usage { used: 0, own, limit: own }, limits: VecMap::default() }
     }
-}
-
-fn mib(bytes: u64) -> u64 {
-    bytes.div_ceil(1 << 20)
 }
 
 impl Core {
@@ -73,16 +70,30 @@ impl Core {
     }
 
     pub(super) fn check_memory(&self) -> Result<(), Fault> {
-        let usage = self.memory();
-        if !usage.is_full() {
-            return Ok(());
-        }
+        if self.memory().is_full() { Err(self.out_of_memory()) } else { Ok(()) }
+    }
+
+    /// The refusal of new work while the memory is full.
+    pub fn out_of_memory(&self) -> Fault {
+        let LargestUse { what, fix } = self.largest_use();
+        let limit = mib(self.memory().limit);
         let text = format!(
-            "the memory of the nodes is full: their data takes {} of {} MiB, and no new data is accepted",
-            mib(usage.used),
-            mib(usage.limit)
+            "the memory of the nodes is full: {what}, and the limit for this role is {limit} MiB"
         );
-        Err(Fault::new(Code::LimitReached, text).hint(MAKE_ROOM))
+        Fault::new(Code::LimitReached, text).hint(fix)
+    }
+
+    fn largest_use(&self) -> LargestUse {
+        let largest = self.inner.shared.machine.lock().machine.largest_use();
+        match largest {
+            Some(LargestUse { what, fix }) => {
+                LargestUse { what, fix: format!("{fix}; or {ADD_MEMORY}") }
+            }
+            None => LargestUse {
+                what: format!("the data takes {} MiB", mib(self.memory().used)),
+                fix: ADD_MEMORY.to_owned(),
+            },
+        }
     }
 
     /// True if the state has a part of a backup.
@@ -115,18 +126,28 @@ impl Core {
     pub(in crate::raft) fn memory_problem(&self) -> Option<Problem> {
         const CHECK: &str = "DS-RAFT-018";
         let usage = self.memory();
+        let shortage = match usage.shortage()? {
+            Shortage::NearlyFull | Shortage::Full => {
+                let trimmable = self.inner.shared.machine.lock().machine.trimmable_memory();
+                Usage { used: usage.used.saturating_sub(trimmable), ..usage }.shortage()?
+            }
+            of_this_node @ (Shortage::Smaller | Shortage::Outgrown) => of_this_node,
+        };
         let [used, own, limit] = [usage.used, usage.own, usage.limit].map(mib);
-        let full = |how| format!("its memory is {how}: the data takes {used} of {limit} MiB");
+        let LargestUse { what, fix } = self.largest_use();
+        let full = |how| {
+            format!("its memory is {how}: {what}, and the limit for this role is {limit} MiB")
+        };
         let smaller = || {
             format!(
                 "it has less memory than the majority, and may be killed: the data takes {used} of its {own} MiB, and may grow to {limit}"
             )
         };
         let alike = "give it as much memory as the others, or lower their MAX_MEMORY_BYTES";
-        Some(match usage.shortage()? {
-            Shortage::NearlyFull => Problem::warning(CHECK, full("nearly full")).fix(MAKE_ROOM),
+        Some(match shortage {
+            Shortage::NearlyFull => Problem::warning(CHECK, full("nearly full")).fix(fix),
             Shortage::Full => {
-                Problem::failure(CHECK, full("full, and new work is refused")).fix(MAKE_ROOM)
+                Problem::failure(CHECK, full("full, and new work is refused")).fix(fix)
             }
             Shortage::Smaller => Problem::warning(CHECK, smaller()).fix(alike),
             Shortage::Outgrown => Problem::failure(CHECK, smaller()).fix(alike),

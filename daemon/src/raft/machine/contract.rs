@@ -4,6 +4,7 @@ use std::any::Any;
 use std::io;
 
 use dsync_core::format::Format;
+use dsync_core::memory::LargestUse;
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
@@ -45,6 +46,14 @@ pub trait Machine: Send + 'static {
     /// The memory that the state takes.
     fn memory(&self) -> u64 {
         self.weight()
+    }
+    /// The part of that memory which is freed before new work is refused.
+    fn trimmable_memory(&self) -> u64 {
+        0
+    }
+    /// What takes most of the rest.
+    fn largest_use(&self) -> Option<LargestUse> {
+        None
     }
     /// Reads a snapshot.
     ///
@@ -97,6 +106,8 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     fn backup(&self, now_ms: u64) -> Encode;
     fn weight(&self) -> u64;
     fn memory(&self) -> u64;
+    fn trimmable_memory(&self) -> u64;
+    fn largest_use(&self) -> Option<LargestUse>;
     /// Replaces the state by an empty one, and returns it.
     fn take_state(&mut self, index: u64) -> AnyState;
     /// [`Machine::read`]
@@ -134,6 +145,14 @@ impl<M: Machine> AnyMachine for M {
 
     fn memory(&self) -> u64 {
         Machine::memory(self)
+    }
+
+    fn trimmable_memory(&self) -> u64 {
+        Machine::trimmable_memory(self)
+    }
+
+    fn largest_use(&self) -> Option<LargestUse> {
+        Machine::largest_use(self)
     }
 
     fn take_state(&mut self, index: u64) -> AnyState {

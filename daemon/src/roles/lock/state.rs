@@ -9,6 +9,7 @@ use dsync_core::lock::{
     AdjustAge, Applied, Batch, Event, EventDetails, EventKind, GrantStatus, LockMachine, Lookup,
     Outcome, PAGE_BYTES, PageBudget, RequestKey, Snapshot, Token,
 };
+use dsync_core::memory::LargestUse;
 use dsync_core::name::Name;
 use dsync_core::raft::LogPosition;
 use dsync_core::tunable_limit::TunableLimit;
@@ -262,6 +263,10 @@ impl Machine for LockState {
 
     fn memory(&self) -> u64 {
         self.machine.memory()
+    }
+
+    fn largest_use(&self) -> Option<LargestUse> {
+        Some(self.machine.largest_use())
     }
 
     fn read(from: &mut Source) -> io::Result<LockMachine> {

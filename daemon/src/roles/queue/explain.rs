@@ -40,7 +40,7 @@ pub(super) trait Explains: ScheduleHost {
     ) -> BoxFuture<'a, Vec<Option<ActivityReport>>>;
 
     /// Whether deliveries are held back for lack of memory.
-    fn is_memory_full(&self) -> bool;
+    fn is_memory_full(&self, queue: &Name) -> bool;
 
     /// Whether this node has the metrics of all queues. Only one does, so that sums over nodes are right.
     fn has_figures(&self) -> bool;
@@ -55,7 +55,7 @@ pub(super) async fn answer(
         Explain::Queue { queue, group } => {
             let seen = activity(host, std::slice::from_ref(queue)).await.queues.pop();
             let report = one(host, (queue, group.clone()), seen.unwrap_or_default(), until).await?;
-            Explained::Queue(report.map(Box::new))
+            Explained::Queue(report.map(QueueReport::for_wire).map(Box::new))
         }
         Explain::All { prefixes } => {
             Explained::All(survey(host, prefixes.as_deref(), until).await?)
@@ -113,11 +113,11 @@ async fn one(
     } else {
         Vec::new()
     };
-    Ok(Some(explain(&facts, &activity, of_schedules, host.is_memory_full())))
+    Ok(Some(explain(&facts, &activity, of_schedules, host.is_memory_full(queue))))
 }
 
 /// All queues of users, those first that are most likely stuck.
-async fn list(host: &impl Explains, until: Instant) -> Result<Vec<Stats>, Fault> {
+pub(super) async fn list(host: &impl Explains, until: Instant) -> Result<Vec<Stats>, Fault> {
     let (mut all, mut goes_on) = (Vec::<Stats>::new(), true);
     while goes_on {
         let after = all.last().map(|stats| stats.queue.clone());
@@ -192,7 +192,7 @@ async fn survey(
             if let Obstacle::NoConsumer { unused_queues, .. } = &mut finding.obstacle {
                 unused_queues.clone_from(&unused);
             }
-            survey.warnings.push((stats.queue.clone(), finding.obstacle));
+            survey.warn(stats.queue.clone(), finding.obstacle);
         }
     }
     Ok(survey)

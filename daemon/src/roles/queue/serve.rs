@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use dsync_core::error::Fault;
 use dsync_core::name::Name;
-use dsync_core::queue::{Command, Outcome, Popped};
+use dsync_core::queue::{Command, Outcome, Popped, Trim};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -17,6 +18,8 @@ use crate::telemetry::Metrics;
 
 /// Surveys that run at the same time. Each keeps a list of all queues, which no budget counts.
 const SURVEYS: usize = 4;
+/// Number of queues that are trimmed concurrently.
+const TRIMMED_TOGETHER: usize = 32;
 
 /// Executes the commands of clients in a store.
 #[derive(Debug, Clone)]
@@ -77,6 +80,21 @@ impl<S: Store> QueueService<S> {
         let outcome = Outcome::Popped(popped);
         self.count_command(queue, command, &outcome);
         Ok(outcome)
+    }
+
+    /// Carries out a plan of [`Budget::plan_trim`](dsync_core::queue::Budget::plan_trim).
+    pub(super) async fn trim(&self, plan: Vec<(Name, Trim)>, until: Instant) -> Result<(), Fault> {
+        let trim_queue = |(queue, trim): (Name, Trim)| async move {
+            let mut next = Some(trim);
+            while let Some(trim) = next {
+                let outcome = self.store.submit(queue.clone(), Command::Trim(trim)).await?;
+                next = if let Outcome::Moved(done) = outcome { trim.remainder(done) } else { None };
+            }
+            Ok(())
+        };
+        let all = stream::iter(plan).map(Ok).try_for_each_concurrent(TRIMMED_TOGETHER, trim_queue);
+        let done = tokio::time::timeout_at(until, all).await;
+        done.unwrap_or_else(|_| Err(self.late())).map_err(super::without_effect)
     }
 
     async fn pop(&self, pop: &Pop, wait_until: Instant) -> Result<Popped, Fault> {

@@ -399,7 +399,11 @@ fn texts(value: &Value) -> Vec<String> {
 fn weakest(servers: Vec<Server>) -> Server {
     let all = servers.into_iter().reduce(|a, b| Server {
         mode: None,
-        memory: if a.is_full(false) { a.memory } else { b.memory },
+        memory: a
+            .memory
+            .into_iter()
+            .chain(b.memory)
+            .max_by_key(|(used, limit)| used.saturating_mul(1_000).div_ceil(*limit)),
         version: a.version.min(b.version),
         release: if b.version < a.version { b.release } else { a.release },
         rewrite: a.rewrite.max(b.rewrite),

@@ -111,8 +111,8 @@ fn with_fix(failure: RedisFailure) -> Fault {
 }
 
 /// The memory of Redis is full.
-pub(super) fn out_of_memory(server: &str, said: &str) -> Fault {
-    with_fix(KnownError::OutOfMemory.at(server)).detail(said)
+pub(super) fn out_of_memory(server: &str) -> Fault {
+    with_fix(KnownError::OutOfMemory.at(server))
 }
 
 /// A retry does not help: an operator must fix this.

@@ -288,9 +288,7 @@ impl RedisLink {
     /// The error if Redis is out of memory.
     pub fn out_of_memory(&self) -> Fault {
         let address = self.up().map(|up| up.met.address.clone()).unwrap_or_default();
-        let when = "it has space again when jobs are acknowledged or dead letters are purged; jobs \
-             that were taken with `pop --ack` keep theirs for up to 16 s more";
-        out_of_memory(&address, when)
+        out_of_memory(&address)
     }
 
     /// Cancelled when the node stops.

@@ -19,11 +19,11 @@ fn of(
     (noun, id): (&str, &'static str),
     subject: fn(Name) -> Subject,
 ) -> Vec<Check> {
-    let Survey { warnings, checked, unchecked } = match survey {
+    let Survey { warnings, checked, unchecked, newer_warnings } = match survey {
         Ok(survey) => survey,
         Err(why) => return vec![Check::unknown(id, format!("no {noun} was checked: {why}"))],
     };
-    let found = warnings.iter().map(|(name, obstacle)| {
+    let found = warnings.iter().chain(newer_warnings).map(|(name, obstacle)| {
         Check::warn(obstacle.names().1, format!("{noun} {name}: {}", obstacle.summary()))
             .about(subject(name.clone()))
             .fix(obstacle.fix(name))

@@ -3,8 +3,23 @@
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::release::session_of;
-use super::{Lookup, Outcome, Request, RequestKey};
+use super::{HOLDERS_SHOWN_MAX, Holder, Lookup, Outcome, Request, RequestKey};
 use crate::format::Rule;
+use crate::name::Name;
+
+/// Beyond this many remembered outcomes, refusals lose their holders. Otherwise a client that polls a
+/// semaphore would fill the memory with lists of them.
+const WHOLE_REFUSALS_MAX: usize = 1_000;
+
+const fn holders_of(outcome: &mut Outcome) -> Option<&mut Vec<Holder>> {
+    if let Outcome::WouldBlock { holders, delay: None } | Outcome::NotHolder { current: holders } =
+        outcome
+    {
+        Some(holders)
+    } else {
+        None
+    }
+}
 
 impl LockMachine {
     /// Looks up the state of a request.
@@ -42,10 +57,10 @@ impl LockMachine {
             return Some(self.queued(*ticket));
         }
         let RequestKey::Session { session, seq } = key else {
-            return self.state.remembered.get(&key).cloned();
+            return Some(self.with_holders(request, self.state.remembered.get(&key)?.clone()));
         };
         let Some(live) = self.state.sessions.get(&session) else {
-            return Some(self.of_ended_session(&key));
+            return Some(self.with_holders(request, self.of_ended_session(&key)));
         };
         match live.saved.get(seq) {
             None => live.saved.is_stale(seq).then_some(Outcome::StaleSeq),
@@ -65,8 +80,32 @@ impl LockMachine {
             live.saved.keep(seq, outcome);
             live.saved.make_room(self.format);
         } else {
-            self.state.remembered.keep(self.state.now_ms, key, outcome);
+            self.remember(self.state.now_ms, key, outcome);
         }
+    }
+
+    /// Saves an outcome that no live session keeps.
+    pub(super) fn remember(&mut self, now_ms: u64, key: RequestKey, mut outcome: Outcome) {
+        if self.format.has(Rule::CompactRefusals)
+            && self.state.remembered.len() >= WHOLE_REFUSALS_MAX
+            && let Some(holders) = holders_of(&mut outcome)
+        {
+            *holders = Vec::new();
+        }
+        self.state.remembered.keep(now_ms, key, outcome);
+    }
+
+    /// Adds the current holders to a refusal that was remembered without any.
+    fn with_holders(&self, request: &Request, mut outcome: Outcome) -> Outcome {
+        if self.format.has(Rule::CompactRefusals)
+            && let Some(holders) = holders_of(&mut outcome).filter(|holders| holders.is_empty())
+        {
+            let names = request.command.locks().unwrap_or_default().into_iter();
+            let names = names.filter_map(|name| Name::parse("lock", name).ok());
+            holders
+                .extend(names.flat_map(|name| self.first_holders(&name)).take(HOLDERS_SHOWN_MAX));
+        }
+        outcome
     }
 
     /// Handles an acknowledgement: the client has all answers below the number of this request,

@@ -3,7 +3,7 @@
 use super::machine::LockMachine;
 use super::state::{HeldGrant, Session, Ticket};
 use super::{CycleStep, Outcome};
-use crate::memory::{SHARED, allocated, of_records};
+use crate::memory::{LargestUse, SHARED, allocated, mib, of_records};
 use crate::name::Name;
 
 fn of_name(name: &Name) -> u64 {
@@ -59,5 +59,25 @@ impl LockMachine {
     pub fn memory(&self) -> u64 {
         let state = &self.state;
         self.counted + of_records(state.locks.len(), 260) + state.remembered.memory()
+    }
+
+    /// What takes most of that memory.
+    pub fn largest_use(&self) -> LargestUse {
+        let replies = self.state.remembered.memory();
+        let locks = self.memory() - replies;
+        let (part, bytes, fix) = if replies > locks {
+            (
+                "the stored replies to recent lock requests",
+                replies,
+                "wait for them to expire, which takes at most 10 minutes",
+            )
+        } else {
+            (
+                "locks, waiters and their sessions",
+                locks,
+                "find their holders with `dsctl lock list`, and release the locks or stop those programs",
+            )
+        };
+        LargestUse { what: format!("{part} take {} MiB", mib(bytes)), fix: fix.to_owned() }
     }
 }

@@ -146,7 +146,7 @@ impl LockMachine {
             };
             for (seq, outcome) in session.saved.into_outcomes() {
                 let key = RequestKey::Session { session: id, seq };
-                self.state.remembered.keep(step.now_ms, key, outcome);
+                self.remember(step.now_ms, key, outcome);
             }
         }
     }

@@ -264,10 +264,13 @@ impl LockMachine {
 
     /// The outcome of a request for a grant that is not the caller's, with the first holders.
     pub(super) fn not_holder(&self, name: &Name) -> Outcome {
+        Outcome::NotHolder { current: self.first_holders(name) }
+    }
+
+    pub(super) fn first_holders(&self, name: &Name) -> Vec<Holder> {
         let holders = self.state.locks.get(name).into_iter().flat_map(|lock| &lock.holders);
         let first = holders.take(HOLDERS_SHOWN_MAX);
-        let current = first.map(|(token, held)| self.holder_view(name, *token, held)).collect();
-        Outcome::NotHolder { current }
+        first.map(|(token, held)| self.holder_view(name, *token, held)).collect()
     }
 
     /// The current outcome of a waiting request.

@@ -58,6 +58,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
             check_count("ids:", ids.len())
         }
         Command::Resume
+        | Command::Trim(_)
         | Command::Purge
         | Command::Delete
         | Command::GiveBack { .. }

@@ -191,7 +191,7 @@ pub enum Command {
     /// Acknowledges jobs. It supersedes `Ack` and `Complete`, which nodes translate to it.
     #[doc(hidden)]
     Finish(Ack),
-    /// Changes some limits and settings. The outcome is `Set`. This and all later commands came with format 4.
+    /// Changes some limits and settings. The outcome is `Set`. This and the commands up to `Suspend` came with format 4.
     #[doc(hidden)]
     Adjust(Box<SettingsChange>),
     /// A `Release` after which the jobs wait.
@@ -206,4 +206,7 @@ pub enum Command {
     /// A `Pause` that says by whom.
     #[doc(hidden)]
     Suspend(Suspend),
+    /// Removes history to free memory. Only nodes send it, since format 5. The outcome is `Moved`.
+    #[doc(hidden)]
+    Trim(super::Trim),
 }

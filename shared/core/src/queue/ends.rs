@@ -173,7 +173,7 @@ impl Queue {
         }
     }
 
-    fn forget_end(&mut self, bits: u128) -> Option<StoredEnd> {
+    pub(super) fn forget_end(&mut self, bits: u128) -> Option<StoredEnd> {
         let end = self.extra.ends.remove(&bits)?;
         self.order.ends.remove(&(end.until_ms, bits));
         self.order.result_bytes -= end.bytes();

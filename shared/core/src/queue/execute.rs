@@ -35,6 +35,7 @@ pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
         | Command::PurgeDead { .. }
         | Command::GiveBack { .. }
         | Command::Abandon(_)
+        | Command::Trim(_)
         | Command::ClearFence { .. } => Some(Outcome::Moved(0)),
         Command::ChangeJob { .. } => Some(Outcome::JobChanged { before: None, is_changed: false }),
         Command::Once { command, .. } => of_no_queue(command),
@@ -98,6 +99,7 @@ impl Queue {
             Command::Fire(fire) => self.swap_schedule(step, &fire.swap, fire.item()),
             // The machine has taken note.
             Command::SetClock { .. } => Outcome::Set,
+            Command::Trim(trim) => Outcome::Moved(self.trim(step.now_ms, *trim)),
             Command::Purge => Outcome::Moved(self.purge(step)),
             Command::Delete => {
                 let gone = std::mem::take(self);

@@ -3,7 +3,7 @@
 use super::due::Clock;
 use super::query::count;
 use super::state::{JobNo, Queue};
-use super::{JobDetails, Settings, Stats};
+use super::{JobDetails, QueueMemory, Settings, Stats};
 use crate::name::Name;
 use crate::record::Record;
 use crate::work::WARN_AFTER_MS;
@@ -39,6 +39,11 @@ pub struct QueueFacts {
     pub last_dead: Option<JobDetails>,
     /// Dead letters of the time that was asked for.
     pub died_lately: u64,
+    #[record(tag = 1, since = 5)]
+    pub memory: QueueMemory,
+    /// Time since the oldest dead letter died; 0 if there is none.
+    #[record(tag = 2, since = 5)]
+    pub oldest_dead_ms: u64,
 }
 
 impl Queue {
@@ -82,6 +87,8 @@ impl Queue {
             next_due: self.first_delayed(clock).and_then(|(_, no)| details(no)),
             last_dead: order.dead.last().and_then(|((_, no), ())| details(*no)),
             died_lately: count(order.dead.len() - earlier),
+            memory: self.memory(),
+            oldest_dead_ms: order.dead.first().map_or(0, |((at, _), ())| now.saturating_sub(*at)),
         }
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::check::check;
 use super::due::Clock;
 use super::execute::of_no_queue;
+use super::memory::Ledger;
 use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
 use super::{Command, JobEventCounts, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX};
@@ -84,6 +85,7 @@ pub struct QueueMachine {
     pub(super) clock: Clock,
     /// Recent answers. Since format 2.
     pub(super) answers: ReplyCache,
+    pub(super) ledger: Ledger,
     /// The active format, which determines the rules.
     pub(super) format: Format,
 }
@@ -189,16 +191,6 @@ impl QueueMachine {
                 .saturating_add(u64::try_from(known).unwrap_or(u64::MAX))
         };
         self.queues.values().map(of).fold(0, u64::saturating_add)
-    }
-
-    /// The memory that it takes.
-    pub fn memory(&self) -> u64 {
-        self.answers.memory() + self.queues.values().map(|queue| queue.memory().0).sum::<u64>()
-    }
-
-    /// The part of it that deliveries have added: results, and the errors of jobs that failed.
-    pub fn memory_of_deliveries(&self) -> u64 {
-        self.queues.values().map(|queue| queue.memory().1).sum()
     }
 
     /// When an empty batch would have an effect: a lease ends, or a job is due or expires.
@@ -378,12 +370,15 @@ impl QueueMachine {
     fn forget_spare_queue(&mut self) -> bool {
         let spare = self.queues.iter().filter(|(_, queue)| queue.is_spare(self.now_ms));
         let name = spare.min_by_key(|(_, queue)| queue.used_ms).map(|(name, _)| name.clone());
-        name.is_some_and(|name| self.queues.remove(&name).is_some())
+        let Some(name) = name else { return false };
+        self.ledger.update(&name, None);
+        self.queues.remove(&name).is_some()
     }
 
-    /// Updates when a queue has work to do next.
+    /// Updates when a queue has work to do next, and how much memory it takes.
     fn reschedule(&mut self, name: &Name) {
         let queue = self.queues.get(name);
+        self.ledger.update(name, queue.map(|queue| queue.memory().bytes));
         let of_jobs = queue.and_then(|queue| queue.next_due(self.clock));
         let of_ends = queue.and_then(|queue| Some(queue.order.ends.first()?.0));
         self.due.set(name, of_jobs.into_iter().chain(of_ends).min());
@@ -397,7 +392,7 @@ impl QueueMachine {
 
     /// Restores the data that is not stored.
     pub(super) fn rebuild(&mut self) {
-        (self.due, self.alarms, self.with_instants) = Default::default();
+        (self.due, self.alarms, self.with_instants, self.ledger) = Default::default();
         for queue in self.queues.values_mut() {
             queue.rebuild();
         }

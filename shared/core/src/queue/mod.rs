@@ -80,6 +80,10 @@
 //!   dead letter or to a job with a successor, nor once a later delivery was nacked or released.
 //! - `DropOldest` also drops jobs that wait for their group, and a lease keeps its place there after a purge.
 //!
+//! # Rules since format 5
+//! - **Trim** removes ends before their retention is over, and shortens errors. Nodes send it when memory is short
+//!   (`budget.rs`). It never removes a job, a dead letter, a fence, a remembered id or a stored answer.
+//!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.
 //! - **Q2** Only pushed jobs are delivered, with exactly the same payload.
@@ -98,6 +102,7 @@
 //! (OSDI 2006).
 
 mod audit;
+mod budget;
 mod by_id;
 pub(crate) mod bytes;
 mod census;
@@ -120,6 +125,7 @@ mod jobs;
 mod limits;
 mod lookup;
 mod machine;
+mod memory;
 mod outcome;
 mod partition;
 mod pop;
@@ -133,9 +139,11 @@ mod settings;
 mod settle;
 mod snapshot;
 mod state;
+mod trim;
 mod view;
 
 pub use audit::Audit;
+pub use budget::Budget;
 pub use census::CENSUS_PAGE;
 pub use check::check;
 pub use command::*;
@@ -143,6 +151,7 @@ pub use facts::QueueFacts;
 pub use id::{ID_MAX, JobId, Receipt};
 pub use limits::{DEDUP_MS, Limits, Overflow};
 pub use machine::{Applied, Batch, Dropped, QueueMachine, Request};
+pub use memory::{Discarded, Footprint, QueueMemory, largest_use};
 pub use outcome::*;
 pub use partition::{PARTITIONS, partition_of};
 pub(crate) use query::{JOBS_PAGE, QUEUES_PAGE};
@@ -150,6 +159,7 @@ pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
 pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings, SqsSettings};
 pub(crate) use settle::{EXPIRED, kept_error};
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
+pub use trim::Trim;
 pub use view::{JobEventCounts, Stats, Totals};
 
 use crate::lock::DAY_MS;

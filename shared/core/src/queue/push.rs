@@ -253,22 +253,24 @@ impl Queue {
         let since_ms = step.now_ms;
         self.change(no, |job| job.state = JobState::Dead { since_ms, cause: cause.into() });
         if step.format.has(Rule::TrimDeadLetters) {
-            self.forget_letters(since_ms);
+            self.forget_letters(step);
         }
         self.after_death(step, no);
     }
 
     /// Removes the oldest dead letters if there are too many or they are too old: two for each new
     /// one, so that a queue with far too many is reduced gradually.
-    fn forget_letters(&mut self, now: u64) {
+    fn forget_letters(&mut self, step: &Step<'_>) {
         for _ in 0..2 {
             let Some((&(since, no), ())) = self.order.dead.first() else {
                 return;
             };
-            if self.order.dead.len() <= DEAD_MAX && since.saturating_add(DEAD_MS) > now {
+            if self.order.dead.len() <= DEAD_MAX && since.saturating_add(DEAD_MS) > step.now_ms {
                 return;
             }
             self.totals.purged += u64::from(self.remove(no).is_some());
+            self.discarded.dead_letters +=
+                u64::from(step.format.has(Rule::CountDroppedDeadLetters));
         }
     }
 }

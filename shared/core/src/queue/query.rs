@@ -7,7 +7,7 @@ use super::due::Clock;
 use super::machine::QueueMachine;
 use super::state::{Job, JobNo, JobState, Queue};
 use super::view::fitting;
-use super::{JobLookup, JobView, PEEK_BYTES, Query, QueryResult, State, Stats};
+use super::{BATCH_MAX, JobLookup, JobView, PEEK_BYTES, Query, QueryResult, State, Stats};
 use crate::name::Name;
 
 /// Maximum number of queues on one page.
@@ -72,6 +72,10 @@ impl QueueMachine {
             Query::Facts { queue, group, lately_ms } => QueryResult::Facts(
                 found.map(|found| Box::new(found.facts((queue, group.as_ref()), time, *lately_ms))),
             ),
+            Query::Memory(queues) => {
+                let memory = |name| self.queue(name).map(Queue::memory).unwrap_or_default();
+                QueryResult::Memory(queues.iter().take(BATCH_MAX).map(memory).collect())
+            }
             Query::Audit { queue } => {
                 let mut audit = Audit::new(queue.clone());
                 loop {

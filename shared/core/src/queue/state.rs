@@ -15,8 +15,7 @@ pub(super) use super::job_state::JobState;
 use super::jobs::Jobs;
 use super::limits::Limits;
 use super::view::Totals;
-use super::{NewJob, PRIORITY_MAX};
-use crate::memory::of_records;
+use super::{Discarded, NewJob, PRIORITY_MAX};
 use crate::name::Name;
 use crate::rank_map::RankMap;
 use crate::record::Record;
@@ -82,6 +81,9 @@ pub(super) struct Queue {
     #[record(tag = 4, since = 4)]
     pub(super) warn_after_ms: Option<u64>,
     #[serde(skip)]
+    #[record(tag = 5, since = 5)]
+    pub(super) discarded: Discarded,
+    #[serde(skip)]
     pub(super) order: Indexes,
 }
 
@@ -122,6 +124,9 @@ pub(super) struct JobsById {
     pub(super) bytes: u64,
     /// The sums of [`Job::memory`].
     memory: (u64, u64),
+    /// The jobs whose errors can be shortened, and the memory that this would free.
+    pub(super) long_errors: BTreeSet<JobNo>,
+    pub(super) long_error_bytes: u64,
 }
 
 /// Where a job is inserted when it becomes ready.
@@ -140,6 +145,32 @@ fn length(bytes: &[u8]) -> u64 {
 }
 
 impl JobsById {
+    pub(super) const fn memory_without_history(&self) -> u64 {
+        self.memory.0 + self.memory.1 - self.long_error_bytes
+    }
+
+    /// The memory that deliveries have added to the jobs.
+    pub(super) const fn added_memory(&self) -> u64 {
+        self.memory.1
+    }
+
+    fn add_memory(&mut self, no: JobNo, job: &Job) {
+        let (pushed, added) = job.memory();
+        self.memory = (self.memory.0 + pushed, self.memory.1 + added);
+        if let bytes @ 1.. = job.long_error_bytes() {
+            self.long_errors.insert(no);
+            self.long_error_bytes += bytes;
+        }
+    }
+
+    fn subtract_memory(&mut self, no: JobNo, job: &Job) {
+        let (pushed, added) = job.memory();
+        self.memory = (self.memory.0.saturating_sub(pushed), self.memory.1.saturating_sub(added));
+        if self.long_errors.remove(&no) {
+            self.long_error_bytes -= job.long_error_bytes();
+        }
+    }
+
     fn add(&mut self, no: JobNo, job: &Job) {
         self.ids.insert(job.id.clone(), no);
         self.bytes += length(&job.payload);
@@ -192,8 +223,7 @@ impl Indexes {
             self.expiries.insert((job.rare.expires_ms, no));
         }
         self.groups.enter(no, job);
-        let ((pushed, added), all) = (job.memory(), &mut self.of(job).memory);
-        *all = (all.0 + pushed, all.1 + added);
+        self.of(job).add_memory(no, job);
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
@@ -218,8 +248,7 @@ impl Indexes {
             self.expiries.remove(&(job.rare.expires_ms, no));
         }
         self.groups.leave(no, job);
-        let ((pushed, added), all) = (job.memory(), &mut self.of(job).memory);
-        *all = (all.0.saturating_sub(pushed), all.1.saturating_sub(added));
+        self.of(job).subtract_memory(no, job);
     }
 }
 
@@ -366,18 +395,6 @@ impl Queue {
             let Some(((_, id), ())) = first else { break };
             self.remove_done(id.clone());
         }
-    }
-
-    /// The memory that it takes, and how much of that deliveries have added: results and errors.
-    pub(super) fn memory(&self) -> (u64, u64) {
-        let Indexes { live, letters, done_memory, result_bytes, schedule_memory, .. } = &self.order;
-        let QueueExtra { ends, fences, .. } = &self.extra;
-        // The allocator rounds a result up by a quarter at most.
-        let results = of_records(ends.len(), 320) + result_bytes + result_bytes / 4;
-        let added = results + live.memory.1 + letters.memory.1;
-        let records = [(1, 2_048), (self.pops.len(), 240), (fences.len(), 160)];
-        let records: u64 = records.into_iter().map(|(count, each)| of_records(count, each)).sum();
-        (live.memory.0 + letters.memory.0 + done_memory + schedule_memory + records + added, added)
     }
 
     /// Number of jobs that count for `max_jobs`.

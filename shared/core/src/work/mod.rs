@@ -23,7 +23,7 @@ pub use self::locks::of_lock;
 pub use self::queues::{explain, of_job, of_schedule};
 pub use self::turnover::Turnover;
 use crate::name::Name;
-use crate::queue::{Rate, Stats};
+use crate::queue::{QueueMemory, Rate, Stats};
 use crate::record::Record;
 
 /// How long work may stand still before that is a warning, unless its queue has another time.
@@ -40,7 +40,7 @@ pub enum Obstacle {
         for_ms: Option<u64>,
         waiting: u64,
     },
-    /// Results and errors fill the memory of the nodes, which deliver only a job a second.
+    /// Deliveries have overrun the memory of the nodes, so only retries are delivered.
     MemoryFull {
         waiting: u64,
     },
@@ -138,6 +138,12 @@ pub enum Obstacle {
         first_waiter: Name,
         waited_ms: u64,
     },
+    /// Dead letters are near their limit of number or age, or `dropped` of them have passed it.
+    DeadLetterLimit {
+        dead: u64,
+        oldest_ms: u64,
+        dropped: u64,
+    },
 }
 
 /// A job that has one of the places under a limit.
@@ -174,6 +180,28 @@ pub struct QueueReport {
     pub findings: Vec<Finding>,
     /// Those that were seen last.
     pub consumers: Vec<Consumer>,
+    #[record(tag = 1, since = 5)]
+    pub memory: QueueMemory,
+    /// On the wire, the findings that clients of format 4 cannot decode. Empty elsewhere.
+    #[record(tag = 2, since = 5)]
+    pub newer_findings: Vec<Finding>,
+}
+
+impl QueueReport {
+    /// Moves findings to where older clients skip them.
+    #[must_use]
+    pub fn for_wire(mut self) -> Self {
+        self.newer_findings.extend(self.findings.extract_if(.., |it| it.obstacle.is_newer()));
+        self
+    }
+
+    /// Reverses [`for_wire`](Self::for_wire).
+    #[must_use]
+    pub fn received(mut self) -> Self {
+        self.findings.append(&mut self.newer_findings);
+        self.findings.sort_by_key(|finding| !finding.is_warning);
+        self
+    }
 }
 
 /// The queues that have warnings.
@@ -185,9 +213,25 @@ pub struct Survey {
     pub checked: u64,
     /// Number of those for which there was no time, or no room in the reply.
     pub unchecked: u64,
+    /// The warnings that clients of format 4 cannot decode.
+    #[record(tag = 1, since = 5)]
+    pub newer_warnings: Vec<(Name, Obstacle)>,
+}
+
+impl Survey {
+    /// Adds a warning.
+    pub fn warn(&mut self, name: Name, obstacle: Obstacle) {
+        let list = if obstacle.is_newer() { &mut self.newer_warnings } else { &mut self.warnings };
+        list.push((name, obstacle));
+    }
 }
 
 impl Obstacle {
+    /// Whether it was added after format 4.
+    const fn is_newer(&self) -> bool {
+        matches!(self, Self::DeadLetterLimit { .. })
+    }
+
     /// Its name in JSON and in metrics, and the check of the doctor that reports it.
     pub const fn names(&self) -> (&'static str, &'static str) {
         match self {
@@ -204,6 +248,7 @@ impl Obstacle {
             Self::LeasesRunOut { .. } => ("leases_run_out", "DS-WORK-003"),
             Self::SilentConsumer { .. } => ("silent_consumer", "DS-WORK-003"),
             Self::JobsDie { .. } => ("jobs_die", "DS-WORK-004"),
+            Self::DeadLetterLimit { .. } => ("dead_letter_limit", "DS-WORK-004"),
             Self::JobsFail { .. } => ("jobs_fail", "DS-WORK-004"),
             Self::SchedulePaused { .. } => ("schedule_paused", "DS-WORK-005"),
             Self::ScheduleOverdue { .. } => ("schedule_overdue", "DS-WORK-005"),

@@ -2,7 +2,9 @@
 
 use super::activity::Activity;
 use super::{Finding, Holder, Obstacle, QueueReport, WARN_AFTER_MS, failure};
-use crate::queue::{JobDetails, JobId, Overflow, QueueFacts, Settings, State, Stats};
+use crate::queue::{
+    DEAD_MAX, DEAD_MS, JobDetails, JobId, Overflow, QueueFacts, Settings, State, Stats,
+};
 use crate::schedule::{Calendar, GRACE_MS, Record};
 
 /// A queue that has had fewer jobs, and has no schedule, is somebody's first try, which has an hour to get its worker.
@@ -37,6 +39,7 @@ pub fn explain(
         queue.group(),
         queue.leases_run_out(),
         queue.jobs_die(),
+        queue.dead_letter_limit(),
         queue.jobs_fail(),
         queue.full(),
         queue.duplicates(),
@@ -60,6 +63,8 @@ pub fn explain(
         warn_after_ms: facts.warn_after_ms,
         findings,
         consumers: activity.consumers.clone(),
+        memory: facts.memory,
+        newer_findings: Vec::new(),
     }
 }
 
@@ -78,6 +83,7 @@ pub fn of_job(job: &JobDetails, of_queue: Vec<Finding>) -> Vec<Finding> {
         Obstacle::SilentConsumer { holder, .. } => holder.id == job.view.id.as_str(),
         Obstacle::Full { .. }
         | Obstacle::JobsDie { .. }
+        | Obstacle::DeadLetterLimit { .. }
         | Obstacle::JobsFail { .. }
         | Obstacle::LeasesRunOut { .. }
         | Obstacle::Duplicates { .. }
@@ -284,6 +290,15 @@ impl Examined<'_> {
             error: last.errors.last().map(|it| failure::masked(it)).filter(|it| !it.is_empty()),
         };
         Some(obstacle.warns_if(is_warning))
+    }
+
+    fn dead_letter_limit(&self) -> Option<Finding> {
+        let (dead, oldest_ms) = (self.stats.dead, self.facts.oldest_dead_ms);
+        let dropped = self.facts.memory.discarded.dead_letters;
+        let are_many = usize::try_from(dead).unwrap_or(usize::MAX) >= DEAD_MAX / 10 * 8;
+        let is_near = are_many || oldest_ms >= DEAD_MS / 10 * 9;
+        (is_near || dropped > 0 && dead > 0)
+            .then(|| Obstacle::DeadLetterLimit { dead, oldest_ms, dropped }.warns_if(is_near))
     }
 
     fn jobs_fail(&self) -> Option<Finding> {

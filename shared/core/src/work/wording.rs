@@ -4,11 +4,24 @@ use std::fmt;
 
 use super::{Holder, Obstacle};
 use crate::name::Name;
+use crate::queue::{DEAD_MAX, DEAD_MS};
 use crate::text::{counted, duration, shell_word};
 
 /// "1 job waits", "2 jobs wait".
 fn wait(count: u64, noun: &str) -> String {
     format!("{} wait{}", counted(count, noun), if count == 1 { "s" } else { "" })
+}
+
+fn dead_letter_limit(dead: u64, oldest_ms: u64, dropped: u64) -> String {
+    let loss = match dropped {
+        0 => "its oldest dead letters will be deleted when more jobs die".to_owned(),
+        _ => format!("it has lost {}", counted(dropped, "dead letter")),
+    };
+    format!(
+        "{loss}: a queue keeps at most {DEAD_MAX} for {}, and it has {dead}, the oldest for {}",
+        duration(DEAD_MS),
+        duration(oldest_ms)
+    )
 }
 
 /// A value after some words, or nothing.
@@ -62,7 +75,10 @@ impl Obstacle {
                 format!("{}: it has been paused{since}{by} (reason: {reason})", jobs(waiting))
             }
             Self::MemoryFull { waiting } => {
-                format!("{}: results and errors fill the memory of the nodes", jobs(waiting))
+                format!(
+                    "{}: failed and finished jobs fill the memory of the nodes, so only retries are delivered",
+                    jobs(waiting)
+                )
             }
             Self::NoConsumer { for_ms, waiting, last, unused_queues } => {
                 let names: Vec<&str> = unused_queues.iter().map(Name::as_str).collect();
@@ -121,6 +137,9 @@ impl Obstacle {
                 time(last_ms_ago),
                 after(": ", error.as_ref())
             ),
+            Self::DeadLetterLimit { dead, oldest_ms, dropped } => {
+                dead_letter_limit(*dead, *oldest_ms, *dropped)
+            }
             Self::JobsFail { in_a_row, error } => format!(
                 "the last {in_a_row} deliveries have all failed{}",
                 after(": ", Some(error).filter(|error| !error.is_empty()))
@@ -184,10 +203,9 @@ impl Obstacle {
         };
         match self {
             Self::Paused { .. } => format!("`dsctl queue resume {name}`"),
-            Self::MemoryFull { .. } => {
-                "purge dead letters, or give the nodes more memory: docs/operate/sizing.md, \"Memory\""
-                    .to_owned()
-            }
+            Self::MemoryFull { .. } => format!(
+                "fix its workers, delete dead letters with `dsctl queue dlq purge {name} --all`, or give the nodes more memory"
+            ),
             Self::NoConsumer { .. } => format!(
                 "start its workers, or check their queue name, address and token; for a script: \
                  `dsctl queue work {name} -- COMMAND`"
@@ -209,7 +227,7 @@ impl Obstacle {
             ),
             Self::SilentConsumer { holder, .. } => holder.fix(&name) + "wait for it",
             Self::Full { limit, .. } => format!("work it off, or {}", raise("max-jobs", *limit)),
-            Self::JobsDie { .. } => format!(
+            Self::JobsDie { .. } | Self::DeadLetterLimit { .. } => format!(
                 "mend what `dsctl queue dlq list {name}` or the log of the worker shows; then `dsctl queue dlq redrive {name} --all` \
                  runs them again, and `dsctl queue dlq purge {name} --all` deletes them"
             ),

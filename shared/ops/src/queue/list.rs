@@ -6,6 +6,7 @@ use dsync_core::queue::{Query, QueryResult, Stats};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::memory::{add_memory, with_memory};
 use super::service::{QueryReply, query};
 use super::stats::{Counts, PAUSED, RateFields, Rates, state_cell, with_rates};
 use crate::view::{Look, Table, View};
@@ -89,6 +90,12 @@ struct QueueSummary {
 }
 
 impl QueueList {
+    /// Fetches the memory of the queues.
+    pub async fn with_memory(mut self, backend: &dyn Backend) -> Result<Self> {
+        add_memory(backend, self.items.iter_mut().map(|item| &mut item.counts).collect()).await?;
+        Ok(self)
+    }
+
     /// The document of these queues; with rates if it is printed repeatedly.
     pub fn of(queues: &[Stats], more: bool, rates: Option<&Rates>) -> Self {
         let item =
@@ -110,6 +117,7 @@ impl Answer for QueueList {
         let table = with_rates(table, &document, self.has_rates)
             .look("STATE", Look::Worded(PAUSED))
             .look("BYTES", Look::Spare);
-        View::from(document).table(table).named("queue")
+        let wider = with_memory(table.clone(), self.items.iter().map(|item| &item.counts));
+        View::from(document).table(table).at_terminal(wider).named("queue")
     }
 }

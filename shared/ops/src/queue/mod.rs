@@ -10,6 +10,7 @@ pub mod jobs;
 mod kind;
 mod limit;
 mod list;
+mod memory;
 mod pause;
 mod peek;
 mod pop;
@@ -24,6 +25,7 @@ pub mod service;
 mod settle;
 mod stats;
 
+pub use self::memory::add_memory;
 pub use audit::{Audit, QueueAudit};
 pub use defaults::{Create, Defaults, QueueDefaults};
 pub use fence::{ClearFence, QueueFence};

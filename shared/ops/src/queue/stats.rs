@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
+use super::memory::{QueueMemory, add_memory, with_memory};
 use super::service::{QueryReply, details, get, if_supported, report};
 use crate::documents::obstacles::Obstacle;
 use crate::documents::{Document, tenths};
@@ -30,7 +31,7 @@ impl Operation for Stats {
     type Answer = QueueStats;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueStats> {
-        Ok(QueueStats::of(&get(backend, &self.queue).await?, None))
+        QueueStats::of(&get(backend, &self.queue).await?, None).with_memory(backend).await
     }
 }
 
@@ -54,6 +55,8 @@ impl Operation for Show {
         let mut queue = Queue::of(&stats, details.map(Option::unwrap_or_default).as_ref());
         if let Some(report) = report(backend, &self.queue, None).await? {
             queue.stats.limits.warn_after_ms = report.warn_after_ms;
+            queue.stats.counts.memory =
+                (report.memory != core::QueueMemory::default()).then(|| report.memory.into());
             queue.standing = Some(Standing::of(report));
         }
         Ok(queue)
@@ -64,7 +67,7 @@ impl Operation for Show {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Counts {
     /// Name of the queue.
-    queue: String,
+    pub(super) queue: String,
     /// Jobs that can be delivered.
     ready: u64,
     /// Jobs that are not due yet, or wait for a retry or for their group.
@@ -79,6 +82,9 @@ pub struct Counts {
     bytes: u64,
     /// If the queue is paused: the reason.
     pub(super) paused: Option<String>,
+    /// Its memory. `queue list` leaves it out, and so does a cluster whose upgrade is not finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) memory: Option<QueueMemory>,
 }
 
 impl Counts {
@@ -86,7 +92,7 @@ impl Counts {
     pub fn of(stats: &core::Stats) -> Self {
         let core::Stats { ready, delayed, leased, dead, oldest_ms, bytes, .. } = *stats;
         let (queue, paused) = (stats.queue.to_string(), stats.paused.clone());
-        Self { queue, ready, delayed, leased, dead, oldest_ms, bytes, paused }
+        Self { queue, ready, delayed, leased, dead, oldest_ms, bytes, paused, memory: None }
     }
 }
 
@@ -173,6 +179,12 @@ pub struct QueueStats {
 }
 
 impl QueueStats {
+    /// Fetches the memory of the queue.
+    pub async fn with_memory(mut self, backend: &dyn Backend) -> Result<Self> {
+        add_memory(backend, vec![&mut self.counts]).await?;
+        Ok(self)
+    }
+
     /// The document of a queue; with rates if it is printed repeatedly.
     pub fn of(reply: &QueryReply<core::Stats>, rates: Option<&Rates>) -> Self {
         let QueryReply { found: stats, owner, store } = reply;
@@ -198,7 +210,8 @@ impl Answer for QueueStats {
             .fill("STATE", [state_cell(self.counts.paused.as_deref())]);
         let table =
             with_rates(table, &document, self.rate.is_some()).look("STATE", Look::Worded(PAUSED));
-        View::from(document).table(table).named("queue")
+        let wider = with_memory(table.clone().look("STORE,OWNER", Look::Spare), [&self.counts]);
+        View::from(document).table(table).at_terminal(wider).named("queue")
     }
 }
 
@@ -341,6 +354,8 @@ impl Answer for Queue {
             .beside(Table::of(document.records(), totals))
             .beside(self.details.as_ref().map(|all| all.table(&document)).unwrap_or_default());
         let view = View::from(document).upright(fields).named("queue");
+        let view =
+            counts.memory.iter().fold(view, |view, memory| view.note("").note(memory.summary()));
         self.standing.iter().fold(view, |view, standing| standing.after(view))
     }
 }

@@ -28,10 +28,13 @@ pub(super) struct CommandOptions {
 pub(super) async fn ask(
     client: &Client,
     queue: &Name,
-    command: Command,
+    mut command: Command,
     opts: CommandOptions,
 ) -> Result<(Outcome, Durability), QueueError> {
     dsync_core::queue::check(&command)?;
+    if super::is_in_job() {
+        command.mark_follow_up();
+    }
     let wait_ms = millis(opts.wait);
     let request =
         QueueRequest::Do { queue: queue.clone(), command, wait_ms, durability: opts.durability };

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::call::stats;
 use super::consumer::Consumer;
 use super::error::QueueError;
+use super::follow_up::in_handler;
 use super::guard::{Delivered, JobGuard};
 use super::intake::{Intake, Place};
 use super::stop::StopReason;
@@ -190,7 +191,7 @@ impl Consumer {
             {
                 let (handler, delivered) = (Arc::clone(&handler), job.delivered());
                 // The call itself may panic before it returns a future.
-                let handling = tokio::spawn(async move { handler(delivered).await });
+                let handling = tokio::spawn(in_handler(async move { handler(delivered).await }));
                 working.spawn(see_through(job, place, handling, hurry.clone()));
             }
             if pops.is_drained() && working.is_empty() && intake.is_empty() {

@@ -7,6 +7,7 @@ mod callers;
 mod export;
 mod judge;
 mod ledger;
+pub mod memory;
 mod store;
 mod waits;
 

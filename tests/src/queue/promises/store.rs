@@ -30,7 +30,7 @@ pub trait Store {
 
 /// The state machine, which goes through a snapshot now and then.
 #[derive(Debug)]
-pub struct InMachine(QueueMachine);
+pub struct InMachine(pub(super) QueueMachine);
 
 impl InMachine {
     /// One without queues.
@@ -74,7 +74,7 @@ impl Store for InMachine {
 
 /// The scripts in a real Redis, with pages so small that an export takes several.
 #[derive(Debug)]
-pub struct InRedis(Scripts, Format);
+pub struct InRedis(pub(super) Scripts, Format);
 
 impl InRedis {
     /// Loads them into an empty Redis.

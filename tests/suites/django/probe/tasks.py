@@ -121,3 +121,9 @@ def note(task_result: TaskResult, **_: object) -> None:
         differences += ["errors"] * (stored.errors[-1:] != task_result.errors[-1:])
         with open(os.environ["SIGNALS"], "a") as file:
             print(json.dumps({"id": task_result.id, "status": task_result.status, "differences": differences}), file=file)
+
+
+@task
+def send_mail(html: str, follow_up_queue: str | None = None) -> None:
+    if follow_up_queue:
+        send_mail.using(queue_name=follow_up_queue).enqueue(html)

@@ -38,6 +38,7 @@ fn pytest(scheme: &str, cluster: &Cluster, files: &[&str]) -> Command {
     let mut command = python();
     command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]).args(files);
     command.env("SQS_NODES", urls.collect::<Vec<_>>().join(","));
+    command.env("DSCTL", dsync_tests::process::binaries::dsctl());
     command
 }
 

@@ -3,13 +3,17 @@
 
 use std::time::Duration;
 
+use dsync::CallOptions;
+use dsync::api::{LockReply, LockRequest};
+use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_core::queue::{Command, JobResult, Limits};
-use dsync_core::{Code, Fault};
+use dsync_core::queue::{Command, Limits};
+use dsync_core::{Code, Fault, lock};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::{Cluster, Plan, machines};
+use futures::future::join_all;
 
 /// Leaves 6.4 MiB for data.
 const SMALL: &str = "MAX_MEMORY_BYTES=16MiB";
@@ -27,8 +31,6 @@ pub(super) async fn fill(cluster: &Cluster) -> (u64, Fault) {
         let push = Command::Push { jobs: vec![job(&count.to_string(), vec![7; 100_000])] };
         refused = queue.try_do(push, Duration::ZERO, None).await.err();
         count += u64::from(refused.is_none());
-        // The memory is counted ten times a second.
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     (count, refused.unwrap())
 }
@@ -66,7 +68,7 @@ async fn a_backlog_is_refused_with_the_reason_and_is_whole_after_a_crash() {
     cluster.wait_for_leader().await;
     assert_eq!(drain(&cluster).await, count);
     let push =
-        async || (cluster.dsctl(&["queue", "push", "next", "x"]).await.code == 0).then_some(());
+        async || (cluster.dsctl(&["queue", "push", "backlog", "x"]).await.code == 0).then_some(());
     cluster.wait_until("room", push).await;
 }
 
@@ -89,6 +91,8 @@ async fn the_room_of_the_majority_counts_and_a_smaller_member_is_named() {
 #[tokio::test]
 async fn a_backlog_refuses_no_lock_and_no_key_in_the_same_process() {
     let cluster = machines::start(1, SMALL).await;
+    let log = cluster.nodes.first().unwrap().logged();
+    assert!(log.contains("the memory budget is 16 MiB, set by MAX_MEMORY_BYTES"), "{log}");
     let (count, refused) = fill(&cluster).await;
     assert!((20..40).contains(&count), "{count}: {refused:?}");
     cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h"]).await.expect(0);
@@ -96,24 +100,29 @@ async fn a_backlog_refuses_no_lock_and_no_key_in_the_same_process() {
 }
 
 #[tokio::test]
-async fn results_that_fill_the_memory_stop_deliveries_and_lose_no_job() {
-    let cluster = Cluster::start_plan(plan(1)).await;
-    let queue = QueueTestClient::new(cluster.client("consumer"), "tasks");
-    queue.create((0..300).map(|number| job(&number.to_string(), "x"))).await;
-    let mut done = 0;
+async fn a_backlog_of_tiny_failing_jobs_stays_bounded_and_recovers() {
+    let lines = "STORE=raft\nMAX_MEMORY_BYTES=4MiB".to_owned();
+    let cluster = Cluster::start_plan(Plan { lines, ..plan(1) }).await;
+    let queue = QueueTestClient::new(cluster.client("consumer"), "backlog");
+    for round in 0..5 {
+        queue.create((0..1_000).map(|number| job(&format!("{round}-{number}"), "x"))).await;
+    }
     let paused = loop {
-        let pop = QueueTestClient::pop_command(rand::random(), 1, LEASE, false);
+        let pop = QueueTestClient::pop_command(rand::random(), 100, LEASE, false);
         let popped = queue.popped(pop, Duration::ZERO).await;
-        let Some(receipt) = receipts(&popped.jobs).pop() else { break popped.paused };
-        queue.settle(Command::Complete { receipt, result: JobResult(vec![7; 60_000]) }).await;
-        done += 1;
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        if popped.jobs.is_empty() {
+            break popped.paused;
+        }
+        let (receipts, error) = (receipts(&popped.jobs), "x".repeat(1_000));
+        queue.settle(Command::Nack { receipts, delay_ms: Some(10_000), error }).await;
     };
-    assert!(paused.unwrap().contains("full of results and errors"));
-    assert_eq!(queue.counts().await, [300 - done, 0, 0, 0]);
-    let some =
-        async || Some(queue.pop(9, LEASE, Duration::ZERO).await.len()).filter(|count| *count > 0);
-    assert_eq!(cluster.wait_until("a single delivery", some).await, 1);
+    assert!(paused.unwrap().contains("full of failed and finished jobs"));
+    let mut done = 0;
+    let all_done = async || {
+        done += drain(&cluster).await;
+        (done == 5_000).then_some(())
+    };
+    cluster.wait_until("healthy workers to finish all jobs", all_done).await;
 }
 
 #[tokio::test]
@@ -130,8 +139,46 @@ async fn the_refusal_ends_by_itself_when_finished_jobs_are_forgotten() {
         queue.ack(receipts(&queue.pop(100, LEASE, Duration::ZERO).await)).await;
     }
     let push =
-        async || (cluster.dsctl(&["queue", "push", "next", "x"]).await.code == 0).then_some(());
+        async || (cluster.dsctl(&["queue", "push", "nightly", "x"]).await.code == 0).then_some(());
     cluster.wait_until("room", push).await;
+}
+
+/// The locks get an eighth of their memory on a 512 MiB node, and a tenth of the replies that it remembers.
+#[tokio::test]
+async fn polling_a_semaphore_gets_no_other_lock_refused() {
+    let cluster = machines::start(1, "MAX_MEMORY_BYTES=80MiB").await;
+    let client = cluster.client("poller");
+    let try_take = async |number: u128| {
+        let name = |text: &str| Name::parse("name", text).unwrap();
+        let command = lock::Command::Take {
+            wants: vec![lock::LockSpec {
+                lock: name("pool"),
+                mode: lock::Mode::Permits { take: 1, of: 16 },
+            }],
+            owner: name(&format!("worker-{number}@example.org")),
+            meta: String::new(),
+            ttl_ms: 600_000,
+            waiting_ttl_ms: 600_000,
+            wait_ms: 0,
+            policy: lock::Policy::Detect,
+            line: Vec::new(),
+        };
+        let request = lock::Request {
+            key: lock::RequestKey::Detached(number),
+            first_outstanding: 0,
+            command,
+        };
+        client.lock(LockRequest::Do(request), CallOptions::default()).await.unwrap().result.unwrap()
+    };
+    for round in 0..100 {
+        join_all((1..=100).map(|number| try_take(round * 100 + number))).await;
+    }
+    cluster.dsctl(&["lock", "acquire", "other"]).await.expect(0);
+    let repeated = try_take(9_999).await;
+    assert!(
+        matches!(&repeated, LockReply::Outcome(lock::Outcome::WouldBlock { holders, .. }) if holders.len() == 16),
+        "{repeated:?}"
+    );
 }
 
 #[tokio::test]

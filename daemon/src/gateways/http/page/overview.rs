@@ -21,6 +21,8 @@ use crate::gateways::node::redaction;
 
 /// Maximum number of queues in an answer.
 const LISTED_MAX: u32 = 100;
+/// How long the overview waits for the memory of the listed queues.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How far back the trend of a queue goes.
 const TREND_MS: u64 = 300_000;
 
@@ -97,7 +99,17 @@ pub(super) fn endpoint() -> Endpoint {
 async fn overview(context: Context) -> Result<Reply> {
     let (wanted, node): (Overview, _) = (context.parameters()?, &context.backend.node);
     let read = |found: &Found, now_ms| wanted.answer(found, node.prefixes(), now_ms);
-    Ok(context.reply(&context.sampler.read(node, read).await?))
+    let mut overview = context.sampler.read(node, read).await?;
+    let listed = overview.items.iter_mut().map(|item| &mut item.counts).collect();
+    // The sampled counts are worth showing even if the store does not answer now.
+    drop(
+        tokio::time::timeout(
+            MEMORY_TIMEOUT,
+            dsync_ops::queue::add_memory(&context.backend, listed),
+        )
+        .await,
+    );
+    Ok(context.reply(&overview))
 }
 
 impl Overview {

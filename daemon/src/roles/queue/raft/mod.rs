@@ -22,7 +22,6 @@ use dsync_core::queue::{
 };
 use dsync_core::work::ActivityReport;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -47,8 +46,7 @@ pub struct RaftQueues {
     time_of_day: Arc<TimeOfDay>,
     /// This process has applied the log once, so it knows the active format.
     has_caught_up: Arc<AtomicBool>,
-    /// When a job was last delivered although deliveries were stopped.
-    delivered_at: Arc<Mutex<Option<Instant>>>,
+    memory: Arc<memory::MemoryState>,
 }
 
 impl RaftQueues {
@@ -60,12 +58,13 @@ impl RaftQueues {
             Proposer::start(engine.clone(), to_leader.leadership(), (), Arc::clone(&metrics));
         let service = QueueService::new(proposer, waiting, metrics);
         let time_of_day = Arc::new(TimeOfDay::new(Arc::clone(to_leader.forwarder())));
-        let (has_caught_up, delivered_at) = Default::default();
-        let queues = Self { to_leader, service, time_of_day, has_caught_up, delivered_at };
+        let (has_caught_up, memory) = Default::default();
+        let queues = Self { to_leader, service, time_of_day, has_caught_up, memory };
         let stop = queues.stopping();
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_clock()));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().tidy()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_trimming()));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().follow_leadership()));
         queues
     }
@@ -122,18 +121,14 @@ impl RaftQueues {
                 if command.names_an_instant() {
                     Box::pin(self.set_clock(until)).await?;
                 }
-                if spec.needs_disk_space {
-                    self.engine().check_room()?;
-                }
+                // The form of the request for an earlier format has lost this flag.
+                let is_follow_up =
+                    matches!(request, QueueRequest::Do { command, .. } if command.is_follow_up());
+                let admit = || self.admit_push(queue, command.size(), is_follow_up);
+                let _pending = spec.needs_disk_space.then(admit).transpose()?;
                 let wait = Duration::from_millis(*wait_ms);
-                let slowed;
-                let mut command = command;
-                if matches!(command, Command::Pop { .. }) && self.stops_deliveries() {
-                    let Some(one) = self.single_delivery(queue, command) else {
-                        return Ok(Box::pin(memory::paused(wait, until)).await);
-                    };
-                    slowed = one;
-                    command = &slowed;
+                if matches!(command, Command::Pop { .. }) && !self.admit_pop(queue, until).await? {
+                    return Ok(Box::pin(memory::paused(wait, until)).await);
                 }
                 let id = self.knows_once().then_some(id);
                 let done = self.service.execute_command(queue, (command, id), wait, until);
@@ -245,8 +240,8 @@ impl Explains for RaftQueues {
         Box::pin(std::future::ready(Vec::new()))
     }
 
-    fn is_memory_full(&self) -> bool {
-        self.stops_deliveries()
+    fn is_memory_full(&self, queue: &Name) -> bool {
+        self.holds_back(queue)
     }
 
     fn has_figures(&self) -> bool {

@@ -4,8 +4,9 @@ use std::io;
 
 use dsync_core::format::{Format, Rule};
 use dsync_core::lanes::{OrderKey, Priority};
+use dsync_core::memory::LargestUse;
 use dsync_core::queue::{
-    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
+    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot, largest_use,
 };
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
@@ -93,6 +94,14 @@ impl Machine for QueueState {
 
     fn memory(&self) -> u64 {
         self.machine.memory()
+    }
+
+    fn trimmable_memory(&self) -> u64 {
+        self.machine.trimmable_memory()
+    }
+
+    fn largest_use(&self) -> Option<LargestUse> {
+        largest_use(self.machine.footprints(), self.machine.format().has(Rule::TrimHistory))
     }
 
     fn read(from: &mut Source) -> io::Result<QueueMachine> {

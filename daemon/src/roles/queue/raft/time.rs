@@ -87,8 +87,8 @@ impl ScheduleHost for RaftQueues {
         self.engine().format()
     }
 
-    fn check_room(&self) -> Result<(), Fault> {
-        self.engine().check_room()
+    fn check_room(&self, queue: &Name) -> Result<(), Fault> {
+        self.admit_push(queue, 0, false).map(drop)
     }
 
     fn alarms(&self, max: usize) -> Vec<(u64, Name)> {

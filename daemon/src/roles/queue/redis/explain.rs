@@ -46,7 +46,7 @@ impl Explains for RedisQueues {
         Box::pin(join_all(others.map(|one| self.activity_at(one.address, queues))))
     }
 
-    fn is_memory_full(&self) -> bool {
+    fn is_memory_full(&self, _: &Name) -> bool {
         false
     }
 

@@ -8,6 +8,8 @@ mod clocks;
 mod dispatch;
 mod explain;
 mod members;
+mod memory;
+mod reads;
 mod time;
 
 use std::collections::BTreeSet;
@@ -22,13 +24,10 @@ use dsync_core::error::Fault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
-use dsync_core::queue::redis::{
-    COMMANDS, Call, Calls, READS, Reply, decode, decode_query, encode_query, go_on,
-};
+use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Command, Query, QueryResult, Stats, partition_of};
 use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
-use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -39,7 +38,6 @@ use super::schedules::{self, ScheduleHost as _};
 use super::serve::QueueService;
 use super::time_of_day::TimeOfDay;
 use super::waiting::Waiting;
-use super::without_effect;
 use crate::cluster::forward::Forwarder;
 use crate::roles::leader::answer_by;
 use crate::store::redis::{CONFIRM, RedisLink, Script};
@@ -59,8 +57,6 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// How long after its start a node holds pushes and pops back until a new store has raised its format.
 /// That does not happen while a node is missing, and until then no queue has defaults.
 const FIRST_RAISE: Duration = Duration::from_secs(4);
-/// Maximum number of calls in parallel for one query, so that other requests are not delayed.
-const READS_TOGETHER: usize = 8;
 /// Number of queues that are checked together, with a pause after them, so that others can use
 /// Redis too.
 const MAINTAIN_BATCH: usize = 100;
@@ -75,6 +71,7 @@ pub struct RedisQueues {
     reads: Arc<(Script, Script)>,
     time_of_day: Arc<TimeOfDay>,
     started: Instant,
+    last_trim: Arc<tokio::sync::Mutex<memory::LastTrim>>,
     forwarder: Arc<Forwarder>,
     pub(super) stopping: CancellationToken,
 }
@@ -117,6 +114,7 @@ impl RedisQueues {
             reads: Arc::new((Script::new(&COMMANDS), Script::new(READS))),
             time_of_day: Arc::new(TimeOfDay::new(Arc::clone(&forwarder))),
             started: Instant::now(),
+            last_trim: Arc::default(),
             forwarder,
             stopping,
         };
@@ -124,6 +122,7 @@ impl RedisQueues {
         let stop = &queues.stopping;
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().renew_alarms()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_trimming()));
         Ok(queues)
     }
 
@@ -266,7 +265,7 @@ impl RedisQueues {
         // A request from another node is served here. Otherwise two nodes that disagree would
         // forward it to each other.
         let mut elsewhere = head.hops == 0;
-        let begun = Instant::now();
+        let (begun, mut has_trimmed) = (Instant::now(), false);
         let mut unknown =
             UnknownOutcome::new(super::known_for(&pending.command, self.knows_once()));
         loop {
@@ -293,6 +292,13 @@ impl RedisQueues {
                 Err(fault) if fault.retryable => fault,
                 _ => return answer,
             };
+            if memory::is_out_of_memory(&fault) {
+                match Box::pin(self.make_room(begun + sent, fault, has_trimmed)).await {
+                    Ok(()) => has_trimmed = true,
+                    Err(refusal) => return self.forwarder.answer(Err(unknown.worst(refusal))),
+                }
+                continue;
+            }
             unknown.add(sent, &fault);
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
             if Instant::now() + RETRY + ATTEMPT >= until {
@@ -410,41 +416,6 @@ impl RedisQueues {
         if stopped {
             std::future::pending::<()>().await;
         }
-    }
-
-    /// Processes the expired leases and delays of a queue. Returns the time of Redis.
-    async fn sweep(&self, queue: &Name) -> Result<Option<u64>, Fault> {
-        let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
-        let swept = self.link.run(&self.reads.0, &sweep).await.map_err(without_effect)?;
-        let done = decode(&[], swept).inspect(|done| self.service.metrics.happened(&done.happened));
-        Ok(done.ok().map(|done| done.now_ms))
-    }
-
-    async fn read(&self, query: &Query) -> Result<QueryResult, Fault> {
-        self.check_format(query.spec())?;
-        if let Some(queue) = query.queue() {
-            self.sweep(queue).await?;
-        }
-        let reads = &self.reads.1;
-        let calls = encode_query(query, None);
-        let mut replies = Vec::with_capacity(calls.len());
-        for some in calls.chunks(READS_TOGETHER) {
-            for parts in join_all(some.iter().map(|call| self.read_all(reads, call))).await {
-                replies.extend(parts.map_err(without_effect)?);
-            }
-        }
-        decode_query(query, replies).map_err(|why| Fault::new(Code::Internal, why))
-    }
-
-    /// Executes one call and its follow-up calls.
-    async fn read_all(&self, reads: &Script, call: &Call) -> Result<Vec<Reply>, Fault> {
-        let (mut replies, mut next) = (Vec::new(), Some(call.clone()));
-        while let Some(call) = next {
-            let reply = self.link.run(reads, &call).await?;
-            next = go_on(&call, &reply);
-            replies.push(reply);
-        }
-        Ok(replies)
     }
 
     fn ring(&self, queue: Option<&Name>) -> Ring {

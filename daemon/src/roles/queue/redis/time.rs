@@ -104,7 +104,7 @@ impl ScheduleHost for RedisQueues {
     }
 
     /// The script refuses jobs while Redis is full.
-    fn check_room(&self) -> Result<(), Fault> {
+    fn check_room(&self, _: &Name) -> Result<(), Fault> {
         Ok(())
     }
 

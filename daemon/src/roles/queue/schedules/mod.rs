@@ -46,7 +46,7 @@ pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
     fn format(&self) -> Format;
 
     /// Checks that the store has room for more data, unless it refuses that by itself.
-    fn check_room(&self) -> Result<(), Fault>;
+    fn check_room(&self, queue: &Name) -> Result<(), Fault>;
 
     /// The first queues whose schedules this node attends to, with the time at which it has to.
     fn alarms(&self, max: usize) -> Vec<(u64, Name)>;

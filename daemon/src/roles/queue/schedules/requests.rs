@@ -24,7 +24,7 @@ pub(in crate::roles::queue) async fn answer(
     until: Instant,
 ) -> Result<QueueReply, Fault> {
     if request.spec().needs_disk_space {
-        host.check_room()?;
+        host.check_room(queue)?;
     }
     if let ScheduleRequest::Change { change: ScheduleChange::Put(new), .. } = request {
         check_new(&new.schedule.timing, host.format())?;

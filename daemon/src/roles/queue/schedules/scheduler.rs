@@ -151,7 +151,7 @@ impl<H: ScheduleHost> Round<'_, H> {
     async fn push(&self, name: &JobId, stamp: u64, firing: &Firing) -> Result<Option<u64>, Fault> {
         let (schedule, mut job) = (&firing.record.schedule, None);
         if let Some(time_ms) = firing.time_ms {
-            self.host.check_room()?;
+            self.host.check_room(self.queue)?;
             let time = text(time_ms);
             let job =
                 job.insert(schedule.job(name, JobId::parse(&format!("{name}@{time}"))?, &time));

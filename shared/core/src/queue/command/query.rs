@@ -7,7 +7,7 @@ use crate::access::Right;
 use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::queue::export::{CensusPage, Fetched, JobKey};
-use crate::queue::{JobId, QueueFacts, State, Stats};
+use crate::queue::{JobId, QueueFacts, QueueMemory, State, Stats};
 use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// A query.
@@ -108,6 +108,9 @@ pub enum Query {
         #[doc(hidden)]
         lately_ms: u64,
     },
+    /// The memory of the first 1 000 of these queues. One that does not exist takes none.
+    #[doc(hidden)]
+    Memory(Vec<Name>),
 }
 
 impl Query {
@@ -131,6 +134,7 @@ impl Query {
             Self::Details { .. } => read("queue details", Rule::QueueSettings.since()),
             Self::Schedules { .. } => read("queue schedules", Rule::Schedules.since()),
             Self::Facts { .. } => read("queue details", Rule::QueueObstacles.since()),
+            Self::Memory(_) => read("queue stats", Rule::TrimHistory.since()),
             Self::Awaited { .. } => read("queue job show", Rule::Generations.since()),
             Self::Census { .. } | Self::Fetch { .. } => {
                 read("queue scan", Rule::CompleteExports.since())
@@ -141,7 +145,7 @@ impl Query {
     /// The queue that the query is about, if it is only one.
     pub const fn queue(&self) -> Option<&Name> {
         match self {
-            Self::Queues { .. } => None,
+            Self::Queues { .. } | Self::Memory(_) => None,
             Self::Stats { queue }
             | Self::Peek { queue, .. }
             | Self::Job { queue, .. }
@@ -221,6 +225,9 @@ pub enum QueryResult {
     /// Result of `Facts`; `None`: the queue does not exist.
     #[doc(hidden)]
     Facts(Option<Box<QueueFacts>>),
+    /// Result of `Memory`, in the order of its queues.
+    #[doc(hidden)]
+    Memory(Vec<QueueMemory>),
 }
 
 /// The public view of a job.

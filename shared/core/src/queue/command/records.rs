@@ -18,6 +18,9 @@ pub struct Push {
     /// It has the rules of format 1, whose clients know no outcome but created, duplicate and refused:
     /// its jobs have no options, and their times are limited to 30 days.
     pub is_basic: bool,
+    /// A running job makes this push, so it may use the memory that is reserved for accepted work.
+    #[record(tag = 1, since = 5)]
+    pub is_follow_up: bool,
 }
 
 /// One job of a [`Push`].
@@ -165,16 +168,30 @@ impl Push {
         self.jobs.iter().map(size).sum::<usize>() + self.optional_size()
     }
 
+    /// Leaves out `is_follow_up`, which a retry loses on its way through an older node.
     pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
         for item in &self.jobs {
             item.submission.fingerprint(part);
             item.hash_optional_fields(part);
         }
-        self.hash_optional_fields(part);
     }
 }
 
 impl Command {
+    /// Marks a push as [a follow-up](Push::is_follow_up). Other commands are unchanged.
+    #[doc(hidden)]
+    pub const fn mark_follow_up(&mut self) {
+        if let Self::Enqueue(push) = self {
+            push.is_follow_up = true;
+        }
+    }
+
+    /// Whether it is a push by a running job.
+    #[doc(hidden)]
+    pub fn is_follow_up(&self) -> bool {
+        matches!(self.plain(), Self::Enqueue(push) if push.is_follow_up)
+    }
+
     /// Pushes jobs.
     #[doc(hidden)]
     pub fn push(jobs: Vec<Submission>) -> Self {
@@ -221,7 +238,7 @@ impl Command {
     #[doc(hidden)]
     pub fn basic_push(jobs: Vec<NewJob>) -> Self {
         let jobs = jobs.into_iter().map(|job| Submission::from(job).into()).collect();
-        Self::Enqueue(Push { jobs, is_basic: true })
+        Self::Enqueue(Push { jobs, is_basic: true, is_follow_up: false })
     }
 
     /// Acknowledges jobs.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Abandon, Command, Fire, IfExists, JobChange, Postpone, Submission, Suspend};
+use super::{Abandon, Command, Fire, IfExists, JobChange, Postpone, Push, Submission, Suspend};
 use crate::access::Right;
 use crate::format::{Format, Rule};
 use crate::lanes::OrderKey;
@@ -120,6 +120,9 @@ impl Command {
             Self::SetClock { .. } => {
                 manage_since(Rule::QueueClock, "queue clock", Admin, Idempotent).unaudited()
             }
+            Self::Trim(_) => manage_since(Rule::TrimHistory, "queue trim", Admin, Idempotent)
+                .unaudited()
+                .releases(),
             Self::Fire(_) => {
                 Spec::new("queue swap", Admin, Manage, Idempotent, Rule::ScheduleRedriveTtl.since())
                     .unaudited()
@@ -158,7 +161,11 @@ impl Command {
     pub const fn is_internal(&self) -> bool {
         matches!(
             self,
-            Self::Once { .. } | Self::SwapSchedule(_) | Self::SetClock { .. } | Self::Fire(_)
+            Self::Once { .. }
+                | Self::SwapSchedule(_)
+                | Self::SetClock { .. }
+                | Self::Trim(_)
+                | Self::Fire(_)
         )
     }
 
@@ -177,6 +184,9 @@ impl Command {
     #[doc(hidden)]
     pub fn earlier(&self) -> Option<Self> {
         match self.current().into_owned() {
+            Self::Enqueue(push) if push.is_follow_up => {
+                Some(Self::Enqueue(Push { is_follow_up: false, ..push }))
+            }
             Self::Enqueue(push) if push.since() > Format::FIRST => {
                 Some(Self::push(push.submissions().cloned().collect()))
             }
@@ -243,6 +253,7 @@ impl Command {
             | Self::SetClock { .. }
             | Self::Adjust(_)
             | Self::Abandon(_)
+            | Self::Trim(_)
             | Self::Fire(_) => (Items::None, ""),
             Self::Submit { jobs } => (Items::Jobs(jobs.len()), ""),
             Self::Complete { receipt, .. } => (Items::Receipts(std::slice::from_ref(receipt)), ""),
@@ -293,6 +304,7 @@ impl Command {
             | Self::SetClock { .. }
             | Self::Postpone(_)
             | Self::Abandon(_)
+            | Self::Trim(_)
             | Self::Fire(_)
             | Self::Once { .. } => return false,
         }

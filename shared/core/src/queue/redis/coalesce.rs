@@ -25,6 +25,7 @@ pub(super) struct Run {
     pub(super) kind: Kind,
     /// Its commands have keys under which their answers are stored.
     pub(super) once: bool,
+    is_follow_up: bool,
     pub(super) places: Vec<usize>,
 }
 
@@ -38,7 +39,11 @@ pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
         }
         let (kind, items) = (Kind::of(command), command.items().max(1));
         let once = matches!(command, Command::Once { .. });
-        let joins = |run: &Run| (run.kind, run.once) == (kind, once) && kind != Kind::Single;
+        let is_follow_up = command.is_follow_up();
+        let joins = |run: &Run| {
+            (run.kind, run.once, run.is_follow_up) == (kind, once, is_follow_up)
+                && kind != Kind::Single
+        };
         let more = command.size();
         let fits = size + items <= BATCH_MAX && bytes + more <= BATCH_BYTES_MAX;
         match all.last_mut() {
@@ -48,7 +53,7 @@ pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
             }
             _ => {
                 (size, bytes) = (items, more);
-                all.push(Run { kind, once, places: vec![place] });
+                all.push(Run { kind, once, is_follow_up, places: vec![place] });
             }
         }
     }

@@ -208,6 +208,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
             _ => Outcome::LimitReached(NO_MEMORY.to_owned()),
         }),
         Command::Purge
+        | Command::Trim(_)
         | Command::Delete
         | Command::Redrive { .. }
         | Command::PurgeDead { .. }

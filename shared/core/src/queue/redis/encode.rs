@@ -13,7 +13,7 @@ use crate::name::Name;
 use crate::queue::by_id::forced_text;
 use crate::queue::{
     Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, PushItem, Receipt,
-    ScheduleSwap, kept_error,
+    ScheduleSwap, Trim, kept_error,
 };
 use crate::redis::Call;
 use crate::redis::bytes::{put, put_sized};
@@ -36,6 +36,7 @@ pub(super) fn operation(command: &Command) -> Operation {
     let batched = |letter, kind| Operation { letter, kind, is_long: false };
     let single = |letter| batched(letter, Kind::Single);
     match command {
+        Command::Enqueue(push) if push.is_follow_up => batched("Q", Kind::Push),
         Command::Enqueue(_) => batched("P", Kind::Push),
         Command::Pop { .. } => batched("T", Kind::Pop),
         Command::Finish(Ack { is_late: true, .. }) => single("B"),
@@ -51,6 +52,7 @@ pub(super) fn operation(command: &Command) -> Operation {
         Command::Delete => single("W"),
         Command::Limit { .. } => single("L"),
         Command::GiveBack { .. } | Command::Abandon(_) => single("G"),
+        Command::Trim(_) => single("H"),
         Command::Adjust(_) => single("M"),
         Command::Finish(_) => single("C"),
         Command::Progress { .. } => single("O"),
@@ -199,6 +201,12 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::ChangeJob { id, change } => encode_change(args, id, change),
         Command::Configure { settings } => args.push(settings_bytes(settings)),
         Command::ClearFence { name } => args.push(name_bytes(name.as_ref()).into()),
+        Command::Trim(trim @ Trim::Results { keep, .. }) => {
+            args.extend([number(trim.batch()), number(*keep)])
+        }
+        Command::Trim(trim @ Trim::Errors { .. }) => {
+            args.extend([number(trim.batch()), Vec::new()])
+        }
         Command::Adjust(change) => args.extend(change_bytes(change)),
         Command::SwapSchedule(swap) => encode_swap(args, swap, swap.job.clone().map(Into::into)),
         Command::Fire(fire) => encode_swap(args, &fire.swap, fire.item()),
@@ -401,6 +409,7 @@ impl Command {
             | Self::SwapSchedule(_)
             | Self::Adjust(_)
             | Self::Abandon(_)
+            | Self::Trim(_)
             | Self::Fire(_)
             | Self::SetClock { .. } => return None,
         })

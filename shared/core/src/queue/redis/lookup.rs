@@ -6,7 +6,8 @@ use super::query::{stats, view};
 use crate::name::Name;
 use crate::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use crate::queue::{
-    Fence, JobDetails, JobEnd, JobId, JobLookup, JobResult, QueryResult, QueueDetails, QueueFacts,
+    Discarded, Fence, Footprint, JobDetails, JobEnd, JobId, JobLookup, JobResult, QueryResult,
+    QueueDetails, QueueFacts, QueueMemory,
 };
 use crate::redis::bytes::Bytes;
 use crate::redis::reply::{Read, Reply};
@@ -124,11 +125,11 @@ pub(super) fn queue_details(answer: Reply) -> Read<QueueDetails> {
 }
 
 pub(super) fn facts(queue: &Name, answer: Reply, now: u64) -> Read<Box<QueueFacts>> {
-    let [counts, notes, places, ends] = answer.array()?;
+    let [counts, notes, places, ends, of_memory] = answer.array()?;
     let [of_stats, packed, waiting, schedules] = counts.array()?;
     let [warn_after, paused_by, paused_for] = notes.array()?;
     let [leased, first_waiting, group, in_group] = places.array()?;
-    let [next_due, last_dead, died] = ends.array()?;
+    let [next_due, last_dead, died, oldest_dead] = ends.array()?;
     let one = |job: Reply| job.option().map(|job| details(job, now)).transpose();
     let all =
         |jobs: Reply| jobs.list()?.into_iter().map(|job| details(job, now)).collect::<Read<_>>();
@@ -147,7 +148,26 @@ pub(super) fn facts(queue: &Name, answer: Reply, now: u64) -> Read<Box<QueueFact
         next_due: one(next_due)?,
         last_dead: one(last_dead)?,
         died_lately: died.count()?,
+        memory: memory(of_memory)?,
+        oldest_dead_ms: oldest_dead.count()?,
     }))
+}
+
+pub(super) fn memory(answer: Reply) -> Read<QueueMemory> {
+    let mut numbers = answer.list()?.into_iter();
+    let mut next = || numbers.next().ok_or("a figure of the memory is missing")?.count();
+    Ok(QueueMemory {
+        bytes: Footprint {
+            jobs: next()?,
+            dead_letters: next()?,
+            results: next()?,
+            errors: next()?,
+            other: next()?,
+        },
+        result_count: next()?,
+        long_error_count: next()?,
+        discarded: Discarded { results: next()?, errors: next()?, dead_letters: next()? },
+    })
 }
 
 pub(super) fn schedules(answer: Reply) -> Read<QueryResult> {

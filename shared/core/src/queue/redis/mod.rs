@@ -71,6 +71,7 @@ pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
         include_str!("lua/push.lua"),
         include_str!("lua/pop.lua"),
         include_str!("lua/set.lua"),
+        include_str!("lua/memory.lua"),
         include_str!("lua/single.lua"),
         include_str!("lua/main.lua"),
     ))
@@ -168,6 +169,8 @@ mod tests {
             format!("ADMITTED_MAX = {}\n", crate::queue::groups::ADMITTED_MAX),
             format!("READMITTED_MAX = {}\n", crate::queue::groups::READMITTED_MAX),
             format!("BEGUN = {}\n", crate::queue::groups::BEGUN),
+            format!("AWAITED_MS = {}\n", crate::queue::trim::AWAITED_MS),
+            format!("SHORT_ERROR_BYTES = {}\n", crate::queue::trim::SHORT_ERROR_BYTES),
             format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
             format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),
             format!("SCHEDULES_MAX = {}\n", crate::queue::SCHEDULES_MAX),

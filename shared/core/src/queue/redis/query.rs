@@ -2,7 +2,7 @@
 
 use super::decode::state as state_of;
 use super::encode::{clock, id_bytes, number};
-use super::lookup::{census, facts, fetched, lookup, queue_details, scan, schedules};
+use super::lookup::{census, facts, fetched, lookup, memory, queue_details, scan, schedules};
 use super::options::{name_bytes, successor};
 use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
@@ -10,8 +10,8 @@ use crate::name::Name;
 use crate::queue::export::FETCH_MAX;
 use crate::queue::view::fitting;
 use crate::queue::{
-    Backoff, INSTANT_MAX_MS, JOBS_PAGE, JobView, QUEUES_PAGE, Query, QueryResult, ScheduleFilter,
-    State, Stats,
+    BATCH_MAX, Backoff, INSTANT_MAX_MS, JOBS_PAGE, JobView, QUEUES_PAGE, Query, QueryResult,
+    ScheduleFilter, State, Stats,
 };
 use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
@@ -77,6 +77,9 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
         Query::Facts { queue, group, lately_ms } => {
             let group = name_bytes(group.as_ref()).into();
             one(queue, vec!["E".into(), group, number(*lately_ms), number(WARN_AFTER_MS)])
+        }
+        Query::Memory(queues) => {
+            queues.iter().take(BATCH_MAX).flat_map(|queue| one(queue, vec!["M".into()])).collect()
         }
         Query::Details { queue } => one(queue, vec!["D".into()]),
         Query::Schedules { queue, filter } => {
@@ -144,6 +147,10 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
     if let Query::Peek { .. } = query {
         return jobs(answers);
     }
+    if let Query::Memory(_) = query {
+        let all = answers.into_iter().map(|(_, answer)| memory(answer));
+        return all.collect::<Read<_>>().map(QueryResult::Memory);
+    }
     let (now, answer) = answers.pop().ok_or("no answer")?;
     match query {
         Query::Stats { queue } => {
@@ -171,7 +178,7 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         Query::Facts { queue, .. } => {
             Ok(QueryResult::Facts(answer.option().map(|all| facts(queue, all, now)).transpose()?))
         }
-        Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } => {
+        Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } | Query::Memory(_) => {
             let words = answer.list()?.into_iter().map(Reply::text);
             Ok(QueryResult::Audit(words.collect::<Read<_>>()?))
         }

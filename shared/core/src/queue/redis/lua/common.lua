@@ -9,7 +9,8 @@
 --                l: its limits, packed, unless they are the default; d: the slices of time of `t`; o: its SETTINGS;
 --                x: there, if it has ever had any of `u` to `i`; a: when the first schedule is due, there if it has any;
 --                w: where in `h` the search for groups with room goes on, after their limit has changed;
---                since format 4, P and B: when it was paused, and by whom; W: its threshold for warnings
+--                since format 4, P and B: when it was paused, and by whom; W: its threshold for warnings;
+--                since format 5, R, E and D: the counts of `Discarded`; Em and Ed: where trimming continues in `m` and `d`
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one
@@ -134,6 +135,25 @@ local function open_dead(value)
   local marks = unpackb('>I4', value, 9 + length)
   local at = 13 + length
   return since, cause, sub(value, at, at + marks - 1), sub(value, at + marks)
+end
+
+-- The approximate memory of a job or a result in Redis, excluding its payload.
+local ITEM_BYTES = 260
+
+-- Returns MARKS with only the start of their last error.
+local function shorten_errors(marks)
+  local SHORT_ERROR_BYTES = 256
+  local head = marks ~= '' and 14 + byte(marks, 14)
+  if not head or byte(marks, head + 1) == 0 then return marks end
+  local last, at = nil, head + 2
+  for _ = 1, byte(marks, head + 1) do
+    local size = unpackb('>I2', marks, at)
+    last, at = sub(marks, at + 2, at + 1 + size), at + 2 + size
+  end
+  local length = min(#last, SHORT_ERROR_BYTES)
+  -- Do not split a UTF-8 character.
+  while bit.band(byte(last, length + 1) or 0, 192) == 128 do length = length - 1 end
+  return sub(marks, 1, head) .. pack('>I1I2', 1, length) .. sub(last, 1, length)
 end
 
 -- The counters: the token and the number given last, when the next thing happens, bytes of payloads

@@ -202,6 +202,7 @@ parts.extra = is_rare and function()
   return {
     get = get, put = put, join = join, leave = leave, deliver = deliver, exceeded_limit = exceeded_limit,
     is_renewable = is_renewable, forget_ends = forget_ends, discard_letter = discard_letter, flush = flush_ends,
+    generation_of = generation_of,
     revive = revive, await = await, end_generation = end_generation, take_out = take_out, discard = discard
   }
 end

@@ -190,6 +190,51 @@ local function schedules()
   return { 0, items }
 end
 
+-- How many values the memory of a hash is estimated from.
+local SAMPLE = 16
+
+-- Estimates the bytes that shortening the errors in a hash would free, and the number of values that have such errors.
+local function long_errors(key, marks_of)
+  local seen, long, bytes, read = 0, 0, 0, 0
+  for _, id in ipairs(call('HRANDFIELD', key, SAMPLE)) do
+    local value = call('HGET', key, id)
+    local marks = marks_of(value)
+    local spare = #marks - #shorten_errors(marks)
+    seen, long, bytes, read = seen + 1, long + min(spare, 1), bytes + spare, read + #value
+    if read >= READ_BYTES then break end
+  end
+  local scale = call('HLEN', key) / max(seen, 1)
+  return bytes * scale, long * scale
+end
+
+-- The number of acknowledged ids that are remembered, given the slices of time in field `d`.
+local function remembered_ids(slices)
+  local count = 0
+  for from = 1, #slices, 32 do
+    local width, first, last = unpackb('>I8I8I8', slices, from)
+    for slice = max(first, last - SAMPLE), last do
+      count = count + call('HLEN', base .. 't' .. integer(width) .. '.' .. integer(slice))
+    end
+  end
+  return count
+end
+
+-- The numbers of `QueueMemory`, in the order of its fields.
+local function queue_memory()
+  local packed, slices, results, errors, letters = unpack(call('HMGET', C, COUNTERS, 'd', 'R', 'E', 'D'))
+  load_state(packed or string.rep('\0', 160))
+  local ends, sample, sampled_bytes = call('HLEN', base .. 'j'), call('HRANDFIELD', base .. 'j', SAMPLE * 4), 0
+  for _, id in ipairs(sample) do sampled_bytes = sampled_bytes + call('HSTRLEN', base .. 'j', id) end
+  local live_bytes, live_count = long_errors(M, function(marks) return marks end)
+  local dead_bytes, dead_count = long_errors(D, function(letter) return (select(3, open_dead(letter))) end)
+  return {
+    s.bytes + call('HLEN', B) * ITEM_BYTES, s.dead_bytes + call('HLEN', D) * ITEM_BYTES,
+    ends * (ITEM_BYTES + sampled_bytes / max(#sample, 1)), live_bytes + dead_bytes,
+    remembered_ids(slices or '') * 100 + call('HLEN', base .. 'q') * 1024,
+    ends, live_count + dead_count, tonumber(results or 0), tonumber(errors or 0), tonumber(letters or 0)
+  }
+end
+
 -- As in `facts.rs`.
 local LEASES_SEEN, LISTED = 1000, 3
 
@@ -240,7 +285,9 @@ local function queue_facts()
     { tonumber(threshold or -1), by, since and max(now - tonumber(since), 0) or -1 },
     { oldest, waiting, group, listed(places) },
     { of_member(call('ZRANGEBYSCORE', Z, '-inf', '(' .. never, 'LIMIT', 0, 1)[1]),
-      dead and (details(view(id_of(dead), 'x', 0))) or false, call('ZCOUNT', X, integer(now - tonumber(ARGV[4])), '+inf') }
+      dead and (details(view(id_of(dead), 'x', 0))) or false, call('ZCOUNT', X, integer(now - tonumber(ARGV[4])), '+inf'),
+      dead and max(now - tonumber(call('ZRANGE', X, 0, 0, 'WITHSCORES')[2]), 0) or 0 },
+    queue_memory()
   }
 end
 
@@ -249,6 +296,6 @@ local READ = {
   N = function() return call('HGET', base .. 's', ARGV[3]) end,
   J = function() return job(ARGV[3]) end,
   Q = queues, V = peek, C = audit, L = lookup, A = scan, D = queue_details, Y = schedules, G = awaited, I = census,
-  F = fetch_jobs, E = queue_facts
+  F = fetch_jobs, E = queue_facts, M = queue_memory
 }
 return { now, READ[ARGV[2]]() }

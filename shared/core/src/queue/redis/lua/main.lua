@@ -32,7 +32,8 @@ local function save()
   end
 end
 
-local PART = { P = 'push', T = 'pop', S = 'settle' }
+local PART = { P = 'push', Q = 'push', T = 'pop', S = 'settle' }
+local is_at_maxmemory = full
 
 -- One run: its answer, and where the next one begins.
 local function run(letter, at)
@@ -42,6 +43,9 @@ local function run(letter, at)
   end
   if letter == 'A' then return ack(at) end
   if letter == 'G' then return need('settle').give_back(at) end
+  if is_at_maxmemory and (PART[letter] == 'push' or letter == 'Y') then
+    full = not need('memory').fits_reserve(letter == 'Q')
+  end
   local part = PART[letter]
   if not part then return need('single').run(letter, at) end
   return need(part).run(at)

@@ -35,7 +35,7 @@ parts.single = is_rare and function()
       local rest = (letter == 'D' or letter == 'X') and (known[name .. '+'] or rest_after(count, at))
       return answer_of(count, rest), at - 1 + passed
     end
-    local count, after, rest = (need('set')[letter] or need('options')[letter])(at)
+    local count, after, rest = (need('set')[letter] or need('options')[letter] or need('memory')[letter])(at)
     if once then once.keep({ name, integer(count), rest and name .. '+', rest }) end
     -- A node of an earlier version that repeats the command goes on until a piece has moved nothing.
     if once and rest and unpackb('>I4', rest, 5) == 0 then once.keep({ next_key(name), '0' }) end

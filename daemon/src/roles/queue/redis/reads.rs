@@ -1,0 +1,52 @@
+//! Answers queries from Redis.
+
+use dsync_core::Code;
+use dsync_core::error::Fault;
+use dsync_core::name::Name;
+use dsync_core::queue::redis::{Call, Calls, Reply, decode, decode_query, encode_query, go_on};
+use dsync_core::queue::{Query, QueryResult};
+use futures::future::join_all;
+
+use super::RedisQueues;
+use crate::roles::queue::without_effect;
+use crate::store::redis::Script;
+
+/// Maximum number of calls in parallel for one query, so that other requests are not delayed.
+const READS_TOGETHER: usize = 8;
+
+impl RedisQueues {
+    /// Processes the expired leases and delays of a queue. Returns the time of Redis.
+    pub(super) async fn sweep(&self, queue: &Name) -> Result<Option<u64>, Fault> {
+        let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
+        let swept = self.link.run(&self.reads.0, &sweep).await.map_err(without_effect)?;
+        let done = decode(&[], swept).inspect(|done| self.service.metrics.happened(&done.happened));
+        Ok(done.ok().map(|done| done.now_ms))
+    }
+
+    pub(super) async fn read(&self, query: &Query) -> Result<QueryResult, Fault> {
+        self.check_format(query.spec())?;
+        if let Some(queue) = query.queue() {
+            self.sweep(queue).await?;
+        }
+        let reads = &self.reads.1;
+        let calls = encode_query(query, None);
+        let mut replies = Vec::with_capacity(calls.len());
+        for some in calls.chunks(READS_TOGETHER) {
+            for parts in join_all(some.iter().map(|call| self.read_all(reads, call))).await {
+                replies.extend(parts.map_err(without_effect)?);
+            }
+        }
+        decode_query(query, replies).map_err(|why| Fault::new(Code::Internal, why))
+    }
+
+    /// Executes one call and its follow-up calls.
+    async fn read_all(&self, reads: &Script, call: &Call) -> Result<Vec<Reply>, Fault> {
+        let (mut replies, mut next) = (Vec::new(), Some(call.clone()));
+        while let Some(call) = next {
+            let reply = self.link.run(reads, &call).await?;
+            next = go_on(&call, &reply);
+            replies.push(reply);
+        }
+        Ok(replies)
+    }
+}

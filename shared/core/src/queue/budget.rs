@@ -1,0 +1,150 @@
+//! Decides what queues do when memory is short: which history is trimmed, and which pushes are accepted.
+//!
+//! | memory, as a share of the limit | what happens |
+//! |---|---|
+//! | work and history pass 85 % | history is trimmed, down to a sixteenth of the limit |
+//! | work reaches 100 % | pushes are refused, except those below |
+//! | work reaches 106 % | pushes to small queues are refused |
+//! | jobs reach 112 % | follow-ups of running jobs are refused |
+//!
+//! Follow-ups have a reserve of their own, so that outside producers cannot keep accepted jobs from finishing.
+//! `redis/lua/memory.lua` has the reserves for Redis, which reports only its total.
+
+use super::query::count;
+use super::state::Queue;
+use super::{Footprint, QueueMachine, QueueMemory, Trim};
+use crate::format::Rule;
+use crate::memory::{RESERVE, percent};
+use crate::name::Name;
+
+/// The memory limit of the queues, in bytes.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Budget(pub u64);
+
+impl Budget {
+    /// Whether history should be trimmed at this total usage. The doctor warns only above it.
+    pub fn is_short(self, used: u64) -> bool {
+        used > percent(self.0, 85)
+    }
+
+    /// Whether this usage is so far above the limit that it must not grow.
+    pub const fn is_overrun(self, used: u64) -> bool {
+        used.saturating_sub(self.0) > self.0 / 4
+    }
+
+    /// Whether there is history to trim. Some always stays, so that recent results can be read while a
+    /// backlog fills the memory.
+    pub fn needs_trim(self, used: u64, history: u64) -> bool {
+        self.is_short(used) && history > self.0 / 16
+    }
+
+    /// Returns the commands that bring the history within its share. The largest histories shrink
+    /// first, so one busy queue does not cost the others their results.
+    pub fn plan_trim(self, used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
+        let sizes = queues.iter().flat_map(|(_, it)| [it.bytes.results, it.bytes.errors]);
+        let mut sizes: Vec<u64> = sizes.filter(|size| *size > 0).collect();
+        let history: u64 = sizes.iter().sum();
+        if !self.needs_trim(used, history) {
+            return Vec::new();
+        }
+        let share = history.saturating_sub(used - percent(self.0, 85)).max(self.0 / 16);
+        // Trim a little more than necessary, so that the next result does not need another round.
+        let cap = fair_cap(&mut sizes, share - self.0 / 64);
+        let kept = |items: u64, bytes: u64| items.saturating_mul(cap) / bytes;
+        let mut plan = Vec::new();
+        for (name, QueueMemory { bytes, result_count, long_error_count, .. }) in queues {
+            if bytes.results > cap {
+                let keep = kept(*result_count, bytes.results);
+                plan.push((name.clone(), Trim::Results { count: result_count - keep, keep }));
+            }
+            if bytes.errors > cap {
+                let count = long_error_count - kept(*long_error_count, bytes.errors);
+                plan.push((name.clone(), Trim::Errors { count }));
+            }
+        }
+        plan
+    }
+
+    /// Whether a push is accepted. `pending` is the size of the accepted pushes that are not applied yet.
+    pub fn admits(
+        self,
+        machine: &QueueMachine,
+        queue: &Name,
+        is_follow_up: bool,
+        pending: u64,
+    ) -> bool {
+        let all = machine.footprint();
+        let work = all.total() - machine.trimmable_memory() + pending;
+        let Some(excess) = work.checked_sub(self.0) else { return true };
+        let of_jobs = |bytes: Footprint| bytes.jobs + bytes.dead_letters;
+        if is_follow_up {
+            // Each finished job leaves its id behind for the dedup window. That depends on the rate, not on the limit.
+            let jobs_excess = (of_jobs(all) + pending).saturating_sub(self.0);
+            return jobs_excess < self.0 / 8 && excess < self.0 / 8 + RESERVE / 4;
+        }
+        let own = machine.footprints().get(queue).copied().unwrap_or_default();
+        excess < self.0 / 16 && of_jobs(own) < self.0 / 64 && own.work() < self.0 / 4
+    }
+
+    /// Whether a queue must deliver no further job for the first time, because the node would run out of memory.
+    ///
+    /// A failed job needs a few hundred bytes that cannot be trimmed, which can double a backlog of tiny jobs.
+    /// Retries are still delivered, so the queue recovers once its workers succeed.
+    pub fn holds_back(self, machine: &QueueMachine, queue: &Name) -> bool {
+        let Some(own) = machine.queue(queue).filter(|_| self.is_overrun(machine.memory())) else {
+            return false;
+        };
+        let can_trim = machine.format().has(Rule::TrimHistory);
+        let growth = |queue: &Queue| {
+            let bytes = queue.memory().bytes;
+            let added = queue.order.live.added_memory() + queue.order.letters.added_memory();
+            if can_trim { added - bytes.errors } else { added + bytes.results }
+        };
+        let next = own.order.ready.first().and_then(|(_, no)| own.jobs.get(*no));
+        next.is_some_and(|job| job.rare.consumer.is_none())
+            && growth(own) > self.0 / 8 / count(machine.queues.len())
+            && machine.queues.values().map(growth).sum::<u64>() > self.0 / 8
+    }
+}
+
+impl QueueMachine {
+    /// The memory that trimming could free in the active format.
+    pub fn trimmable_memory(&self) -> u64 {
+        if self.format.has(Rule::TrimHistory) { self.footprint().history() } else { 0 }
+    }
+}
+
+/// Returns the largest cap under which the sizes add up to at most `total`.
+fn fair_cap(sizes: &mut [u64], mut total: u64) -> u64 {
+    sizes.sort_unstable();
+    for (smaller, size) in sizes.iter().enumerate() {
+        let cap = total / count(sizes.len() - smaller);
+        if *size > cap {
+            return cap;
+        }
+        total -= size;
+    }
+    u64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_history_is_trimmed_and_only_when_memory_is_short() {
+        let queue = |name, results: u64| {
+            let bytes = Footprint { results, ..Footprint::default() };
+            let memory =
+                QueueMemory { bytes, result_count: results / 10, ..QueueMemory::default() };
+            (Name::parse("queue", name).unwrap(), memory)
+        };
+        let queues = [queue("busy", 5_000), queue("quiet", 100)];
+        let plan = |used| Budget(6_400).plan_trim(used, &queues);
+        let trim_busy = |keep| [(queues[0].0.clone(), Trim::Results { count: 500 - keep, keep })];
+        assert_eq!(plan(5_440), []);
+        assert_eq!(plan(5_540), trim_busy(480));
+        assert_eq!(plan(20_000), trim_busy(20), "recent results stay beside a full backlog");
+    }
+}

@@ -1,0 +1,80 @@
+-- What a queue does when Redis is short of memory. `budget.rs` and `trim.rs` have the same rules for Raft.
+
+parts.memory = (is_rare or full) and function()
+  local AWAITED_MS = 600000
+  -- How much one command reads to find what it can trim.
+  local SCAN_ITEMS, SCAN_BYTES = 1000, 8388608
+
+  -- Whether a push may go beyond `maxmemory`. The total includes the history that is never trimmed, so the
+  -- reserves are larger than with Raft.
+  local function fits_reserve(is_follow_up)
+    local info = has(Rule.PushReserve) and redis.pcall('INFO', 'memory')
+    if type(info) ~= 'string' then return false end
+    local function field(name) return tonumber(string.match(info, '\n' .. name .. ':(%d+)') or 0) end
+    local limit = field('maxmemory')
+    local excess = field('used_memory') - field('mem_not_counted_for_evict') - limit
+    if is_follow_up then return excess < limit / 4 end
+    local own = s.bytes + s.dead_bytes + (call('HLEN', B) + call('HLEN', D)) * ITEM_BYTES
+    return excess < limit / 8 and own < limit / 64
+  end
+
+  local function trim_results(most, keep)
+    most = min(most, call('ZCARD', base .. 'i') - keep)
+    if most <= 0 then return 0 end
+    local unawaited, awaited, bytes = {}, {}, 0
+    for _, id in ipairs(call('ZRANGE', base .. 'i', 0, most + SCAN_ITEMS - 1)) do
+      local ended = call('HGET', base .. 'j', id)
+      local is_awaited = need('extra').generation_of(ended) and now - unpackb('>I6', ended) < AWAITED_MS
+      local list = is_awaited and awaited or unawaited
+      if #list < most then list[#list + 1] = id end
+      bytes = bytes + #ended
+      if #unawaited == most or bytes >= SCAN_BYTES then break end
+    end
+    local ids = #unawaited > 0 and unawaited or awaited
+    need('extra').forget_ends(ids)
+    return #ids
+  end
+
+  local function shorten_letter(letter)
+    local _, cause, marks, record = open_dead(letter)
+    marks = shorten_errors(marks)
+    return sub(letter, 1, 8 + #cause) .. pack('>I4', #marks) .. marks .. record
+  end
+
+  -- Shortens at most `most` values of the hash with that suffix, starting where the last command stopped.
+  local function trim_errors(suffix, shorten, most)
+    local key, count, items, bytes = base .. suffix, 0, 0, 0
+    if most == 0 or call('EXISTS', key) == 0 then return 0 end
+    local cursor = call('HGET', C, 'E' .. suffix) or '0'
+    repeat
+      local found
+      cursor, found = unpack(call('HSCAN', key, cursor, 'COUNT', 4))
+      for at = 1, #found, 2 do
+        local short = shorten(found[at + 1])
+        if count < most and #short < #found[at + 1] then
+          call('HSET', key, found[at], short)
+          count = count + 1
+        end
+        items, bytes = items + 1, bytes + #found[at + 1]
+      end
+    until cursor == '0' or count == most or items >= SCAN_ITEMS or bytes >= SCAN_BYTES
+    call('HSET', C, 'E' .. suffix, cursor)
+    return count
+  end
+
+  -- Arguments: the most items, and how many results to keep, or nothing to trim errors. Returns the number of trimmed items.
+  local function trim(at)
+    local most, keep, count = tonumber(ARGV[at]), tonumber(ARGV[at + 1]), nil
+    if keep then
+      count = trim_results(most, keep)
+    else
+      count = trim_errors('m', shorten_errors, most)
+      count = count + trim_errors('d', shorten_letter, most - count)
+    end
+    if count > 0 then call('HINCRBY', C, keep and 'R' or 'E', count) end
+    work = WORK_MAX
+    return count, at + 2
+  end
+
+  return { fits_reserve = fits_reserve, H = trim }
+end

@@ -1,0 +1,103 @@
+//! Removes results and error messages to free memory. `redis/lua/memory.lua` does the same.
+
+use serde::{Deserialize, Serialize};
+
+use super::BATCH_MAX;
+use super::query::count;
+use super::state::{Job, Queue};
+use crate::memory::allocated;
+
+/// The length to which the last error of a job is shortened.
+pub(super) const SHORT_ERROR_BYTES: usize = 256;
+/// How long the producer of an awaited job is assumed to still wait for its result.
+pub(super) const AWAITED_MS: u64 = 600_000;
+
+/// History to remove from a queue. It has counts instead of bytes, because versions may count memory differently.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Trim {
+    /// Removes the results that expire first, and awaited ones last. It leaves at least `keep`, so that
+    /// nodes which trim one Redis at the same time do not remove too many.
+    Results { count: u64, keep: u64 },
+    /// Leaves jobs only the start of their last error.
+    Errors { count: u64 },
+}
+
+impl Trim {
+    /// Returns what is left after one command has trimmed `done` items; `None` if nothing is, or it made no progress.
+    pub fn remainder(mut self, done: u64) -> Option<Self> {
+        let (Self::Results { count, .. } | Self::Errors { count }) = &mut self;
+        *count = count.saturating_sub(done);
+        (done > 0 && *count > 0).then_some(self)
+    }
+
+    /// The most items that one command trims.
+    pub(super) fn batch(self) -> usize {
+        let (Self::Results { count, .. } | Self::Errors { count }) = self;
+        usize::try_from(count).map_or(BATCH_MAX, |count| count.min(BATCH_MAX))
+    }
+}
+
+impl Job {
+    /// The memory that shortening its errors would free. It is positive exactly if that would change them.
+    pub(super) fn long_error_bytes(&self) -> u64 {
+        let Some((last, earlier)) = self.rare.errors.split_last() else { return 0 };
+        let of_earlier: u64 = earlier.iter().map(|error| 48 + allocated(error.len())).sum();
+        of_earlier + count(last.len().saturating_sub(SHORT_ERROR_BYTES))
+    }
+
+    fn shorten_errors(&mut self) {
+        let start = |error: &String| {
+            (0..=SHORT_ERROR_BYTES).rev().find_map(|end| error.get(..end)).map(str::to_owned)
+        };
+        self.rare.errors =
+            self.rare.errors.last().and_then(start).map_or_else(Vec::new, |it| vec![it]);
+    }
+}
+
+impl Queue {
+    /// Returns the number of trimmed items.
+    pub(super) fn trim(&mut self, now_ms: u64, trim: Trim) -> u64 {
+        match trim {
+            Trim::Results { keep, .. } => {
+                let keep = usize::try_from(keep).unwrap_or(usize::MAX);
+                self.trim_results(
+                    now_ms,
+                    trim.batch().min(self.extra.ends.len().saturating_sub(keep)),
+                )
+            }
+            Trim::Errors { .. } => self.trim_errors(trim.batch()),
+        }
+    }
+
+    fn trim_results(&mut self, now_ms: u64, most: usize) -> u64 {
+        let is_awaited = |key: &u128| {
+            let end = self.extra.ends.get(key);
+            end.is_some_and(|end| {
+                end.generation > 0 && now_ms.saturating_sub(end.at_ms) < AWAITED_MS
+            })
+        };
+        let candidates = self.order.ends.iter().map(|(_, key)| *key).take(most + BATCH_MAX);
+        let mut keys: Vec<u128> =
+            candidates.clone().filter(|key| !is_awaited(key)).take(most).collect();
+        if keys.is_empty() {
+            keys.extend(candidates.take(most));
+        }
+        for key in &keys {
+            self.forget_end(*key);
+        }
+        self.discarded.results += count(keys.len());
+        count(keys.len())
+    }
+
+    fn trim_errors(&mut self, most: usize) -> u64 {
+        // The errors of dead letters are the ones that people read, so they go last.
+        let jobs = self.order.live.long_errors.iter().chain(&self.order.letters.long_errors);
+        let jobs: Vec<_> = jobs.take(most).copied().collect();
+        for no in &jobs {
+            self.change(*no, Job::shorten_errors);
+        }
+        self.discarded.errors += count(jobs.len());
+        count(jobs.len())
+    }
+}

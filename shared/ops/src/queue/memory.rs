@@ -1,0 +1,98 @@
+//! The memory of queues, as a part of their documents.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{self as core, Discarded, Footprint, Query, QueryResult};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::service::{if_supported, query};
+use super::stats::Counts;
+use crate::view::{Cell, Look, Section, Table};
+use crate::{Backend, Result, human};
+
+/// The memory that a queue takes, and what it has deleted to stay within its limits. With Redis, sizes are estimates.
+#[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
+pub(super) struct QueueMemory {
+    total_bytes: u64,
+    /// Ready, delayed and leased jobs.
+    job_bytes: u64,
+    dead_letter_bytes: u64,
+    /// Results and error messages, which are trimmed when memory is short.
+    history_bytes: u64,
+    /// Results that were deleted before their retention was over.
+    trimmed_results: u64,
+    /// How often the errors of a job were shortened.
+    trimmed_errors: u64,
+    /// Dead letters that were deleted because they were too many or too old.
+    dropped_dead_letters: u64,
+}
+
+impl From<core::QueueMemory> for QueueMemory {
+    fn from(core::QueueMemory { bytes, discarded, .. }: core::QueueMemory) -> Self {
+        let Footprint { jobs, dead_letters, .. } = bytes;
+        let Discarded { results, errors, dead_letters: dropped_dead_letters } = discarded;
+        Self {
+            total_bytes: bytes.total(),
+            job_bytes: jobs,
+            dead_letter_bytes: dead_letters,
+            history_bytes: bytes.history(),
+            trimmed_results: results,
+            trimmed_errors: errors,
+            dropped_dead_letters,
+        }
+    }
+}
+
+impl QueueMemory {
+    /// A line for `queue show`.
+    pub(super) fn summary(&self) -> String {
+        let [total, jobs, dead, history] =
+            [self.total_bytes, self.job_bytes, self.dead_letter_bytes, self.history_bytes]
+                .map(human::bytes);
+        let mut parts = vec![format!(
+            "memory: {total} (jobs {jobs}, dead letters {dead}, results and errors {history})"
+        )];
+        for (count, what) in [
+            (self.trimmed_results, "results trimmed"),
+            (self.trimmed_errors, "error lists shortened"),
+            (self.dropped_dead_letters, "dead letters deleted at their limit"),
+        ] {
+            parts.extend((count > 0).then(|| format!("{what}: {count}")));
+        }
+        parts.join("; ")
+    }
+}
+
+/// Fills in the memory of these queues, if the format of the cluster reports it.
+pub async fn add_memory(backend: &dyn Backend, mut queues: Vec<&mut Counts>) -> Result<()> {
+    for page in queues.chunks_mut(core::BATCH_MAX) {
+        let names = page.iter().map(|counts| Name::parse("queue", &counts.queue));
+        let names = names.collect::<std::result::Result<_, _>>()?;
+        let read = |result| if let QueryResult::Memory(all) = result { Some(all) } else { None };
+        backend.renew_time();
+        let Some(reply) = if_supported(query(backend, Query::Memory(names), read).await)? else {
+            break;
+        };
+        for (counts, memory) in page.iter_mut().zip(reply.found) {
+            counts.memory = Some(memory.into());
+        }
+    }
+    Ok(())
+}
+
+/// The table with columns for memory.
+pub(super) fn with_memory<'a>(
+    table: Table,
+    queues: impl IntoIterator<Item = &'a Counts>,
+) -> Vec<Section> {
+    let mut columns = Table::new(&["MEMORY", "TRIMMED"]);
+    for Counts { memory, .. } in queues {
+        columns.row([
+            Cell::or_none(*memory, |memory| Cell::text(human::bytes(memory.total_bytes))),
+            Cell::or_none(*memory, |memory| {
+                Cell::Number(memory.trimmed_results + memory.trimmed_errors)
+            }),
+        ]);
+    }
+    vec![Section::Table(table.beside(columns).look("MEMORY,TRIMMED", Look::IfAny))]
+}

@@ -1,0 +1,101 @@
+"""Three closed nodes run ten times their memory in tasks with large arguments and follow-ups.
+
+NODE_MIB sets the memory of each node. With `-s`, the test prints how fast a full backlog drains.
+"""
+
+import os
+import re
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+from django.test import override_settings
+from dsync_client import Client, Error
+from helpers import Start, Until, task
+
+NODE_MIB = int(os.environ.get("NODE_MIB", "24"))
+HTML = "x" * 30_000
+#: How many tasks may wait while the workers count as keeping up: about a fifth of the memory for jobs.
+BACKLOG_MAX = NODE_MIB
+
+
+def free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+@pytest.fixture
+def options(tmp_path: Path) -> Iterator[dict[str, Any]]:
+    """Starts the cluster, and returns the options of a backend for it."""
+    dsd, ports, secret = Path(os.environ["DSYNC_DSD"]), free_ports(3), tmp_path / "secret"
+    addresses = [f"127.0.0.1:{port}" for port in ports]
+    common = {"HOME": str(tmp_path), "CLUSTER_SECRET_FILE": str(secret)}
+
+    def dsctl(*arguments: str) -> str:
+        variables = {**common, "DSCTL_ENDPOINTS": ",".join(addresses), "DSCTL_TIMEOUT": "60s"}
+        return subprocess.check_output([dsd.with_name("dsctl"), *arguments], env=variables, text=True, cwd=tmp_path)
+
+    secret.write_text(os.urandom(32).hex())
+    settings = {**common, "NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": ",".join(addresses), "LOG_LEVEL": "error"}
+    settings["MAX_MEMORY_BYTES"] = f"{NODE_MIB * 9 // 10}MiB"
+    with ExitStack() as stack:
+        nodes = []
+        for port in ports:
+            own = {"NODE_ID": f"n{port}", "NODE_PORT": str(port), "DATA_DIR": str(tmp_path / str(port))}
+            nodes.append(stack.enter_context(subprocess.Popen([dsd], env={**settings, **own}, cwd=tmp_path)))
+            stack.callback(nodes[-1].kill)
+        dsctl("cluster", "init")
+        dsctl("cluster", "wait", "--for", "all-up")
+        (tmp_path / "ca.pem").write_text(dsctl("ca"))
+        token = dsctl("token", "create", "shop", "--role", "writer").split()[0]
+        yield {"nodes": addresses, "token": token, "ca": str(tmp_path / "ca.pem")}
+        peaks = [int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())[0]) >> 10 for node in nodes]
+        print(f"peak memory of the nodes: {peaks} MiB")
+        assert max(peaks) < 512
+
+
+def test_a_full_cluster_works_its_way_out(options: dict[str, Any], queue: str, start: Start, until: Until) -> None:
+    backend = {"BACKEND": "dsync_client.django.TaskBackend", "QUEUES": [], "OPTIONS": options}
+    with override_settings(TASKS={"default": backend}), Client(**options) as client:
+        send_mail, stats = task("send_mail", queue), client.queue(queue).stats
+
+        def enqueue(count: int) -> None:
+            for _ in range(count):
+                send_mail.enqueue(HTML, queue)
+
+        def drain_rate() -> float:
+            """Returns the tasks per second, excluding the start of the worker."""
+            before = stats()
+            worker = start("--drain", "--threads", "4", "--verbosity", "0", **options)
+            until(lambda: stats()["totals"]["acked"] > before["totals"]["acked"])
+            begun, first, last = time.monotonic(), stats()["totals"]["acked"], before["totals"]["acked"] + 2 * before["ready"]
+            until(lambda: stats()["totals"]["acked"] == last)
+            rate = (last - first) / (time.monotonic() - begun)
+            assert worker.wait() == 0
+            return rate
+
+        enqueue(2 * BACKLOG_MAX)
+        normal = drain_rate()
+
+        worker = start("--threads", "4", "--verbosity", "0", **options)
+        for _ in range((10 * NODE_MIB << 20) // (2 * len(HTML) * 20) + 1):
+            enqueue(20)
+            until(lambda: stats()["ready"] < BACKLOG_MAX)
+        until(lambda: (now := stats())["ready"] + now["leased"] == 0)
+        worker.terminate()
+        worker.wait()
+
+        with pytest.raises(Error, match=f"the jobs of queue {queue}") as refused:
+            enqueue(100 * BACKLOG_MAX)
+        assert (refused.value.code, refused.value.outcome) == ("limit_reached", "none")
+        full = drain_rate()
+
+        totals = stats()["totals"]
+        print(f"{totals['acked']} tasks; a backlog drains at {normal:.0f} a second, and a full one at {full:.0f}")
+        assert (totals["acked"], totals["failed"]) == (totals["pushed"], 0)
+        enqueue(1)

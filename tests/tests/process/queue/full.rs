@@ -1,0 +1,176 @@
+//! A cluster whose memory is full works its way out, on both stores.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync::queue::{Consumer, ConsumerOptions, Job, Producer};
+use dsync_core::node::Role;
+use dsync_core::queue::{Command, DEAD_MAX, JobResult, Submission};
+use dsync_core::{Code, Effect};
+use dsync_tests::jobs::QueueTestClient;
+use dsync_tests::jobs::test_client::{job, receipts};
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::node::http_get;
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, machines};
+use serde_json::Value;
+
+use super::cluster_tokens::closed;
+use super::memory::fill;
+
+const LEASE: Duration = Duration::from_secs(600);
+
+/// Runs a scenario on three closed nodes, and on Redis. The queues get about `$mib` MiB.
+macro_rules! on_both_stores {
+    ($($scenario:ident: $mib:literal),* $(,)?) => {$(
+        mod $scenario {
+            #[tokio::test]
+            async fn on_raft() {
+                super::$scenario(&super::start_raft($mib).await).await;
+            }
+
+            #[tokio::test]
+            async fn on_redis() {
+                let (cluster, _redis) = super::start_redis($mib).await;
+                super::$scenario(&cluster).await;
+            }
+        }
+    )*};
+}
+
+on_both_stores! {
+    results_yield_to_work_and_awaited_ones_stay: 8,
+    errors_yield_to_work: 8,
+    a_refusal_names_the_backlog_and_spares_other_queues: 8,
+    follow_ups_of_a_rust_worker_are_accepted: 8,
+    follow_ups_of_a_command_are_accepted: 8,
+    dead_letters_are_not_deleted_silently: 200,
+}
+
+async fn start_raft(mib: u64) -> Cluster {
+    // Large data sets are slow to replicate, and prove nothing more.
+    let (size, access) = if mib > 100 { (1, String::new()) } else { (3, closed()) };
+    machines::start(size, &format!("{access}MAX_MEMORY_BYTES={}MiB", mib * 6)).await
+}
+
+async fn start_redis(mib: u64) -> (Cluster, Redis) {
+    let args = vec!["--maxmemory".to_owned(), format!("{}mb", mib + 2)];
+    let redis = Redis::start(RedisPlan { args, append_only: true, ..RedisPlan::default() }).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+    let mut cluster =
+        Cluster::prepare(Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() });
+    cluster.spawn_all().await;
+    cluster.dsctl(&["queue", "create", "ready", "--timeout", "30s"]).await.expect(0);
+    (cluster, redis)
+}
+
+async fn memory_of(cluster: &Cluster, queue: &str) -> Value {
+    cluster.dsctl(&["queue", "stats", queue, "-o", "json"]).await.ok()["memory"].take()
+}
+
+async fn results_yield_to_work_and_awaited_ones_stay(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
+    let finish = async || {
+        let receipt = queue.take(LEASE, Duration::ZERO).await.receipt;
+        queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
+    };
+    let awaited = Command::awaited_push(Submission::from(job("awaited", "x")).into(), 1);
+    queue.try_do(awaited, Duration::ZERO, None).await.unwrap();
+    finish().await;
+    for number in 0..400 {
+        queue
+            .create([job(&number.to_string(), vec![7; 200_000 * usize::from(number % 50 == 0)])])
+            .await;
+        finish().await;
+    }
+    for (id, is_kept) in [("awaited", true), ("0", false), ("399", true)] {
+        let ran = cluster.dsctl(&["queue", "job", "wait", "tasks", id, "-o", "plain"]).await;
+        assert_eq!(
+            (ran.code == 0, ran.stdout.len() >= 60_000),
+            (is_kept, is_kept),
+            "{id}: {}",
+            ran.stderr
+        );
+    }
+    let memory = memory_of(cluster, "tasks").await;
+    assert!(memory["trimmed_results"].as_u64() > Some(150), "{memory}");
+    assert!(memory["history_bytes"].as_u64() > Some(2 << 20), "no more than necessary: {memory}");
+}
+
+async fn errors_yield_to_work(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("worker"), "failing");
+    for round in 0..30 {
+        queue.create((0..100).map(|number| job(&format!("{round}-{number}"), "x"))).await;
+        while let jobs @ [_, ..] = queue.pop(100, LEASE, Duration::ZERO).await.as_slice() {
+            let (receipts, error) = (receipts(jobs), "€".repeat(333));
+            queue.settle(Command::Nack { receipts, delay_ms: Some(0), error }).await;
+        }
+    }
+    assert_eq!(queue.counts().await, [0, 0, 0, 3_000]);
+    assert!(memory_of(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0));
+    let (oldest, _) = queue.peek(dsync_core::queue::State::Dead, 0, 100).await;
+    assert!(oldest.iter().any(|job| job.errors == ["€".repeat(85)] && job.payload == b"x"));
+}
+
+async fn a_refusal_names_the_backlog_and_spares_other_queues(cluster: &Cluster) {
+    let (_, refused) = fill(cluster).await;
+    assert_eq!(
+        (refused.code, refused.effect, refused.retryable),
+        (Code::LimitReached, Effect::None, false)
+    );
+    assert!(refused.message.contains("the jobs of queue backlog take"), "{refused}");
+    assert!(refused.hint.unwrap().contains("`dsctl queue purge backlog`"));
+    cluster.dsctl(&["queue", "push", "urgent", &"x".repeat(100_000)]).await.expect(0);
+    assert!(memory_of(cluster, "backlog").await["job_bytes"].as_u64() > Some(5 << 20));
+    cluster.dsctl(&["queue", "purge", "backlog", "--yes"]).await.expect(0);
+    cluster.dsctl(&["queue", "push", "backlog", "x"]).await.expect(0);
+}
+
+async fn follow_ups_of_a_rust_worker_are_accepted(cluster: &Cluster) {
+    let ((count, _), client) = (fill(cluster).await, cluster.client("worker"));
+    let next = Producer::new(&client, "next").unwrap();
+    let worker = Consumer::new(&client, "backlog", ConsumerOptions::new("worker")).unwrap();
+    let handler = move |_| {
+        let next = next.clone();
+        async move { next.push(Job::new(vec![7; 100_000])).await.map(drop).map_err(Into::into) }
+    };
+    worker.drain(handler).await.unwrap();
+    all_followed_up(cluster, count).await;
+}
+
+async fn follow_ups_of_a_command_are_accepted(cluster: &Cluster) {
+    let (count, _) = fill(cluster).await;
+    let program = binaries::dsctl().display().to_string();
+    let work =
+        ["queue", "work", "backlog", "--drain", "--", &program, "queue", "push", "next", "-"];
+    cluster.dsctl(&work).await.expect(0);
+    all_followed_up(cluster, count).await;
+}
+
+async fn all_followed_up(cluster: &Cluster, count: u64) {
+    let queue = QueueTestClient::new(cluster.client("checker"), "backlog");
+    assert_eq!(queue.stats().await.totals.failed, 0);
+    assert_eq!(queue.at("next").counts().await, [count, 0, 0, 0]);
+}
+
+async fn dead_letters_are_not_deleted_silently(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("worker"), "dying");
+    let kill = async |thousands: std::ops::Range<usize>| {
+        for round in thousands {
+            queue.create((0..1_000).map(|number| job(&format!("{round}-{number}"), ""))).await;
+            while let jobs @ [_, ..] = queue.pop(1_000, LEASE, Duration::ZERO).await.as_slice() {
+                queue
+                    .settle(Command::Reject { receipts: receipts(jobs), error: String::new() })
+                    .await;
+            }
+        }
+    };
+    kill(0..90).await;
+    Diagnosis::finding(cluster, "its oldest dead letters will be deleted").await;
+    kill(90..DEAD_MAX / 1_000 + 2).await;
+    Diagnosis::finding(cluster, "it has lost 2000 dead letters").await;
+    assert_eq!(memory_of(cluster, "dying").await["dropped_dead_letters"], 2_000);
+    let metrics = http_get(&cluster.nodes[0].metrics, "/metrics").await;
+    let is_count =
+        |line: &str| line.starts_with("dsync_queue_discarded_total") && line.ends_with(" 2000");
+    assert!(metrics.lines().any(is_count), "{metrics}");
+}
