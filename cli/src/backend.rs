@@ -27,7 +27,7 @@ impl Backend for Ctx {
     }
 
     async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
-        if dsync::queue::is_in_job()
+        if crate::settings::process_vars("DSYNC_JOB_ID").is_some()
             && let QueueRequest::Do { command, .. } = &mut request
         {
             command.mark_follow_up();

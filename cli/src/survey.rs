@@ -10,11 +10,10 @@ use dsync_ops::{Error, parse};
 use crate::connect;
 use crate::ctx::{Ctx, unexpected};
 use crate::error::Result;
-use crate::settings::local_endpoints;
 
 /// The endpoints that the user has named, that are not among these nodes, and do not answer.
 pub(crate) async fn silent_endpoints(nodes: &[NodeReply<NodeInfo>], ctx: &Ctx) -> Vec<String> {
-    if ctx.settings.endpoints == local_endpoints() {
+    if ctx.settings.has_default_endpoints {
         return Vec::new();
     }
     dsync_ops::cluster::survey::silent_endpoints(ctx, nodes).await

@@ -21,7 +21,7 @@ interface Routes {
   "cache/stats": { items: CacheStats[] };
   "cache/keys": Page<CacheKey>;
   "cache/inspect": CacheInspection;
-  "cluster/status": { items: NodeStatus[] };
+  "cluster/status": { items: NodeStatus[]; processes?: NodeProcess[] };
   "raft/peers": { items: { node: string; state: string | null; lag: number | null }[] };
   "doctor/cluster/health": DoctorReport;
   events: { items: NodeEvent[] };
@@ -168,6 +168,18 @@ interface CacheInspection {
   home: string | null;
   waiting: number;
   lines: CacheLine[];
+}
+
+interface NodeProcess {
+  node: string;
+  address: string;
+  state: string;
+  leads: string[];
+  lag: number | null;
+  memory_bytes: number | null;
+  memory_budget_bytes: number | null;
+  disk_free_bytes: number | null;
+  version: string | null;
 }
 
 interface NodeStatus {

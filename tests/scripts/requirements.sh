@@ -8,7 +8,7 @@ each_requirement() {
   local visit=$1
   local manual='process (documents|guides|manual|manual_start|shell_recipes|secrets|redis_backups)::'
   local scenarios='contract [^ ]*::'
-  local networks="$scenarios|process (networks::|slow_disks::.*large_packets|kubernetes::|manual_start::|http::bursts::(a|silent)|shell_doubts::without_a_cluster)"
+  local networks="$scenarios|process (networks::|slow_disks::.*large_packets|three_machines::(plain|a_member|the_end)|kubernetes::|manual_start::|http::bursts::(a|silent)|shell_doubts::without_a_cluster)"
   local libraries='resp libraries::the_libraries_of_python' tls_clients='process http::closed::usual_clients'
   local rails='resp libraries::(rails|redis_rb)_'
 

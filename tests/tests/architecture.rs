@@ -53,6 +53,7 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/node/environment.rs",
             // Only for a program that calls `Client::from_env`.
             "shared/rpc/src/client/connect.rs",
+            "shared/rpc/src/queue/follow_up.rs",
             // It runs in the compiler.
             "shared/commit",
         ],
@@ -90,6 +91,7 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/store/redis/inspect.rs",
             // Whether the client of an accepted socket has gone, before the runtime knows.
             "daemon/src/gateways/http/slow_client.rs",
+            "cli/src/settings/installed.rs",
         ],
     },
     Owner {
@@ -122,6 +124,7 @@ const OWNERS: [Owner; 9] = [
             // Notes on this machine: where a node had its data, and why it has ended.
             "daemon/src/app/data_dir.rs",
             "daemon/src/app/last_words.rs",
+            "daemon/src/app/stored_name.rs",
             "cli/src/output",
             "cli/src/settings/files.rs",
             "cli/src/debug",

@@ -85,3 +85,25 @@ async fn an_init_that_fails_is_the_root_cause() {
         assert!(names_init && !fix.contains("docker start"), "{}", report.run);
     }
 }
+
+#[tokio::test]
+async fn three_nodes_with_all_roles_serve_and_keep_their_data() {
+    let compose = Compose::of("docker-compose.all.yml");
+    let in_node = |node, line: &str| {
+        let words =
+            ["exec", "-T", node, "dsctl", "--timeout", "60s"].into_iter().chain(line.split(' '));
+        compose.run(&words.collect::<Vec<_>>())
+    };
+    compose.run(&["up", "-d", "--no-build"]);
+    for line in
+        ["cluster init", "token create shop --role writer", "lock acquire a", "queue push q kept"]
+    {
+        in_node("node1", line);
+    }
+    compose.down(&[]);
+    compose.run(&["up", "-d", "--no-build"]);
+    compose.wait_healthy(3).await;
+    for line in ["doctor cluster health --wait 60s", "queue pop q"] {
+        in_node("node2", line);
+    }
+}

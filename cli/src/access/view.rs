@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use dsync::secure::{Fingerprint, Token};
-use dsync_core::access::{Entry, Right, TokenList};
+use dsync_core::access::{ClusterTokens, Entry, Right, TokenList};
+use dsync_ops::view::Section;
 use serde_json::json;
 
 use crate::output::{Cell, Table, View};
@@ -25,8 +26,8 @@ pub(crate) fn token(name: &str, right: Right, token: &Token, ends_s: Option<u64>
     View::document("Token", fields).columns("NAME:name,ROLE:role,TOKEN:token").named("token")
 }
 
-/// The tokens in a file, without their secrets.
-pub(crate) fn tokens(list: &TokenList, now_s: u64) -> View {
+/// A list of tokens, without their secrets.
+pub(crate) fn tokens(list: &TokenList, stored: &ClusterTokens, now_s: u64) -> View {
     let items = list.entries.iter().map(|entry| {
         json!({
             "name": entry.name,
@@ -34,6 +35,8 @@ pub(crate) fn tokens(list: &TokenList, now_s: u64) -> View {
             "expires_s": entry.ends_s,
             "prefixes": entry.prefixes,
             "valid": entry.ends_s.is_none_or(|end| now_s < end),
+            "created_s": stored.creation(entry).map(|it| it.at_s),
+            "created_by": stored.creation(entry).map(|it| it.by.as_deref().unwrap_or("(secret)")),
         })
     });
     let expires = |entry: &Entry| match entry.ends_s {
@@ -44,5 +47,18 @@ pub(crate) fn tokens(list: &TokenList, now_s: u64) -> View {
     let view = View::list("TokenList", "Token", items);
     let table = Table::of(view.document.records(), "NAME:name,ROLE:role,EXPIRES")
         .fill("EXPIRES", list.entries.iter().map(expires));
-    view.table(table).named("name")
+    let age = |entry| {
+        Cell::or_none(stored.creation(entry), |it| Cell::Ms(now_s.saturating_sub(it.at_s) * 1_000))
+    };
+    let prefixes = |entry: &Entry| {
+        Cell::text(if entry.prefixes.is_empty() {
+            "(all)".to_owned()
+        } else {
+            entry.prefixes.join(",")
+        })
+    };
+    let details = Table::of(view.document.records(), "CREATED BY:created_by,AGE,PREFIXES")
+        .fill("AGE", list.entries.iter().map(age))
+        .fill("PREFIXES", list.entries.iter().map(prefixes));
+    view.table(table.clone()).at_terminal(vec![Section::Table(table.beside(details))]).named("name")
 }

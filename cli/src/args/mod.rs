@@ -180,7 +180,7 @@ impl Command {
             // Uses the secret of the node on this machine.
             | Self::Context(Context::Export { .. }) => SettingsScope::Cluster,
             Self::Context(Context::Add(_) | Context::Import { .. }) => SettingsScope::Named,
-            Self::Token(Token::Revoke { .. }) => SettingsScope::Perhaps,
+            Self::Token(Token::Revoke { .. } | Token::Create { .. }) => SettingsScope::Perhaps,
             Self::Context(_)
             | Self::Init(_)
             | Self::Token(_)

@@ -17,7 +17,6 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{View, human, progress};
-use crate::settings::local_endpoints;
 use crate::verbs::Execute;
 
 /// Time between two checks.
@@ -137,7 +136,7 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
     // Beside a node with all roles, nothing is expected at the default ports of other roles.
     let has_all_roles = replies.iter().flat_map(|one| &one.answer).any(NodeInfo::has_all_roles);
-    if !has_all_roles || ctx.settings.endpoints != local_endpoints() {
+    if !has_all_roles || !ctx.settings.has_default_endpoints {
         unheard.extend(survey::silent_endpoints(ctx, &replies).await);
     }
     unheard.sort_unstable();

@@ -16,6 +16,7 @@ use crate::exit::Exit;
 use crate::output::human;
 use crate::settings::access::Access;
 use crate::settings::context::{Context, Contexts};
+use crate::settings::installed::Installed;
 use crate::settings::process_vars;
 
 use self::args::{Context as Verb, ContextAdd};
@@ -73,7 +74,7 @@ fn export(name: Option<String>, ctx: &Ctx) -> Result<Exit> {
     let file = ctx.settings.context_file.as_deref();
     let contexts = file.map(Contexts::read).transpose()?.unwrap_or_default();
     let named = name.is_some();
-    let context = if let Some(name) = name.or_else(|| contexts.current.clone()) {
+    let mut context = if let Some(name) = name.or_else(|| contexts.current.clone()) {
         let mut context = contexts.get(&name)?.clone();
         // A secret that is set in the environment takes precedence over a stored token, which may
         // be derived from an older secret.
@@ -85,12 +86,17 @@ fn export(name: Option<String>, ctx: &Ctx) -> Result<Exit> {
         let context = Context { access: ctx.settings.access.clone(), ..Context::default() };
         Exported { name: "local".to_owned(), context }
     };
+    if context.context.endpoints.is_empty() && context.context.node_files.is_empty() {
+        context.context.endpoints = Installed::find().map(|it| it.machines()).unwrap_or_default();
+    }
     if context.context.access.is_none() && !named {
         return Err(Failure::new(
             Code::NotFound,
             "there is nothing to export: no context, no secret",
         )
-        .hint("run this on a node of a closed cluster, or with CLUSTER_SECRET_FILE set"));
+        .hint(
+            "run this as root on a machine of a closed cluster, or with CLUSTER_SECRET_FILE set",
+        ));
     }
     let text = serde_json::to_string(&context)
         .map_err(|error| Failure::new(Code::Internal, error.to_string()))?;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::ctx::Ctx;
 use crate::output::human;
-use crate::settings::LOCAL_PORTS;
+use crate::settings::local_endpoints;
 
 use super::node_client::{ReachedNode, Route};
 use super::{containers, queues, upgrades, writes};
@@ -137,8 +137,11 @@ pub(super) fn hail() -> ClientHello {
 /// Connects to the endpoints of the command, and asks every node there for its information.
 async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
     let (endpoints, expected) = (&ctx.settings.endpoints, &ctx.settings.expected);
-    let local: Vec<String> = LOCAL_PORTS.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let listed = if *endpoints == local { AddressSource::Default } else { AddressSource::Endpoint };
+    let listed = if ctx.settings.has_default_endpoints {
+        AddressSource::Default
+    } else {
+        AddressSource::Endpoint
+    };
     let mut all: Vec<(String, AddressSource, Option<String>, Option<Role>)> = expected
         .iter()
         .map(|one| {
@@ -171,7 +174,14 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
         }
     });
     let (mut reach, mut met) = (Vec::new(), Vec::new());
-    for (dialed, one) in join_all(asked).await {
+    let answers = join_all(asked).await;
+    // With no node to ask, the addresses in /etc/dsync are the best list of the members.
+    let expects_all =
+        *endpoints != local_endpoints() && answers.iter().all(|(_, one)| one.is_none());
+    for (mut dialed, one) in answers {
+        if expects_all && dialed.listed == AddressSource::Default {
+            dialed.listed = AddressSource::Endpoint;
+        }
         reach.push(dialed);
         if let Some(one) = one {
             add(&mut met, one);

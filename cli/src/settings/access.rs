@@ -10,6 +10,7 @@ use dsync::secure::{
 };
 use dsync_core::Code;
 use dsync_core::access::Right;
+use dsync_core::access::token_hint;
 use dsync_core::text;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +87,7 @@ impl Access {
                     .map_err(|why| Failure::usage(format!("DSCTL_AUTHORITY, DSCTL_TOKEN: {why}")))
             }
             _ => Err(Failure::usage("DSCTL_AUTHORITY and DSCTL_TOKEN must be set together")
-                .hint("`dsctl context export` on a node prints both")),
+                .hint(token_hint(Right::Writer, &[]))),
         }
     }
 
@@ -161,10 +162,10 @@ fn read_secret(file: &Path) -> Result<String> {
     read.and_then(|bytes| text::decode(&bytes)).map_err(|why| {
         let text = format!("the cluster's secret {} {why}", file.display());
         Failure::new(Code::Denied, text)
-            .hint(
-                "run dsctl as the user that runs the nodes, or import what `dsctl context export` \
-                 prints for that user",
-            )
+            .hint(format!(
+                "run dsctl as a user that can read it; or, {}",
+                token_hint(Right::Writer, &[])
+            ))
             .exit(Exit::Config)
     })
 }

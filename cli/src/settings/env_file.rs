@@ -108,7 +108,7 @@ fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String>
 }
 
 /// Replaces an address that can only be listened on, such as 0.0.0.0, by one to connect to.
-fn reachable(host: Option<&str>) -> &str {
+pub(super) fn reachable(host: Option<&str>) -> &str {
     match host {
         None | Some("0.0.0.0" | "::" | "[::]" | "*") => "127.0.0.1",
         Some(host) => host,
@@ -116,7 +116,7 @@ fn reachable(host: Option<&str>) -> &str {
 }
 
 /// `host:port`, with brackets for IPv6 addresses.
-fn with_port(host: &str, port: &str) -> String {
+pub(super) fn with_port(host: &str, port: &str) -> String {
     let is_bare = host.contains(':') && !host.starts_with('[');
     if is_bare { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod context;
 pub(crate) mod env_file;
 pub(crate) mod files;
+pub(crate) mod installed;
 pub(crate) mod node_file;
 
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ use dsync_ops::parse;
 use self::access::Access;
 use self::context::Contexts;
 use self::env_file::Expected;
+use self::installed::Installed;
 
 /// Default ports on this machine: those of the example node files.
 pub(crate) const LOCAL_PORTS: [u16; 9] = [8001, 8002, 8003, 9001, 9002, 9003, 7001, 7002, 7003];
@@ -50,6 +52,8 @@ pub(crate) const LOCK_IDS: &str = "DSYNC_LOCK_IDS";
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
+    /// The user did not choose the endpoints, so some of them may have no node.
+    pub(crate) has_default_endpoints: bool,
     /// Nodes that node files name; empty without node files.
     pub(crate) expected: Vec<Expected>,
     pub(crate) timeout: Duration,
@@ -94,9 +98,12 @@ impl Settings {
         let access = match way {
             SettingsScope::None | SettingsScope::Named => None,
             SettingsScope::Perhaps => {
-                find_access(global, vars, context_file.as_deref()).unwrap_or_default()
+                find_access(global, vars, context_file.as_deref(), &place.endpoints)
+                    .unwrap_or_default()
             }
-            SettingsScope::Cluster => find_access(global, vars, context_file.as_deref())?,
+            SettingsScope::Cluster => {
+                find_access(global, vars, context_file.as_deref(), &place.endpoints)?
+            }
         };
         let timeout = match (global.timeout, parsed(vars, "DSCTL_TIMEOUT", parse::duration)?) {
             (Some(flag), _) => flag,
@@ -126,6 +133,7 @@ impl Settings {
             owner: vars("DSCTL_OWNER").unwrap_or_else(|| user_at_host(vars)),
             lock_ids: vars(LOCK_IDS).unwrap_or_default(),
             context_file,
+            has_default_endpoints: place.is_default || place.endpoints == local_endpoints(),
             endpoints: place.endpoints,
             expected: place.expected,
             named_endpoints: place.named,
@@ -209,6 +217,7 @@ struct ClusterAddresses {
     expected: Vec<Expected>,
     timeout: Option<Duration>,
     named: Vec<String>,
+    is_default: bool,
     context: Option<(String, Option<ClusterId>)>,
 }
 
@@ -238,8 +247,7 @@ impl ClusterAddresses {
         } else {
             named.clone()
         };
-        let (timeout, in_use) = (None, None);
-        let mut place = Self { endpoints: explicit, expected, timeout, named, context: in_use };
+        let mut place = Self { endpoints: explicit, expected, named, ..Self::default() };
         if place.endpoints.is_empty() && context.is_none() {
             place.endpoints = env_file::endpoints(&place.expected);
         }
@@ -247,7 +255,8 @@ impl ClusterAddresses {
             place.use_context(global.context.clone().or_else(|| vars("DSCTL_CONTEXT")), file)?;
         }
         if place.endpoints.is_empty() {
-            place.endpoints = local_endpoints();
+            place.endpoints = Installed::find().map_or_else(local_endpoints, |it| it.endpoints());
+            place.is_default = true;
         }
         Ok(place)
     }
@@ -292,6 +301,7 @@ fn find_access(
     global: &Global,
     vars: Vars<'_>,
     file: Option<&std::path::Path>,
+    endpoints: &[String],
 ) -> Result<Option<Access>> {
     if let Some(access) = Access::named(vars)? {
         return Ok(Some(access));
@@ -305,7 +315,7 @@ fn find_access(
     let context = name.or(contexts.current).and_then(|name| contexts.contexts.get(&name).cloned());
     match context.and_then(|context| context.access) {
         Some(access) => Ok(Some(access)),
-        None => Access::of_node(vars),
+        None => Ok(Access::of_node(vars)?.or_else(|| Installed::find()?.access_to(endpoints))),
     }
 }
 

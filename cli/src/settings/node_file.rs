@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read as _;
 
 use dsync::secure::ClusterSecret;
-use dsync_core::config::{EnvFile, EnvLine, Inputs, Problem, dotenv, files_to_read};
+use dsync_core::config::{EnvFile, EnvLine, Inputs, Problem, dotenv, files_to_read, installed};
 use dsync_core::doctor::NodeFile;
 use dsync_core::text;
 
@@ -24,6 +24,11 @@ pub(crate) fn read(name: &str) -> NodeFile {
     let lines = bytes.split(|byte| *byte == b'\n').position(|line| line.ends_with(b"\r"));
     one.carriage_return = lines.map(|at| at + 1);
     (one.file, one.problems) = parse(name, &bytes);
+    let is_installed =
+        std::path::absolute(name).is_ok_and(|path| path.starts_with(installed::FOLDER));
+    if is_installed && std::path::Path::new(installed::SECRET_FILE).exists() {
+        installed::add_unit_secret(&mut one.file);
+    }
     let inputs = Inputs { files: vec![one.file.clone()], ..Inputs::default() };
     let named = files_to_read(&inputs).into_iter();
     one.texts = named.map(|path| (path.clone(), secret(&path))).collect();

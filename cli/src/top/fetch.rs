@@ -45,7 +45,8 @@ pub(super) async fn cluster(ctx: &Ctx, before: &[NodeRef]) -> Result<Cluster> {
         }
     };
     let (nodes, groups) = tokio::join!(survey::node_infos_of(ctx, known), group::groups(ctx, None));
-    Ok(Cluster { nodes, groups: groups.unwrap_or_default() })
+    let processes = dsync_ops::cluster::NodeProcess::fetch(ctx, &nodes).await;
+    Ok(Cluster { nodes, processes, groups: groups.unwrap_or_default() })
 }
 
 /// The first page of all locks. If there are more, also the locks with waiters.

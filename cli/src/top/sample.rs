@@ -57,6 +57,8 @@ impl<T> Fetched<T> {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<NodeReply<NodeInfo>>,
     pub(crate) groups: Vec<Group>,
+    /// Empty unless the nodes have all roles.
+    pub(crate) processes: Vec<dsync_ops::cluster::NodeProcess>,
 }
 
 /// Some locks.

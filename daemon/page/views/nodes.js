@@ -2,7 +2,7 @@
 
 import { button } from "../act.js";
 import { h } from "../dom.js";
-import { clock, count, NONE } from "../format.js";
+import { bytes, clock, count, NONE } from "../format.js";
 import { watch } from "../live.js";
 import * as parts from "../parts.js";
 import { checks } from "./doctor.js";
@@ -73,6 +73,54 @@ function group(me, role, all) {
   );
 }
 
+/**
+ * One row for each node that has all roles.
+ * @param {Caller} me
+ * @param {NodeProcess[]} all
+ */
+function machines(me, all) {
+  const size = (/** @type {number | null} */ value) => (value === null ? NONE : bytes(value));
+  const state = (/** @type {NodeProcess} */ one) =>
+    badge(one.state === "serving" ? "good" : one.state === "down" ? "bad" : "wait", one.state);
+  const memory = (/** @type {NodeProcess} */ one) =>
+    one.memory_bytes === null ? NONE : `${size(one.memory_bytes)} of ${size(one.memory_budget_bytes)}`;
+  const transfer = (/** @type {NodeProcess} */ { node, state }) => {
+    if (me.prefixes || state !== "serving" || all.every((one) => one.node === node || !one.leads.length)) return null;
+    return button(me, {
+      verb: "Give the lead",
+      what: `to ${node}`,
+      effect: "It becomes the leader of every role. Requests wait for a moment; locks and jobs stay as they are.",
+      needs: "admin",
+      call: { route: "raft/transfer", name: node },
+      done: () => `${node} leads.`,
+    });
+  };
+  /** @type {parts.Column<NodeProcess>[]} */
+  const columns = [
+    ["Node", (one) => code(one.node)],
+    ["Address", (one) => code(one.address)],
+    ["State", state],
+    ["Leads", (one) => one.leads.join(", ") || muted(NONE)],
+    ["Entries behind", (one) => count(one.lag), "figure"],
+    ["Memory", memory, "figure"],
+    ["Free disk", (one) => size(one.disk_free_bytes), "figure"],
+    ["Version", (one) => code(one.version ?? NONE)],
+    ["Acts", transfer, "acts"],
+  ];
+  const rows = table("Nodes", columns, all, (one) => one.node);
+  return card("Nodes with all roles", rows);
+}
+
+/**
+ * Whether another node has logged the same request, as all do for a new token.
+ * @param {NodeEvent} event
+ * @param {NodeEvent} other
+ */
+function isEcho(event, other) {
+  const { request } = event.fields;
+  return Boolean(request) && request === other.fields.request && event.message === other.message;
+}
+
 function events() {
   const fields = (/** @type {NodeEvent} */ event) =>
     Object.entries(event.fields)
@@ -88,14 +136,16 @@ function events() {
     ["Event", (event) => badge(event.level === "info" ? "muted" : "wait", event.event)],
     ["Message", (event) => [message(event), " ", muted(code(fields(event)))]],
   ];
-  const draw = (/** @type {Routes["events"]} */ { items }) =>
-    items.length ? table("Events", columns, items.toReversed(), (one) => `${one.node} ${one.seq}`) : note("None yet.");
+  const draw = (/** @type {Routes["events"]} */ { items }) => {
+    const shown = items.filter((one, at) => !items.slice(0, at).some((other) => isEcho(one, other))).toReversed();
+    return shown.length ? table("Events", columns, shown, (one) => `${one.node} ${one.seq}`) : note("None yet.");
+  };
   return card("Latest events", loaded(watch("events", { query: { lines: 15 }, every: 10_000 }), draw));
 }
 
 /** @param {Caller} me */
 export function nodes(me) {
-  const draw = (/** @type {Routes["cluster/status"]} */ { items }) =>
+  const byRole = (/** @type {NodeStatus[]} */ items) =>
     [...new Set(items.map((one) => one.role))].map((role) =>
       group(
         me,
@@ -103,5 +153,7 @@ export function nodes(me) {
         items.filter((one) => one.role === role),
       ),
     );
+  const draw = (/** @type {Routes["cluster/status"]} */ { items, processes }) =>
+    processes ? machines(me, processes) : byRole(items);
   return [heading("Nodes"), loaded(watch("cluster/status", EVERY), draw), checks(me), !me.prefixes && events()];
 }

@@ -7,12 +7,13 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use super::stored_name;
 use crate::security;
 use dsync::api::Setting;
 use dsync::net::local::source_for;
 use dsync_core::config::{
     self, EnvFile, EnvLine, Flag, Inputs, Key, NodeConfig, OLD_REDIS_PASSWORD, Problem, Refused,
-    Resolved, Warning, dotenv,
+    Resolved, Warning, dotenv, installed,
 };
 use dsync_core::node::Role;
 use dsync_core::text;
@@ -58,7 +59,19 @@ fn check_secrets(resolved: &Resolved) -> Result<(), Refused> {
 /// # Errors
 /// All problems.
 pub fn check(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
-    check_inputs(gather(files, flags))
+    let mut inputs = gather(files, flags);
+    let is_installed = |file: &&mut EnvFile| {
+        std::path::absolute(&file.name).is_ok_and(|path| path.starts_with(installed::FOLDER))
+    };
+    let secret = Path::new(installed::SECRET_FILE);
+    if secret.exists()
+        && config::salvage(&inputs).security.secret.is_none()
+        && let Some(file) = inputs.files.iter_mut().find(is_installed)
+    {
+        installed::add_unit_secret(file);
+        inputs.texts.push((installed::SECRET_FILE.to_owned(), read_secret(secret)));
+    }
+    check_inputs(inputs)
 }
 
 /// The same if only the address of the node is needed: `NODE_TYPE` may be missing.
@@ -83,6 +96,7 @@ pub fn check_address(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loa
 pub(super) fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
     let mut resolved = config::resolve(inputs)?;
     check_secrets(&resolved)?;
+    stored_name::apply(&mut resolved);
     if resolved.needs_name()
         && let Some(name) = kept_name(&resolved.config.data_dir)?
     {
@@ -99,7 +113,10 @@ pub(super) fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
 pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
     let mut resolved = config::resolve(gather(files, flags))?;
     check_secrets(&resolved)?;
+    stored_name::apply(&mut resolved);
+    stored_name::record(&resolved);
     anchor_data_dir(&mut resolved);
+    stored_name::refuse_empty_start(&resolved)?;
     if resolved.needs_name() {
         let dir = &resolved.config.data_dir;
         if kept_name(dir)?.is_none() {

@@ -29,10 +29,15 @@ pub(super) fn remember(config: &NodeConfig) {
     }
 }
 
+/// Returns the DATA_DIR that this node had at its last start.
+pub(super) fn previous(config: &NodeConfig) -> Option<String> {
+    fs::read_to_string(note(config)?).ok()
+}
+
 /// A warning if the node begins without data, although what it had at its last start is still there. A whole cluster
 /// that is started in another working directory is healthy, and empty.
 pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
-    let (before, now) = (fs::read_to_string(note(config)?).ok()?, &config.data_dir);
+    let (before, now) = (previous(config)?, &config.data_dir);
     let first = |dir: &str| {
         let roles = NodeConfig { data_dir: dir.to_owned(), ..config.clone() }.roles();
         roles.into_iter().next().map(|role| PathBuf::from(role.data_dir))

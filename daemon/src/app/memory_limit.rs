@@ -8,19 +8,16 @@ use dsync_core::memory::default_budget;
 pub(super) fn budget(configured: Option<u64>) -> u64 {
     let system = rustix::system::sysinfo();
     let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
-    let machine =
-        (u64::try_from(machine).unwrap_or(u64::MAX), "the memory of the machine".to_owned());
+    let machine = (u64::try_from(machine).unwrap_or(u64::MAX), "the machine".to_owned());
     let lowest = lowest_limit(|file| std::fs::read_to_string(file).ok());
     let (allowed, source) = lowest.filter(|(limit, _)| *limit < machine.0).unwrap_or(machine);
     let budget = configured.unwrap_or_else(|| default_budget(allowed));
     let (budget_mib, allowed_mib) = (budget >> 20, allowed >> 20);
-    if configured.is_some() {
-        tracing::info!("the memory budget is {budget_mib} MiB, set by MAX_MEMORY_BYTES");
-    } else {
-        tracing::info!(
-            "the memory budget is {budget_mib} MiB: 90 % of {allowed_mib} MiB, from {source}"
-        );
-    }
+    let origin = match configured {
+        Some(_) => "set by MAX_MEMORY_BYTES".to_owned(),
+        None => format!("90 % of the {allowed_mib} MiB of {source}"),
+    };
+    tracing::info!("the memory budget is {budget_mib} MiB, {origin}");
     if budget > allowed {
         tracing::warn!(
             "MAX_MEMORY_BYTES is more than the {allowed_mib} MiB that the system allows ({source}), so a backlog can kill this node: lower it"

@@ -19,4 +19,5 @@ pub mod run;
 mod sample;
 pub mod shutdown_notice;
 pub mod start;
+mod stored_name;
 mod threads;

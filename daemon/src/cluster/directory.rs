@@ -12,7 +12,7 @@ use dsync_core::raft::roster::Roster;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A removed node that has missed two rounds of greetings has stopped.
+/// A node that has missed two rounds of greetings has stopped.
 const GONE_MS: u64 = 5_000;
 
 /// The directory with the clock of this process.
@@ -23,8 +23,8 @@ pub struct Nodes {
     clusters: Mutex<Clusters>,
     /// The Raft cluster of this node.
     own: OnceLock<ClusterId>,
-    /// Who was removed, and who is a member still.
-    removed: Mutex<(Arc<Roster>, BTreeSet<String>)>,
+    /// Who was removed, who is a member still, and the role in which only members are expected.
+    removed: Mutex<(Arc<Roster>, BTreeSet<String>, Option<Role>)>,
 }
 
 impl Nodes {
@@ -104,9 +104,12 @@ impl Nodes {
     /// All known nodes.
     pub fn list(&self) -> Vec<DirectoryEntry> {
         let mut all = self.directory.lock().list(self.now_ms());
-        let (roster, members) = &*self.removed.lock();
-        let is_removed = |node: &str| roster.has_removed_node(node) && !members.contains(node);
-        all.retain(|one| one.heard_ms_ago < GONE_MS || !is_removed(one.node.as_str()));
+        let (roster, members, role) = &*self.removed.lock();
+        let is_outsider = |one: &DirectoryEntry| {
+            let node = one.node.as_str();
+            (roster.has_removed_node(node) || *role == Some(one.role)) && !members.contains(node)
+        };
+        all.retain(|one| one.heard_ms_ago < GONE_MS || !is_outsider(one));
         all
     }
 
@@ -119,9 +122,11 @@ impl Nodes {
         self.list().into_iter().map(meant).collect()
     }
 
-    /// From now on, nodes that were removed are listed only while they run.
-    pub fn hide(&self, roster: Arc<Roster>, members: BTreeSet<String>) {
-        *self.removed.lock() = (roster, members);
+    /// From now on, nodes of this role that are not members are listed only while they run.
+    pub fn hide(&self, roster: Arc<Roster>, members: BTreeSet<String>, role: Role) {
+        // A node that has not joined yet does not know the members.
+        let role = (!members.is_empty()).then_some(role);
+        *self.removed.lock() = (roster, members, role);
     }
 
     /// The address of a node.

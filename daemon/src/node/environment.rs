@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::NodeEnvironment;
 use dsync_core::config::{NodeConfig, Redis, Store};
-use dsync_core::doctor::{RedisObservation, Supervisor};
+use dsync_core::doctor::{NodeLoad, RedisObservation, Supervisor};
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
@@ -62,6 +62,16 @@ pub async fn look(
         wall_ms: wall_ms(),
         redis,
     }
+}
+
+/// Measures the resident memory of this process, and the free space on its disk.
+pub(super) fn resources(config: &NodeConfig) -> NodeLoad {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = status.lines().find_map(|line| {
+        line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok()
+    });
+    let disk_free_bytes = space(Path::new(&config.data_dir)).map(|disk| disk.free);
+    NodeLoad { memory_bytes: kib.map(|kib| kib * 1_024), disk_free_bytes, ..NodeLoad::default() }
 }
 
 /// What has started this process, and not merely the shell that it was started from.

@@ -89,7 +89,7 @@ impl NodeService {
             gone.retain(|hello| hello.cluster.is_some() && roster.has_removed_id(hello.raft_id));
             parts.nodes.keep(self.belonging());
             parts.nodes.forget(&gone);
-            parts.nodes.hide(roster, members.clone());
+            parts.nodes.hide(roster, members.clone(), me.role);
         }
         parts.greeter.round(&me, &members, self.beside(), self.seeds(&me)).await;
         // To a node without a cluster, a stranger matters only if it has one.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dsync_core::config::Store;
-use dsync_core::doctor::{Condition, Explanation, Fix, NodeReport, PeerReport, Problem};
+use dsync_core::doctor::{Condition, Explanation, Fix, NodeLoad, NodeReport, PeerReport, Problem};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
@@ -76,7 +76,27 @@ impl NodeService {
             Problem { since_ms: millis(lasting), ..Problem::warning("DS-HOST-006", what) }
         }));
         let (problems, exits) = (self.lasting_problems(), parts.greeter.exits());
-        NodeReport { problems, local_problems, exits, peers: Vec::new(), supervisor: supervisor() }
+        NodeReport {
+            problems,
+            local_problems,
+            exits,
+            peers: Vec::new(),
+            supervisor: supervisor(),
+            load: self.load(),
+        }
+    }
+
+    fn load(&self) -> NodeLoad {
+        let (config, raft) = (&self.parts().me.config, self.parts().storage.raft());
+        NodeLoad {
+            leads: raft.is_some_and(|raft| raft.leads() && raft.has_leader()),
+            position: raft.map(|raft| {
+                let flushed = raft.engine().log().status().flushed.map_or(0, |id| id.index());
+                raft.engine().reached().applied.min(flushed)
+            }),
+            budget_bytes: config.limits.memory_bytes,
+            ..super::environment::resources(config)
+        }
     }
 
     /// How it reaches its peers.

@@ -73,8 +73,6 @@ pub enum IdentityError {
         found: String,
         /// The NODE_ID of this process.
         wanted: String,
-        /// That node has joined a cluster.
-        is_member: bool,
     },
     /// It belongs to a node of another role.
     OtherRole {
@@ -182,7 +180,9 @@ impl Identity {
         // Another process may have started in between: only the names under the lock count.
         let names = fs.list(dir).map_err(io_error("list", dir))?;
         let stored = if let Some(stored) = find(fs.as_ref(), dir, &names, node, role)? {
-            stored
+            // A node that has never joined has never voted, so it can take another name.
+            let raft_id = if stored.node == node { stored.raft_id } else { raft_id(node, birth) };
+            Stored { node: node.to_owned(), raft_id, ..stored }
         } else {
             check_new(dir, &names)?;
             sync_above(fs.as_ref(), dir).map_err(io_error("sync the folder above", dir))?;
@@ -370,14 +370,9 @@ fn find(
 
 fn check(dir: &Path, stored: &Stored, node: &str, role: Role) -> Result<(), IdentityError> {
     let path = dir.to_path_buf();
-    if stored.node != node {
+    if stored.node != node && stored.cluster.is_some() {
         let (found, wanted) = (stored.node.clone(), node.to_owned());
-        return Err(IdentityError::OtherNode {
-            path,
-            found,
-            wanted,
-            is_member: stored.cluster.is_some(),
-        });
+        return Err(IdentityError::OtherNode { path, found, wanted });
     }
     if stored.role != role {
         return Err(IdentityError::OtherRole { path, found: stored.role, wanted: role });

@@ -119,7 +119,7 @@ impl Members {
             }
             Decision::Initialize if peers.is_empty() && self.engine.uptime() < LISTENING => {
                 self.say(
-                    "PEER_ADDRESSES is empty: listening whether a cluster misses this node"
+                    "this node has no JOIN and no peers: listening whether a cluster misses this node"
                         .to_owned(),
                 );
             }
@@ -358,7 +358,7 @@ fn announce(me: &Hello, cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>
     let members = names.join(", ");
     let (event, dir) = (NodeEvent::ClusterFormed, dir.display());
     if names.len() == 1 && !me.joins() {
-        let why = "PEER_ADDRESSES is empty: forming a cluster of one node";
+        let why = "this node has no JOIN and no peers: forming a cluster of one node";
         tracing::warn!(%event, %cluster, members, "{why}, new and empty, in DATA_DIR {dir}");
     } else {
         let why = "all members agree: forming the cluster";

@@ -82,16 +82,11 @@ impl IdentityError {
                 dir.display()
             ))
             .advise(or_rejoin("Restore the files of the folder (is their disk mounted?)")),
-            Self::OtherNode { path, found, wanted, is_member } => {
-                let or = if *is_member {
-                    ""
-                } else {
-                    "; to rename it, empty DATA_DIR: it never was a member"
-                };
+            Self::OtherNode { path, found, wanted } => {
                 of_dir(path, &format!("{BELONGS_TO}{found:?}, this is node {wanted:?}"))
                     .of(Condition::DataDirOfNode { node: found.clone() })
                     .advise(Fix::start(format!(
-                        "set DATA_DIR to this node's own directory, or NODE_ID to {found:?}{or}"
+                        "set DATA_DIR to this node's own directory, or NODE_ID to {found:?}"
                     )))
             }
             Self::OtherRole { path, found, wanted } => of_dir(

@@ -44,8 +44,7 @@ pub(super) enum HandshakeResult {
 }
 
 /// The answer to clients that do not use TLS although the cluster requires it.
-const CLOSED: &str = "this cluster requires TLS and a token: run `dsctl context export` on a node, and pass its \
-     output to `dsctl context import` here";
+const CLOSED: &str = "this cluster requires TLS and a token";
 
 /// The first bytes of a connection; `None`: it was closed.
 pub(super) async fn first_bytes(stream: &mut Stream) -> Option<BytesMut> {

@@ -17,6 +17,7 @@ use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::Plane;
 use dsync::transport::fairly;
 use dsync::transport::serve::{Answered, Service};
+use dsync_core::access::token_hint;
 use dsync_core::error::Fault;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::logs::NodeEvent;
@@ -74,7 +75,7 @@ impl Scope {
         }
         count(&self.counters.denied);
         let text = format!("this needs a token with role {needs}; the token used has role {has}");
-        let hint = format!("ask the cluster's operator for one: `dsctl token show --role {needs}`");
+        let hint = token_hint(needs, self.caller.admission.prefixes.as_deref().unwrap_or_default());
         Err(Fault::new(Code::Denied, text).hint(hint))
     }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use dsync::preamble::Refusal;
 use dsync::protocol_sniff::Protocol;
 use dsync_core::Code;
+use dsync_core::access::{Right, token_hint};
 use dsync_core::work::refusals::Refused;
 
 use crate::inbound::Counters;
@@ -19,17 +20,14 @@ fn note(counters: &Counters, from: SocketAddr, code: Code, [asked, why, fix]: [&
 
 /// A greeting was refused.
 pub(super) fn greeting(counters: &Counters, from: SocketAddr, refusal: &Refusal) {
+    let new_token = token_hint(Right::Writer, &[]);
     let (code, asked, fix) = match refusal.code.as_str() {
         "busy" => (
             Code::LimitReached,
             "a connection",
             "raise that limit, or let that client reuse its connections",
         ),
-        "denied" => (
-            Code::Denied,
-            "a connection",
-            "give that client a valid token: `dsctl token list`, `dsctl context export`",
-        ),
+        "denied" => (Code::Denied, "a connection", new_token.as_str()),
         "tls" => (
             Code::Denied,
             "a TLS handshake",

@@ -1,5 +1,6 @@
 //! `/metrics`, `/livez` and `/readyz` on `METRICS_ADDR`.
 
+use dsync_core::access::{Right, token_hint};
 use dsync_core::doctor::{Explanation, Fix};
 use std::convert::Infallible;
 use std::io;
@@ -249,10 +250,9 @@ impl Pages {
 }
 
 fn denied() -> Page {
-    const WHY: &str =
-        "a token is required: Authorization: Bearer …; see `dsctl token show --role reader`\n";
+    let why = format!("send Authorization: Bearer TOKEN; {}\n", token_hint(Right::Reader, &[]));
     let how = (header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    with(page(StatusCode::UNAUTHORIZED, WHY), how)
+    with(page(StatusCode::UNAUTHORIZED, why), how)
 }
 
 fn page(status: StatusCode, text: impl Into<Bytes>) -> Page {

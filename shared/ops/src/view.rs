@@ -302,11 +302,15 @@ impl View {
     /// Adds a note.
     #[must_use]
     pub fn note(mut self, text: impl Into<String>) -> Self {
-        self.sections.push(Section::Note(text.into()));
+        let note = Section::Note(text.into());
+        if let Some(sections) = &mut self.terminal_sections {
+            sections.push(note.clone());
+        }
+        self.sections.push(note);
         self
     }
 
-    /// Shows these sections at a terminal, instead of all others.
+    /// Shows these sections at a terminal, instead of the others. Notes that are added later are shown everywhere.
     #[must_use]
     pub fn at_terminal(self, sections: Vec<Section>) -> Self {
         Self { terminal_sections: Some(sections), ..self }

@@ -66,8 +66,6 @@ mod stop;
 mod turns;
 mod worker;
 
-#[doc(hidden)]
-pub use self::follow_up::is_in_job;
 pub use crate::api::Durability;
 pub use batch::{Batcher, SubmissionBatcher};
 pub use consumer::{Consumer, ConsumerOptions};

@@ -7,8 +7,8 @@
 //! - A connecting node presents its own certificate; a client sends a [`Token`] after the
 //!   handshake.
 //!
-//! `dsctl context export` prints the values that a program needs: `authorities`, `token`, and with
-//! a CA of your own also `cluster`. Take all authorities: there are two while the secret is being
+//! `dsctl token create` prints what a program needs: the authorities, the token, and with
+//! a CA of your own also the name of the cluster. Take all authorities: there are two while the secret is being
 //! changed. [`Client::from_env`](crate::Client::from_env) takes them from the environment; from
 //! anywhere else:
 //!

@@ -150,6 +150,8 @@ mod restart;
 mod restore;
 #[path = "raft/slow_disks.rs"]
 mod slow_disks;
+#[path = "node/three_machines.rs"]
+mod three_machines;
 #[path = "raft/upgrade.rs"]
 mod upgrade;
 

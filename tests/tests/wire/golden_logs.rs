@@ -108,6 +108,7 @@ pub(super) fn node_report() -> NodeReport {
         look_up: Some(look_up),
     };
     NodeReport {
+        load: dsync_core::doctor::NodeLoad::default(),
         supervisor: Some(dsync_core::doctor::Supervisor::Systemd { unit: "u".to_owned() }),
         problems: conditions.map(|it| Problem::failure("c", Explanation::new("w").of(it))).into(),
         local_problems: kinds.map(|it| Problem::warning("c", "w").fix(Fix::new(it, "f"))).into(),

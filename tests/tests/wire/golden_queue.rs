@@ -85,7 +85,7 @@ fn commands() {
     insta::assert_snapshot!(golden(
         &[released_commands(), records, queue_samples::latest_commands()].concat(),
         variants!(Command: Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack Delete Once
-            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish Adjust Postpone Abandon Fire Suspend)
+            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish Adjust Postpone Abandon Fire Suspend Trim)
     ));
 }
 
@@ -138,7 +138,7 @@ fn queries() {
     ];
     insta::assert_snapshot!(golden(
         &[&samples[..], &queue_samples::queries()].concat(),
-        variants!(Query: Queues Stats Peek Job Audit Lookup Scan Successor Details Schedules Awaited Census Fetch Facts)
+        variants!(Query: Queues Stats Peek Job Audit Lookup Scan Successor Details Schedules Awaited Census Fetch Facts Memory)
     ));
 }
 
@@ -197,7 +197,7 @@ fn answers_to_queries() {
     ];
     insta::assert_snapshot!(golden(
         &[&samples[..], &queue_samples::results()].concat(),
-        variants!(QueryResult: Queues Stats Jobs Job Audit Lookup Scan Successor Details Schedules Census Fetched Facts)
+        variants!(QueryResult: Queues Stats Jobs Job Audit Lookup Scan Successor Details Schedules Census Fetched Facts Memory)
     ));
 }
 

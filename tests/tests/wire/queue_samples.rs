@@ -87,7 +87,7 @@ pub(super) fn latest_commands() -> Vec<Command> {
         Command::abandon(1),
         Command::Fire(Fire { swap: Box::new(swap), redrive_ttl_ms: 1 }),
         Command::Suspend(Suspend { reason: "r".into(), by: name("b") }),
-        Command::Trim(dsync_core::queue::Trim::Results { count: 1, keep: 2 }),
+        Command::Trim(Trim::Results { count: 1, keep: 2 }),
     ]
 }
 
@@ -99,7 +99,7 @@ pub(super) fn outcomes() -> [Outcome; 3] {
     ]
 }
 
-pub(super) fn queries() -> [Query; 9] {
+pub(super) fn queries() -> [Query; 10] {
     [
         Query::Lookup { queue: name("q"), id: id(), whole: true },
         Query::Scan { queue: name("q"), state: State::Dead, cursor: vec![1], whole: false },
@@ -114,7 +114,7 @@ pub(super) fn queries() -> [Query; 9] {
     ]
 }
 
-pub(super) fn results() -> [QueryResult; 8] {
+pub(super) fn results() -> [QueryResult; 9] {
     let result = Some(JobResult(vec![1]));
     let end = JobEnd { is_cancelled: false, result, ago_ms: Some(2), kept_ms: Some(3) };
     let job = JobDetails {
@@ -155,13 +155,15 @@ pub(super) fn results() -> [QueryResult; 8] {
         }),
         QueryResult::Fetched(Fetched { now_ms: 1, jobs: vec![None, Some(exported)] }),
         QueryResult::Facts(None),
-        QueryResult::Memory(vec![dsync_core::queue::QueueMemory::default()]),
+        QueryResult::Memory(vec![QueueMemory::default()]),
     ]
 }
 
 pub(super) fn explained() -> Explained {
     let obstacle = Obstacle::ScheduleAhead { schedule: "s".into(), next_in_ms: 4 };
     Explained::Queue(Some(Box::new(QueueReport {
+        memory: QueueMemory::default(),
+        newer_findings: Vec::new(),
         stats: super::golden_queue::stats(),
         waiting_for_group: 1,
         oldest_ms: Some(2),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, TokenChange};
 use dsync_core::Code;
-use dsync_core::access::{ClusterTokens, Entry, TokenList, check_name};
+use dsync_core::access::{ClusterTokens, Creation, Entry, TokenList, check_name};
 use dsync_ops::cluster::survey::processes;
 use dsync_ops::node::{NodeRef, NodeReply, NodeRoute};
 use dsync_ops::{Backend as _, Served};
@@ -15,6 +15,7 @@ use serde_json::json;
 use super::revoked;
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
+use crate::settings::installed::Installed;
 use crate::survey::silent_endpoints;
 
 /// Maximum time for one node, which writes to its disk with two syncs, perhaps after another write.
@@ -103,7 +104,10 @@ async fn ask_node(
 /// # Errors
 /// No node has done so. `Conflict`: they have no secret. `Incompatible`: they run an earlier version.
 pub(crate) async fn send(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
-    let list = if more.is_empty() { String::new() } else { more.print() };
+    send_text(if more.is_empty() { String::new() } else { more.print() }, ctx).await
+}
+
+async fn send_text(list: String, ctx: &Ctx) -> Result<Answers> {
     ctx.renew_time();
     let (nodes, mut all) = (processes(ctx).await?, Answers::default());
     let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
@@ -134,15 +138,15 @@ pub(crate) async fn send(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
     Err(first.unwrap_or_else(|| Failure::new(Code::Unavailable, "no node is known")))
 }
 
-/// The tokens that some node accepts, by name.
-pub(super) async fn list(ctx: &Ctx) -> Result<TokenList> {
+/// The tokens that some node accepts, by name, and the stored list, which tells how they were created.
+pub(super) async fn list(ctx: &Ctx) -> Result<(TokenList, ClusterTokens)> {
     let all = send(&ClusterTokens::default(), ctx).await?;
     if !all.failures.is_empty() {
         ctx.out.note(&format!("no list from {}", all.missing()));
     }
     let mut entries: Vec<Entry> = all.accepted.entries().cloned().collect();
     entries.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(TokenList { entries, revoked: Vec::new() })
+    Ok((TokenList { entries, revoked: Vec::new() }, all.list))
 }
 
 /// Gives the nodes a new token, and returns what the user should know.
@@ -164,7 +168,12 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
             format!("choose another name, or end that token first: dsctl token revoke {name}"),
         ));
     }
-    let all = send(&ClusterTokens::of([entry], []), ctx).await?;
+    let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
+    let by =
+        before.accepted.entries().find(|one| Some(one.hash) == own).map(|one| one.name.clone());
+    let creation =
+        (entry.revocation(), Creation { at_s: crate::output::human::since_1970().as_secs(), by });
+    let all = send(&ClusterTokens::of([entry], []).with_creations([creation]), ctx).await?;
     let late = if all.failures.is_empty() {
         String::new()
     } else {
@@ -176,13 +185,26 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
             all.strangers.join(", ")
         ));
     }
-    let authorities = ctx.settings.access.iter().flat_map(|access| &access.authorities);
-    let authorities: Vec<String> = authorities.map(ToString::to_string).collect();
-    Ok(format!(
-        "{} accept it{late}; clients set DSCTL_TOKEN to the token, and DSCTL_AUTHORITY to {}",
-        all.counted(),
-        authorities.join(",")
-    ))
+    Ok(format!("{} accept it{late}; {}", all.counted(), client_settings(ctx)))
+}
+
+/// Tells which variables a client needs for a new token.
+pub(super) fn client_settings(ctx: &Ctx) -> String {
+    let access = ctx.settings.access.as_ref();
+    let cluster = access
+        .and_then(|access| access.cluster.as_ref())
+        .map(|name| format!("DSCTL_CLUSTER to {name}, "));
+    let machines =
+        Installed::find().filter(|_| ctx.settings.has_default_endpoints).map(|it| it.machines());
+    let endpoints = machines
+        .filter(|all| !all.is_empty())
+        .map(|all| format!("DSCTL_ENDPOINTS to {}, ", all.join(",")));
+    let authorities = access.map_or_else(
+        || "the authority that `dsctl init` printed".to_owned(),
+        |access| access.authorities.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+    );
+    let more: String = endpoints.into_iter().chain(cluster).collect();
+    format!("clients set {more}DSCTL_TOKEN to the token, and DSCTL_AUTHORITY to {authorities}")
 }
 
 /// Ends a token that was taken out of a file. The nodes may read other copies of that.
@@ -191,7 +213,7 @@ pub(super) async fn revoke_of_file(token: &Entry, ctx: &Ctx) -> Result<()> {
     let again = format!("run `dsctl token revoke {name}`");
     let doubt =
         |why: &str| Failure::new(Code::Timeout, format!("{name} may still be accepted: {why}"));
-    match send(&ClusterTokens::of([], [token.revocation()]), ctx).await {
+    match send_text(ClusterTokens::revoking(&[token]), ctx).await {
         // It is left alone: it may be the successor, or the file may be for another cluster.
         Ok(all) if all.accepted.entries().any(|one| one.name == *name) => {
             return Err(doubt("the nodes have another token of that name than the file had")
@@ -231,7 +253,18 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
         before.reach_all(name).inspect_err(|_| ctx.out.note(&text))?;
         return Err(Failure::new(Code::NotFound, text).hint("`dsctl token list` lists them"));
     };
-    let sent = send(&ClusterTokens::of([], tokens.iter().map(|one| one.revocation())), ctx).await;
+    let sent = send_text(ClusterTokens::revoking(&tokens), ctx).await;
+    let is_its_child = |entry: &&Entry| {
+        before.list.creation(entry).is_some_and(|it| it.by.as_deref() == Some(name))
+    };
+    let children: Vec<&str> =
+        before.list.entries().filter(is_its_child).map(|it| it.name.as_str()).collect();
+    if !children.is_empty() {
+        ctx.out.note(&format!(
+            "{name} has created tokens that stay valid until you revoke them: {}",
+            children.join(", ")
+        ));
+    }
     if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
         ctx.out.note(&format!(
             "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it while it is there: also run \

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use dsync::secure::Token;
 use dsync_core::Code;
-use dsync_core::access::{Entry, Right, TokenList, check_name, scoped_tokens_file};
+use dsync_core::access::{ClusterTokens, Entry, Right, TokenList, check_name, scoped_tokens_file};
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
@@ -12,6 +12,7 @@ use crate::exit::Exit;
 use crate::output::human;
 use crate::settings::access::secrets;
 use crate::settings::files::{FileMode, hold, read, replace, resolve_symlinks};
+use crate::settings::installed::Installed;
 use crate::settings::process_vars;
 
 use super::args::Token as Verb;
@@ -25,7 +26,12 @@ mod revoked;
 pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
     match verb {
         Verb::Show { role } => {
-            let secrets = secrets(&process_vars)?;
+            let secrets = match (secrets(&process_vars)?, Installed::find()) {
+                (named, Some(installed)) if named.is_empty() => {
+                    secrets(&|key| installed.setting(key))?
+                }
+                (named, _) => named,
+            };
             let secret = secrets.first().ok_or_else(|| {
                 Failure::new(Code::NotFound, "no cluster secret was found to make a token from")
                     .hint("run this on a node, or with CLUSTER_SECRET_FILE set")
@@ -40,7 +46,9 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             let ends_s = expires.map(|after| (human::since_1970() + after).as_secs());
             let entry = Entry { right, name: name.clone(), hash: token.hash(), ends_s, prefixes };
             let note = match file {
-                Some(file) => put_in(entry, file)?,
+                Some(file) => {
+                    format!("{}; {}", put_in(entry, file)?, cluster::client_settings(ctx))
+                }
                 None => cluster::create(entry, ctx).await?,
             };
             ctx.out.show(&view::token(&name, right, &token, ends_s))?;
@@ -50,11 +58,11 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             if let Some(file) = file.as_ref().filter(|file| !file.exists()) {
                 ctx.out.note(&format!("there is no file {}", file.display()));
             }
-            let list = match file {
-                Some(file) => listed(&file)?,
+            let (list, stored) = match file {
+                Some(file) => (listed(&file)?, ClusterTokens::default()),
                 None => cluster::list(ctx).await?,
             };
-            ctx.out.show(&view::tokens(&list, human::since_1970().as_secs()))?;
+            ctx.out.show(&view::tokens(&list, &stored, human::since_1970().as_secs()))?;
         }
         Verb::Revoke { name, file: Some(file) } => {
             cluster::revoke_of_file(&take_out(&name, &file)?, ctx).await?;
@@ -72,8 +80,7 @@ fn put_in(entry: Entry, file: PathBuf) -> Result<String> {
     list.entries.push(entry);
     write(&file, &list)?;
     Ok(format!(
-        "nodes accept it if TOKENS_FILE is {} or a copy of it; clients set DSCTL_TOKEN to the token, and \
-         DSCTL_AUTHORITY to the \"authorities\" that `dsctl context export` prints on a node",
+        "nodes accept it if TOKENS_FILE is {} or a copy of it",
         std::path::absolute(&file).unwrap_or(file).display()
     ))
 }

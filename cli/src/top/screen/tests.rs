@@ -42,7 +42,7 @@ fn every_view_in_every_size() {
 fn without_an_answer_there_is_a_reason() {
     record("nobody", &sample::nobody(), &State::default());
     record("not-yet", &Sample::default(), &State::default());
-    let none = Cluster { nodes: Vec::new(), groups: Vec::new() };
+    let none = Cluster { nodes: Vec::new(), groups: Vec::new(), processes: Vec::new() };
     let empty = Sample { cluster: Some(sample::fetched(Ok(none))), ..Sample::default() };
     record("no-nodes", &empty, &State::default());
 }

@@ -48,8 +48,20 @@ impl ViewContent {
     }
 }
 
-/// The content of one view.
+/// The content of one view at a terminal.
 pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
+    let cluster = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
+    match cluster.filter(|found| tab == Tab::Cluster && !found.processes.is_empty()) {
+        Some(found) => {
+            let (table, notes) = cluster::NodeProcess::table(&found.processes);
+            ViewContent { table, notes }
+        }
+        None => tab_by_role(sample, tab),
+    }
+}
+
+/// The same for scripts, which expect a row for each role of a node.
+fn tab_by_role(sample: &Sample, tab: Tab) -> ViewContent {
     match tab {
         Tab::Cluster => {
             let columns = "NODE,ROLE:role,STATE,LEADER,TERM:term,LAG:lag,CONNS:connections,\
@@ -115,11 +127,13 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
         .note(leaders)
         .names(nodes(sample).iter().map(|one| one.known.label().to_owned()));
     let tabs = Tab::ALL.into_iter().filter(|tab| only.is_none_or(|only| only == *tab));
-    tabs.fold(view, |view, one| {
-        let ViewContent { table, notes } = tab(sample, one);
-        let view = view.note("").table(table);
-        notes.iter().fold(view, View::note)
-    })
+    let with_tabs = |content: fn(&Sample, Tab) -> ViewContent| {
+        tabs.clone().fold(view.clone(), |view, one| {
+            let ViewContent { table, notes } = content(sample, one);
+            notes.iter().fold(view.note("").table(table), View::note)
+        })
+    };
+    with_tabs(tab_by_role).at_terminal(with_tabs(tab).sections)
 }
 
 fn nodes(sample: &Sample) -> &[NodeReply<NodeInfo>] {
@@ -177,11 +191,12 @@ fn nodes_shown(found: &Cluster, columns: &'static str) -> ViewContent {
 fn nodes_document(found: &Cluster) -> Document {
     let rows = found.groups.iter().flat_map(|group| {
         let leader = led(group).ok().map(|leader| leader.node.as_str());
-        peers_of(group).into_iter().map(move |row| (leader == Some(row.node), row))
+        peers_of(group).into_iter().map(move |row| (group.role, (leader == Some(row.node), row)))
     });
     let rows: Vec<_> = rows.collect();
     let more = found.nodes.iter().map(|one| {
-        let raft = rows.iter().find(|(_, row)| row.node == one.known.label());
+        let of_role = rows.iter().filter(|(role, _)| one.known.role.is_none_or(|its| its == *role));
+        let raft = of_role.map(|(_, row)| row).find(|(_, row)| row.node == one.known.label());
         let status = raft.and_then(|(_, row)| row.status);
         json!({
             "leads": raft.is_some_and(|(leads, _)| *leads),

@@ -161,7 +161,11 @@ pub(crate) fn sample() -> Sample {
     let queues = [queue("mails"), Stats { paused: Some("maintenance".to_owned()), ..queue("pdf") }];
     let rate = queues::Rate { pushed: 120.0, acked: 118.5 };
     Sample {
-        cluster: Some(fetched(Ok(Cluster { nodes, groups: roles.map(group).into() }))),
+        cluster: Some(fetched(Ok(Cluster {
+            nodes,
+            processes: Vec::new(),
+            groups: roles.map(group).into(),
+        }))),
         locks: Some(fetched(Ok(Locks { items: locks, holders: Holders::default(), more: false }))),
         queues: Some(fetched(Ok(Queues {
             owners: BTreeMap::from([(name("mails"), "node-queue-1".to_owned())]),

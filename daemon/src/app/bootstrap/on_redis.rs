@@ -87,7 +87,12 @@ pub(super) async fn queues(
     .map_err(CannotStart::config)?;
     let watched = queues.clone();
     let problems: Problems = Box::new(move || watched.problems());
-    let store = RedisStore::new(queues.cluster(), problems, (link, store), Role::Queue);
+    // One edited file can send such a node to Redis, so it waits for its first round of greetings.
+    queues
+        .store_mismatch
+        .store(config.has_all_roles && config.joins(), std::sync::atomic::Ordering::Relaxed);
+    let store = RedisStore::new(queues.cluster(), problems, (link, store), Role::Queue)
+        .with_mismatch_flag(Arc::clone(&queues.store_mismatch));
     let role = RunningRole::Queue(QueueRole::Redis(queues));
     Ok((common, Started::on_redis(role, store)))
 }

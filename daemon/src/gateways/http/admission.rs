@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dsync_core::access::{Right, token_hint};
 use dsync_core::{Code, Effect};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
@@ -112,5 +113,5 @@ impl Admitted {
 fn unauthorized(why: impl Into<String>) -> Problem {
     Problem::new(Code::Denied, why)
         .named(StatusCode::UNAUTHORIZED, "denied")
-        .hint("send Authorization: Bearer TOKEN; `dsctl token create` makes tokens")
+        .hint(format!("send Authorization: Bearer TOKEN; {}", token_hint(Right::Writer, &[])))
 }

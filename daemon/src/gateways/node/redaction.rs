@@ -124,7 +124,7 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
 
 /// Leaves what the information about the node shows too.
 fn of_report(report: &mut NodeReport) {
-    let NodeReport { problems, local_problems, exits, peers, supervisor } = report;
+    let NodeReport { problems, local_problems, exits, peers, supervisor, load: _ } = report;
     *supervisor = None;
     if !problems.is_empty() {
         *problems = vec![Problem::waiting(hidden())];

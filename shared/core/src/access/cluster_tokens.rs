@@ -17,6 +17,30 @@ const BYTES_MAX: usize = 256 * 1024;
 pub struct ClusterTokens {
     entries: BTreeMap<Revocation, Entry>,
     revoked: BTreeSet<Revocation>,
+    creations: BTreeMap<Revocation, Creation>,
+}
+
+/// When a token was created, and with which token. It is stored as a comment, which older nodes skip.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Creation {
+    /// Seconds since 1970.
+    pub at_s: u64,
+    /// The name of the creating token; `None` for the admin token of the secret.
+    pub by: Option<String>,
+}
+
+impl Creation {
+    fn line(&self, token: Revocation) -> String {
+        let Self { at_s, by } = self;
+        format!("# created {token:032x} {at_s} {}\n", by.as_deref().unwrap_or("*"))
+    }
+
+    fn parse(line: &str) -> Option<(Revocation, Self)> {
+        let words: Vec<&str> = line.strip_prefix("# created ")?.splitn(3, ' ').collect();
+        let [token, at_s, by] = words[..] else { return None };
+        let by = super::check_name(by).is_ok().then(|| by.to_owned());
+        Some((Revocation::from_str_radix(token, 16).ok()?, Self { at_s: at_s.parse().ok()?, by }))
+    }
 }
 
 impl ClusterTokens {
@@ -25,9 +49,28 @@ impl ClusterTokens {
         entries: impl IntoIterator<Item = Entry>,
         revoked: impl IntoIterator<Item = Revocation>,
     ) -> Self {
-        let mut list = Self { entries: BTreeMap::new(), revoked: revoked.into_iter().collect() };
+        let mut list = Self { revoked: revoked.into_iter().collect(), ..Self::default() };
         entries.into_iter().for_each(|entry| list.add(entry));
         list
+    }
+
+    /// Records how tokens of this list were created.
+    #[must_use]
+    pub fn with_creations(mut self, all: impl IntoIterator<Item = (Revocation, Creation)>) -> Self {
+        for (token, creation) in all {
+            // The earliest one wins, so that the order of merges does not matter.
+            if self.entries.contains_key(&token)
+                && self.creations.get(&token).is_none_or(|old| creation < *old)
+            {
+                self.creations.insert(token, creation);
+            }
+        }
+        self
+    }
+
+    /// How a token was created; `None` for one from a file or an older version.
+    pub fn creation(&self, entry: &Entry) -> Option<&Creation> {
+        self.creations.get(&entry.revocation())
     }
 
     fn add(&mut self, entry: Entry) {
@@ -48,25 +91,45 @@ impl ClusterTokens {
         let entries = lines
             .map(|(at, line)| Entry::parse(line).map_err(|why| format!("line {}: {why}", at + 1)));
         let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
-        Ok(Self::of(entries, text.lines().filter_map(revocation_in)))
+        Ok(Self::of(entries, text.lines().filter_map(revocation_in))
+            .with_creations(text.lines().filter_map(Creation::parse)))
     }
 
     /// The text, which is the same for equal lists.
     pub fn print(&self) -> String {
+        let mut text = self.print_tokens();
+        text.extend(self.creations.iter().map(|(token, creation)| creation.line(*token)));
+        text
+    }
+
+    fn print_tokens(&self) -> String {
         let revoked = self.revoked.iter().copied().collect();
         TokenList { entries: self.entries().cloned().collect(), revoked }.print()
     }
 
-    /// What it adds to another list, for the audit log: the first names, and the beginnings of the first hashes.
-    pub fn summary(&self) -> String {
-        let created = self.entries().map(|entry| format!("create {}", entry.name));
-        let revoked = self.revoked.iter().map(|one| format!("revoke {:08x}", one >> 96));
+    /// The text that revokes these tokens. It lists them too, so that the audit log can name them.
+    pub fn revoking(tokens: &[&Entry]) -> String {
+        let revoked = tokens.iter().map(|token| token.revocation()).collect();
+        TokenList { entries: tokens.iter().copied().cloned().collect(), revoked }.print()
+    }
+
+    /// Describes the first changes in the text of a list, for the audit log.
+    pub fn summary(text: &str) -> String {
+        let list = Self::parse(text).unwrap_or_default();
+        let listed: Vec<Entry> = text.lines().filter_map(|line| Entry::parse(line).ok()).collect();
+        let created = list.entries().map(|entry| format!("create {}", entry.name));
+        let revoked = list.revoked.iter().map(|id| {
+            match listed.iter().find(|entry| entry.revocation() == *id) {
+                Some(entry) => format!("revoke {}", entry.name),
+                None => format!("revoke {:08x}", id >> 96),
+            }
+        });
         created.chain(revoked).take(10).collect::<Vec<_>>().join(", ")
     }
 
-    /// A hash of the text.
+    /// A hash of the tokens and revocations, which older nodes compute alike.
     pub fn digest(&self) -> u128 {
-        xxhash_rust::xxh3::xxh3_128(self.print().as_bytes())
+        xxhash_rust::xxh3::xxh3_128(self.print_tokens().as_bytes())
     }
 
     /// The tokens that are not revoked, including expired ones.
@@ -90,6 +153,7 @@ impl ClusterTokens {
     pub fn merged(&self, other: &Self) -> Self {
         let entries = self.entries().chain(other.entries()).cloned();
         Self::of(entries, self.revoked.union(&other.revoked).copied())
+            .with_creations(self.creations.clone().into_iter().chain(other.creations.clone()))
     }
 
     /// The tokens of a node with this `TOKENS_FILE`.

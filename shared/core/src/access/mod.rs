@@ -3,10 +3,12 @@
 use std::fmt;
 
 mod cluster_tokens;
+mod hint;
 mod member;
 mod tokens;
 
-pub use cluster_tokens::ClusterTokens;
+pub use cluster_tokens::{ClusterTokens, Creation};
+pub use hint::token_hint;
 pub use member::Member;
 pub use tokens::{
     Entry, Revocation, TOKENS_FAILURE, TOKENS_LISTED, TOKENS_NAMED, TokenList, check_name, hex,

@@ -37,6 +37,11 @@ impl Resolved {
         self.config.node_id == AUTO
     }
 
+    /// Whether no flag, variable or file sets this key.
+    pub fn is_default(&self, key: Key) -> bool {
+        self.settings.iter().any(|setting| setting.key == key.name() && setting.source == "default")
+    }
+
     /// Generates a name: the host name and a random suffix.
     pub fn new_name(&self, random: u32) -> String {
         let stem: String =

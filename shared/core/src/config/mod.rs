@@ -28,6 +28,7 @@ mod tuning;
 mod values;
 
 pub mod dotenv;
+pub mod installed;
 
 #[cfg(test)]
 mod tests;

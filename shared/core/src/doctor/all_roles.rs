@@ -27,6 +27,38 @@ fn of_role(all: &Observations, role: Role) -> Observations {
     one
 }
 
+fn key(check: &Check) -> (&str, Status, Option<&str>) {
+    (check.id, check.status, check.node.as_deref())
+}
+
+/// Whether two texts differ only in numbers and in the names of roles.
+pub fn is_same_for_roles(one: &str, other: &str) -> bool {
+    let is_fixed = |word: &&str| Role::parse(word).is_none() && word.parse::<f64>().is_err();
+    one.split(' ').filter(is_fixed).eq(other.split(' ').filter(is_fixed))
+}
+
+/// Reports once what was found for all three Raft groups, such as a missing majority.
+pub(super) fn merge_groups(checks: &mut Vec<Check>) {
+    let of_locks =
+        checks.iter().filter(|it| it.is_finding() && it.subject == Subject::Group(Role::Lock));
+    for first in of_locks.cloned().collect::<Vec<_>>() {
+        // The probes of the roles have different steps, and so different texts.
+        let is_twin = |it: &Check| {
+            matches!(it.subject, Subject::Group(Role::Queue | Role::Cache))
+                && key(it) == key(&first)
+                && (it.id == "DS-WRITE-007" || is_same_for_roles(&it.summary, &first.summary))
+        };
+        if checks.iter().filter(|it| is_twin(it)).count() == 2 {
+            let twins: Vec<String> =
+                checks.extract_if(.., |it| is_twin(it)).map(|it| it.summary).collect();
+            if let Some(kept) = checks.iter_mut().find(|it| **it == first) {
+                kept.summary.push_str(" (likewise for jobs and the cache)");
+                kept.evidence.extend(twins);
+            }
+        }
+    }
+}
+
 /// The results of the `rules` for each role.
 pub(super) fn checks(
     observed: &Observations,
@@ -35,13 +67,22 @@ pub(super) fn checks(
     let mut found: Vec<(Check, Vec<String>)> = Vec::new();
     for role in Role::ALL {
         for mut check in rules(&of_role(observed, role)) {
-            let key = |it: &Check| (it.id, it.status, it.node.clone(), it.summary.clone());
-            let Some((old, roles)) = found.iter_mut().find(|(old, _)| key(old) == key(&check))
-            else {
+            let is_same = |(old, roles): &&mut (Check, Vec<String>)| {
+                // The roles of a node measure its disk and its links separately.
+                let is_measured_again = matches!(check.subject, Subject::Node(_))
+                    && check.is_finding()
+                    && !roles.contains(&role.to_string())
+                    && is_same_for_roles(&old.summary, &check.summary);
+                key(old) == key(&check) && (old.summary == check.summary || is_measured_again)
+            };
+            let Some((old, roles)) = found.iter_mut().find(is_same) else {
                 found.push((check, vec![role.to_string()]));
                 continue;
             };
             check.evidence.retain(|line| !old.evidence.contains(line));
+            if check.summary != old.summary {
+                old.evidence.push(format!("{role}: {}", check.summary));
+            }
             old.evidence.extend(check.evidence);
             roles.push(role.to_string());
         }

@@ -81,6 +81,9 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     if matches!(scope, Scope::Raft | Scope::Write) {
         shown.extend(without_any_log(observed, &shown));
     }
+    if observed.has_all_roles() {
+        all_roles::merge_groups(&mut shown);
+    }
     doubt_if_unchecked(&mut shown);
     Report::of_cluster(observed, shown)
 }

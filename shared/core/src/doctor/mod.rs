@@ -50,6 +50,7 @@ mod tests;
 
 use serde::Serialize;
 
+pub use all_roles::is_same_for_roles;
 pub use catalog::{Category, Entry, catalog, entry};
 pub use config::{NodeFile, check_files};
 pub use diagnosis::{Scope, diagnose};
@@ -63,7 +64,7 @@ pub use host::{HostObservation, Occupied, check_host};
 pub use network::LookUp;
 pub use network::is_loopback;
 pub use node_report::{
-    ExitReport, NOT_SERVING, NodeReport, PeerReport, ProbeReport, ProbeRequest, Problem,
+    ExitReport, NOT_SERVING, NodeLoad, NodeReport, PeerReport, ProbeReport, ProbeRequest, Problem,
     Supervisor, UNNAMED,
 };
 pub use observations::{

@@ -162,6 +162,25 @@ pub struct NodeReport {
     /// What has started it, if it knows.
     #[record(tag = 1, since = 4)]
     pub supervisor: Option<Supervisor>,
+    /// Its position in the log, and the resources of its process.
+    #[record(tag = 2, since = 5)]
+    pub load: NodeLoad,
+}
+
+/// The figures of one role of a node for `cluster status`. What is unknown is `None`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Record)]
+#[record(reply)]
+pub struct NodeLoad {
+    /// It is the Raft leader of its role.
+    pub leads: bool,
+    /// The index of the last entry that is both applied and on its disk.
+    pub position: Option<u64>,
+    /// The resident memory of the process.
+    pub memory_bytes: Option<u64>,
+    /// The memory budget of the process.
+    pub budget_bytes: Option<u64>,
+    /// The free space on the disk of DATA_DIR.
+    pub disk_free_bytes: Option<u64>,
 }
 
 /// What starts and stops a node. Compose leaves no sign in a container: `dsctl` asks Docker. Append only: these are sent.

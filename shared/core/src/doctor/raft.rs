@@ -218,8 +218,13 @@ fn enough(group: &Group<'_>) -> Option<Check> {
     let text = format!("only {all} {} {nodes} to vote: losing one stops the service", group.role);
     let mut check = Check::warn("DS-RAFT-003", text).at(&first.node);
     if masked {
+        let key = if first.setting("NODE_TYPE") == crate::node::ALL_ROLES {
+            "JOIN"
+        } else {
+            "PEER_ADDRESSES"
+        };
         check = check.because(format!(
-            "PEER_ADDRESSES of {} is empty (an empty environment variable overrides the file)",
+            "{key} of {} is empty (an empty environment variable overrides the file)",
             first.node
         ));
     }

@@ -46,6 +46,9 @@ impl Directory {
             return;
         }
         let heard = moment(now_ms).saturating_sub(entry.heard_ms_ago);
+        if self.is_replaced(&entry, heard) {
+            return;
+        }
         let full = self.entries.len() >= DIRECTORY_MAX;
         match self.entries.get_mut(&entry.node) {
             Some((old, old_heard)) => {
@@ -74,6 +77,10 @@ impl Directory {
         self.entries.retain(|_, (entry, heard)| {
             moment(now_ms).saturating_sub(*heard) <= FORGET_MS || is_among(kept, entry)
         });
+        let entries = self.entries.values();
+        let replaced = entries.filter(|(entry, heard)| self.is_replaced(entry, *heard));
+        let replaced: Vec<Name> = replaced.map(|(entry, _)| entry.node.clone()).collect();
+        self.entries.retain(|name, _| !replaced.contains(name));
         // By then they have also expired at nodes that missed the notice.
         self.left.retain(|_, (_, at)| now_ms.saturating_sub(*at) <= 2 * FORGET_MS);
     }
@@ -93,6 +100,18 @@ impl Directory {
     pub fn has_left(&self, address: &str) -> bool {
         let is_there = |(entry, _): &(DirectoryEntry, u64)| entry.address == address;
         self.left.values().any(is_there) && !self.entries.values().any(is_there)
+    }
+
+    /// Whether a silent node is kept only for its address, at which another node answers now.
+    fn is_replaced(&self, entry: &DirectoryEntry, heard: u64) -> bool {
+        let has_taken_over = |(other, at): &(DirectoryEntry, u64)| {
+            other.address == entry.address
+                && other.node != entry.node
+                && at.saturating_sub(heard) > SILENT_MS
+        };
+        self.kept.contains(&entry.address)
+            && !self.kept.contains(entry.node.as_str())
+            && self.entries.values().any(has_taken_over)
     }
 
     fn keeps(&self, entry: &DirectoryEntry) -> bool {

@@ -232,7 +232,7 @@ fn check_push(push: &Push) -> Result<(), Fault> {
         }
         return check_submissions(push.submissions());
     }
-    if push.since() > Format::FIRST
+    if push.jobs.since() > Format::FIRST
         || push.submissions().any(|one| one.options != JobOptions::default())
     {
         return Err(invalid("a job of a basic push has options", "leave them out"));

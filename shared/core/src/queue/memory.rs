@@ -93,7 +93,7 @@ pub fn largest_use<'a>(
         (
             "jobs",
             format!(
-                "let workers finish those jobs, or delete them with `dsctl queue purge {word}`"
+                "let workers finish those jobs, or delete them with `dsctl queue purge {word} --confirm {word}`"
             ),
         )
     } else if size == bytes.dead_letters {
@@ -108,7 +108,7 @@ pub fn largest_use<'a>(
             "ids of finished jobs and the schedules",
             format!(
                 "ids expire after the dedup window, which `dsctl queue limit {word} --dedup 10s` shortens for later jobs; \
-             `dsctl queue delete {word}` frees them now, but deletes the whole queue"
+             `dsctl queue delete {word} --confirm {word}` frees them now, but deletes the whole queue"
             ),
         )
     } else {

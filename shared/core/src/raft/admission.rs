@@ -188,7 +188,7 @@ impl Admission<'_> {
 }
 
 /// The danger of a member whose file is from the time when it was alone.
-pub const NO_PEERS: &str = "its PEER_ADDRESSES is empty, so with a lost disk it founds a second cluster if no member reaches it";
+pub const NO_PEERS: &str = "it has no JOIN, and its PEER_ADDRESSES is empty, so with a lost disk it founds a second cluster if no member reaches it";
 /// What to do about that.
 pub const NAME_PEERS: &str = "replace it by JOIN, with the addresses of the members";
 

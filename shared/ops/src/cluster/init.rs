@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::node::NodeRoute;
-use crate::view::View;
+use crate::view::{Section, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served};
 
 /// Found the cluster of nodes that have JOIN, once
@@ -42,6 +42,9 @@ impl Answer for ClusterInit {
     const KIND: &'static str = "ClusterInit";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("RESULT:message,SERVED BY:served_by").named("served_by")
+        View::from(self.document())
+            .at_terminal(vec![Section::Note(self.message.clone())])
+            .columns("RESULT:message,SERVED BY:served_by")
+            .named("served_by")
     }
 }

@@ -4,6 +4,7 @@ mod accept;
 mod formats;
 mod init;
 mod members;
+mod processes;
 #[cfg(any(test, feature = "testing"))]
 pub mod sample;
 mod status;
@@ -15,6 +16,7 @@ mod upgrade_progress;
 pub use accept::Accept;
 pub use init::Init;
 pub use members::{Add, ClusterMembers, Members, Remove};
+pub use processes::NodeProcess;
 pub use status::{ClusterStatus, Status, problems_cell, state_cell, summary};
 pub use topology::{ClusterTopology, Topology};
 pub use upgrade::{FinishUpgrade, Upgrade};

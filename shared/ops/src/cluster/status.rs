@@ -10,10 +10,11 @@ use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::NodeProcess;
 use super::upgrade_progress::RoleUpgrade;
 use super::{formats, survey};
 use crate::node::{NodeReply, count_nodes};
-use crate::view::{Cell, Severity, Table, View};
+use crate::view::{Cell, Section, Severity, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
 
 /// Show every node, including unreachable ones
@@ -31,6 +32,7 @@ impl Operation for Status {
         let upgrades: Vec<_> = told.into_iter().flatten().map(|one| one.upgrade).collect();
         let splits = join_all(replies.iter().map(|one| has_met_two_clusters(backend, one))).await;
         Ok(ClusterStatus {
+            processes: NodeProcess::fetch(backend, &replies).await,
             is_split: splits.contains(&true),
             ..ClusterStatus::of(&replies, &upgrades)
         })
@@ -68,6 +70,9 @@ impl NodeReply<NodeInfo> {
 pub struct ClusterStatus {
     /// By role and name.
     items: Vec<NodeStatus>,
+    /// The same nodes with one entry for each process, if they have all roles.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    processes: Vec<NodeProcess>,
     /// The roles whose upgrade is not finished, if there are any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unfinished_upgrades: Vec<RoleUpgrade>,
@@ -120,6 +125,7 @@ impl ClusterStatus {
             labels: replies.iter().map(|one| one.known.label().to_owned()).collect(),
             summary: summary(replies),
             is_split: false,
+            processes: Vec::new(),
         }
     }
 }
@@ -134,7 +140,17 @@ impl Answer for ClusterStatus {
         let table = Table::of(document.records(), columns)
             .fill("STATE", self.items.iter().map(|one| state_cell(&one.state)))
             .fill("PROBLEMS", self.items.iter().map(|one| problems_cell(&one.problems)));
-        let view = View::from(document).table(table).note(&self.summary).names(self.labels.clone());
+        let mut view = View::from(document).table(table);
+        if !self.processes.is_empty() {
+            let (table, problems) = NodeProcess::table(&self.processes);
+            view = view.at_terminal(
+                [Section::Table(table)]
+                    .into_iter()
+                    .chain(problems.into_iter().map(Section::Note))
+                    .collect(),
+            );
+        }
+        let view = view.note(&self.summary).names(self.labels.clone());
         if self.unfinished_upgrades.is_empty() {
             return view;
         }

@@ -97,6 +97,7 @@ fn released_report(
         problems: texts.map(|text| released::problem(text, info.state == "serving")).collect(),
         local_problems: Vec::new(),
         supervisor: None,
+        load: dsync_core::doctor::NodeLoad::default(),
         exits: info.peers.iter().filter_map(exit).collect(),
         peers,
     }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::documents::Document;
 use crate::node::UnreachableNode;
-use crate::view::{Cell, View};
+use crate::view::{Cell, Section, View};
 use crate::{Answer, Long, human};
 
 /// Length of the longest level.
@@ -140,8 +140,31 @@ impl Answer for NodeEventList {
     const ITEM_KIND: Option<&'static str> = Some(Kind::Events.of_one());
 
     fn view(&self) -> View {
-        list(self.document(), Kind::Events, &self.items, self.width)
+        let lines = without_echoes(&self.items)
+            .map(|one| Section::Line(cells(Kind::Events, one, self.width)));
+        list(self.document(), Kind::Events, &self.items, self.width).at_terminal(lines.collect())
     }
+}
+
+/// Leaves out an event that another node has just logged too, such as a token that was sent to all of them.
+fn without_echoes(events: &[Logged]) -> impl Iterator<Item = &Logged> {
+    const SAME_EVENT_MS: u64 = 2_000;
+    let is_echo = |one: &Logged, earlier: &Logged| {
+        // Each node sees the caller at another port.
+        let [own, others] = [one, earlier].map(|it| {
+            it.line.fields.iter().filter(|(name, _)| name != "address" && name != "caller")
+        });
+        one.node != earlier.node
+            && one.line.message == earlier.line.message
+            && own.eq(others)
+            && matches!(one.line.event(), Some("admin-action" | "leader-changed" | "view-changed"))
+    };
+    events.iter().enumerate().filter_map(move |(at, one)| {
+        let mut recent = events.iter().take(at).rev().take_while(|earlier| {
+            one.line.at_ms.saturating_sub(earlier.line.at_ms) < SAME_EVENT_MS
+        });
+        (!recent.any(|earlier| is_echo(one, earlier))).then_some(one)
+    })
 }
 
 fn list(document: Document, kind: Kind, lines: &[Logged], width: usize) -> View {

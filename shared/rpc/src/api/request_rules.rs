@@ -199,7 +199,7 @@ impl ServiceRequest for AdminRequest {
             return Some(nodes.join(" "));
         }
         if let Self::Tokens(change) = self {
-            return Some(ClusterTokens::parse(&change.list).ok()?.summary());
+            return Some(ClusterTokens::summary(&change.list));
         }
         if let Self::Found(of) | Self::Accept(of) = self {
             return Some(of.role.to_string());

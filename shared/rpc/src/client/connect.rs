@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::access::{Right, token_hint};
 use dsync_core::{Code, Fault};
 
 use super::{Client, ClientConfig, GivesUp};
@@ -41,7 +42,7 @@ impl Client {
     /// | `DSCTL_AUTHORITY` | with the token: the fingerprints of the cluster's CAs, separated by commas |
     /// | `DSCTL_CLUSTER` | with a CA of your own: the name of the cluster in the nodes' certificates |
     ///
-    /// `dsctl context export` prints the last three. Unlike `dsctl`, the client reads no contexts, and
+    /// `dsctl token create` prints the last three. Unlike `dsctl`, the client reads no contexts, and
     /// does not fall back to this machine: a program must not take its locks from a cluster that
     /// happens to run there.
     ///
@@ -96,7 +97,7 @@ fn network(vars: &dyn Fn(&str) -> Option<String>) -> Result<Net, Fault> {
         (Some(authorities), Some(token)) => (authorities, token),
         _ => {
             return Err(invalid("DSCTL_AUTHORITY and DSCTL_TOKEN must be set together")
-                .hint("`dsctl context export` on a node prints both"));
+                .hint(token_hint(Right::Writer, &[])));
         }
     };
     let keys = authorities.split(',').map(|one| Fingerprint::parse(one.trim()));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dsync_core::access::{Right, token_hint};
 use dsync_core::error::Fault;
 use dsync_core::node::Role;
 use dsync_core::unknown_outcome::UnknownOutcome;
@@ -399,10 +400,9 @@ fn refused_fault(mut refusal: Fault, failures: &[ConnectError]) -> Fault {
 
 /// If a node refuses this client, that matters more than other nodes being down.
 fn shut_out(failure: &ConnectError) -> Option<Fault> {
+    let new_token = token_hint(Right::Writer, &[]);
     let hint = match failure.class {
-        Class::Denied => {
-            "`dsctl context export` on a node prints what `dsctl context import -` takes"
-        }
+        Class::Denied => new_token.as_str(),
         Class::Secret => {
             "the credentials belong to another cluster: check --context and DSCTL_AUTHORITY"
         }

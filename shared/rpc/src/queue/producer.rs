@@ -112,7 +112,7 @@ impl Producer {
         let job = job.borrow().clone().into_submission();
         // What changes another job, or needs another right, shares its fate with no other push.
         // Neither does a follow-up, which may be accepted when others are refused.
-        let pushed = if job.options.if_exists == IfExists::Keep && !super::is_in_job() {
+        let pushed = if job.options.if_exists == IfExists::Keep && !super::follow_up::is_in_job() {
             Some(self.0.ask(job).await?)
         } else {
             self.submit(vec![job]).await?.pop()

@@ -149,7 +149,7 @@ impl SecureNetwork {
     }
 
     /// The network of a client for a cluster with a secret: sends the token on every connection,
-    /// and only to nodes with trusted certificates. `dsctl context export` prints the needed
+    /// and only to nodes with trusted certificates. `dsctl token create` prints the needed
     /// values.
     pub fn for_client(inner: Net, trust: Trust, token: Token) -> Self {
         Self { token: Some(token), ..Self::new(inner, trust, None) }

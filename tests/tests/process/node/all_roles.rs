@@ -158,10 +158,6 @@ async fn a_new_machine_at_the_address_of_a_lost_one_does_not_hide_it() {
     node.kill();
     node.edit("NODE_ID=typo", "NODE_ID=new3");
     node.spawn();
-    assert_eq!(node.exit_code(ENDS_WITHIN).await, 78);
-    assert!(node.tail(5).contains("to rename it, empty DATA_DIR"), "{}", node.tail(20));
-    node.wipe();
-    node.spawn();
 
     let address = node.listen.clone();
     let add = async || (cluster.dsctl(&["cluster", "add", &address]).await.code == 0).then_some(());

@@ -59,6 +59,7 @@ async fn start_redis(mib: u64) -> (Cluster, Redis) {
     let mut cluster =
         Cluster::prepare(Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() });
     cluster.spawn_all().await;
+    machines::all_serve(&cluster).await;
     cluster.dsctl(&["queue", "create", "ready", "--timeout", "30s"]).await.expect(0);
     (cluster, redis)
 }
@@ -118,10 +119,11 @@ async fn a_refusal_names_the_backlog_and_spares_other_queues(cluster: &Cluster) 
         (Code::LimitReached, Effect::None, false)
     );
     assert!(refused.message.contains("the jobs of queue backlog take"), "{refused}");
-    assert!(refused.hint.unwrap().contains("`dsctl queue purge backlog`"));
+    let hint = refused.hint.unwrap();
+    let fix: Vec<&str> = hint.split('`').nth(1).unwrap().split(' ').skip(1).collect();
     cluster.dsctl(&["queue", "push", "urgent", &"x".repeat(100_000)]).await.expect(0);
     assert!(memory_of(cluster, "backlog").await["job_bytes"].as_u64() > Some(5 << 20));
-    cluster.dsctl(&["queue", "purge", "backlog", "--yes"]).await.expect(0);
+    cluster.dsctl(&fix).await.expect(0);
     cluster.dsctl(&["queue", "push", "backlog", "x"]).await.expect(0);
 }
 

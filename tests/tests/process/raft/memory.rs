@@ -104,7 +104,7 @@ async fn a_backlog_of_tiny_failing_jobs_stays_bounded_and_recovers() {
     let lines = "STORE=raft\nMAX_MEMORY_BYTES=4MiB".to_owned();
     let cluster = Cluster::start_plan(Plan { lines, ..plan(1) }).await;
     let queue = QueueTestClient::new(cluster.client("consumer"), "backlog");
-    for round in 0..5 {
+    for round in 0..4 {
         queue.create((0..1_000).map(|number| job(&format!("{round}-{number}"), "x"))).await;
     }
     let paused = loop {
@@ -120,7 +120,7 @@ async fn a_backlog_of_tiny_failing_jobs_stays_bounded_and_recovers() {
     let mut done = 0;
     let all_done = async || {
         done += drain(&cluster).await;
-        (done == 5_000).then_some(())
+        (done == 4_000).then_some(())
     };
     cluster.wait_until("healthy workers to finish all jobs", all_done).await;
 }

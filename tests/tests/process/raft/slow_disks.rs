@@ -106,6 +106,7 @@ async fn a_cluster_is_founded_on_slow_disks() {
     let mut cluster = machines::prepare(3, 3, &closed());
     let disks: Vec<_> = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
     cluster.spawn_all().await;
+    join_all(cluster.nodes.iter().map(|node| node.until_logged("event=node-started"))).await;
     for disk in &disks {
         disk.delay(1_000);
     }
@@ -205,7 +206,7 @@ async fn a_leader_whose_disk_hangs_hands_over_within_its_memory() {
     assert_ne!(cluster.wait_for_leader().await.at, 0);
     join_all(cluster.nodes.iter().map(every_role_serves)).await;
     doctor_names(&cluster, "DS-RAFT-011", "m1").await;
-    let status = cluster.dsctl(&["raft", "status", "--role", "cache", "-o", "json"]).await.json();
+    let status = cluster.dsctl(&["raft", "peers", "--role", "cache", "-o", "json"]).await.json();
     let nodes = status["items"].as_array().unwrap();
     assert_eq!(nodes.iter().filter(|node| node["state"] == "leader").count(), 1, "{status}");
 

@@ -14,6 +14,7 @@ mod time;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
@@ -71,6 +72,8 @@ pub struct RedisQueues {
     reads: Arc<(Script, Script)>,
     time_of_day: Arc<TimeOfDay>,
     started: Instant,
+    /// Set while most other queue nodes use another store. They would never see what this node writes.
+    pub store_mismatch: Arc<AtomicBool>,
     last_trim: Arc<tokio::sync::Mutex<memory::LastTrim>>,
     forwarder: Arc<Forwarder>,
     pub(super) stopping: CancellationToken,
@@ -115,6 +118,7 @@ impl RedisQueues {
             time_of_day: Arc::new(TimeOfDay::new(Arc::clone(&forwarder))),
             started: Instant::now(),
             last_trim: Arc::default(),
+            store_mismatch: Arc::default(),
             forwarder,
             stopping,
         };
@@ -223,6 +227,16 @@ impl RedisQueues {
             Ok(until) => answer_by(until),
             Err(fault) => return self.forwarder.answer(Err(fault)),
         };
+        if self.store_mismatch.load(Ordering::Relaxed)
+            && !matches!(request, QueueRequest::Clock | QueueRequest::Ring { .. })
+        {
+            let (node, store) = (self.forwarder.node(), self.link.name());
+            let text = format!(
+                "{node} serves no jobs until most other queue nodes confirm that they use its store, {store}"
+            );
+            let hint = "give all nodes the same STORE and REDIS_HOST; `dsctl doctor cluster health` shows the difference";
+            return self.forwarder.answer(Err(Fault::unavailable(text).hint(hint)));
+        }
         match request {
             QueueRequest::Do { queue, command, wait_ms, durability } => {
                 let wait_until = Instant::now() + Duration::from_millis(wait_ms);

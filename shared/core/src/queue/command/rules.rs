@@ -65,6 +65,7 @@ impl Command {
         use Right::{Admin, Writer};
         const FIRST: Format = Format::FIRST;
         let settle = |name, since| Spec::new(name, Writer, Settle, Idempotent, since);
+        let internal = |rule, name| manage_since(rule, name, Admin, Idempotent).unaudited();
         match self {
             Self::Enqueue(all) => push(all.submissions(), all.first_format()),
             Self::Push { .. } => push([], FIRST),
@@ -114,19 +115,10 @@ impl Command {
                 manage_since(Rule::QueueFences, "queue clear-fence", Admin, WITHIN_ONCE)
             }
             // Refused if a client sends them.
-            Self::SwapSchedule(_) => {
-                manage_since(Rule::Schedules, "queue swap", Admin, Idempotent).unaudited()
-            }
-            Self::SetClock { .. } => {
-                manage_since(Rule::QueueClock, "queue clock", Admin, Idempotent).unaudited()
-            }
-            Self::Trim(_) => manage_since(Rule::TrimHistory, "queue trim", Admin, Idempotent)
-                .unaudited()
-                .releases(),
-            Self::Fire(_) => {
-                Spec::new("queue swap", Admin, Manage, Idempotent, Rule::ScheduleRedriveTtl.since())
-                    .unaudited()
-            }
+            Self::SwapSchedule(_) => internal(Rule::Schedules, "queue swap"),
+            Self::SetClock { .. } => internal(Rule::QueueClock, "queue clock"),
+            Self::Trim(_) => internal(Rule::TrimHistory, "queue trim").releases(),
+            Self::Fire(_) => internal(Rule::ScheduleRedriveTtl, "queue swap"),
             // The audit log has the names of the commands that it stands for.
             Self::Adjust(change) => {
                 let is_limit = change.is_of_limits();

@@ -202,10 +202,10 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Configure { settings } => args.push(settings_bytes(settings)),
         Command::ClearFence { name } => args.push(name_bytes(name.as_ref()).into()),
         Command::Trim(trim @ Trim::Results { keep, .. }) => {
-            args.extend([number(trim.batch()), number(*keep)])
+            args.extend([number(trim.batch()), number(*keep)]);
         }
         Command::Trim(trim @ Trim::Errors { .. }) => {
-            args.extend([number(trim.batch()), Vec::new()])
+            args.extend([number(trim.batch()), Vec::new()]);
         }
         Command::Adjust(change) => args.extend(change_bytes(change)),
         Command::SwapSchedule(swap) => encode_swap(args, swap, swap.job.clone().map(Into::into)),

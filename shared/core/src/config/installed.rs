@@ -1,0 +1,21 @@
+//! The files of a machine that was set up by the deployment guide.
+
+use super::{EnvFile, EnvLine, Key};
+
+/// The folder with the node files and secrets.
+pub const FOLDER: &str = "/etc/dsync";
+/// The settings of a node with all roles.
+pub const NODE_FILE: &str = "/etc/dsync/node.env";
+/// The secret that the systemd unit passes to its node.
+pub const SECRET_FILE: &str = "/etc/dsync/cluster.secret";
+/// The second secret, while the secret is being changed.
+pub const PREVIOUS_SECRET_FILE: &str = "/etc/dsync/previous.secret";
+
+/// Adds the secret that the systemd unit would set to a file of [`FOLDER`], unless the file decides about access itself.
+pub fn add_unit_secret(file: &mut EnvFile) {
+    let keys = [Key::ClusterSecret, Key::ClusterSecretFile, Key::DsyncInsecure].map(Key::name);
+    if file.lines.iter().all(|line| !keys.contains(&line.key.as_str())) {
+        let (key, value) = (Key::ClusterSecretFile.name().to_owned(), SECRET_FILE.to_owned());
+        file.lines.push(EnvLine { number: 0, key, value });
+    }
+}

@@ -1,0 +1,258 @@
+//! What an operator meets on the three machines of the deployment guide.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::dsctl::{self, Run};
+use dsync_tests::process::machines::{self, put};
+use dsync_tests::process::namespace::Namespace;
+use dsync_tests::process::{Cluster, Redis, RedisPlan, binaries, web};
+use tempfile::TempDir;
+
+use super::cluster_tokens::{closed, create};
+
+/// Runs a script in that folder, without any setting for `dsctl`.
+async fn shell(folder: &Path, script: &str) -> Run {
+    let mut command = Command::new("bash");
+    // Nodes in the background must not outlive a script that fails.
+    command.args(["-ec", &format!("trap 'kill $(jobs -p) 2>/dev/null || :' EXIT\n{script}")]);
+    command
+        .env_clear()
+        .env("PATH", binaries::path())
+        .env("HOME", folder)
+        .env("TMPDIR", folder)
+        .current_dir(folder);
+    dsctl::run_command(command).await
+}
+
+/// Returns what `dsctl` prints at a terminal.
+async fn at_terminal(cluster: &Cluster, arguments: &str) -> String {
+    let access = dsync_tests::process::access::used().into_iter().flat_map(|it| it.variables());
+    let variables: Vec<_> = access.map(|(key, value)| format!("{key}={value} ")).collect();
+    let line = format!(
+        "stty cols 120; NO_COLOR=1 {}dsctl -e {} {arguments}",
+        variables.concat(),
+        cluster.endpoints()
+    );
+    shell(cluster.folder(), &format!("script -qec '{line}' /dev/null </dev/null"))
+        .await
+        .expect(0)
+        .stdout
+        .clone()
+}
+
+#[tokio::test]
+async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
+    let test = "three_machines::plain_dsctl_finds_the_cluster_while_the_local_node_is_down";
+    let Some(_network) = Namespace::enter(test) else { return };
+    let secret = closed();
+    let mut cluster = machines::start(3, &secret).await;
+    cluster.node(0).kill();
+    let run = async |script: &str| shell(cluster.folder(), script).await;
+    run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
+    fs::write("/etc/dsync/cluster.secret", secret.split_once('=').unwrap().1).unwrap();
+
+    fs::write(
+        "/etc/dsync/node.env",
+        "NODE_TYPE=all\nJOIN=10.0.0.1:8001,10.0.0.2:8001,10.0.0.3:8001\n",
+    )
+    .unwrap();
+    run("dsctl doctor config /etc/dsync/node.env; dsd --env-file /etc/dsync/node.env --check-config").await.expect(0);
+
+    // The last address is that of a machine that was removed long ago.
+    fs::write(
+        "/etc/dsync/node.env",
+        format!("NODE_TYPE=all\nJOIN={},127.0.0.1:9\n", cluster.endpoints()),
+    )
+    .unwrap();
+    run("export DSCTL_TIMEOUT=30s; dsctl lock run a -- dsctl queue push q x; dsctl raft leader; dsctl backup saved
+         dsctl token create app --role reader; dsctl token revoke app").await.expect(0);
+    assert!(run("dsctl context export").await.stdout.contains(&cluster.nodes[1].listen));
+    let report = run("dsctl doctor cluster health").await.stdout;
+    assert!(report.contains(&format!("m1 ({}) is down", cluster.nodes[0].listen)), "{report}");
+    assert!(!report.contains("127.0.0.1:9"), "{report}");
+
+    let dev = run("dsd dev >dev.log 2>&1 & dsctl -e 127.0.0.1:8002 cluster wait --for nodes=9 --timeout 60s; dsctl cluster status").await;
+    assert!(dev.expect(0).stdout.contains("9 of 9 nodes answer"), "{dev}");
+}
+
+#[tokio::test]
+async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
+    let mut cluster = machines::start(3, &closed()).await;
+    let node = cluster.node(2);
+    node.kill();
+    node.wipe();
+    node.edit("NODE_ID=m3", "NODE_ID=new3");
+    node.spawn();
+    Diagnosis::finding(&cluster, "new3 is not a member").await;
+    let node = cluster.node(2);
+    node.kill();
+    node.edit("NODE_ID=new3", "NODE_ID=m3");
+    node.spawn();
+    machines::all_serve(&cluster).await;
+    let status = cluster.dsctl(&["cluster", "status"]).await;
+    assert!(status.stdout.contains("3 of 3 nodes answer"), "{status}");
+}
+
+#[tokio::test]
+async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
+    let test = "three_machines::a_member_keeps_its_name_and_data_when_its_defaults_change";
+    let Some(_network) = Namespace::enter(test) else { return };
+    let folder = TempDir::new().unwrap();
+    let on_host = async |name: &str, settings: &str, command: &str| {
+        let start = format!(
+            "NODE_TYPE=all {settings} unshare --uts sh -c 'hostname {name}; exec dsd' 2>>log &"
+        );
+        let script = format!(
+            "{start} dsctl cluster wait --for all-up --timeout 60s; {command}; kill $!; wait"
+        );
+        shell(folder.path(), &script).await.expect(0).stdout.clone()
+    };
+    for settings in ["", "DATA_DIR=explicit"] {
+        on_host("before", settings, "dsctl cache set k kept").await;
+        let shown = on_host("after", settings, "dsctl cache get k").await;
+        assert!(shown.contains("kept") && shown.contains("before"), "{shown}");
+    }
+    let moved =
+        shell(folder.path(), "mkdir other; cd other; NODE_TYPE=all NODE_ID=before timeout 20 dsd")
+            .await;
+    assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
+}
+
+#[tokio::test]
+async fn a_node_on_another_store_accepts_no_job() {
+    let mut cluster = machines::start(3, "LOG_FORMAT=text").await;
+    put(&cluster, "before").await;
+    let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+    let node = cluster.node(2);
+    node.kill();
+    node.edit("LOG_FORMAT=text", &format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()));
+    node.spawn();
+    let is_refused = async || {
+        let push = dsctl::run(&cluster.nodes[2].listen, &["queue", "push", "q", "x"]).await;
+        assert_ne!(push.code, 0, "{push}");
+        push.stderr.contains("m3 serves no jobs").then_some(())
+    };
+    cluster.wait_until("the refusal", is_refused).await;
+    cluster.dsctl(&["queue", "pop", "before", "--timeout", "30s"]).await.expect(0);
+}
+
+#[tokio::test]
+async fn hints_lead_to_named_tokens_whose_creators_are_listed() {
+    let cluster = machines::start(3, &closed()).await;
+    let endpoints = cluster.endpoints();
+    let with_token = async |token: &str, line: &str| {
+        let mut command = dsctl::command(&endpoints, &line.split(' ').collect::<Vec<_>>());
+        command.env("DSCTL_TOKEN", token);
+        dsctl::run_command(command).await
+    };
+    let parent = create(&endpoints, "parent", &[]).await;
+    let child =
+        with_token(parent.expose(), "token create child --role reader --prefix web/ -o name").await;
+    let bearer = format!("Bearer {}", child.expect(0).stdout.trim());
+    let mut http = web::Web::open_tls(&cluster.nodes[0].listen).await;
+    http.ask("POST /v1/queue/push/web/q", &[("Authorization", &bearer)], b"x").await;
+    let too_weak = http.answer().await.unwrap().text();
+    assert!(
+        too_weak.contains("`dsctl token create NAME --role writer --prefix web/`"),
+        "{too_weak}"
+    );
+
+    let list = at_terminal(&cluster, "token list").await;
+    assert!(
+        list.lines().any(|row| ["child", "parent", "web/"].iter().all(|it| row.contains(it))),
+        "{list}"
+    );
+    assert!(
+        !cluster.dsctl(&["token", "list"]).await.stdout.contains("web/"),
+        "a pipe gets the released columns"
+    );
+
+    let revoked = cluster.dsctl(&["token", "revoke", "parent"]).await;
+    assert!(revoked.expect(0).stderr.contains("until you revoke them: child"), "{revoked}");
+    let events = at_terminal(&cluster, "events").await;
+    assert_eq!(events.matches("token revoke parent").count(), 1, "{events}");
+
+    for denied in [
+        with_token(parent.expose(), "lock list").await,
+        with_token(parent.expose(), "doctor cluster health").await,
+        shell(cluster.folder(), &format!("dsctl -e {endpoints} lock list")).await,
+    ] {
+        let text = denied.to_string();
+        assert!(
+            text.contains("dsctl token create NAME") && !text.contains("context export"),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_process_is_one_row_with_the_roles_that_it_leads() {
+    let cluster = machines::start(3, "MAX_MEMORY_BYTES=460MiB").await;
+    let leaders = [("m1", "lock"), ("m2", "queue"), ("m3", "cache")];
+    let is_shown = async || {
+        for (node, role) in leaders {
+            cluster.dsctl(&["raft", "transfer", node, "--role", role]).await;
+        }
+        for command in ["cluster status", "top --once"] {
+            let shown = at_terminal(&cluster, command).await;
+            let rows = shown
+                .lines()
+                .filter(|row| row.contains("/460 MiB"))
+                .map(|row| row.split_whitespace().collect::<Vec<_>>());
+            rows.map(|cells| (cells[0], cells[3])).eq(leaders).then_some(())?;
+        }
+        let top = cluster.dsctl(&["top", "--once", "-o", "json"]).await.ok();
+        let leading = top["cluster"]["items"].as_array()?.iter().filter(|it| it["leads"] == true);
+        leading
+            .map(|it| (it["node"].as_str().unwrap(), it["role"].as_str().unwrap()))
+            .eq(leaders)
+            .then_some(())
+    };
+    cluster.wait_until("one row for each leader", is_shown).await;
+    assert_eq!(cluster.dsctl(&["cluster", "status"]).await.stdout.matches("127.0.0.1:").count(), 9);
+}
+
+#[tokio::test]
+async fn a_forgotten_init_is_one_finding() {
+    let mut cluster = machines::prepare(3, 3, "");
+    cluster.spawn_all().await;
+    Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
+    for check in ["DS-RAFT-001", "DS-RAFT-004"] {
+        assert_eq!(findings.iter().filter(|(id, ..)| id == check).count(), 1, "{findings:?}");
+    }
+}
+
+#[tokio::test]
+async fn messages_name_the_settings_of_a_node_with_all_roles() {
+    let mut cluster = machines::prepare(1, 0, "");
+    cluster.spawn_all().await;
+    machines::all_serve(&cluster).await;
+    for text in
+        [cluster.dsctl(&["doctor", "cluster", "health"]).await.stdout, cluster.nodes[0].logged()]
+    {
+        assert!(text.contains("JOIN") && !text.contains("PEER_ADDRESSES"), "{text}");
+    }
+    let metrics = web::ask(&cluster.nodes[0].listen, "GET /metrics", b"").await.text();
+    assert!(metrics.contains("METRICS_ADDR"), "{metrics}");
+}
+
+#[tokio::test]
+async fn the_end_of_the_tutorial_runs_as_printed() {
+    let Some(_network) =
+        Namespace::enter("three_machines::the_end_of_the_tutorial_runs_as_printed")
+    else {
+        return;
+    };
+    let page = include_str!("../../../../docs/start/tutorial.md");
+    let blocks = page.split_once("## 8.").unwrap().1.split("```sh\n").skip(1);
+    let script: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
+    let ran = shell(TempDir::new().unwrap().path(), &script).await;
+    assert!(ran.expect(0).stdout.contains("2 of 3 nodes answer"), "{ran}");
+}
