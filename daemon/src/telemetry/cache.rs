@@ -54,6 +54,7 @@ pub struct CacheMetrics {
     rejections: Counter,
     revoked: Counter,
     lost: Counter,
+    unpinned: Counter,
     calls: Family<ByTo, Counter>,
     store: StoreMetrics,
 }
@@ -115,6 +116,8 @@ pub struct CacheCounters {
     pub past: u64,
     /// Calls to the backing store.
     pub asked: u64,
+    /// Possible locks that were stored unpinned.
+    pub unpinned: u64,
     /// Calls to other nodes, including those that have the backing store.
     pub calls: u64,
     /// How full the backing store is, if it has answered.
@@ -156,6 +159,11 @@ impl CacheMetrics {
         );
         registry.register("revoked", "Cache lines revoked by homes", self.revoked.clone());
         registry.register("lost", "Acknowledged changes that were lost", self.lost.clone());
+        registry.register(
+            "unpinned",
+            "Possible locks that were stored unpinned",
+            self.unpinned.clone(),
+        );
         registry.register("calls", "Calls by destination", self.calls.clone());
         self.store.register(registry);
         for state in LineState::ALL {
@@ -186,6 +194,7 @@ impl CacheMetrics {
         }
         raise(&self.calls.get_or_create(&ByTo { to: CallTo::Memory }), now.asked);
         raise(&self.calls.get_or_create(&ByTo { to: CallTo::Node }), now.calls);
+        raise(&self.unpinned, now.unpinned);
         for (from, count) in [
             (CacheRead::Line, stats.hits),
             (CacheRead::Home, stats.misses),

@@ -351,6 +351,10 @@ rules! {
         CountDroppedDeadLetters,
         /// While many lock outcomes are remembered, refusals are remembered without their holders.
         CompactRefusals,
+        /// A value that a failed write has made outdated is evicted even if it is pinned.
+        EvictOutdatedPins,
+        /// When pins take half of the cache, long-lived keys are stored unpinned, and others use a reserve.
+        PinReserve,
     }
 }
 

@@ -28,8 +28,9 @@
 //!   writes to it. A node that cannot determine the current value returns an error instead of a
 //!   stale value, unless [`CacheClient::get_stale`] allowed one; then the source is
 //!   [`Source::Stale`].
-//! - **A full cache evicts** the keys that are read least, unless its [`Policy`] is another one. Values of at most
-//!   128 bytes that were set [`if_absent`](Set::if_absent) with a time to live may be locks, and are never evicted.
+//! - **A full cache evicts** the keys that are used least, unless its [`Policy`] is another one. Values of at most
+//!   128 bytes that were set [`if_absent`](Set::if_absent) with a time to live may be locks, and are not evicted.
+//!   Once they take half of the cache, new ones that last over an hour can be.
 //! - **Operations on several keys are not atomic.** [`get_many`](CacheClient::get_many),
 //!   [`set_many`](CacheClient::set_many) and the invalidations save round trips, but they process
 //!   the keys one by one, and others can see intermediate states.

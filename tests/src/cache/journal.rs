@@ -42,6 +42,8 @@ pub enum Observed {
     Deleted(u64),
     /// Whether it was deleted is not known.
     PerhapsDeleted,
+    /// An invalidation that covers the key has succeeded.
+    Invalidated,
     /// One was added: the sum, and its version.
     Counted(i64, u64),
     /// Whether one was added is not known.
@@ -81,6 +83,7 @@ impl Observed {
             | Self::Ends(..)
             | Self::Refused(_)
             | Self::PerhapsDeleted
+            | Self::Invalidated
             | Self::PerhapsCounted
             | Self::Found(_)
             | Self::Stored(..)
@@ -229,6 +232,7 @@ impl Journal {
                 | Observed::Counted(..)
                 | Observed::Stored(..)
                 | Observed::Removed
+                | Observed::Invalidated
                 | Observed::Summed(_) => {
                     sum.writes += 1;
                 }
@@ -263,6 +267,7 @@ fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
         let mut found = values(key, entries);
         found.extend(expiry::gone(key, entries));
         found.extend(expiry::stays(key, entries));
+        found.extend(expiry::outlives_invalidation(key, entries));
         found
     };
     found.extend(order(key, entries));
@@ -284,11 +289,15 @@ fn values(key: &str, entries: &[Entry]) -> Vec<String> {
         })
         .collect();
     let mut values: BTreeMap<u64, &str> = BTreeMap::new();
+    let mut versions = HashMap::new();
     for entry in entries {
         if let Observed::Wrote(value, version) | Observed::Read(version, value) = &entry.seen {
             let first = *values.entry(*version).or_insert(value);
             if first != value {
                 found.push(format!("{key}: version {version} is {first} and {value}"));
+            }
+            if *versions.entry(value).or_insert(version) != version {
+                found.push(format!("{key}: {value} was written twice: {entry}"));
             }
         }
         let Some(value) = entry.seen.found() else { continue };
@@ -438,6 +447,11 @@ mod tests {
         let one = || entry(0, 1, Observed::Counted(1, 1));
         for (what, entries) in [
             ("stale read", vec![a(), b(), entry(4, 5, read(1, "a"))]),
+            (
+                "not invalidated",
+                vec![a(), entry(2, 3, Observed::Invalidated), entry(4, 5, read(1, "a"))],
+            ),
+            ("written twice", vec![a(), b(), entry(4, 5, read(3, "a"))]),
             ("absent again", vec![a(), entry(4, 5, Observed::Absent(0))]),
             ("gone", vec![a(), entry(4, 5, Observed::Absent(3))]),
             ("back again", vec![a(), entry(2, 3, Observed::Deleted(2)), entry(4, 5, read(1, "a"))]),

@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
+use super::impatient::Impatient;
 use super::journal::{Journal, Observed};
 use super::test_client::{CacheTestClient, set, set_for, set_if, set_with, text};
 
@@ -31,6 +32,8 @@ pub struct Mix {
     pub ttl_ms: u64,
     /// The store evicts: keys may go at any time, but not the counters, which begin as locks.
     pub evicts: bool,
+    /// Clients also hang up, invalidate keys, and send bursts of changes that a node merges.
+    pub impatient: bool,
 }
 
 impl Mix {
@@ -71,6 +74,11 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>,
         let kind = rng.random_range(0..100);
         let seen = if kind < mix.reads {
             read(user, &name, &work).await.into_iter().collect()
+        } else if mix.impatient && rng.random_ratio(1, 3) {
+            serial += 1;
+            let client = Impatient { user, name: &client, journal: &work.journal, mix };
+            client.act(&mut rng, which, serial).await;
+            Vec::new()
         } else if counter {
             let at = usize::try_from(which - mix.keys).expect("few");
             let is_pinned = is_pinned.get_mut(at).expect("one of them");
@@ -152,7 +160,13 @@ async fn change(
     done(user, name, value, action).await
 }
 
-async fn done(user: &CacheTestClient, name: &str, value: String, action: Action) -> Vec<Observed> {
+pub(super) async fn done(
+    user: &CacheTestClient,
+    name: &str,
+    value: String,
+    action: Action,
+) -> Vec<Observed> {
+    let may_evict = action.edit().condition == Condition::Always;
     match user.act(name, action).await {
         Ok(Changed { outcome: Outcome::Set, version }) => vec![Observed::Wrote(value, version)],
         Ok(Changed { outcome: Outcome::Unmet(now), version }) => {
@@ -161,11 +175,12 @@ async fn done(user: &CacheTestClient, name: &str, value: String, action: Action)
         }
         Ok(_) => vec![Observed::Refused(value)],
         Err(fault) if fault.effect == Effect::None => vec![Observed::Refused(value)],
+        Err(_) if may_evict => vec![Observed::Perhaps(value), Observed::PerhapsDeleted],
         Err(_) => vec![Observed::Perhaps(value)],
     }
 }
 
-async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
+pub(super) async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
     match user.act(name, Action::Delete { condition: Condition::Always }).await {
         Ok(Changed { outcome: Outcome::Deleted(true), version }) => {
             Some(Observed::Deleted(version))
@@ -182,7 +197,7 @@ async fn pin(user: &CacheTestClient, name: &str) -> bool {
     done.is_ok_and(|done| matches!(done.outcome, Outcome::Set | Outcome::Unmet(_)))
 }
 
-async fn count(user: &CacheTestClient, name: &str) -> Option<Observed> {
+pub(super) async fn count(user: &CacheTestClient, name: &str) -> Option<Observed> {
     match user.act(name, Action::Increment { by: 1 }).await {
         Ok(Changed { outcome: Outcome::Number(sum), version }) => {
             Some(Observed::Counted(sum, version))

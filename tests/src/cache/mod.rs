@@ -1,6 +1,7 @@
 //! The cache under test: both kinds of backing store side by side, and what clients of its nodes saw.
 
 pub mod differential;
+mod impatient;
 pub mod journal;
 pub mod load;
 pub mod nodes;

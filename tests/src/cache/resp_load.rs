@@ -190,6 +190,9 @@ impl Change {
         };
         seen.extend(result.unwrap_or_else(|failure| match failure {
             Failure::NotDone => vec![refused],
+            Failure::Unknown if matches!(self, Self::Set(Only::Always, _)) => {
+                vec![Observed::Perhaps(value), Observed::PerhapsDeleted]
+            }
             Failure::Unknown => vec![Observed::Perhaps(value)],
         }));
         seen

@@ -145,6 +145,7 @@ impl CacheSetup {
             pause_ms: 40,
             reads: 60,
             deletes: true,
+            impatient: false,
             ttl_ms: 1_500,
             evicts: false,
         };

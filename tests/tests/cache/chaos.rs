@@ -94,8 +94,16 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
     let seed = asked.unwrap_or(seed);
     let mut nodes = Nodes::start(on_redis, true, lines).await;
     let shared = Arc::new(Work::default());
-    let mix =
-        Mix { keys: 49, counters: 1, pause_ms: 4, reads: 70, deletes: true, ttl_ms: 3_000, evicts };
+    let mix = Mix {
+        keys: 49,
+        counters: 1,
+        pause_ms: 4,
+        reads: 70,
+        deletes: true,
+        impatient: false,
+        ttl_ms: 3_000,
+        evicts,
+    };
     let locks =
         if evicts { fill_with_locks(&nodes, &mix.name(mix.keys)).await } else { Vec::new() };
     let mut workers: Vec<_> = (0..CLIENTS)

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use dsync::cache::{CacheClient, CacheError, Loaded, Policy, Selector, Set};
 use dsync::lock::Token;
+use dsync_core::cache::op::Action;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Redis, RedisPlan};
+use futures::future::join_all;
 
 const LIMIT: u64 = 1 << 20;
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -88,7 +90,7 @@ async fn no_copy_outlives_its_key(nodes: &Nodes) {
     }
 }
 
-async fn locks_get_half_of_the_store(nodes: &Nodes) {
+async fn locks_get_three_quarters_of_the_store(nodes: &Nodes) {
     let (cache, lock) = (nodes.client(0), Set::new(vec![0; 128]).if_absent().ttl(HOUR));
     let mut taken = 0;
     let refusal = loop {
@@ -102,7 +104,7 @@ async fn locks_get_half_of_the_store(nodes: &Nodes) {
     let CacheError::NoRoom(fault) = refusal else { panic!("{refusal:?}") };
     assert!(fault.message.contains("possible locks"), "{fault}");
     assert_eq!(cache.expire("lock/0", HOUR).await.unwrap().map(drop), Some(()), "a renewal fits");
-    assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 2) < 2_000);
+    assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 4 * 3) < 2_000);
     let fenced = cache.clone().fenced(Token(1)).set("new fence", "x").await;
     assert!(matches!(fenced, Err(CacheError::NoRoom(_))), "{fenced:?}");
     flood(&cache).await;
@@ -157,7 +159,7 @@ async fn a_full_store(on_redis: bool) {
     metrics_show_it(&nodes).await;
     no_copy_outlives_its_key(&nodes).await;
     sessions_are_ordinary_values(&nodes).await;
-    locks_get_half_of_the_store(&nodes).await;
+    locks_get_three_quarters_of_the_store(&nodes).await;
     refusing_is_a_choice(&mut nodes).await;
 }
 
@@ -169,6 +171,50 @@ async fn a_full_store_makes_room_on_raft() {
 #[tokio::test]
 async fn a_full_store_makes_room_on_redis() {
     a_full_store(true).await;
+}
+
+async fn counters_and_locks_survive_ordinary_caching(on_redis: bool) {
+    let nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    let (cache, counters) = (nodes.client(0), names("limit", 10));
+    cache.usage().await.unwrap();
+    for round in 0..4 {
+        for key in &counters {
+            let add = async |_| nodes.at(0).act(key, Action::Increment { by: 1 }).await.unwrap();
+            join_all((0..10).map(add)).await;
+        }
+        let pages = names(&format!("page{round}"), 200);
+        assert_eq!(present(&cache, &pages).await, 0);
+        set_all(&cache, &pages, &Set::new(vec![0; 3_000])).await;
+    }
+    for key in &counters {
+        assert_eq!(nodes.at(1).get(key).await.unwrap().as_deref(), Some("40"), "{key}");
+    }
+
+    // Django's `get_or_set` writes its values as a lock is taken.
+    let add = |ttl| Set::new(vec![0; 128]).if_absent().ttl(ttl);
+    let (values, locks) = (names("unread", 3_000), names("lock", 20));
+    set_all(&cache, &values, &add(24 * HOUR)).await;
+    assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 2) < 2_000);
+    set_all(&cache, &locks, &add(HOUR)).await;
+    flood(&cache).await;
+    assert_eq!(present(&cache, &[locks, names("unread", 200)].concat()).await, 220);
+    let is_counted = async || {
+        let page = http_get(&nodes.cluster.nodes.first()?.metrics, "/metrics").await;
+        let count =
+            page.lines().find_map(|line| line.strip_prefix("dsync_cache_unpinned_total "))?;
+        (1_500..2_700).contains(&count.parse::<u32>().ok()?).then_some(())
+    };
+    nodes.cluster.wait_until("the count of unpinned keys", is_counted).await;
+}
+
+#[tokio::test]
+async fn counters_and_locks_survive_ordinary_caching_on_raft() {
+    counters_and_locks_survive_ordinary_caching(false).await;
+}
+
+#[tokio::test]
+async fn counters_and_locks_survive_ordinary_caching_on_redis() {
+    counters_and_locks_survive_ordinary_caching(true).await;
 }
 
 fn used_memory(connection: &mut redis::Connection) -> u64 {

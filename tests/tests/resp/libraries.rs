@@ -221,3 +221,16 @@ async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_raft() {
 async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_redis() {
     django_outlives_each_node(true).await;
 }
+
+#[tokio::test]
+async fn the_django_recipes_work_with_threads_and_large_pages() {
+    let mut program = python("redis-clients", "django_recipes.py");
+    let nodes = Nodes::start(false, false, "").await;
+    nodes.cluster.nodes[0].signal(rustix::process::Signal::STOP);
+    let is_excluded = async || {
+        nodes.at(1).view().await.ok().filter(|view| view.serving && view.members.len() == 2)
+    };
+    nodes.cluster.wait_until("the others to exclude the paused node", is_excluded).await;
+    program.args(nodes.cluster.nodes.iter().map(|node| &node.listen));
+    assert!(program.status().unwrap().success(), "see above");
+}

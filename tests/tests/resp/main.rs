@@ -8,6 +8,7 @@ mod keys;
 mod libraries;
 mod like_redis;
 mod limits;
+mod log_entries;
 mod neighbours;
 mod removals;
 mod scans;

@@ -1,4 +1,4 @@
-//! Deletes and flushes of a client that gives up after a second and ignores errors, as cache adapters do.
+//! Deletes, writes and flushes of a client that gives up after a second and ignores errors, as cache adapters do.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -110,6 +110,34 @@ async fn deletes_outlive_their_callers_and_take_no_later_value_on_redis() {
     deletes_outlive_their_callers(true).await;
 }
 
+async fn writes_outlive_their_callers(on_redis: bool) {
+    let mut nodes = Nodes::start(on_redis, false, "").await;
+    if !on_redis {
+        nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
+    }
+    let keys = fill(&nodes, "k", 30).await;
+    let pinned: Vec<_> = (0..15).map(|n| format!("pinned{n}")).collect();
+    let adds: Vec<_> = pinned.iter().map(|key| format!("SET {key} 7 NX EX 600")).collect();
+    assert_eq!(at(&nodes, 1).await.pipeline(&adds).await, ["+OK"; 15]);
+    nodes.cluster.node(2).kill();
+    let sets = keys.iter().map(|key| [format!("SET {key} new")]);
+    let commands: Vec<_> = sets.chain(pinned.iter().map(|key| [format!("DEL {key}")])).collect();
+    join_all(commands.iter().map(|command| swallow(&nodes, command))).await;
+    until(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*30{}", " $3 new".repeat(30)))
+        .await;
+    until(&nodes, &format!("EXISTS {}", pinned.join(" ")), ":0").await;
+}
+
+#[tokio::test]
+async fn no_old_value_stays_after_a_write_has_timed_out_on_raft() {
+    writes_outlive_their_callers(false).await;
+}
+
+#[tokio::test]
+async fn no_old_value_stays_after_a_write_has_timed_out_on_redis() {
+    writes_outlive_their_callers(true).await;
+}
+
 /// The lease is so long that the pipeline stalls until the end of the test.
 async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
@@ -167,8 +195,7 @@ async fn a_pipeline_without_its_caller_waits_for_no_memory_on_redis() {
     until(&nodes, "GET k0", "$-1").await;
 }
 
-/// Such a delete cannot tell a lock that was taken meanwhile from an older one.
-async fn a_late_delete_only_evicts(is_passed_on: bool) {
+async fn a_late_delete_takes_a_pinned_value(is_passed_on: bool) {
     let mut nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
     let lines = format!("CLUSTER_ADDRESSES={}", nodes.cluster.endpoints());
     let plan = Plan { size: 1, role: Some(Role::Lock), lines, ..Plan::default() };
@@ -191,17 +218,17 @@ async fn a_late_delete_only_evicts(is_passed_on: bool) {
     let commands = [set.as_str(), "SELECT 1", between, "SELECT 0", del.as_str()];
     drop(timeout(SECOND, Resp::open(address).await.pipeline(&commands)).await);
     until(&nodes, &read, "$-1").await;
-    assert_eq!(at(&nodes, 1).await.ask(&format!("EXPIRE {lock} 600")).await, ":1");
+    until(&nodes, &format!("GET {lock}"), "$-1").await;
 }
 
 #[tokio::test]
-async fn a_delete_that_is_passed_on_without_its_caller_takes_no_lock_on_redis() {
-    a_late_delete_only_evicts(true).await;
+async fn a_delete_that_is_passed_on_without_its_caller_is_finished_on_redis() {
+    a_late_delete_takes_a_pinned_value(true).await;
 }
 
 #[tokio::test]
-async fn a_delete_behind_a_flush_without_its_caller_takes_no_lock_on_redis() {
-    a_late_delete_only_evicts(false).await;
+async fn a_delete_behind_a_flush_without_its_caller_is_finished_on_redis() {
+    a_late_delete_takes_a_pinned_value(false).await;
 }
 
 /// Unlike `DBSIZE`, it counts the keys that are being removed.

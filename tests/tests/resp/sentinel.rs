@@ -14,7 +14,12 @@ async fn a_node_names_itself_while_it_can_serve() {
     let (mut client, mut listener) = (at(&nodes, 0).await, at(&nodes, 0).await);
     let me = format!("*2 $9 127.0.0.1 ${} {port}", port.len());
     client.expect(&[(ADDRESS, &me), ("SENTINEL get-master-addr-by-name mymaster", "*-1")]).await;
-    client.expect(&[("SENTINEL sentinels dsync", "*0"), ("SENTINEL replicas dsync", "*0")]).await;
+    client.expect(&[("SENTINEL replicas dsync", "*0")]).await;
+    // Before 5.12, node-redis forgets every Sentinel that is not in this list.
+    let others = client.ask("SENTINEL sentinels dsync").await;
+    let are_listed: Vec<_> =
+        nodes.cluster.nodes.iter().map(|node| others.contains(&node.listen)).collect();
+    assert_eq!(are_listed, [false, true, true], "{others}");
     assert!(client.ask("SENTINEL MASTERS").await.contains("flags $6 master "));
     assert!(client.ask("SUBSCRIBE news").await.starts_with("-ERR dsync has no pub/sub"));
     assert!(client.ask("PSUBSCRIBE *expired*").await.starts_with("-ERR dsync has no pub/sub"));

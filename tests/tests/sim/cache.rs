@@ -37,6 +37,9 @@ fn setup(kind: &str, seed: u64) -> CacheSetup {
             let setup = CacheSetup { lease_ms, patience_ms, until_ms, faults, mix, ..usual };
             CacheSetup { look_ms: 0, clients: 8, ..setup }
         }
+        "impatient" => {
+            CacheSetup { mix: Mix { impatient: true, ..usual.mix }, clients: 5, ..usual }
+        }
         "evict" => {
             let mix = Mix { keys: 16, evicts: true, ..usual.mix };
             CacheSetup { lease_ms: 700, until_ms: 12_000, mix, ..usual }
@@ -122,6 +125,11 @@ fn check_through(kind: &str, seeds: u64) {
 #[test]
 fn three_nodes_are_linearizable() {
     check_through("three", 25);
+}
+
+#[test]
+fn with_hang_ups_invalidations_and_merged_writes_they_are_linearizable() {
+    check_many("impatient", 10, |total| total.seen.unknown > 10 && total.lost == 0);
 }
 
 #[test]

@@ -140,6 +140,7 @@ fn values(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
         pause_ms: 30,
         reads: 70,
         deletes: true,
+        impatient: false,
         ttl_ms: 3_000,
         evicts,
     };

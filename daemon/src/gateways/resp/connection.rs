@@ -218,11 +218,8 @@ impl Connection {
         if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
             self.run_batch().await?;
             let growing = memory.grow(bytes, usize::MAX, PATIENCE);
-            let has_room = memory.try_grow(bytes) || {
-                let has_come = Box::pin(attend(&mut self.wire, false, growing)).await?;
-                self.session.is_behind |= self.wire.gone.is_cancelled();
-                has_come
-            };
+            let has_room =
+                memory.try_grow(bytes) || Box::pin(attend(&mut self.wire, false, growing)).await?;
             if !has_room {
                 return Ok((self.session.refuse(Failure::Crowded.reply()), None));
             }
@@ -360,7 +357,7 @@ impl Connection {
 
 /// Does work for a client. One that gives up closes its connection, and goes on at another node: if its change were
 /// made when this node has recovered, that would undo later ones. But scripts close their side as soon as they have
-/// sent all, so what needs no waiting is still done. After that, the work goes on only to hand over its removals.
+/// sent all, so what needs no waiting is still done. After that, the work goes on only to hand over its removals and plain writes.
 /// `is_out`: the node cannot serve now, and may just have been paused, so it does nothing.
 async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
     let (mut work, begun) = (pin!(work), Instant::now());

@@ -19,14 +19,18 @@ fn master_at(address: &str) -> Master {
     Master { host: host.to_owned(), port }
 }
 
+/// Returns the node's public address, if the client connects through it.
+fn public_address(state: &RespState) -> Option<&str> {
+    let (public, local) = (state.node.public_address.as_deref()?, state.local?);
+    let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
+    (!is_neighbour(state.from.ip(), local.ip(), &routes)).then_some(public)
+}
+
 /// This node, as the client reaches it.
 fn me(state: &RespState) -> Master {
     let node = &state.node;
     let Some(local) = state.local else { return master_at(&node.address) };
-    let routes = || std::fs::read_to_string("/proc/net/route").unwrap_or_default();
-    if let Some(public) = &node.public_address
-        && !is_neighbour(state.from.ip(), local.ip(), &routes())
-    {
+    if let Some(public) = public_address(state) {
         return master_at(public);
     }
     let ip = local.ip().to_canonical();
@@ -38,8 +42,17 @@ fn me(state: &RespState) -> Master {
 }
 
 impl Sentinel {
-    pub(super) fn answer(state: &RespState, question: Question, nodes: usize) -> Reply {
-        me(state).answer(question, nodes)
+    pub(super) fn answer(
+        state: &RespState,
+        question: Question,
+        members: &[(String, u64)],
+    ) -> Reply {
+        // Some clients replace their list of Sentinels with the answer. One behind a NAT could not use these addresses.
+        let are_reachable = public_address(state).is_none();
+        let peers =
+            members.iter().filter(|(address, _)| are_reachable && *address != state.node.address);
+        let peers: Vec<_> = peers.map(|(address, _)| master_at(address)).collect();
+        me(state).answer(question, members.len(), &peers)
     }
 
     /// The messages for these cache nodes; `None`: this node cannot serve. It does not know which node the client uses,

@@ -10,7 +10,7 @@ use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
 use dsync_core::resp::keys::name_of_text;
 use dsync_core::resp::reply::{Failure, Reply, Version};
-use dsync_core::resp::request::{self, Control, Listing, Request};
+use dsync_core::resp::request::{self, Control, Request};
 use dsync_core::resp::table::{self, Command, Kind};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -46,8 +46,6 @@ pub(super) struct Session {
     /// Tells the connection whose token it must end with.
     caller: watch::Sender<Option<Node>>,
     pub(super) gone: CancellationToken,
-    /// See [`Store::is_behind`].
-    pub(super) is_behind: bool,
     sentinel: Sentinel,
     /// For the name of a key in the cache.
     name: String,
@@ -72,7 +70,6 @@ impl Session {
             transaction: Transaction::default(),
             caller,
             gone,
-            is_behind: false,
             sentinel: Sentinel::default(),
             name: String::new(),
         };
@@ -224,8 +221,7 @@ impl Session {
     pub(super) fn store(&self) -> Result<Store<'_>, Failure> {
         let node = self.node.as_ref().ok_or_else(|| Failure::Refused("no token".to_owned()))?;
         let (common, together) = (&*self.state.common, self.state.limits.in_flight_client);
-        let (caller, is_behind) = (Caller::Waits(&self.gone), self.is_behind);
-        Ok(Store { node, common, kept: &self.kept, together, caller, is_behind })
+        Ok(Store { node, common, kept: &self.kept, together, caller: Caller::Waits(&self.gone) })
     }
 
     /// Carries out commands on keys.
@@ -308,12 +304,7 @@ impl Session {
             | Request::Info(_)
             | Request::Config(_)
             | Request::Sentinel(_) => {
-                let flushes = matches!(
-                    request,
-                    Request::Listing(_, Listing::Flush { .. } | Listing::Clear(_))
-                );
                 let result = Box::pin(self.ask(request)).await;
-                self.is_behind |= flushes && self.gone.is_cancelled();
                 self.reply_for(result)
             }
             Request::Keys(_) | Request::Control(_) => Reply::error("this command is out of place"),
@@ -326,7 +317,7 @@ impl Session {
             return store.list(db, listing).await;
         }
         if let Request::Sentinel(question) = request {
-            return Ok(Sentinel::answer(&self.state, question, store.members().await?.len()));
+            return Ok(Sentinel::answer(&self.state, question, &store.members().await?));
         }
         if let Request::Config(patterns) = &request {
             let usage = store.usage(info::config_needs_usage(patterns)).await;

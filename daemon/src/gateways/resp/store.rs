@@ -4,7 +4,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, Changed, KeyRequest, RequestHeader};
-use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::abandoned;
+use dsync_core::cache::edit::Edit;
 use dsync_core::cache::eviction::Usage;
 use dsync_core::cache::op::{Condition, Key, Outcome};
 use dsync_core::resp::batch::{Batch, KeySteps};
@@ -37,7 +38,7 @@ const UNCOUNTED: usize = 128;
 pub(super) enum Caller<'a> {
     /// The client, until this is cancelled.
     Waits(&'a CancellationToken),
-    /// Nobody: deletes are handed to the cache, which finishes them, and all else fails.
+    /// Nobody. Deletes and unconditional writes are handed to the cache, which finishes them. Other steps fail.
     Gone,
     /// It makes no difference.
     Ignored,
@@ -77,8 +78,6 @@ pub(super) struct Store<'a> {
     /// Maximum number of keys in progress.
     pub(super) together: usize,
     pub(super) caller: Caller<'a>,
-    /// The client has gone, and its commands have waited for a flush or for memory since.
-    pub(super) is_behind: bool,
 }
 
 pub(super) fn unexpected() -> Failure {
@@ -158,28 +157,19 @@ impl Store<'_> {
         Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment })
     }
 
-    pub(super) async fn change(mut self, key: &Key, mut edit: Edit) -> Result<Changed, Failure> {
-        let (mut within, mut is_late) = (ANSWER_TIMEOUT, false);
-        if edit.deletes() && self.caller.is_gone() {
+    pub(super) async fn change(mut self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
+        let mut within = ANSWER_TIMEOUT;
+        if abandoned::is_finished(&edit) && self.caller.is_gone() {
             // Only the way to a cache node takes time.
             let is_cache = self.node.access.cache_state().is_some();
             within = if is_cache { Duration::ZERO } else { GLANCE };
-            is_late = (self.is_behind || !is_cache) && edit.condition == Condition::Always;
             self.caller = Caller::Ignored;
-        }
-        if is_late {
-            // The cache spares only what is set after it got the delete. By now the key may be another client's lock.
-            edit.kind = EditKind::Remove { up_to: u64::MAX, if_evictable: true };
         }
         let request = KeyRequest::Do { changes: vec![(key.clone(), edit.into())] };
         let CacheReply::Done(mut all) = self.ask(request, within).await? else {
             return Err(unexpected());
         };
-        let changed = all.pop().ok_or_else(unexpected)??;
-        if is_late && matches!(changed.outcome, Outcome::Unmet(_)) {
-            return Err(Failure::Unknown("it was given up".to_owned()));
-        }
-        Ok(changed)
+        Ok(all.pop().ok_or_else(unexpected)??)
     }
 
     /// The replies to the steps of a plan; `None`: nothing was done, and the key must be read.
@@ -235,7 +225,7 @@ impl Store<'_> {
     ) -> Result<Option<Vec<Reply>>, Failure> {
         let room = self.kept.account().share();
         let replies = self.plan_and_change(key, (steps, watched), &room).await;
-        if let Some(edit) = plan::eviction(steps, replies.as_ref().err())
+        if let Some(edit) = plan::cleanup(steps, replies.as_ref().err())
             && (watched == Condition::Always || matches!(replies, Ok(Some(_))))
         {
             // The client gets its error whatever becomes of this, and does not wait through a second outage.
@@ -244,7 +234,13 @@ impl Store<'_> {
             } else {
                 self.caller
             };
-            drop(Box::pin(Self { caller, ..self }.change(key, edit)).await);
+            let cleaned = Box::pin(Self { caller, ..self }.change(key, edit)).await;
+            if let (Err(Failure::Unavailable(_)), Err(unknown @ Failure::Unknown(_))) =
+                (&replies, cleaned)
+            {
+                // The delete continues, so the client must not be told that nothing was done.
+                return Err(unknown);
+            }
         }
         let replies = replies?;
         steps
@@ -394,7 +390,7 @@ impl Store<'_> {
         for steps in of_key.steps.chunks(each.max(1)) {
             let store = match down.get() {
                 None => Ok(self),
-                Some(_) if steps.iter().any(Step::removes) => {
+                Some(_) if self.caller.is_gone() || steps.iter().any(Step::removes) => {
                     Ok(Self { caller: Caller::Gone, ..self })
                 }
                 Some(failure) => Err(failure.clone()),

@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
-//! A transaction on one key is one atomic change. One on several keys is carried out in its order, each key by itself.
-//! Libraries also send every pipeline as a transaction, so a long one runs like a pipeline, but for its last command.
+//! A transaction on one key is one atomic change. Libraries also send every pipeline as a transaction, so one on
+//! several keys runs like a pipeline, except that its last command runs last.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,6 @@ use crate::inbound::memory::PATIENCE;
 const STEP_BYTES: usize = 256;
 /// The same for a key alone.
 const KEY_BYTES: usize = 48;
-/// A transaction with more commands is a bulk load: in its order, it would outlast the timeouts of clients.
-const IN_ORDER_MAX: usize = 100;
 const TOO_LONG: &str = "not carried out: the replies are too long";
 const SEVERAL_WATCHED: &str =
     "WATCH of several keys is not possible: dsync changes each key by itself";
@@ -270,17 +268,20 @@ impl Session {
     /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
     async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
         let (mut replies, mut is_down) = (Vec::with_capacity(all.len()), false);
-        let (is_bulk, together) = (all.len() > IN_ORDER_MAX, self.state.limits.in_flight_client);
+        let together = self.state.limits.in_flight_client;
         let mut all = all.into_iter().peekable();
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
-            let removes = if let Request::Keys(command) = &request {
-                command.steps.iter().any(|(_, step)| step.removes())
+            let is_handed_over = if let Request::Keys(command) = &request {
+                self.gone.is_cancelled() || command.steps.iter().any(|(_, step)| step.removes())
             } else {
                 matches!(request, Request::Listing(_, Listing::Flush { .. } | Listing::Clear(_)))
                     && !self.is_out_of_cache()
             };
-            if is_down && !removes && matches!(request, Request::Keys(_) | Request::Listing(..)) {
+            if is_down
+                && !is_handed_over
+                && matches!(request, Request::Keys(_) | Request::Listing(..))
+            {
                 replies.push(Reply::error("not carried out: an earlier command has failed"));
                 continue;
             }
@@ -295,7 +296,7 @@ impl Session {
             let mut batch = Batch::default();
             batch.push(first);
             loop {
-                let may_overtake = is_bulk && all.len() > 1 && batch.steps() < together;
+                let may_overtake = all.len() > 1 && batch.steps() < together;
                 let joins = |next: &Request| {
                     let Request::Keys(next) = next else { return false };
                     batch.admits_in_order(next) || (may_overtake && batch.admits(next))

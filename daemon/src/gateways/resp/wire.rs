@@ -41,7 +41,7 @@ pub(super) struct Wire {
     pub(super) input: BytesMut,
     /// The client has closed its side: nothing follows the input.
     pub(super) is_closed: bool,
-    /// Cancelled when the client has given up. The rest of the input is still read, for its deletes.
+    /// Cancelled when the client has given up. The rest of the input is still read, for its deletes and plain writes.
     pub(super) gone: CancellationToken,
     /// Replies that wait for [`send`](Self::send).
     pub(super) output: Vec<u8>,

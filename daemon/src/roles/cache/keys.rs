@@ -291,7 +291,8 @@ impl Cache {
                     continue;
                 }
                 Attempt::Done(changed) => {
-                    self.shared.deletes.saw(changed.version);
+                    self.shared.abandoned.saw(changed.version);
+                    self.count_if_unpinned(key, &op, changed.outcome);
                     return Ok(changed);
                 }
                 Attempt::Contended if Instant::now() + PAUSE_MAX < until => {

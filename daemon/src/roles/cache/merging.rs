@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use dsync::api::Changed;
-use dsync_core::cache::merge::Group;
+use dsync_core::cache::merge::{Group, only_creates, outcome_of_creation};
 use dsync_core::cache::op::{Key, Op};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -50,32 +50,54 @@ impl Drop for Turn<'_> {
     }
 }
 
+/// The changes that one write answers.
+struct SharedWrite {
+    group: Group,
+    callers: Vec<Caller>,
+    /// The callers that only create the key. Their changes are not sent.
+    creators: Vec<Caller>,
+    /// The last deadline in the group.
+    until: Instant,
+}
+
 impl Writing {
-    /// Takes the first changes that can share a write, with the last of their deadlines. `None` ends the turn.
-    fn next(&self, key: &Key) -> Option<(Group, Vec<Caller>, Instant)> {
+    /// Takes the first changes that can share a write. `None` ends the turn.
+    fn next(&self, key: &Key) -> Option<SharedWrite> {
         let mut keys = self.0.lock();
         let waiting = keys.get_mut(key)?;
-        let (mut next, mut callers) = (None::<(Group, Instant)>, Vec::new());
-        while let Some((held, _)) = waiting.front() {
-            let held = held.upgrade();
-            if let Some(held) = &held {
-                match &mut next {
-                    None => next = Some((Group::new(held.op.clone()), held.until)),
-                    Some((group, until)) => {
-                        if !group.join(&held.op) {
-                            break;
-                        }
-                        *until = held.until.max(*until);
-                    }
+        let (mut next, mut creators) = (None::<SharedWrite>, VecDeque::new());
+        let begin = |held: &Held, caller| {
+            held.is_sent.store(true, Ordering::Relaxed);
+            let group = Group::new(held.op.clone());
+            SharedWrite { group, callers: vec![caller], creators: Vec::new(), until: held.until }
+        };
+        while let Some((weak, caller)) = waiting.pop_front() {
+            let Some(held) = weak.upgrade() else { continue };
+            if only_creates(&held.op.action) {
+                creators.push_back((held, caller));
+            } else if let Some(write) = &mut next {
+                if !write.group.join(&held.op) {
+                    waiting.push_front((weak, caller));
+                    break;
                 }
                 held.is_sent.store(true, Ordering::Relaxed);
+                write.callers.push(caller);
+                write.until = write.until.max(held.until);
+            } else {
+                next = Some(begin(&held, caller));
             }
-            callers.extend(waiting.pop_front().filter(|_| held.is_some()).map(|(_, it)| it));
         }
-        if next.is_none() {
+        if let Some(write) = &mut next {
+            write.creators = creators.into_iter().map(|(_, caller)| caller).collect();
+        } else if let Some((held, caller)) = creators.pop_front() {
+            // The others keep waiting, because an increment may arrive that answers them all.
+            next = Some(begin(&held, caller));
+            waiting
+                .extend(creators.into_iter().map(|(held, caller)| (Arc::downgrade(&held), caller)));
+        } else {
             keys.remove(key);
         }
-        next.map(|(group, until)| (group, callers, until))
+        next
     }
 }
 
@@ -123,7 +145,9 @@ impl Cache {
     }
 
     async fn write_waiting(self, key: Key) {
-        while let Some((group, mut callers, until)) = self.shared.writing.next(&key) {
+        while let Some(SharedWrite { group, mut callers, creators, until }) =
+            self.shared.writing.next(&key)
+        {
             let deserted = async {
                 for caller in &mut callers {
                     caller.closed().await;
@@ -134,6 +158,15 @@ impl Cache {
                 attempt = self.attempt(&key, group.merged(), until) => attempt,
                 () = deserted => continue,
             };
+            let refusal = if let Attempt::Done(Changed { outcome, version }) = attempt {
+                outcome_of_creation(outcome, version)
+                    .map(|outcome| Attempt::Done(Changed { outcome, version }))
+            } else {
+                None
+            };
+            for creator in creators {
+                drop(creator.send(refusal.clone()));
+            }
             let mut each = match attempt {
                 Attempt::Done(Changed { outcome, version }) => {
                     Ok(group.split(outcome, version).unwrap_or_default().into_iter())

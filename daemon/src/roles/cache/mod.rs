@@ -10,16 +10,16 @@
 //! - `members`: heartbeats and the view; `sessions`: leases of nodes with home nodes;
 //! - `requests`: what clients ask; `keys`: reads and changes, with retries; `loads`: get-or-load;
 //! - `room`: when keys are evicted; `evictions`: how their home does it;
-//! - `invalidate`: many keys at once; `removals`, `deletes`: how they outlive their callers;
+//! - `invalidate`: many keys at once; `removals`, `abandoned`: how changes outlive their callers;
 //! - `peer_requests`: requests of other nodes;
 //! - `report`: information for people;
 //! - `journal`, `lost_writes`: lost changes, and the file of dirty keys;
 //! - `backing`: the backing store.
 
+mod abandoned;
 mod active_view;
 mod at_home;
 mod backing;
-mod deletes;
 mod evictions;
 mod fences;
 mod home;
@@ -175,7 +175,7 @@ impl CacheRole {
             invalidations: Mutex::default(),
             journal,
             removals: removals::Removals::default(),
-            deletes: deletes::Deletes::default(),
+            abandoned: abandoned::Abandoned::default(),
             room: room::Room::default(),
             evictions: evictions::Evictions::default(),
             watchers: loads::Watchers::default(),
@@ -224,13 +224,13 @@ impl CacheRole {
         self.cache.shared.room.turnover.lock().problem(self.cache.now())
     }
 
-    /// Writes the dirty keys and finishes deletes, and from now on writes through. The node still serves, and renews its
+    /// Writes the dirty keys and finishes abandoned changes, and from now on writes through. The node still serves, and renews its
     /// leases: once it leaves, it has only the rest of them.
     pub async fn write_back(&self) {
         let (cache, shared) = (&self.cache, &*self.cache.shared);
         shared.journal.close();
         while (shared.table.dirty() > 0 && self.has_lease())
-            || (shared.deletes.are_unfinished() && self.state().cannot_serve.is_none())
+            || (shared.abandoned.are_unfinished() && self.state().cannot_serve.is_none())
         {
             cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(10)).await;

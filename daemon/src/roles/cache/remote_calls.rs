@@ -28,10 +28,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::abandoned::Abandoned;
 use super::active_view::ActiveView;
 use super::at_home::Rests;
 use super::backing::BackingStore;
-use super::deletes::Deletes;
 use super::evictions::Evictions;
 use super::fences::Fenced;
 use super::home::{Executed, Home, HomeWork};
@@ -100,7 +100,7 @@ pub(super) struct Shared {
     /// Results of the last requests to delete many keys.
     pub(super) invalidations: Mutex<VecDeque<Invalidation>>,
     pub(super) removals: Removals,
-    pub(super) deletes: Deletes,
+    pub(super) abandoned: Abandoned,
     pub(super) room: Room,
     pub(super) evictions: Evictions,
     pub(super) watchers: Watchers,
@@ -118,6 +118,7 @@ pub(super) struct Counters {
     pub(super) past: AtomicU64,
     pub(super) asked: AtomicU64,
     pub(super) opened: AtomicU64,
+    pub(super) unpinned: AtomicU64,
 }
 
 /// Increments a counter.

@@ -77,7 +77,7 @@ impl Cache {
     /// Takes the reply to a heartbeat, before it renews the lease.
     pub(super) fn hear_news(&self, sent: Instant, reply: &HeartbeatReply) {
         let news = reply.news.clone().unwrap_or_default();
-        self.shared.deletes.saw(news.versions);
+        self.shared.abandoned.saw(news.versions);
         self.shared.active.write().news = Arc::new(news);
         self.shared.removals.heard.send_replace(Some((sent, reply.view.clone())));
     }

@@ -183,6 +183,7 @@ impl CacheRole {
             serving,
             past: read(&shared.counters.past),
             asked: read(&shared.counters.asked),
+            unpinned: read(&shared.counters.unpinned),
             calls: shared.peers.calls(),
             usage: self.cache.last_usage(),
         });

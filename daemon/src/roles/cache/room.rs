@@ -11,9 +11,10 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::eviction::{
-    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, sample, victims,
+    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, misses_pin, sample,
+    victims,
 };
-use dsync_core::cache::op::{Key, Op};
+use dsync_core::cache::op::{Key, Op, Outcome};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
 use dsync_core::error::Fault;
@@ -24,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::remote_calls::{Cache, PAUSE, PAUSE_MAX, unexpected};
+use super::remote_calls::{Cache, PAUSE, PAUSE_MAX, count, unexpected};
 
 /// Time between two looks at a store that this node does not fill.
 const LOOK: Duration = Duration::from_secs(2);
@@ -77,6 +78,15 @@ impl Cache {
         {
             room.written.store(0, Ordering::Relaxed);
             room.wanted.notify_one();
+        }
+    }
+
+    /// Counts a key that was stored without its pin. The store does not report that, so this uses its last usage.
+    pub(super) fn count_if_unpinned(&self, key: &Key, op: &Op, outcome: Outcome) {
+        if outcome == Outcome::Set
+            && self.last_usage().is_some_and(|usage| misses_pin(&usage, key, &op.action))
+        {
+            count(&self.shared.counters.unpinned);
         }
     }
 
@@ -165,7 +175,7 @@ impl Cache {
         waiters.iter().map(|(bytes, _)| *bytes).max().unwrap_or(0)
     }
 
-    /// Adds how often each key was read lately, at all nodes together.
+    /// Adds how often each key was used lately, at all nodes together.
     async fn with_reads(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
         let keys: Vec<Key> = found.iter().map(|one| one.key.clone()).collect();
         let members = self.shared.active.read().view.members.clone();
@@ -231,7 +241,7 @@ fn no_room(usage: &Usage, bytes: u64) -> Fault {
 
 /// The error for a new lock or fence beyond their share.
 pub(super) fn pins_full() -> Fault {
-    too_many_pins("the cache takes no new lock or fence: half of it is")
+    too_many_pins("the cache takes no new lock or fence: at least half of it is")
 }
 
 fn too_many_pins(how_much: &str) -> Fault {

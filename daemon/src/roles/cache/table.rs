@@ -335,7 +335,12 @@ impl Table {
         self.shards.iter().for_each(|shard| shard.lock().store.count_uses(each));
     }
 
-    /// How often each key was read here lately.
+    /// Counts a change as a use of its key.
+    pub(super) fn count_use(&self, key: &Key) {
+        self.shard(key).lock().store.note_access(key);
+    }
+
+    /// How often each key was read or changed here lately.
     pub(super) fn reads(&self, keys: &[Key]) -> Vec<u8> {
         let reads = |key| u8::try_from(self.shard(key).lock().store.uses(key)).unwrap_or(u8::MAX);
         keys.iter().map(reads).collect()

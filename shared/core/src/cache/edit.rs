@@ -53,7 +53,7 @@ pub enum EditKind {
         /// The version. A later increment, touch or conditional write builds on the old value, and does not count.
         #[doc(hidden)]
         up_to: u64,
-        /// Only if the policy is `evict`, and the key is neither a lock nor fenced.
+        /// Only if the policy is `evict`, and the key is not fenced. Format 4 also spares a pinned key.
         #[doc(hidden)]
         if_evictable: bool,
     },

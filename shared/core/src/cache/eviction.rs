@@ -2,7 +2,7 @@
 //! remove what they are told to.
 //!
 //! A store keeps the keys that may be evicted in the order of their last change. From [`HIGH_PERCENT`] of the limit on,
-//! a node looks at some of them, asks all nodes how often each was read, and evicts those that are worth least, until
+//! a node looks at some of them, asks all nodes how often each was used, and evicts those that are worth least, until
 //! the store is at [`LOW_PERCENT`]. The youngest tenth is spared, unless a write waits and there is nothing else.
 //!
 //! Half of a sample comes from the keys that have just ceased to be young, because most keys that nobody reads again
@@ -10,14 +10,15 @@
 //!
 //! # Locks
 //! A small value that was set on condition that the key is missing, with a time to live, may be a lock. It is
-//! never evicted, until a plain write replaces it. That is a guess, so it may claim only [`PINNED_PERCENT`].
+//! never evicted, until a plain write replaces it. That is a guess, so once pins take [`PINNED_PERCENT`], a long-lived
+//! key is stored unpinned. A pin that was granted stays.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::command::Size;
-use super::op::Key;
+use super::op::{Action, Condition, Key};
 
 /// Maximum size of a value that may be a lock.
 pub const LOCK_BYTES_MAX: usize = 128;
@@ -25,8 +26,12 @@ pub const LOCK_BYTES_MAX: usize = 128;
 pub(super) const SESSION_NAME: &str = "django.contrib.sessions.cache";
 /// With less time to live, such a key may be a lock that is named after a session.
 pub(super) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
-/// Beyond this share of the limit, a cache that evicts takes no new lock or fence.
+/// Once pins take this share of the limit, a cache that evicts refuses new fences and does not pin long-lived keys.
 pub const PINNED_PERCENT: u64 = 50;
+/// Short-lived keys are pinned up to this share, and refused beyond it.
+pub const PINNED_PERCENT_MAX: u64 = 75;
+/// The longest time to live of a short-lived key.
+pub(super) const SHORT_TTL_MAX_MS: u64 = 3_600_000;
 /// Eviction begins at this share of the limit,
 pub const HIGH_PERCENT: u64 = 95;
 /// and ends at this one.
@@ -49,7 +54,7 @@ pub enum Policy {
     /// its own.
     #[default]
     Legacy,
-    /// It evicts the keys that are read least.
+    /// It evicts the keys that are used least.
     Evict,
     /// It refuses writes.
     Refuse,
@@ -116,6 +121,19 @@ impl Usage {
     }
 }
 
+/// Whether a store with this usage would store the key without the pin that it usually gets.
+pub fn misses_pin(usage: &Usage, key: &Key, action: &Action) -> bool {
+    let Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) } = action else {
+        return false;
+    };
+    usage.policy == Policy::Evict
+        && usage.size.limit > 0
+        && usage.pinned_bytes >= usage.size.limit / 100 * PINNED_PERCENT
+        && *ttl_ms > SHORT_TTL_MAX_MS
+        && value.bytes.as_slice().len() <= LOCK_BYTES_MAX
+        && !key.as_str().contains(SESSION_NAME)
+}
+
 /// For people: `1200 keys, 60.8 of 64.0 MiB (95 %), policy evict, 300 evicted`.
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -171,7 +189,7 @@ fn spread((first, length): Run, count: u64, random: u64) -> Vec<Run> {
     (0..runs).map(|run| (first + run * step + offset, RUN)).collect()
 }
 
-/// The keys of a sample to evict, given how often each was read lately: enough to free so many bytes, but only the
+/// The keys of a sample to evict, given how often each was used lately: enough to free so many bytes, but only the
 /// worst part of the sample.
 pub fn victims(mut sample: Vec<(Candidate, u32)>, bytes: u64) -> Vec<Candidate> {
     // Counts stop at 15 on each node, so that a high one stands for many more reads. Among equals the oldest goes.

@@ -50,17 +50,34 @@ impl Operation for Merged {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Overwrite,
-    Add(i64, Expiry),
+    Add(i64, (Condition, Expiry)),
 }
 
 fn kind(action: &Action) -> Option<Kind> {
-    let Edit { kind, condition: Condition::Always, expiry, fence: None } = action.edit() else {
-        return None;
-    };
-    match (kind, expiry) {
-        (EditKind::Set(_), Expiry::Never | Expiry::After(_)) => Some(Kind::Overwrite),
-        (EditKind::Increment(by), _) => Some(Kind::Add(by, expiry)),
+    let Edit { kind, condition, expiry, fence: None } = action.edit() else { return None };
+    match (kind, condition, expiry) {
+        (EditKind::Set(_), Condition::Always, Expiry::Never | Expiry::After(_)) => {
+            Some(Kind::Overwrite)
+        }
+        (EditKind::Increment(by), Condition::Always | Condition::Present, _) => {
+            Some(Kind::Add(by, (condition, expiry)))
+        }
         _ => None,
+    }
+}
+
+/// Whether a change only sets a missing key. Rate limiters send one before each increment.
+pub const fn only_creates(action: &Action) -> bool {
+    matches!(action, Action::Set { condition: Condition::Absent, .. })
+}
+
+/// Returns the outcome of a change that [`only_creates`] and was waiting when a write with this outcome was sent.
+/// It is ordered right after that write, where it fails. Returns `None` if it needs a write of its own.
+pub const fn outcome_of_creation(write: Outcome, version: u64) -> Option<Outcome> {
+    if matches!(write, Outcome::Set | Outcome::Number(_)) {
+        Some(Outcome::Unmet(Some(version)))
+    } else {
+        None
     }
 }
 
@@ -69,9 +86,9 @@ pub fn overwrites(action: &Action) -> bool {
     kind(action) == Some(Kind::Overwrite)
 }
 
-/// Whether a change can share a write with others of its kind.
+/// Whether a change can share a write with others.
 pub fn can_merge(action: &Action) -> bool {
-    kind(action).is_some()
+    kind(action).is_some() || only_creates(action)
 }
 
 /// Whether the write with this id is a merged one whose last change has the id `change`. Its outcome is that change's.
@@ -106,10 +123,10 @@ impl Group {
         let together = match (self.kind, own) {
             (Some(Kind::Overwrite), Some(Kind::Overwrite)) => own,
             // With one sign, no partial sum overflows unless the whole does.
-            (Some(Kind::Add(sum, expiry)), Some(Kind::Add(by, its)))
-                if expiry == its && (sum < 0) == (by < 0) =>
+            (Some(Kind::Add(sum, options)), Some(Kind::Add(by, its)))
+                if options == its && (sum < 0) == (by < 0) =>
             {
-                sum.checked_add(by).map(|sum| Kind::Add(sum, expiry))
+                sum.checked_add(by).map(|sum| Kind::Add(sum, options))
             }
             _ => None,
         };
@@ -131,8 +148,8 @@ impl Group {
             return self.last.clone().into();
         }
         let action = match self.kind {
-            Some(Kind::Add(sum, expiry)) => {
-                Edit { expiry, ..Edit::new(EditKind::Increment(sum)) }.into()
+            Some(Kind::Add(sum, (condition, expiry))) => {
+                Edit { condition, expiry, ..Edit::new(EditKind::Increment(sum)) }.into()
             }
             Some(Kind::Overwrite) | None => self.last.action.clone(),
         };
@@ -205,8 +222,9 @@ mod tests {
         let text = prop::sample::select(vec!["4", "x"]);
         let condition = prop::sample::select(vec![Condition::Always, Condition::Absent]);
         prop_oneof![
-            4 => (by, expiry).prop_map(|(by, expiry)| {
-                Edit { expiry, ..Edit::new(EditKind::Increment(by)) }.into()
+            4 => (by, expiry, any::<bool>()).prop_map(|(by, expiry, must_exist)| {
+                let condition = if must_exist { Condition::Present } else { Condition::Always };
+                Edit { condition, expiry, ..Edit::new(EditKind::Increment(by)) }.into()
             }),
             2 => (text, condition, prop::option::of(1..9_u64)).prop_map(|(text, condition, ttl_ms)| {
                 let value = Value { bytes: text.as_bytes().into(), ..Value::default() };

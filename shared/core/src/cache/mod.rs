@@ -20,6 +20,7 @@
 //!
 //! The model checker in `model_tests` runs this same code.
 
+pub mod abandoned;
 pub mod backing;
 pub mod command;
 pub mod cost;

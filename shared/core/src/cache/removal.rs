@@ -7,8 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::command::Selector;
-use super::edit::{Edit, EditKind};
-use super::op::{KEY_MAX, Op, Tag};
+use super::op::{KEY_MAX, Tag};
 use super::view::View;
 use crate::name::Name;
 
@@ -73,25 +72,4 @@ impl Removal {
 /// Whether one of these removals takes this version of a key.
 pub fn covers(removals: &[Removal], key: &str, tags: &[Tag], version: u64) -> bool {
     removals.iter().any(|removal| version <= removal.up_to && removal.scope.has(key, tags))
-}
-
-/// The changes that finish a delete whose caller has gone. Values up to the version `sure` were set before it, and
-/// those up to `perhaps` may have been: these go only if they could be evicted.
-pub fn late_deletes(delete: &Op, sure: u64, perhaps: u64) -> Vec<Op> {
-    let edit = delete.action.edit();
-    let (most, only_evicts) = if let EditKind::Remove { up_to, if_evictable } = edit.kind {
-        (up_to, if_evictable)
-    } else {
-        (u64::MAX, false)
-    };
-    let bounded = |(bound, if_evictable): (u64, bool)| {
-        let kind = EditKind::Remove { up_to: bound.min(most), if_evictable };
-        Op { request: delete.request, action: Edit { kind, ..edit.clone() }.into() }
-    };
-    (perhaps > sure)
-        .then_some((perhaps, true))
-        .into_iter()
-        .chain([(sure, only_evicts)])
-        .map(bounded)
-        .collect()
 }

@@ -2,7 +2,7 @@
 
 use super::observations::Observations;
 use super::{Check, Subject};
-use crate::cache::eviction::{PINNED_PERCENT, Policy, Usage};
+use crate::cache::eviction::{PINNED_PERCENT, PINNED_PERCENT_MAX, Policy, Usage};
 use crate::node::Role;
 
 /// Percentage of the limit from which a cache that cannot make room is reported.
@@ -25,7 +25,9 @@ fn room(observed: &Observations, usage: &Usage) -> Check {
     let warn = |text: &str| Check::warn("DS-WRITE-008", text).because(usage.to_string());
     if limit > 0 && fixed >= limit / 100 * NEAR {
         return if evicts {
-            warn("possible locks and fences fill their half of the cache: new ones will be refused")
+            warn("possible locks and fences fill their half of the cache")
+                .because("beyond half, new locks that last over an hour can be evicted, and new fences are refused")
+                .because(format!("beyond {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
                 .fix(format!(
                     "{RAISE}; or set fewer small values with NX, and fence fewer different keys in an hour"
                 ))

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::number::whole;
 use super::reply::{Failure, Reply};
-use super::script::Increment;
-use super::step::{End, SetReply, Slot, Step, When, Written};
+use super::script::{Increment, Meaning, ScriptCall};
+use super::step::{End, IfTtl, SetReply, Slot, Step, When, Written};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
 use crate::cache::op::{Condition, Outcome, TTL_STORED_MAX_MS, VALUE_MAX, Value};
@@ -57,6 +57,10 @@ enum Replies {
     OfOutcome(SetReply),
     /// The sum of `INCRBY`, if the key holds a number, and this reply to the step after it.
     OfCounter(i64),
+    /// The same for `INCRBY` and `EXPIRE NX`. The second sets a time to live if the key is new, and so has this sum.
+    OfWindow(Option<i64>),
+    /// The sum of django-redis' script, or nil if the key is missing.
+    OfSum,
     /// That of a script which counts.
     OfScript(Increment),
     /// None: the steps are refused.
@@ -83,8 +87,15 @@ impl Plan {
             (Replies::OfCounter(second), Some(Outcome::Number(sum))) => {
                 return Ok(Some(vec![Reply::Integer(sum), Reply::Integer(second)]));
             }
+            (Replies::OfWindow(first_sum), Some(Outcome::Number(sum))) => {
+                return Ok(Some(vec![Reply::Integer(sum), Reply::count(first_sum == Some(sum))]));
+            }
+            (Replies::OfSum, Some(Outcome::Unmet(_))) => Reply::Nil,
             (Replies::Known(_), Some(Outcome::Unmet(_)))
-            | (Replies::OfCounter(_), Some(Outcome::NotANumber | Outcome::Overflow)) => {
+            | (
+                Replies::OfCounter(_) | Replies::OfWindow(_) | Replies::OfSum,
+                Some(Outcome::NotANumber | Outcome::Overflow),
+            ) => {
                 return Ok(None);
             }
             (Replies::TooLarge, _) => {
@@ -106,7 +117,10 @@ impl Plan {
                 None | Some(Outcome::StaleFence(_) | Outcome::Superseded | Outcome::BeingRemoved),
             )
             | (
-                Replies::OfCounter(_) | Replies::OfScript(_),
+                Replies::OfCounter(_)
+                | Replies::OfWindow(_)
+                | Replies::OfSum
+                | Replies::OfScript(_),
                 Some(Outcome::Set | Outcome::Unmet(_)),
             ) => {
                 return Err(Failure::Unknown(format!("the cache has answered {outcome:?}")));
@@ -139,12 +153,22 @@ pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
             let edit = plan.edit.map(|edit| Edit { kind: EditKind::Increment(*by), ..edit });
             Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfCounter(1) })
         }
-        [Step::Script(call)] => {
-            Increment::of(call, now_ms).filter(|it| !it.needs_read()).map(counting)
-        }
+        [Step::Script(call)] => Increment::of(call, now_ms)
+            .filter(|it| !it.needs_read())
+            .map(counting)
+            .or_else(|| adding(call)),
         [only] => native(only, now_ms),
         _ => None,
     }
+}
+
+/// The plan for django-redis' `incr`. With a read, its clients would lose races all the time.
+fn adding(call: &ScriptCall) -> Option<Plan> {
+    let Meaning::Increment(must_exist) = call.meaning else { return None };
+    let by = whole(call.arguments.first()?.as_slice())?;
+    let condition = if must_exist { Condition::Present } else { Condition::Always };
+    let edit = Some(Edit { condition, ..Edit::new(EditKind::Increment(by)) });
+    Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfSum })
 }
 
 fn native(step: &Step, now_ms: i64) -> Option<Plan> {
@@ -202,6 +226,15 @@ fn counter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
             }
             Some(counting(increment))
         }
+        [Step::Add(by), Step::Expire(end @ End::In(1..), conditions)]
+            if conditions == &[IfTtl::None] && held.value.is_some() == held.ttl_ms.is_some() =>
+        {
+            let before = number().filter(|before| before.checked_add(*by).is_some())?;
+            let expiry = Expiry::AfterIfNone(end.ttl_ms(now_ms)?);
+            let edit = Some(Edit { expiry, ..Edit::new(EditKind::Increment(*by)) });
+            let first_sum = (held.value.is_none() || before != 0).then_some(*by);
+            Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfWindow(first_sum) })
+        }
         // What rate-limiter-flexible sends for a limit without a window.
         [add @ Step::Add(by), Step::TimeLeft(_)] if held.ttl_ms.is_none() => {
             number()?.checked_add(*by)?;
@@ -251,20 +284,21 @@ fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -
     Plan { edit, moment: slot.moment, computed: slot.computed, replies: Replies::Known(replies) }
 }
 
-/// The change that evicts the value which these steps have left out of date, if they have.
-pub fn eviction(steps: &[Step], failure: Option<&Failure>) -> Option<Edit> {
+/// Returns the change that removes the old value, if these steps were meant to replace or delete it and have failed.
+pub fn cleanup(steps: &[Step], failure: Option<&Failure>) -> Option<Edit> {
     let last = steps.iter().rfind(|step| step.supersedes())?;
-    let is_outdated = match failure {
-        None => matches!(last, Step::TooLong(_)),
-        Some(Failure::Full) => true,
-        // The cache finishes a plain delete by itself.
-        Some(failure) => {
-            failure.is_outage()
-                && steps.iter().any(Step::removes)
-                && steps != [Step::Delete(When::Always)]
-        }
-    };
-    is_outdated.then(|| Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable: true }))
+    let evict = Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable: true });
+    let is_too_long = matches!(last, Step::TooLong(_));
+    let Some(failure) = failure else { return is_too_long.then_some(evict) };
+    if !failure.is_outage() {
+        return (*failure == Failure::Full).then_some(evict);
+    }
+    // The cache finishes a plain delete by itself.
+    if steps == [Step::Delete(When::Always)] || !steps.iter().any(Step::removes) {
+        return None;
+    }
+    let ends_with_delete = steps.last().is_some_and(Step::removes) && !is_too_long;
+    Some(if ends_with_delete { Edit::new(EditKind::Delete) } else { evict })
 }
 
 /// The same change with the moment from which its time to live was computed.

@@ -27,6 +27,8 @@ pub enum Question {
     Master,
     /// `MASTERS`.
     Masters,
+    /// `SENTINELS`.
+    Sentinels,
 }
 
 /// The arguments of `SENTINEL`. The error is also the answer to what needs no node.
@@ -38,8 +40,8 @@ pub(super) fn question(subcommand: &[u8], arguments: &[&[u8]]) -> Result<Questio
         ("get-master-addr-by-name", _) if is_ours => Ok(Question::Address),
         ("get-master-addr-by-name", [_]) => Err(Reply::NilArray),
         ("master", _) if is_ours => Ok(Question::Master),
-        // A client would add other nodes to its list, at addresses that it may not reach.
-        ("sentinels" | "replicas" | "slaves", _) if is_ours => Err(Reply::Array(Vec::new())),
+        ("sentinels", _) if is_ours => Ok(Question::Sentinels),
+        ("replicas" | "slaves", _) if is_ours => Err(Reply::Array(Vec::new())),
         ("master" | "sentinels" | "replicas" | "slaves", [_]) => {
             Err(Reply::error(format!("No such master with that name: it is called {MASTER}")))
         }
@@ -61,8 +63,8 @@ pub struct Master {
 }
 
 impl Master {
-    /// The answer of a node that sees so many cache nodes.
-    pub fn answer(&self, question: Question, nodes: usize) -> Reply {
+    /// The answer of a node that sees so many cache nodes, and offers `peers` as further Sentinels.
+    pub fn answer(&self, question: Question, nodes: usize, peers: &[Self]) -> Reply {
         let port = self.port.to_string();
         let others = nodes.saturating_sub(1).to_string();
         let state = [
@@ -81,7 +83,20 @@ impl Master {
             Question::Address => Reply::Array(vec![Reply::bulk(&self.host), Reply::bulk(port)]),
             Question::Master => state,
             Question::Masters => Reply::Array(vec![state]),
+            Question::Sentinels => Reply::Array(peers.iter().map(Self::as_sentinel).collect()),
         }
+    }
+
+    fn as_sentinel(&self) -> Reply {
+        let (name, port) = (format!("{}:{}", self.host, self.port), self.port.to_string());
+        let state = [
+            ("name", name.as_str()),
+            ("ip", &self.host),
+            ("port", &port),
+            ("runid", ""),
+            ("flags", "sentinel"),
+        ];
+        Reply::map(state.map(|(name, value)| (name, Reply::bulk(value))))
     }
 }
 

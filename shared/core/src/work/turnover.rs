@@ -18,14 +18,15 @@ pub struct Turnover {
 }
 
 impl Turnover {
-    /// Counts an eviction of so many bytes, out of a sample of keys that were read so often.
-    pub fn note(&mut self, now: u64, reads: &[u32], bytes: u64, share: u64) {
+    /// Counts an eviction of so many bytes, out of a sample of keys that were used so often.
+    pub fn note(&mut self, now: u64, uses: &[u32], bytes: u64, share: u64) {
         if self.bytes == 0 || now > self.since_ms + QUICK_MS {
             *self = Self { since_ms: now, last: self.last, ..Self::default() };
         }
         self.bytes += bytes;
-        self.sampled += reads.len();
-        self.unread += reads.iter().filter(|reads| **reads == 0).count();
+        self.sampled += uses.len();
+        // The write of a key is its first use.
+        self.unread += uses.iter().filter(|uses| **uses <= 1).count();
         if self.bytes >= share {
             let is_wasted = self.unread * 10 >= self.sampled * 9;
             (self.last, self.bytes) = (is_wasted.then_some((now, now - self.since_ms)), 0);

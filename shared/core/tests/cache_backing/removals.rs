@@ -1,11 +1,12 @@
 //! What format 4 adds: bounded deletes, removals, moments, and pins that end.
 
+use dsync_core::cache::abandoned::{WriteStep, removal, write_step};
 use dsync_core::cache::command::{Command, CommandResult, Selector, Writer};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
-use dsync_core::cache::item::Expiry;
+use dsync_core::cache::item::{Expiry, Item};
 use dsync_core::cache::op::{Action, Condition, Op, Outcome};
-use dsync_core::cache::removal::{Scope, late_deletes};
+use dsync_core::cache::removal::Scope;
 use dsync_core::format::Format;
 
 use crate::bench::{Bench, by, name, set, value};
@@ -92,17 +93,39 @@ fn a_lock_is_pinned_for_any_time_and_a_session_of_django_is_not() {
 }
 
 #[test]
-fn in_doubt_a_late_delete_takes_a_value_but_no_lock() {
-    let delete = Op { request: 1, action: Action::Delete { condition: Condition::Always } };
-    for (condition, sure, left) in
-        [(Condition::Always, 0, 0), (Condition::Absent, 0, 1), (Condition::Absent, 1, 0)]
-    {
+fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts() {
+    let (delete, write) = (Action::Delete { condition: Condition::Always }, plain());
+    for (action, format, policy, fence, bound, keys_left) in [
+        (&delete, 5, Policy::Refuse, Some(7), 1, 0),
+        (&delete, 5, Policy::Evict, None, 0, 1),
+        (&write, 5, Policy::Evict, None, 1, 0),
+        (&write, 5, Policy::Evict, None, 0, 1),
+        (&write, 5, Policy::Evict, Some(7), 1, 1),
+        (&write, 5, Policy::Refuse, None, 1, 1),
+        (&write, 4, Policy::Evict, None, 1, 1),
+    ] {
         let mut bench = Bench::serving(1);
-        bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
-        change(&mut bench, set(value("1", &[]), condition, Some(9_000)));
-        for op in late_deletes(&delete, sure, 1) {
-            change(&mut bench, op.action);
-        }
-        assert_eq!(bench.machine.keys(), left, "{condition:?}, {sure}");
+        bench.machine.set_format(Format(format));
+        bench.run(Command::SetPolicy { policy, if_none: false });
+        change(&mut bench, Edit { fence, condition: Condition::Absent, ..plain().edit() });
+        change(&mut bench, removal(&Op { request: 1, action: action.clone() }, bound).action);
+        assert_eq!(
+            bench.machine.keys(),
+            keys_left,
+            "{action:?}, {format}, {policy:?}, {fence:?}, {bound}"
+        );
     }
+}
+
+#[test]
+fn an_abandoned_write_replaces_only_a_value_that_is_certainly_older() {
+    let write = Op { request: 1, action: plain() };
+    let step = |version, text: Option<&str>| {
+        write_step(&write, &Item { version, value: text.map(|text| value(text, &[])) }, 5)
+    };
+    let action = set(value("1", &[]), Condition::Version(5), Some(9_000));
+    assert_eq!(step(5, Some("old")), WriteStep::Replace(Op { request: 1, action }));
+    assert_eq!(step(6, Some("1")), WriteStep::Done);
+    assert_eq!(step(6, Some("perhaps newer")), WriteStep::Evict);
+    assert_eq!(step(5, None), WriteStep::Evict);
 }

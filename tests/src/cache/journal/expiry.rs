@@ -42,7 +42,7 @@ pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
     let known: BTreeMap<u64, Option<String>> = entries.iter().filter_map(has).collect();
     // What nobody ever saw, or has no version, may have come between.
     let perhaps = entries.iter().filter_map(|entry| match &entry.seen {
-        Observed::PerhapsDeleted | Observed::Removed => Some(entry.begun),
+        Observed::PerhapsDeleted | Observed::Removed | Observed::Invalidated => Some(entry.begun),
         Observed::Perhaps(value) | Observed::Stored(value, _) => end(value),
         _ => None,
     });
@@ -59,10 +59,8 @@ pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
     found
 }
 
-/// Nobody finds a value whose time has long been over.
-pub(super) fn stays(key: &str, entries: &[Entry]) -> Vec<String> {
-    let ends = ends(entries);
-    // It was there when somebody first was told so, at the latest.
+/// The first time at which a client was told that each value is stored.
+fn first_seen(entries: &[Entry]) -> HashMap<&str, Duration> {
     let mut there: HashMap<&str, Duration> = HashMap::new();
     for entry in entries {
         for value in [entry.seen.written(), entry.seen.found()].into_iter().flatten() {
@@ -70,6 +68,25 @@ pub(super) fn stays(key: &str, entries: &[Entry]) -> Vec<String> {
             *first = entry.ended.min(*first);
         }
     }
+    there
+}
+
+/// After an invalidation, nobody finds a value that was stored before it began.
+pub(super) fn outlives_invalidation(key: &str, entries: &[Entry]) -> Vec<String> {
+    let stored = first_seen(entries);
+    let invalidations: Vec<_> =
+        entries.iter().filter(|it| it.seen == Observed::Invalidated).collect();
+    let violation = |entry: &Entry| {
+        let since = *stored.get(entry.seen.found()?)?;
+        let between = invalidations.iter().find(|it| since < it.begun && it.ended < entry.begun)?;
+        Some(format!("{key}: {entry} began after {between} was answered"))
+    };
+    entries.iter().filter_map(violation).collect()
+}
+
+/// Nobody finds a value whose time has long been over.
+pub(super) fn stays(key: &str, entries: &[Entry]) -> Vec<String> {
+    let (ends, there) = (ends(entries), first_seen(entries));
     let mut found = Vec::new();
     for entry in entries {
         let Some(value) = entry.seen.found() else { continue };

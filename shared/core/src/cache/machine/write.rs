@@ -4,7 +4,9 @@ use super::BackingMachine;
 use crate::cache::backing::WriteDecision;
 use crate::cache::command::{CommandResult, EVICTING, WriteId, WritePayload, Writer};
 use crate::cache::edit::{Edit, EditKind};
-use crate::cache::eviction::{PINNED_PERCENT, Policy, SESSION_NAME, SESSION_TTL_MIN_MS};
+use crate::cache::eviction::{
+    PINNED_PERCENT, PINNED_PERCENT_MAX, Policy, SESSION_NAME, SESSION_TTL_MIN_MS, SHORT_TTL_MAX_MS,
+};
 use crate::cache::item::{Expiry, Item};
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
@@ -83,7 +85,7 @@ impl BackingMachine {
     fn spares(&self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
         let is_evictable = self.policy == Some(Policy::Evict)
-            && !self.records.traits(key).is_lock
+            && (self.format.has(Rule::EvictOutdatedPins) || !self.records.traits(key).is_lock)
             && self.marks.get(self.now_ms, key).fence.is_none();
         let is_beyond = |it: &Record| it.first_version() > up_to || (if_evictable && !is_evictable);
         self.records.get(self.now_ms, key).is_some_and(is_beyond)
@@ -111,7 +113,7 @@ impl BackingMachine {
                 if edit.fence.is_some() {
                     mark.outlive(before.map_or(Some(now), |record| self.records.until(record)));
                 }
-                if is_new_fence && self.are_pins_full() {
+                if is_new_fence && self.do_pins_take(PINNED_PERCENT) {
                     self.end_load(key, edit, &mark);
                     return Ok(Some(Outcome::PinsFull));
                 }
@@ -132,12 +134,18 @@ impl BackingMachine {
                     edit,
                     Record { value, version, last, ..Record::default() },
                 );
-                let traits = self.traits(key, edit, &record);
+                let mut traits = self.traits(key, edit, &record);
                 mark.outlive(self.records.until(&record));
                 let is_new_lock = traits.is_lock && before.is_none();
-                if (is_new_lock || is_new_fence) && self.are_pins_full() {
-                    self.end_load(key, edit, &mark);
-                    return Ok(Some(Outcome::PinsFull));
+                if (is_new_lock || is_new_fence) && self.do_pins_take(PINNED_PERCENT) {
+                    traits.is_lock = self.records.ttl_ms(now, &record) <= Some(SHORT_TTL_MAX_MS);
+                    if is_new_fence
+                        || !self.format.has(Rule::PinReserve)
+                        || (traits.is_lock && self.do_pins_take(PINNED_PERCENT_MAX))
+                    {
+                        self.end_load(key, edit, &mark);
+                        return Ok(Some(Outcome::PinsFull));
+                    }
                 }
                 self.make_room(key, Some(&record), &mark)
                     .inspect_err(|_| self.end_load(key, edit, &mark))?;
@@ -171,12 +179,12 @@ impl BackingMachine {
         Record { until, is_moment, set_at: continued.map_or(0, Record::first_version), ..new }
     }
 
-    /// Whether locks and marks have their share of the cache, without those that have expired.
-    fn are_pins_full(&mut self) -> bool {
+    /// Whether locks and marks take this share of the cache, without those that have expired.
+    fn do_pins_take(&mut self, percent: u64) -> bool {
         let has_share = self.format.has(Rule::PinnedShare)
             && self.policy == Some(Policy::Evict)
             && self.limit > 0;
-        while has_share && self.pinned() >= self.limit / 100 * PINNED_PERCENT {
+        while has_share && self.pinned() >= self.limit / 100 * percent {
             if !self.sweep_one() {
                 return true;
             }

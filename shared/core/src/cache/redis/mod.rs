@@ -80,7 +80,8 @@ pub fn script(request: &StoreRequest) -> &'static str {
 mod tests {
     use super::*;
     use crate::cache::eviction::{
-        LOCK_BYTES_MAX, PINNED_PERCENT, SESSION_NAME, SESSION_TTL_MIN_MS,
+        LOCK_BYTES_MAX, PINNED_PERCENT, PINNED_PERCENT_MAX, SESSION_NAME, SESSION_TTL_MIN_MS,
+        SHORT_TTL_MAX_MS,
     };
     use crate::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
     use crate::cache::records::GONE_MS;
@@ -92,6 +93,8 @@ mod tests {
         assert!(KnownError::find(ROLLBACK) == Some(KnownError::RolledBack));
         for line in [
             format!("PINNED_PERCENT = {PINNED_PERCENT}\n"),
+            format!("PINNED_PERCENT_MAX = {PINNED_PERCENT_MAX}\n"),
+            format!("SHORT_TTL_MAX_MS = {SHORT_TTL_MAX_MS}\n"),
             format!("REMOVALS_MAX = {REMOVALS_MAX}\n"),
             format!("SESSION_NAME = '{SESSION_NAME}'\n"),
             format!("SESSION_TTL_MIN_MS = {SESSION_TTL_MIN_MS}\n"),

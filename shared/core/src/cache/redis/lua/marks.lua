@@ -4,6 +4,8 @@ local FENCE_MS = 3600000
 -- Marks that one sweep removes.
 local MARKS_SWEPT = 500
 local PINNED_PERCENT = 50
+local PINNED_PERCENT_MAX = 75
+local SHORT_TTL_MAX_MS = 3600000
 
 local function cost_of_mark(name)
   return 260 + 2 * allocated(#name + 8)
@@ -66,10 +68,10 @@ local function lacks_room(name, before, after, limit)
   return { 'f', integer(tonumber(limit) - free + grown), limit }
 end
 
--- Whether locks and marks have their share of the cache, without those that have expired.
-local function are_pins_full(name, limit)
+-- Whether locks and marks take this share of the cache, without those that have expired.
+local function do_pins_take(percent, name, limit)
   if not has(Rule.PinnedShare) or limit == '0' or known().policy ~= 'evict' then return false end
-  local free = math.floor(limit / 100) * PINNED_PERCENT - (call('HGET', S, 'pinned') or 0)
+  local free = math.floor(limit / 100) * percent - (call('HGET', S, 'pinned') or 0)
   if pinned < free then return false end
   sweep(SWEEP_MANY)
   sweep_marks(name)

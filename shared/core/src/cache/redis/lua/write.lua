@@ -97,7 +97,11 @@ local function plan(length, new_tags)
       or not find(key, SESSION_NAME, 1, true))
   local is_renewed = was_lock and not (edit.replaces and has(Rule.OverwriteEndsPin))
   new.is_lock = edit.kind ~= 'L' and new.at and length <= LOCK_BYTES_MAX and (is_taken or is_renewed)
-  if ((new.is_lock and not present) or edit.is_new_fence) and are_pins_full(key, edit.limit) then return answer('Q') end
+  if ((new.is_lock and not present) or edit.is_new_fence) and do_pins_take(PINNED_PERCENT, key, edit.limit) then
+    if edit.is_new_fence or not has(Rule.PinReserve) then return answer('Q') end
+    new.is_lock = new.at - now <= SHORT_TTL_MAX_MS
+    if new.is_lock and do_pins_take(PINNED_PERCENT_MAX, key, edit.limit) then return answer('Q') end
+  end
   if edit.kind ~= 'T' then stale = edit.stale ~= '0' and edit.stale end
   new.stale = new.at and stale and integer(stale) or nil
   new.bytes = cost(key, length, new_tags, new.at)
@@ -162,7 +166,7 @@ end
 
 -- What changes nothing is not remembered: done again, it has no second effect either.
 local function unchanged(outcome)
-  if edit.is_new_fence and are_pins_full(key, edit.limit) then return answer('Q') end
+  if edit.is_new_fence and do_pins_take(PINNED_PERCENT, key, edit.limit) then return answer('Q') end
   if edit.fence ~= '' then
     if present then outlive(mark, end_of('k')) else outlive(mark, now) end
   end
@@ -227,7 +231,8 @@ local function obstacle()
   if is_blind or (kind == 'D' and sub(edit.condition, 1, 1) == 'v') then return end
   if is_being_removed(key, tags, present) then return 'R' end
   if kind ~= 'R' and kind ~= 'E' then return end
-  local is_evictable = known().policy == 'evict' and z and not find(z, 'L', 1, true) and not mark.fence
+  local is_evictable = known().policy == 'evict' and not mark.fence
+    and (has(Rule.EvictOutdatedPins) or (z and not find(z, 'L', 1, true)))
   if tonumber(set_at or present) > tonumber(edit.number) or (kind == 'E' and not is_evictable) then return 'U' .. present end
 end
 

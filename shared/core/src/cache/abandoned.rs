@@ -1,0 +1,59 @@
+//! What happens to a change whose caller has gone, or does not learn its outcome.
+//!
+//! Most cache adapters never repeat a command, so the node finishes deletes and unconditional writes. Otherwise the
+//! old value would stay. Only the command decides this, never the way in which the key was written.
+//!
+//! The node must spare later writes, and uses two versions of the store for that:
+//! - `known` is the last one that it had seen when it accepted the change. Values up to it are older than the change.
+//! - `bound` is the first one that the store reports afterwards. Values above it are left alone.
+//!
+//! A delete removes any value up to `bound`. A write replaces a value up to `known`. It only evicts a value between
+//! the two, which may be newer than its own, and it never creates a key.
+
+use super::edit::{Edit, EditKind};
+use super::item::{Expiry, Item};
+use super::op::{Condition, Op, Value};
+
+/// Whether a node finishes this edit without its caller.
+pub fn is_finished(edit: &Edit) -> bool {
+    edit.deletes() || edit.replaces()
+}
+
+/// Returns the change that removes the value which `op` has made outdated, if that was set up to version `bound`.
+pub fn removal(op: &Op, bound: u64) -> Op {
+    let edit = op.action.edit();
+    let kind = if let EditKind::Remove { up_to, if_evictable } = edit.kind {
+        EditKind::Remove { up_to: up_to.min(bound), if_evictable }
+    } else {
+        EditKind::Remove { up_to: bound, if_evictable: !edit.deletes() }
+    };
+    if edit.deletes() {
+        return Op { request: op.request, action: Edit { kind, ..edit }.into() };
+    }
+    // The eviction has its own id, so that the caller can still repeat the write.
+    Op::named(op.request, Edit { kind, expiry: Expiry::Kept, fence: None, ..edit }.into())
+}
+
+/// The next step that finishes a write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WriteStep {
+    /// The key already has the new value.
+    Done,
+    /// Executes this conditional write.
+    Replace(Op),
+    /// Executes the [`removal`]. If the key is missing, that still cancels a load of the old value.
+    Evict,
+}
+
+/// Decides how to finish `write`, given the item that the store has now.
+pub fn write_step(write: &Op, stored: &Item<Value>, known: u64) -> WriteStep {
+    match &stored.value {
+        Some(_) if stored.version <= known => {
+            let condition = Condition::Version(stored.version);
+            let action = Edit { condition, ..write.action.edit() }.into();
+            WriteStep::Replace(Op { request: write.request, action })
+        }
+        Some(value) if write.action.value() == Some(value) => WriteStep::Done,
+        Some(_) | None => WriteStep::Evict,
+    }
+}

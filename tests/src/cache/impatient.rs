@@ -1,0 +1,87 @@
+//! The part of the load that hangs up, invalidates keys, and sends changes that a node merges.
+
+use std::time::Duration;
+
+use dsync_core::cache::command::Selector;
+use dsync_core::cache::op::Condition;
+use futures::future::join_all;
+use rand::RngExt;
+use rand::rngs::StdRng;
+use tokio::time::timeout;
+
+use super::journal::{Journal, Observed};
+use super::load::{Mix, count, delete, done};
+use super::test_client::{CacheTestClient, set, set_if};
+
+/// Number of concurrent changes of one key.
+const BURST: u32 = 5;
+
+/// A client at one node.
+pub(super) struct Impatient<'a> {
+    pub(super) user: &'a CacheTestClient,
+    pub(super) name: &'a str,
+    pub(super) journal: &'a Journal,
+    pub(super) mix: Mix,
+}
+
+impl Impatient<'_> {
+    /// Performs a random action on key number `which`. `serial` makes its values unique.
+    pub(super) async fn act(&self, rng: &mut StdRng, which: u32, serial: u64) {
+        let (user, key) = (self.user, &self.mix.name(which));
+        let value = format!("{}:{serial}", self.name);
+        let patience = Duration::from_millis(1 << rng.random_range(0..10));
+        match rng.random_range(0..10) {
+            _ if which >= self.mix.keys => {
+                join_all((0..BURST).map(|_| self.record(key, count(user, key)))).await;
+            }
+            0..=2 => {
+                let writing = timeout(patience, done(user, key, value.clone(), set(&value)));
+                let unknown = vec![Observed::Perhaps(value), Observed::PerhapsDeleted];
+                self.record(key, async { writing.await.unwrap_or(unknown) }).await;
+            }
+            3 | 4 => {
+                let deleting = timeout(patience, delete(user, key));
+                self.record(key, async {
+                    deleting.await.unwrap_or(Some(Observed::PerhapsDeleted))
+                })
+                .await;
+            }
+            5 => self.invalidate(key, patience * 8).await,
+            // A flush is the same removal. This one spares the counters, whose sums are checked.
+            6 => self.invalidate("key-", patience * 8).await,
+            _ => {
+                let write = |number| {
+                    let value = format!("{value}.{number}");
+                    let condition =
+                        if number % 2 == 0 { Condition::Always } else { Condition::Absent };
+                    self.record(key, done(user, key, value.clone(), set_if(&value, condition)))
+                };
+                join_all((0..BURST).map(write)).await;
+            }
+        }
+    }
+
+    async fn record(&self, key: &str, request: impl Future<Output: IntoIterator<Item = Observed>>) {
+        let begun = self.journal.now();
+        for seen in request.await {
+            self.journal.note(self.name, key, begun, seen);
+        }
+    }
+
+    async fn invalidate(&self, prefix: &str, patience: Duration) {
+        let begun = self.journal.now();
+        let result =
+            timeout(patience, self.user.invalidate(Selector::Prefix(prefix.to_owned()))).await;
+        let seen = if matches!(result, Ok(Ok(_))) {
+            Observed::Invalidated
+        } else {
+            Observed::PerhapsDeleted
+        };
+        for key in (0..self.mix.keys)
+            .map(|which| self.mix.name(which))
+            .filter(|key| key.starts_with(prefix))
+        {
+            self.journal.note(self.name, &key, begun, seen.clone());
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Ordinary calls of frameworks share their log entries.
+
+use dsync_tests::cache::nodes::Nodes;
+use futures::future::join_all;
+
+use super::at;
+
+/// Increments a key if it exists, as django-redis does.
+const INCR: &str = "local exists = redis.call('EXISTS', KEYS[1]) if (exists == 1) then \
+    return redis.call('INCRBY', KEYS[1], ARGV[1]) else return false end";
+const CLIENTS: usize = 48;
+const ROUNDS: usize = 10;
+
+async fn entries_for(nodes: &Nodes, work: impl Future) -> u64 {
+    let last = async || {
+        nodes.cluster.raft().await.iter().flatten().map(|it| it.last_log_index).max().unwrap_or(0)
+    };
+    let before = last().await;
+    work.await;
+    last().await - before
+}
+
+#[tokio::test]
+async fn a_transaction_of_a_hundred_writes_shares_entries() {
+    let nodes = Nodes::start(false, false, "").await;
+    let sets = (0..100).map(|n| format!("SETEX k{n} 600 x"));
+    let all: Vec<_> = ["MULTI".to_owned()].into_iter().chain(sets).chain(["EXEC".into()]).collect();
+    let mut client = at(&nodes, 0).await;
+    let entries = entries_for(&nodes, client.pipeline(&all)).await;
+    assert_eq!(client.ask("DBSIZE").await, ":100");
+    assert!(entries < 50, "{entries}");
+}
+
+#[tokio::test]
+async fn contended_rate_limits_share_entries() {
+    let nodes = Nodes::start(false, false, "").await;
+    let add_then_incr = async |number| {
+        let mut client = at(&nodes, number % 3).await;
+        for _ in 0..ROUNDS {
+            client.ask("SET django 0 NX EX 600").await;
+            client.call(["EVAL", INCR, "1", "django", "1"]).await;
+        }
+    };
+    let incr_then_expire = async |number| {
+        let mut client = at(&nodes, number % 3).await;
+        for _ in 0..ROUNDS {
+            let replies =
+                client.pipeline(&["MULTI", "INCR multi", "EXPIRE multi 600 NX", "EXEC"]).await;
+            assert_eq!(
+                replies[3].starts_with("*2 :1 "),
+                replies[3].ends_with(" :1"),
+                "{replies:?}"
+            );
+        }
+    };
+    let entries = [
+        entries_for(&nodes, join_all((0..CLIENTS).map(add_then_incr))).await,
+        entries_for(&nodes, join_all((0..CLIENTS).map(incr_then_expire))).await,
+    ];
+    let mut client = at(&nodes, 0).await;
+    client.expect(&[("MGET django multi", "*2 $3 480 $3 480"), ("PERSIST multi", ":1")]).await;
+    assert!(entries.iter().all(|entries| *entries < 360), "{entries:?} for 480 requests each");
+}
