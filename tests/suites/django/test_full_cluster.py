@@ -3,6 +3,7 @@
 NODE_MIB sets the memory of each node. With `-s`, the test prints how fast a full backlog drains.
 """
 
+import base64
 import os
 import re
 import socket
@@ -40,7 +41,7 @@ def options(tmp_path: Path) -> Iterator[dict[str, Any]]:
         variables = {**common, "DSCTL_ENDPOINTS": ",".join(addresses), "DSCTL_TIMEOUT": "60s"}
         return subprocess.check_output([dsd.with_name("dsctl"), *arguments], env=variables, text=True, cwd=tmp_path)
 
-    secret.write_text(os.urandom(32).hex())
+    secret.write_bytes(base64.b64encode(os.urandom(32)))
     settings = {**common, "NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": ",".join(addresses), "LOG_LEVEL": "error"}
     settings["MAX_MEMORY_BYTES"] = f"{NODE_MIB * 9 // 10}MiB"
     with ExitStack() as stack:
@@ -52,7 +53,7 @@ def options(tmp_path: Path) -> Iterator[dict[str, Any]]:
         dsctl("cluster", "init")
         dsctl("cluster", "wait", "--for", "all-up")
         (tmp_path / "ca.pem").write_text(dsctl("ca"))
-        token = dsctl("token", "create", "shop", "--role", "writer").split()[0]
+        token = dsctl("token", "create", "shop", "--role", "writer", "-o", "name").strip()
         yield {"nodes": addresses, "token": token, "ca": str(tmp_path / "ca.pem")}
         peaks = [int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())[0]) >> 10 for node in nodes]
         print(f"peak memory of the nodes: {peaks} MiB")
@@ -61,7 +62,8 @@ def options(tmp_path: Path) -> Iterator[dict[str, Any]]:
 
 def test_a_full_cluster_works_its_way_out(options: dict[str, Any], queue: str, start: Start, until: Until) -> None:
     backend = {"BACKEND": "dsync_client.django.TaskBackend", "QUEUES": [], "OPTIONS": options}
-    with override_settings(TASKS={"default": backend}), Client(**options) as client:
+    client = Client(options["nodes"], token=options["token"], ca=options["ca"])
+    with override_settings(TASKS={"default": backend}), client:
         send_mail, stats = task("send_mail", queue), client.queue(queue).stats
 
         def enqueue(count: int) -> None:

@@ -117,8 +117,10 @@ async fn answer(
     let (field, backend) = (given.field()?, NodeBackend::new(admitted.node.clone(), *id));
     let (waits, sampler) = (Arc::clone(&state.waits), Arc::clone(&state.sampler));
     let mut context = Context { backend, given, headers: head.headers, waits, sampler };
-    context.backend.is_follow_up =
-        context.headers.get(FOLLOW_UP).is_some_and(|value| value == "true");
+    context.backend.is_follow_up = context
+        .headers
+        .get(FOLLOW_UP)
+        .is_some_and(|value| value == "1" || value.as_bytes().eq_ignore_ascii_case(b"true"));
     let mut usage = None;
     if let Some(key) = key {
         *id = id_of(&key, &context, endpoint)?;

@@ -40,6 +40,31 @@ async fn set(
     set.query_async::<Value>(connection).await.map(drop)
 }
 
+/// Executes a small write even at `maxmemory`, because finishing an upgrade can be what frees the memory.
+async fn write_even_if_full(
+    connection: &mut RedisConnection,
+    command: &str,
+    key: &str,
+    arguments: &[&str],
+) -> RedisResult<()> {
+    // Redis refuses only the first write of a script, and only one that takes memory.
+    const SCRIPT: &str =
+        "redis.call('PERSIST', KEYS[1]) redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))";
+    match redis::cmd(command).arg(key).arg(arguments).exec_async(&mut *connection).await {
+        Err(error) if error.code() == Some("OOM") => {
+            redis::cmd("EVAL")
+                .arg(SCRIPT)
+                .arg(1)
+                .arg(key)
+                .arg(command)
+                .arg(arguments)
+                .exec_async(connection)
+                .await
+        }
+        result => result,
+    }
+}
+
 /// The state of a store, or its layout if this program does not support it.
 ///
 /// An empty store starts at the first format. If a store lost its data while nodes used it, it
@@ -89,16 +114,14 @@ pub(super) async fn announce(
     if known.query_async::<Option<String>>(&mut *connection).await?.as_ref() == Some(&value) {
         return Ok(());
     }
-    let mut set = redis::cmd("HSET");
-    set.arg(FORMATS).arg(&field).arg(&value);
-    set.query_async::<Value>(&mut *connection).await?;
+    write_even_if_full(connection, "HSET", FORMATS, &[&field, &value]).await?;
     let mut count = redis::cmd("HLEN");
     count.arg(FORMATS);
     if count.query_async::<usize>(&mut *connection).await? > ANNOUNCED_MAX {
         let mut del = redis::cmd("DEL");
         del.arg(FORMATS);
         del.query_async::<Value>(&mut *connection).await?;
-        set.query_async::<Value>(connection).await?;
+        write_even_if_full(connection, "HSET", FORMATS, &[&field, &value]).await?;
     }
     Ok(())
 }
@@ -112,7 +135,7 @@ pub(super) async fn forget(connection: &mut RedisConnection, fields: &[String]) 
 
 /// Activates a format.
 pub(super) async fn raise(connection: &mut RedisConnection, format: Format) -> RedisResult<()> {
-    set(connection, LAYOUT, &formats::layout(format), false).await?;
+    write_even_if_full(connection, "SET", LAYOUT, &[&formats::layout(format)]).await?;
     stop_auto_upgrade(connection).await
 }
 

@@ -17,6 +17,9 @@ use crate::format::Rule;
 use crate::memory::{RESERVE, percent};
 use crate::name::Name;
 
+/// How many new jobs of a higher priority are delivered to reach a retry while other deliveries are held back.
+const RETRY_LOOKAHEAD: usize = 10_000;
+
 /// The memory limit of the queues, in bytes.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
@@ -79,9 +82,13 @@ impl Budget {
         let Some(excess) = work.checked_sub(self.0) else { return true };
         let of_jobs = |bytes: Footprint| bytes.jobs + bytes.dead_letters;
         if is_follow_up {
+            // Failures do not count, or each refusal would cause more. `holds_back` limits them.
+            let failures = machine.queues.values().map(Queue::failure_memory).sum();
+            let jobs_excess =
+                (of_jobs(all) + pending).saturating_sub(self.0).saturating_sub(failures);
             // Each finished job leaves its id behind for the dedup window. That depends on the rate, not on the limit.
-            let jobs_excess = (of_jobs(all) + pending).saturating_sub(self.0);
-            return jobs_excess < self.0 / 8 && excess < self.0 / 8 + RESERVE / 4;
+            return jobs_excess < self.0 / 8
+                && excess.saturating_sub(failures) < self.0 / 8 + RESERVE / 4;
         }
         let own = machine.footprints().get(queue).copied().unwrap_or_default();
         excess < self.0 / 16 && of_jobs(own) < self.0 / 64 && own.work() < self.0 / 4
@@ -97,14 +104,22 @@ impl Budget {
         };
         let can_trim = machine.format().has(Rule::TrimHistory);
         let growth = |queue: &Queue| {
-            let bytes = queue.memory().bytes;
-            let added = queue.order.live.added_memory() + queue.order.letters.added_memory();
-            if can_trim { added - bytes.errors } else { added + bytes.results }
+            queue.failure_memory() + if can_trim { 0 } else { queue.memory().bytes.history() }
         };
-        let next = own.order.ready.first().and_then(|(_, no)| own.jobs.get(*no));
-        next.is_some_and(|job| job.rare.consumer.is_none())
+        let mut next =
+            own.order.ready.iter().take(RETRY_LOOKAHEAD).filter_map(|(_, no)| own.jobs.get(*no));
+        !own.order.ready.is_empty()
             && growth(own) > self.0 / 8 / count(machine.queues.len())
             && machine.queues.values().map(growth).sum::<u64>() > self.0 / 8
+            && next.all(|job| job.rare.consumer.is_none())
+    }
+}
+
+impl Queue {
+    /// The memory that deliveries have added to its jobs, and that cannot be trimmed.
+    fn failure_memory(&self) -> u64 {
+        self.order.live.added_memory() + self.order.letters.added_memory()
+            - self.memory().bytes.errors
     }
 }
 

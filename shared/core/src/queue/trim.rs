@@ -6,20 +6,23 @@ use super::BATCH_MAX;
 use super::query::count;
 use super::state::{Job, Queue};
 use crate::memory::allocated;
+use crate::text::abridged;
 
 /// The length to which the last error of a job is shortened.
 pub(super) const SHORT_ERROR_BYTES: usize = 256;
 /// How long the producer of an awaited job is assumed to still wait for its result.
 pub(super) const AWAITED_MS: u64 = 600_000;
+/// How long a result counts as recent. Its producer may be polling for it.
+pub(super) const RECENT_MS: u64 = 10_000;
 
 /// History to remove from a queue. It has counts instead of bytes, because versions may count memory differently.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trim {
-    /// Removes the results that expire first, and awaited ones last. It leaves at least `keep`, so that
+    /// Removes the results that expire first, then recent ones, then awaited ones. It leaves at least `keep`, so that
     /// nodes which trim one Redis at the same time do not remove too many.
     Results { count: u64, keep: u64 },
-    /// Leaves jobs only the start of their last error.
+    /// Leaves jobs only both ends of their last error.
     Errors { count: u64 },
 }
 
@@ -47,11 +50,8 @@ impl Job {
     }
 
     fn shorten_errors(&mut self) {
-        let start = |error: &String| {
-            (0..=SHORT_ERROR_BYTES).rev().find_map(|end| error.get(..end)).map(str::to_owned)
-        };
-        self.rare.errors =
-            self.rare.errors.last().and_then(start).map_or_else(Vec::new, |it| vec![it]);
+        let last = self.rare.errors.last().map(|error| abridged(error, SHORT_ERROR_BYTES));
+        self.rare.errors = last.map_or_else(Vec::new, |it| vec![it]);
     }
 }
 
@@ -71,18 +71,18 @@ impl Queue {
     }
 
     fn trim_results(&mut self, now_ms: u64, most: usize) -> u64 {
-        let is_awaited = |key: &u128| {
-            let end = self.extra.ends.get(key);
-            end.is_some_and(|end| {
-                end.generation > 0 && now_ms.saturating_sub(end.at_ms) < AWAITED_MS
+        let worth = |key: &u128| {
+            let end = self.extra.ends.get(key)?;
+            let age_ms = now_ms.saturating_sub(end.at_ms);
+            Some(if end.generation > 0 && age_ms < AWAITED_MS {
+                2
+            } else {
+                u8::from(age_ms < RECENT_MS)
             })
         };
         let candidates = self.order.ends.iter().map(|(_, key)| *key).take(most + BATCH_MAX);
-        let mut keys: Vec<u128> =
-            candidates.clone().filter(|key| !is_awaited(key)).take(most).collect();
-        if keys.is_empty() {
-            keys.extend(candidates.take(most));
-        }
+        let least = candidates.clone().filter_map(|key| worth(&key)).min();
+        let keys: Vec<u128> = candidates.filter(|key| worth(key) == least).take(most).collect();
         for key in &keys {
             self.forget_end(*key);
         }

@@ -11,7 +11,7 @@ use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::http_get;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, machines};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl, machines};
 use serde_json::Value;
 
 use super::cluster_tokens::closed;
@@ -43,6 +43,7 @@ on_both_stores! {
     a_refusal_names_the_backlog_and_spares_other_queues: 8,
     follow_ups_of_a_rust_worker_are_accepted: 8,
     follow_ups_of_a_command_are_accepted: 8,
+    a_backlog_of_small_chains_drains_after_an_outage: 4,
     dead_letters_are_not_deleted_silently: 200,
 }
 
@@ -175,4 +176,53 @@ async fn dead_letters_are_not_deleted_silently(cluster: &Cluster) {
     let is_count =
         |line: &str| line.starts_with("dsync_queue_discarded_total") && line.ends_with(" 2000");
     assert!(metrics.lines().any(is_count), "{metrics}");
+}
+
+async fn a_backlog_of_small_chains_drains_after_an_outage(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("worker"), "chains");
+    let push = |payload: u8, count: usize| {
+        let new = |_| job(&format!("{:026}", rand::random::<u64>()), vec![payload; 135]);
+        Command::basic_push((0..count).map(new).collect())
+    };
+    let mut left = 0;
+    while queue.try_do(push(1, 100), Duration::ZERO, None).await.is_ok() {
+        left += 200;
+    }
+    let mut failed = Vec::new();
+    for _ in 0..left / 800 {
+        failed.push(receipts(&queue.pop(100, LEASE, Duration::ZERO).await));
+    }
+    for receipts in failed {
+        queue.settle(Command::Nack { receipts, delay_ms: Some(0), error: "x".repeat(250) }).await;
+    }
+    // A new job ahead of the retries must not block them.
+    let mut urgent =
+        dsctl::command(&cluster.endpoints(), &["queue", "push", "chains", "x", "--priority", "5"]);
+    urgent.env("DSYNC_JOB_ID", "parent");
+    dsctl::run_command(urgent).await.expect(0);
+    left += 1;
+    while left > 0 {
+        let jobs = queue.pop(100, LEASE, Duration::from_secs(5)).await;
+        assert!(!jobs.is_empty(), "{left} jobs are not delivered");
+        if let parents @ 1.. = jobs.iter().filter(|job| job.payload[0] == 1).count() {
+            let mut follow_ups = push(0, parents);
+            follow_ups.mark_follow_up();
+            queue.try_do(follow_ups, Duration::ZERO, None).await.unwrap();
+        }
+        queue.ack(receipts(&jobs)).await;
+        left -= jobs.len();
+    }
+}
+
+#[tokio::test]
+async fn heartbeats_and_announcements_pass_a_full_redis() {
+    let (cluster, redis) = start_redis(8).await;
+    let mut raw = redis.connection();
+    redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1"]).exec(&mut raw).unwrap();
+    let mut keys: Vec<String> = redis::cmd("KEYS").arg("*beats").query(&mut raw).unwrap();
+    keys.push(dsync_core::redis::formats::FORMATS.to_owned());
+    assert_eq!(redis::cmd("DEL").arg(&keys).query(&mut raw), Ok(2));
+    let are_back =
+        async || (redis::cmd("EXISTS").arg(&keys).query(&mut raw) == Ok(2)).then_some(());
+    cluster.wait_until("the node to write them again", are_back).await;
 }

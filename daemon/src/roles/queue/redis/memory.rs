@@ -18,8 +18,8 @@ use crate::roles::queue::{BUDGET, explain};
 /// How often the memory of Redis is compared with its limit.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a refused push waits for trimming.
-const TRIM_WAIT: Duration = Duration::from_millis(700);
-/// After a round that found nothing to trim, the next one waits this many times as long as it took.
+const TRIM_WAIT: Duration = Duration::from_secs(2);
+/// After a round that found nothing to trim, the next one waits this many times as long as it took, up to [`TRIM_WAIT`].
 const IDLE_FACTOR: u32 = 10;
 
 /// The result of the last round of trimming.
@@ -87,7 +87,7 @@ impl RedisQueues {
             tracing::debug!("cannot trim results and errors: {}", fault.message);
         }
         if last.freed_at < Some(begun) {
-            last.idle_until = Some(Instant::now() + begun.elapsed() * IDLE_FACTOR);
+            last.idle_until = Some(Instant::now() + TRIM_WAIT.min(begun.elapsed() * IDLE_FACTOR));
         }
     }
 

@@ -170,6 +170,7 @@ mod tests {
             format!("READMITTED_MAX = {}\n", crate::queue::groups::READMITTED_MAX),
             format!("BEGUN = {}\n", crate::queue::groups::BEGUN),
             format!("AWAITED_MS = {}\n", crate::queue::trim::AWAITED_MS),
+            format!("RECENT_MS = {}\n", crate::queue::trim::RECENT_MS),
             format!("SHORT_ERROR_BYTES = {}\n", crate::queue::trim::SHORT_ERROR_BYTES),
             format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
             format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),

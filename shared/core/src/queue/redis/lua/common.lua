@@ -140,7 +140,7 @@ end
 -- The approximate memory of a job or a result in Redis, excluding its payload.
 local ITEM_BYTES = 260
 
--- Returns MARKS with only the start of their last error.
+-- Returns MARKS with only both ends of their last error.
 local function shorten_errors(marks)
   local SHORT_ERROR_BYTES = 256
   local head = marks ~= '' and 14 + byte(marks, 14)
@@ -150,10 +150,28 @@ local function shorten_errors(marks)
     local size = unpackb('>I2', marks, at)
     last, at = sub(marks, at + 2, at + 1 + size), at + 2 + size
   end
-  local length = min(#last, SHORT_ERROR_BYTES)
-  -- Do not split a UTF-8 character.
-  while bit.band(byte(last, length + 1) or 0, 192) == 128 do length = length - 1 end
-  return sub(marks, 1, head) .. pack('>I1I2', 1, length) .. sub(last, 1, length)
+  if #last > SHORT_ERROR_BYTES then
+    -- As `text::abridged`, which does not split a UTF-8 character.
+    local mark = ' … '
+    local half = floor((SHORT_ERROR_BYTES - #mark) / 2)
+    local to, from = half, #last - half + 1
+    while bit.band(byte(last, to + 1), 192) == 128 do to = to - 1 end
+    while bit.band(byte(last, from), 192) == 128 do from = from + 1 end
+    last = sub(last, 1, to) .. mark .. sub(last, from)
+  end
+  return sub(marks, 1, head) .. pack('>I1I2', 1, #last) .. last
+end
+
+-- The memory of the acknowledged ids that are remembered, given the slices of time in field `d`.
+local function remembered_id_bytes(slices)
+  local count = 0
+  for from = 1, #slices, 32 do
+    local width, first, last = unpackb('>I8I8I8', slices, from)
+    for slice = max(first, last - 16), last do
+      count = count + call('HLEN', base .. 't' .. integer(width) .. '.' .. integer(slice))
+    end
+  end
+  return count * 100
 end
 
 -- The counters: the token and the number given last, when the next thing happens, bytes of payloads

@@ -207,18 +207,6 @@ local function long_errors(key, marks_of)
   return bytes * scale, long * scale
 end
 
--- The number of acknowledged ids that are remembered, given the slices of time in field `d`.
-local function remembered_ids(slices)
-  local count = 0
-  for from = 1, #slices, 32 do
-    local width, first, last = unpackb('>I8I8I8', slices, from)
-    for slice = max(first, last - SAMPLE), last do
-      count = count + call('HLEN', base .. 't' .. integer(width) .. '.' .. integer(slice))
-    end
-  end
-  return count
-end
-
 -- The numbers of `QueueMemory`, in the order of its fields.
 local function queue_memory()
   local packed, slices, results, errors, letters = unpack(call('HMGET', C, COUNTERS, 'd', 'R', 'E', 'D'))
@@ -230,7 +218,7 @@ local function queue_memory()
   return {
     s.bytes + call('HLEN', B) * ITEM_BYTES, s.dead_bytes + call('HLEN', D) * ITEM_BYTES,
     ends * (ITEM_BYTES + sampled_bytes / max(#sample, 1)), live_bytes + dead_bytes,
-    remembered_ids(slices or '') * 100 + call('HLEN', base .. 'q') * 1024,
+    remembered_id_bytes(slices or '') + call('HLEN', base .. 'q') * 1024,
     ends, live_count + dead_count, tonumber(results or 0), tonumber(errors or 0), tonumber(letters or 0)
   }
 end

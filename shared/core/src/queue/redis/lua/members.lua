@@ -18,6 +18,8 @@ if what == 'leave' then
   if of == incarnation then redis.call('HDEL', BEATS, node) end
 elseif not known or of == incarnation or where == address or age > tonumber(ARGV[5]) then
   -- Else another process lives under that name: it is shown, not silenced.
+  -- A full Redis refuses only the first write of a script, and only one that takes memory.
+  redis.call('HDEL', BEATS, '')
   redis.call('HSET', BEATS, node, string.format('%.0f %s %s', now, incarnation, address))
 end
 

@@ -2,35 +2,47 @@
 
 parts.memory = (is_rare or full) and function()
   local AWAITED_MS = 600000
+  local RECENT_MS = 10000
+  -- The most memory that a failed job adds after its errors were shortened.
+  local FAILURE_BYTES = 700
   -- How much one command reads to find what it can trim.
   local SCAN_ITEMS, SCAN_BYTES = 1000, 8388608
+
+  -- Returns the memory in use on this server, and its limit. The limit is 0 if there is none, or it is unknown.
+  local function server_memory()
+    local info = redis.pcall('INFO', 'memory')
+    if type(info) ~= 'string' then return 0, 0 end
+    local function field(name) return tonumber(string.match(info, '\n' .. name .. ':(%d+)') or 0) end
+    return field('used_memory') - field('mem_not_counted_for_evict'), field('maxmemory')
+  end
 
   -- Whether a push may go beyond `maxmemory`. The total includes the history that is never trimmed, so the
   -- reserves are larger than with Raft.
   local function fits_reserve(is_follow_up)
-    local info = has(Rule.PushReserve) and redis.pcall('INFO', 'memory')
-    if type(info) ~= 'string' then return false end
-    local function field(name) return tonumber(string.match(info, '\n' .. name .. ':(%d+)') or 0) end
-    local limit = field('maxmemory')
-    local excess = field('used_memory') - field('mem_not_counted_for_evict') - limit
-    if is_follow_up then return excess < limit / 4 end
-    local own = s.bytes + s.dead_bytes + (call('HLEN', B) + call('HLEN', D)) * ITEM_BYTES
-    return excess < limit / 8 and own < limit / 64
+    if not has(Rule.PushReserve) then return false end
+    local used, limit = server_memory()
+    local excess, dead = used - limit, call('HLEN', D)
+    local is_small = s.bytes + s.dead_bytes + (call('HLEN', B) + dead) * ITEM_BYTES < limit / 64
+    if not is_follow_up then return is_small and excess < limit / 8 end
+    -- Failures and the ids of finished jobs do not count, or each refusal would cause more. A script cannot see
+    -- those of other queues, so a queue whose workers keep up is exempt.
+    local byproducts = (call('HLEN', M) + dead) * FAILURE_BYTES + 2 * remembered_id_bytes(packed_slices or '')
+    return excess < limit and (is_small or excess - byproducts < limit / 4)
   end
 
   local function trim_results(most, keep)
     most = min(most, call('ZCARD', base .. 'i') - keep)
     if most <= 0 then return 0 end
-    local unawaited, awaited, bytes = {}, {}, 0
+    local old, recent, awaited, bytes = {}, {}, {}, 0
     for _, id in ipairs(call('ZRANGE', base .. 'i', 0, most + SCAN_ITEMS - 1)) do
       local ended = call('HGET', base .. 'j', id)
-      local is_awaited = need('extra').generation_of(ended) and now - unpackb('>I6', ended) < AWAITED_MS
-      local list = is_awaited and awaited or unawaited
+      local age = now - unpackb('>I6', ended)
+      local list = need('extra').generation_of(ended) and age < AWAITED_MS and awaited or age < RECENT_MS and recent or old
       if #list < most then list[#list + 1] = id end
       bytes = bytes + #ended
-      if #unawaited == most or bytes >= SCAN_BYTES then break end
+      if #old == most or bytes >= SCAN_BYTES then break end
     end
-    local ids = #unawaited > 0 and unawaited or awaited
+    local ids = #old > 0 and old or #recent > 0 and recent or awaited
     need('extra').forget_ends(ids)
     return #ids
   end
@@ -65,6 +77,9 @@ parts.memory = (is_rare or full) and function()
   -- Arguments: the most items, and how many results to keep, or nothing to trim errors. Returns the number of trimmed items.
   local function trim(at)
     local most, keep, count = tonumber(ARGV[at]), tonumber(ARGV[at + 1]), nil
+    local used, limit = server_memory()
+    -- In a Redis Cluster, it may be another server that is short of memory.
+    if used < limit * 0.8 then return 0, at + 2 end
     if keep then
       count = trim_results(most, keep)
     else
