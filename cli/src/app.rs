@@ -13,6 +13,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::output::style::Format;
 use crate::run;
+use crate::settings::installed::Installed;
 use crate::settings::{Settings, format_of_raw, process_vars, style_of_raw};
 
 /// Runs the program.
@@ -44,8 +45,18 @@ pub(crate) fn main() -> ExitCode {
     }
     let ctx = Ctx::new(settings, out);
     child::inherit_orphans();
-    let exit =
-        run::run(cli.command, &subject, &ctx).unwrap_or_else(|failure| tell(&failure, &ctx.out));
+    let result = run::run(cli.command, &subject, &ctx);
+    let may_lack_access = result.as_ref().map_or_else(
+        |failure| failure.fault.code == dsync_core::Code::Denied,
+        |exit| *exit == Exit::Findings,
+    );
+    let exit = result.unwrap_or_else(|failure| tell(&failure, &ctx.out));
+    if may_lack_access
+        && let Some(advice) =
+            Installed::find().and_then(|it| it.advice(ctx.settings.access.as_ref()))
+    {
+        ctx.out.note(&advice);
+    }
     if let Exit::Signal(signal) = exit {
         child::exit_by_signal(signal);
     }

@@ -86,7 +86,10 @@ fn export(name: Option<String>, ctx: &Ctx) -> Result<Exit> {
         let context = Context { access: ctx.settings.access.clone(), ..Context::default() };
         Exported { name: "local".to_owned(), context }
     };
-    if context.context.endpoints.is_empty() && context.context.node_files.is_empty() {
+    if ctx.settings.has_default_endpoints
+        && context.context.endpoints.is_empty()
+        && context.context.node_files.is_empty()
+    {
         context.context.endpoints = Installed::find().map(|it| it.machines()).unwrap_or_default();
     }
     if context.context.access.is_none() && !named {

@@ -96,7 +96,11 @@ async fn check_and_report(options: &DoctorOptions, plan: Plan, ctx: &Ctx) -> Res
     let until = tokio::time::Instant::now() + options.wait.unwrap_or_default();
     let report = loop {
         let seen = Box::pin(observe::observe(ctx, plan)).await;
-        let report = doctor::diagnose(&seen, plan.scope);
+        let report = if ctx.out.format() == Format::Table && crate::output::is_terminal() {
+            doctor::diagnose_for_people(&seen, plan.scope)
+        } else {
+            doctor::diagnose(&seen, plan.scope)
+        };
         // Nagios has a code for warnings of its own, whatever --fail-on says.
         let is_good = exit(&report, options.fail_on, Format::Json) == Exit::Done;
         if is_good || tokio::time::Instant::now() + PAUSE >= until {

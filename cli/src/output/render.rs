@@ -66,7 +66,7 @@ fn push_lines(text: &mut String, lines: &str) {
 fn fitted(table: &Table, color: bool, width: usize) -> String {
     let (narrow, left_out) = fit::for_people(table, width, human_cell);
     if narrow.rows.is_empty() || fit::width_of(&narrow, human_cell) <= width {
-        let note = format!("\n(too wide: {}; `| cat` shows all)", left_out.join(", "));
+        let note = format!("\n(too wide: {}; `-o yaml` shows all)", left_out.join(", "));
         return draw(&narrow, color) + if left_out.is_empty() { "" } else { &note };
     }
     let (whole, _) = fit::for_people(table, usize::MAX, human_cell);

@@ -87,7 +87,7 @@ impl Access {
                     .map_err(|why| Failure::usage(format!("DSCTL_AUTHORITY, DSCTL_TOKEN: {why}")))
             }
             _ => Err(Failure::usage("DSCTL_AUTHORITY and DSCTL_TOKEN must be set together")
-                .hint(token_hint(Right::Writer, &[]))),
+                .hint("set both to the values that `dsctl token create` printed")),
         }
     }
 

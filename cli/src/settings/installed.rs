@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use dsync_core::config::installed::{NODE_FILE, PREVIOUS_SECRET_FILE};
+use dsync_core::config::installed::{NODE_FILE, PREVIOUS_SECRET_FILE, SECRET_FILE};
 use dsync_core::config::{DEFAULT_PORT, EnvFile};
 use dsync_ops::parse;
 
@@ -62,10 +62,37 @@ impl Installed {
     /// The access that the secret gives, if this user can read it and the endpoints belong to this cluster.
     /// Other endpoints may be those of a cluster without TLS.
     pub(super) fn access_to(&self, endpoints: &[String]) -> Option<Access> {
+        // A script whose token is missing must not become an admin.
+        if std::env::var_os("DSCTL_TOKEN").is_some() {
+            return None;
+        }
         let own = self.endpoints();
         endpoints
             .iter()
             .find(|address| own.contains(&address.replace("localhost:", "127.0.0.1:")))?;
         Access::of_node(&|key| self.setting(key)).ok()?
+    }
+
+    /// Explains why a command did not use the secret of this machine, if it ran with other access.
+    pub(crate) fn advice(&self, used: Option<&Access>) -> Option<String> {
+        let Ok(own) = Access::of_node(&|key| self.setting(key)) else {
+            return used.is_none().then(|| {
+                "this user cannot read the cluster's secret: run dsctl as root".to_owned()
+            });
+        };
+        let own = own?;
+        if std::env::var_os("DSCTL_TOKEN").is_some() {
+            return Some(
+                "DSCTL_TOKEN is set: to use the cluster's secret, unset it and DSCTL_AUTHORITY"
+                    .to_owned(),
+            );
+        }
+        let is_current =
+            used.is_some_and(|used| own.authorities.iter().any(|it| used.authorities.contains(it)));
+        (!is_current).then(|| {
+            format!(
+                "to use the current secret of this machine, run `dsctl init --secret {SECRET_FILE}`"
+            )
+        })
     }
 }

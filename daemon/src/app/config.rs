@@ -68,7 +68,16 @@ pub fn check(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Ref
         && config::salvage(&inputs).security.secret.is_none()
         && let Some(file) = inputs.files.iter_mut().find(is_installed)
     {
-        installed::add_unit_secret(file);
+        if installed::add_unit_secret(file)
+            && let Err(error) = File::open(secret)
+        {
+            let problem = Problem::new(
+                installed::SECRET_FILE,
+                format!("cannot be read: {error}"),
+                "run this check as root",
+            );
+            return Err(Refused { problems: vec![problem], warnings: Vec::new() });
+        }
         inputs.texts.push((installed::SECRET_FILE.to_owned(), read_secret(secret)));
     }
     check_inputs(inputs)

@@ -41,6 +41,7 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
     let (node, http) = start(loaded, recent, 1).await?;
     last_words::forget(config.port);
     data_dir::remember(&config);
+    super::stored_name::record_address(&config);
     let code = until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;

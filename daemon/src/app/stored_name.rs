@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dsync_core::config::{Key, Problem, Refused, Resolved};
+use dsync_core::config::{Key, NodeConfig, Problem, Refused, Resolved};
 use dsync_core::node::Role;
 
 use super::data_dir;
@@ -24,14 +24,34 @@ fn pointer_file(resolved: &Resolved) -> Option<PathBuf> {
         .then(|| Path::new(&config.data_dir).with_file_name(format!(".default-{}", config.port)))
 }
 
-/// Replaces a default name by the one in the data of a member.
+fn address_file(config: &NodeConfig) -> PathBuf {
+    Path::new(&config.data_dir).join("last-address")
+}
+
+/// Records the address of a node that has started. Without the file, a renamed host needs `NODE_ID`.
+pub(super) fn record_address(config: &NodeConfig) {
+    if config.has_all_roles && !has_same_address(config) {
+        drop(fs::write(address_file(config), &config.advertise));
+    }
+}
+
+fn has_same_address(config: &NodeConfig) -> bool {
+    fs::read_to_string(address_file(config)).is_ok_and(|last| last == config.advertise)
+}
+
+/// Replaces a default name by the one in the data of a member, unless the address has changed too. Then the
+/// machine may be a clone, which must not act as the original.
 pub(super) fn apply(resolved: &mut Resolved) {
     let recorded = pointer_file(resolved).and_then(|file| fs::read_to_string(file).ok());
-    if let Some(dir) = recorded.filter(|dir| member_in(Path::new(dir)).is_some()) {
+    let has_member = |dir: &String| member_in(Path::new(dir)).is_some();
+    if let Some(dir) =
+        recorded.filter(|dir| has_member(dir) && !has_member(&resolved.config.data_dir))
+    {
         resolved.config.data_dir = dir;
     }
     if resolved.config.has_all_roles
         && resolved.is_default(Key::NodeId)
+        && has_same_address(&resolved.config)
         && let Some(name) = member_in(Path::new(&resolved.config.data_dir))
     {
         // Opening the folder reports a name that does not match.

@@ -246,12 +246,30 @@ impl Members {
         }
         self.can_take_over(to, node)?;
         let until = Instant::now() + within;
+        // A target whose disk hangs is refused before any proposal has to wait for it.
+        let last = self.engine.metrics().last_log_index.unwrap_or(0);
+        let caught_up = async {
+            while self.matched(to).is_some_and(|matched| matched < last) {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        tokio::time::timeout(within.min(WRITE_TIMEOUT) * 9 / 10, caught_up)
+            .await
+            .map_err(|_| too_slow(node))?;
+        self.transfer_now(to, node, until.saturating_duration_since(Instant::now())).await
+    }
+
+    async fn transfer_now(
+        &self,
+        to: RaftId,
+        node: &str,
+        within: Duration,
+    ) -> Result<String, Fault> {
+        self.can_take_over(to, node)?;
+        let until = Instant::now() + within;
         let term = self.engine.metrics().current_term;
         let started = tokio::time::timeout(within.min(WRITE_TIMEOUT), self.start_transfer(to));
-        started.await.map_err(|_| {
-            Fault::unavailable(format!("{node} did not sync the log in time; nothing was changed"))
-                .hint("`dsctl doctor cluster health` shows whether its disk is slow")
-        })??;
+        started.await.map_err(|_| too_slow(node))??;
         while Instant::now() < until {
             let is_new_term = self.engine.metrics().current_term > term;
             match self.engine.leader() {
@@ -286,10 +304,21 @@ impl Members {
 
     /// How many entries that member has not acknowledged; `None` if this node does not lead.
     fn entries_behind(&self, id: RaftId) -> Option<u64> {
+        let matched = self.matched(id)?;
+        Some(self.engine.metrics().last_log_index.unwrap_or(0).saturating_sub(matched))
+    }
+
+    /// The last entry that this member has acknowledged; `None` if this node does not lead.
+    fn matched(&self, id: RaftId) -> Option<u64> {
         let metrics = self.engine.metrics();
-        let matched = metrics.replication.as_ref()?.get(&id).and_then(Option::as_ref);
-        let last = metrics.last_log_index.unwrap_or(0);
-        Some(last.saturating_sub(matched.map_or(0, openraft::LogId::index)))
+        Some(
+            metrics
+                .replication
+                .as_ref()?
+                .get(&id)
+                .and_then(Option::as_ref)
+                .map_or(0, openraft::LogId::index),
+        )
     }
 
     /// Refuses a transfer to a voter that could not take over soon, because no writes are possible
@@ -312,7 +341,7 @@ impl Members {
     pub async fn hand_over(&self, within: Duration) {
         let Some((to, node)) = self.successor() else { return };
         let told = tokio::select! {
-            told = self.transfer(&node, within) => told,
+            told = self.transfer_now(to, &node, within) => told,
             () = self.falls_silent(to) => Err(Fault::unavailable(format!(
                 "{node} no longer answers"))),
         };
@@ -353,6 +382,11 @@ impl Members {
     }
 }
 
+fn too_slow(node: &str) -> Fault {
+    Fault::unavailable(format!("{node} did not sync the log in time; nothing was changed"))
+        .hint("`dsctl doctor cluster health` shows whether its disk is slow")
+}
+
 fn announce(me: &Hello, cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>, dir: &Path) {
     let names: Vec<&str> = members.values().map(|n| n.node.as_str()).collect();
     let members = names.join(", ");
@@ -388,9 +422,9 @@ fn join_text(me: &Hello, peers: &[PeerAnswer], member: &str, dir: &Path) -> Stri
         None => {
             let names: Vec<&str> = voters.iter().map(|(name, _)| name.as_str()).collect();
             format!(
-                "{member} belongs to a cluster of [{}], and {} is not a member: it waits for `dsctl \
-                 cluster add {}`. To replace a lost member instead, start this node with that \
-                 member's NODE_ID and an empty DATA_DIR. No second cluster is formed",
+                "{member} belongs to a cluster of [{}], and {} is not a member. If it replaces a lost \
+                 member, restart it with that member's NODE_ID. As an additional node, it waits for \
+                 `dsctl cluster add {}`. No second cluster is formed",
                 names.join(", "),
                 me.node,
                 me.address

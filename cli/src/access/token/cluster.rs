@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, TokenChange};
 use dsync_core::Code;
-use dsync_core::access::{ClusterTokens, Creation, Entry, TokenList, check_name};
+use dsync_core::access::{ClusterTokens, Creation, Entry, Right, TokenList, check_name};
 use dsync_ops::cluster::survey::processes;
 use dsync_ops::node::{NodeRef, NodeReply, NodeRoute};
 use dsync_ops::{Backend as _, Served};
@@ -28,6 +28,8 @@ pub(crate) struct Answers {
     pub(crate) list: ClusterTokens,
     /// The tokens that any of them accepts, with those in files.
     accepted: ClusterTokens,
+    /// The addresses of all nodes.
+    addresses: Vec<String>,
     /// How many have answered.
     count: usize,
     /// The others.
@@ -128,6 +130,7 @@ async fn send_text(list: String, ctx: &Ctx) -> Result<Answers> {
         }
     }
     if all.count > 0 {
+        all.addresses = nodes.iter().map(|one| one.known.address.clone()).collect();
         all.strangers = silent_endpoints(&nodes, ctx).await;
         return Ok(all);
     }
@@ -173,6 +176,7 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
         before.accepted.entries().find(|one| Some(one.hash) == own).map(|one| one.name.clone());
     let creation =
         (entry.revocation(), Creation { at_s: crate::output::human::since_1970().as_secs(), by });
+    let settings = client_settings(&entry, &before.addresses, ctx);
     let all = send(&ClusterTokens::of([entry], []).with_creations([creation]), ctx).await?;
     let late = if all.failures.is_empty() {
         String::new()
@@ -185,20 +189,22 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
             all.strangers.join(", ")
         ));
     }
-    Ok(format!("{} accept it{late}; {}", all.counted(), client_settings(ctx)))
+    Ok(format!("{} accept it{late}; {settings}", all.counted()))
 }
 
 /// Tells which variables a client needs for a new token.
-pub(super) fn client_settings(ctx: &Ctx) -> String {
+pub(super) fn client_settings(entry: &Entry, nodes: &[String], ctx: &Ctx) -> String {
+    if !entry.prefixes.is_empty() {
+        return "a token with prefixes works over HTTP, Redis and SQS, but not in dsctl; `dsctl ca` prints the \
+                certificate that those clients must trust".to_owned();
+    }
     let access = ctx.settings.access.as_ref();
     let cluster = access
         .and_then(|access| access.cluster.as_ref())
         .map(|name| format!("DSCTL_CLUSTER to {name}, "));
-    let machines =
-        Installed::find().filter(|_| ctx.settings.has_default_endpoints).map(|it| it.machines());
-    let endpoints = machines
-        .filter(|all| !all.is_empty())
-        .map(|all| format!("DSCTL_ENDPOINTS to {}, ", all.join(",")));
+    let is_installed = ctx.settings.has_default_endpoints && Installed::find().is_some();
+    let endpoints = (is_installed && !nodes.is_empty())
+        .then(|| format!("DSCTL_ENDPOINTS to {}, ", nodes.join(",")));
     let authorities = access.map_or_else(
         || "the authority that `dsctl init` printed".to_owned(),
         |access| access.authorities.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
@@ -243,6 +249,31 @@ pub(super) async fn revoke_of_file(token: &Entry, ctx: &Ctx) -> Result<()> {
     revoked::check(token, ctx).await
 }
 
+/// Names the tokens that the holder of a revoked one may still have.
+fn note_descendants(name: &str, revoked: &[&Entry], list: &ClusterTokens, ctx: &Ctx) {
+    let mut family = vec![name];
+    while let Some(child) = list.entries().find(|entry| {
+        let creator = list.creation(entry).and_then(|it| it.by.as_deref());
+        creator.is_some_and(|it| family.contains(&it)) && !family.contains(&entry.name.as_str())
+    }) {
+        family.push(&child.name);
+    }
+    if let [_, children @ ..] = &family[..]
+        && !children.is_empty()
+    {
+        ctx.out.note(&format!(
+            "{name} has created tokens that stay valid until you revoke them: {}",
+            children.join(", ")
+        ));
+    }
+    let unknown =
+        list.entries().filter(|entry| entry.name != name && list.creation(entry).is_none());
+    let unknown: Vec<&str> = unknown.map(|entry| entry.name.as_str()).collect();
+    if !unknown.is_empty() && revoked.iter().any(|entry| entry.right == Right::Admin) {
+        ctx.out.note(&format!("it is unknown who created these tokens: {}", unknown.join(", ")));
+    }
+}
+
 /// Ends every token of that name, also those in the files of nodes.
 pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     let before = send(&ClusterTokens::default(), ctx).await?;
@@ -254,17 +285,7 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
         return Err(Failure::new(Code::NotFound, text).hint("`dsctl token list` lists them"));
     };
     let sent = send_text(ClusterTokens::revoking(&tokens), ctx).await;
-    let is_its_child = |entry: &&Entry| {
-        before.list.creation(entry).is_some_and(|it| it.by.as_deref() == Some(name))
-    };
-    let children: Vec<&str> =
-        before.list.entries().filter(is_its_child).map(|it| it.name.as_str()).collect();
-    if !children.is_empty() {
-        ctx.out.note(&format!(
-            "{name} has created tokens that stay valid until you revoke them: {}",
-            children.join(", ")
-        ));
-    }
+    note_descendants(name, &tokens, &before.list, ctx);
     if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
         ctx.out.note(&format!(
             "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it while it is there: also run \

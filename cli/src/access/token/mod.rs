@@ -47,7 +47,8 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             let entry = Entry { right, name: name.clone(), hash: token.hash(), ends_s, prefixes };
             let note = match file {
                 Some(file) => {
-                    format!("{}; {}", put_in(entry, file)?, cluster::client_settings(ctx))
+                    let settings = cluster::client_settings(&entry, &[], ctx);
+                    format!("{}; {settings}", put_in(entry, file)?)
                 }
                 None => cluster::create(entry, ctx).await?,
             };

@@ -142,7 +142,7 @@ pub(super) async fn on_redis(
         let _held = &lock;
         watched.problems()
     });
-    let store =
-        RedisStore::new(cluster, problems, (link, store), Role::Cache).with_mismatch_flag(mismatch);
+    let store = RedisStore::new(cluster, problems, (link, store), Role::Cache)
+        .with_mismatch_flag(mismatch, on_redis::initial_agreement(config));
     Ok((common, Started::on_redis(RunningRole::Cache(role), store)))
 }

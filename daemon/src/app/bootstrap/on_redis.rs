@@ -1,11 +1,13 @@
 //! Assembly of nodes whose store is Redis.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use dsync_core::config::NodeConfig;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::redis::agreement::Agreement;
 use dsync_core::redis::formats::Announcement;
 use tokio_util::sync::CancellationToken;
 
@@ -13,6 +15,8 @@ use super::{CannotStart, Common, Host, Started};
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::cluster::forward::Forwarder;
 use crate::node::RunningRole;
+use crate::raft::fs::RealFs;
+use crate::raft::identity::Owner;
 use crate::roles::queue::{self, QueueRole, RedisQueues};
 use crate::store::redis::{LastUsed, Problems, RedisLink, RedisStore};
 use crate::telemetry::Telemetry;
@@ -92,7 +96,19 @@ pub(super) async fn queues(
         .store_mismatch
         .store(config.has_all_roles && config.joins(), std::sync::atomic::Ordering::Relaxed);
     let store = RedisStore::new(queues.cluster(), problems, (link, store), Role::Queue)
-        .with_mismatch_flag(Arc::clone(&queues.store_mismatch));
+        .with_mismatch_flag(Arc::clone(&queues.store_mismatch), initial_agreement(config));
     let role = RunningRole::Queue(QueueRole::Redis(queues));
     Ok((common, Started::on_redis(role, store)))
+}
+
+/// A member of a Raft group that restarts on Redis waits for a peer that has moved too.
+pub(super) fn initial_agreement(config: &NodeConfig) -> Agreement {
+    let has_raft_data = || {
+        Owner::of(&RealFs, Path::new(&config.data_dir)).is_ok_and(|owner| owner.cluster.is_some())
+    };
+    if config.has_all_roles && config.joins() && has_raft_data() {
+        Agreement::Doubted
+    } else {
+        Agreement::Unknown
+    }
 }

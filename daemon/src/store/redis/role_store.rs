@@ -10,6 +10,7 @@ use dsync_core::error::Fault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::raft::formation::PeerAnswer;
+use dsync_core::redis::agreement::Agreement;
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::formats::first_format;
 use parking_lot::Mutex;
@@ -37,7 +38,8 @@ pub struct RedisStore {
     others: Mutex<Vec<Explanation>>,
     /// Since when there are such peers.
     differs_since: Mutex<Option<Instant>>,
-    /// Set while more peers have a different store than the same one.
+    agreement: Mutex<Agreement>,
+    /// Set while the role must not serve because of `agreement`.
     store_mismatch: Arc<AtomicBool>,
     /// Nodes of this store that answer, but do not support its format: they have no heartbeat.
     behind: Mutex<Vec<String>>,
@@ -54,13 +56,26 @@ impl RedisStore {
         let others = Mutex::default();
         let (differs_since, store_mismatch, behind) =
             (Mutex::default(), Arc::default(), Mutex::default());
-        Self { cluster, problems, store, link, role, others, differs_since, store_mismatch, behind }
+        let agreement = Mutex::new(Agreement::Unknown);
+        Self {
+            cluster,
+            problems,
+            store,
+            link,
+            role,
+            others,
+            differs_since,
+            agreement,
+            store_mismatch,
+            behind,
+        }
     }
 
-    /// Uses this flag to report that more peers have a different store than the same one.
+    /// Uses this flag to tell the role that the other nodes may use another store.
     #[must_use]
-    pub fn with_mismatch_flag(self, store_mismatch: Arc<AtomicBool>) -> Self {
-        Self { store_mismatch, ..self }
+    pub fn with_mismatch_flag(self, store_mismatch: Arc<AtomicBool>, agreement: Agreement) -> Self {
+        store_mismatch.fetch_or(agreement.refuses(), Ordering::Relaxed);
+        Self { store_mismatch, agreement: Mutex::new(agreement), ..self }
     }
 
     /// True if nothing keeps the role from serving.
@@ -98,12 +113,21 @@ impl RedisStore {
             me.members.contains(&answer.address) || answer.hello.as_ref().is_ok_and(is_alike)
         };
         let peers = answers.iter().filter(counts).filter_map(|answer| answer.hello.as_ref().ok());
-        let all = peers.clone().filter(|peer| peer.role == me.role && peer.node != me.node).count();
+        let all = peers
+            .clone()
+            .filter(|peer| {
+                peer.role == me.role
+                    && peer.node != me.node
+                    && peer.cluster.and(me.cluster).is_some()
+            })
+            .count();
         let found: Vec<Explanation> =
             peers.filter_map(|peer| me.other_store(peer, &self.store)).collect();
-        let is_apart = found.len() > all.saturating_sub(found.len());
-        self.store_mismatch.store(is_apart, Ordering::Relaxed);
-        if is_apart {
+        let same = all.saturating_sub(found.len());
+        let agreement = self.agreement.lock().after_round(self.role, same, found.len());
+        *self.agreement.lock() = agreement;
+        self.store_mismatch.store(agreement.refuses(), Ordering::Relaxed);
+        if found.len() > same {
             self.link.leave_if_emptied();
         }
         let mut since = self.differs_since.lock();

@@ -12,10 +12,13 @@ pub const SECRET_FILE: &str = "/etc/dsync/cluster.secret";
 pub const PREVIOUS_SECRET_FILE: &str = "/etc/dsync/previous.secret";
 
 /// Adds the secret that the systemd unit would set to a file of [`FOLDER`], unless the file decides about access itself.
-pub fn add_unit_secret(file: &mut EnvFile) {
+/// Returns whether it was added.
+pub fn add_unit_secret(file: &mut EnvFile) -> bool {
     let keys = [Key::ClusterSecret, Key::ClusterSecretFile, Key::DsyncInsecure].map(Key::name);
-    if file.lines.iter().all(|line| !keys.contains(&line.key.as_str())) {
+    let is_missing = file.lines.iter().all(|line| !keys.contains(&line.key.as_str()));
+    if is_missing {
         let (key, value) = (Key::ClusterSecretFile.name().to_owned(), SECRET_FILE.to_owned());
         file.lines.push(EnvLine { number: 0, key, value });
     }
+    is_missing
 }

@@ -81,11 +81,17 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     if matches!(scope, Scope::Raft | Scope::Write) {
         shown.extend(without_any_log(observed, &shown));
     }
-    if observed.has_all_roles() {
-        all_roles::merge_groups(&mut shown);
-    }
     doubt_if_unchecked(&mut shown);
     Report::of_cluster(observed, shown)
+}
+
+/// The same for a terminal: what all three Raft groups have in common is reported once.
+pub fn diagnose_for_people(observed: &Observations, scope: Scope) -> Report {
+    let mut checks = diagnose(observed, scope).checks;
+    if observed.has_all_roles() {
+        all_roles::merge_groups(&mut checks);
+    }
+    Report::of_cluster(observed, checks)
 }
 
 /// No node with a log runs, and the nodes that run miss others: these are the ones that were asked about.

@@ -53,7 +53,7 @@ use serde::Serialize;
 pub use all_roles::is_same_for_roles;
 pub use catalog::{Category, Entry, catalog, entry};
 pub use config::{NodeFile, check_files};
-pub use diagnosis::{Scope, diagnose};
+pub use diagnosis::{Scope, diagnose, diagnose_for_people};
 pub use dial::{AddressSource, Dial, DialClass, DialResult, Unanswered};
 pub use docker::{
     Build, Compose, ContainerObservation, Copy, DockerObservation, DockerfileObservation, Port,

@@ -1,5 +1,6 @@
 //! Calls of Redis scripts and their replies, independent of the client library.
 
+pub mod agreement;
 pub(crate) mod bytes;
 pub mod errors;
 pub mod fence;

@@ -1,6 +1,6 @@
 //! Combines the roles of nodes with `NODE_TYPE=all` into one row for each process.
 
-use dsync::api::{AdminReply, AdminRequest, NodeInfo};
+use dsync::api::{AdminReply, AdminRequest, NodeInfo, RaftStatus};
 use dsync_core::doctor::NodeLoad;
 use dsync_core::memory::mib;
 use dsync_core::node::Role;
@@ -14,7 +14,7 @@ use crate::view::{Cell, Look, Table};
 use crate::{Backend, human};
 
 /// One process, with all its roles.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub struct NodeProcess {
     /// NODE_ID, or the address if no node knows that.
     node: String,
@@ -43,12 +43,33 @@ impl NodeProcess {
         if !replies.iter().flat_map(|one| &one.answer).any(NodeInfo::has_all_roles) {
             return Vec::new();
         }
-        let loads = join_all(replies.iter().map(|one| load_of(backend, one))).await;
+        let found = join_all(replies.iter().map(|one| figures_of(backend, one))).await;
+        let (loads, groups): (Vec<_>, Vec<_>) = found.into_iter().unzip();
         let mut all: Vec<RoleReply<'_>> = replies.iter().zip(loads).collect();
         all.sort_by_key(|(one, _)| (one.known.label(), one.known.role));
         let processes =
             all.chunk_by(|(one, _), (other, _)| one.known.label() == other.known.label());
-        processes.filter_map(|roles| Self::of(roles, &all)).collect()
+        let mut rows: Vec<Self> = processes.filter_map(|roles| Self::of(roles, &all)).collect();
+        let leaders = groups.into_iter().flatten().filter(|raft| raft.state == "leader");
+        for (node, address, _) in leaders.flat_map(|raft| raft.voters) {
+            Self::add_voter(&mut rows, node, address);
+        }
+        rows
+    }
+
+    /// Makes sure that a voter has a row under its name, even if another node has taken its address.
+    fn add_voter(rows: &mut Vec<Self>, node: String, address: String) {
+        if rows.iter().any(|row| row.node == node) {
+            return;
+        }
+        if let Some(unnamed) = rows.iter_mut().find(|row| row.node == address) {
+            unnamed.node = node;
+            return;
+        }
+        let problems = vec![format!(
+            "it is still a voter; if it is gone for good, run `dsctl cluster remove {node}`"
+        )];
+        rows.push(Self { node, address, state: "down".to_owned(), problems, ..Self::default() });
     }
 
     fn of(roles: &[RoleReply<'_>], all: &[RoleReply<'_>]) -> Option<Self> {
@@ -126,12 +147,22 @@ impl NodeProcess {
     }
 }
 
-async fn load_of(backend: &dyn Backend, one: &NodeReply<NodeInfo>) -> NodeLoad {
-    if one.answer.is_ok()
-        && let Ok(AdminReply::Report(report)) =
-            survey::ask(backend, &one.known, AdminRequest::Report).await
-    {
-        return report.load;
+async fn figures_of(
+    backend: &dyn Backend,
+    one: &NodeReply<NodeInfo>,
+) -> (NodeLoad, Option<Box<RaftStatus>>) {
+    if one.answer.is_err() {
+        return (NodeLoad::default(), None);
     }
-    NodeLoad::default()
+    let ask = |request| survey::ask(backend, &one.known, request);
+    let (report, raft) = futures::join!(ask(AdminRequest::Report), ask(AdminRequest::RaftStatus));
+    let mut load =
+        if let Ok(AdminReply::Report(report)) = report { report.load } else { NodeLoad::default() };
+    let Ok(AdminReply::Raft(raft)) = raft else { return (load, None) };
+    // The reports of version 0.1.2 lack these two.
+    if load.position.is_none() {
+        (load.leads, load.position) =
+            (raft.state == "leader", Some(raft.applied.min(raft.flushed)));
+    }
+    (load, Some(raft))
 }

@@ -1,5 +1,4 @@
 //! What an operator meets on the three machines of the deployment guide.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;
@@ -76,6 +75,9 @@ async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
     assert!(report.contains(&format!("m1 ({}) is down", cluster.nodes[0].listen)), "{report}");
     assert!(!report.contains("127.0.0.1:9"), "{report}");
 
+    let without_token = run("DSCTL_TOKEN= dsctl lock list").await;
+    assert!(without_token.expect(77).stderr.contains("DSCTL_TOKEN is set"), "{without_token}");
+
     let dev = run("dsd dev >dev.log 2>&1 & dsctl -e 127.0.0.1:8002 cluster wait --for nodes=9 --timeout 60s; dsctl cluster status").await;
     assert!(dev.expect(0).stdout.contains("9 of 9 nodes answer"), "{dev}");
 }
@@ -89,6 +91,9 @@ async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
     node.edit("NODE_ID=m3", "NODE_ID=new3");
     node.spawn();
     Diagnosis::finding(&cluster, "new3 is not a member").await;
+    let lists_the_voter =
+        async || at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(());
+    cluster.wait_until("a row for the lost member", lists_the_voter).await;
     let node = cluster.node(2);
     node.kill();
     node.edit("NODE_ID=new3", "NODE_ID=m3");
@@ -117,6 +122,9 @@ async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
         let shown = on_host("after", settings, "dsctl cache get k").await;
         assert!(shown.contains("kept") && shown.contains("before"), "{shown}");
     }
+    let cloned = "NODE_TYPE=all DATA_DIR=explicit NODE_HOST=127.0.0.2 unshare --uts sh -c 'hostname clone; timeout 20 dsd'";
+    let cloned = shell(folder.path(), cloned).await;
+    assert!(cloned.expect(78).stderr.contains("belongs to node"), "{cloned}");
     let moved =
         shell(folder.path(), "mkdir other; cd other; NODE_TYPE=all NODE_ID=before timeout 20 dsd")
             .await;
@@ -128,8 +136,8 @@ async fn a_node_on_another_store_accepts_no_job() {
     let mut cluster = machines::start(3, "LOG_FORMAT=text").await;
     put(&cluster, "before").await;
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
+    (0..3).for_each(|at| cluster.node(at).kill());
     let node = cluster.node(2);
-    node.kill();
     node.edit("LOG_FORMAT=text", &format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()));
     node.spawn();
     let is_refused = async || {
@@ -137,7 +145,10 @@ async fn a_node_on_another_store_accepts_no_job() {
         assert_ne!(push.code, 0, "{push}");
         push.stderr.contains("m3 serves no jobs").then_some(())
     };
+    // It must keep refusing after rounds of greetings that nobody answers.
+    tokio::time::sleep(Duration::from_secs(3)).await;
     cluster.wait_until("the refusal", is_refused).await;
+    cluster.spawn_all().await;
     cluster.dsctl(&["queue", "pop", "before", "--timeout", "30s"]).await.expect(0);
 }
 
@@ -223,10 +234,10 @@ async fn a_forgotten_init_is_one_finding() {
     cluster.spawn_all().await;
     Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
-    for check in ["DS-RAFT-001", "DS-RAFT-004"] {
-        assert_eq!(findings.iter().filter(|(id, ..)| id == check).count(), 1, "{findings:?}");
-    }
+    let shown = at_terminal(&cluster, "doctor cluster health || :").await;
+    assert!(shown.contains("likewise") && shown.matches("DS-RAFT-001").count() < 3, "{shown}");
+    let for_scripts = Diagnosis::of(&cluster.endpoints()).await.findings();
+    assert_eq!(for_scripts.iter().filter(|(id, ..)| id == "DS-RAFT-001").count(), 3);
 }
 
 #[tokio::test]

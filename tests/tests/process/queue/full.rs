@@ -110,7 +110,11 @@ async fn errors_yield_to_work(cluster: &Cluster) {
     assert_eq!(queue.counts().await, [0, 0, 0, 3_000]);
     assert!(memory_of(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0));
     let (oldest, _) = queue.peek(dsync_core::queue::State::Dead, 0, 100).await;
-    assert!(oldest.iter().any(|job| job.errors == ["€".repeat(85)] && job.payload == b"x"));
+    assert!(
+        oldest
+            .iter()
+            .any(|job| job.errors == [format!("{0} … {0}", "€".repeat(41))] && job.payload == b"x")
+    );
 }
 
 async fn a_refusal_names_the_backlog_and_spares_other_queues(cluster: &Cluster) {
