@@ -32,13 +32,14 @@ async fn what_is_never_evicted_stays(nodes: &Nodes) {
     let (mut client, long) = (at(nodes, 0).await, "x".repeat(600_000));
     client.expect(&[("SET lock 1 NX EX 600", "+OK"), ("SET plain 1", "+OK")]).await;
     nodes.client(0).fenced(Token(1)).set("fenced", "1").await.unwrap();
-    for (key, policy) in
-        [("plain", Policy::Refuse), ("lock", Policy::Evict), ("fenced", Policy::Evict)]
-    {
+    for (key, policy) in [("plain", Policy::Refuse), ("fenced", Policy::Evict)] {
         nodes.client(0).set_policy(policy).await.unwrap();
         assert!(client.call(["SET", key, &long]).await.starts_with("-ERR value is"));
         assert_eq!(client.call(["GET", key]).await, "$1 1", "{key}");
     }
+    // Django's `get_or_set` writes such keys, so a pin does not keep an outdated value.
+    assert!(client.call(["SET", "lock", &long]).await.starts_with("-ERR value is"));
+    assert_eq!(client.ask("GET lock").await, "$-1");
 }
 
 async fn long_keys_are_cached_and_scanned(nodes: &Nodes) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, KeyRequest};
+use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader};
 use dsync_core::cache::command::Selector;
 use dsync_core::resp::reply::Failure;
 use dsync_core::resp::{glob, keys};
@@ -18,6 +18,8 @@ use crate::gateways::node::scope::narrowed;
 const WITHIN: Duration = Duration::from_secs(600);
 /// Time between two checks that the cache still serves.
 const CHECK: Duration = Duration::from_secs(1);
+/// How long a flush without a caller waits to learn that the active format does not support it.
+const REFUSAL_WAIT: Duration = Duration::from_millis(10);
 
 impl Store<'_> {
     /// Deletes the keys of a database, or of all.
@@ -65,11 +67,29 @@ impl Store<'_> {
             outside: outside.map(str::to_owned),
             is_async: is_async || is_gone,
         };
-        match if is_gone { to_the_end } else { self }.ask_while_serving(request.into()).await {
+        let result = if is_gone {
+            self.hand_over(request.into()).await
+        } else {
+            self.ask_while_serving(request.into()).await
+        };
+        match result {
             Err(Failure::Refused(_)) => {
                 Box::pin(to_the_end.invalidate_in_steps(prefixes, outside)).await
             }
             done => done.map(drop),
+        }
+    }
+
+    /// Lets a task wait for the store. Otherwise the commands behind this one would take newer values for old ones.
+    async fn hand_over(self, request: CacheRequest) -> Result<CacheReply, Failure> {
+        let node = self.node.clone();
+        let asking = crate::task::spawn(async move {
+            let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
+            Box::pin(node.ask(request, &head, Instant::now() + ANSWER_TIMEOUT)).await
+        });
+        match tokio::time::timeout(REFUSAL_WAIT, asking).await {
+            Ok(Ok(served)) => Ok(served?.reply),
+            Ok(Err(_)) | Err(_) => Err(Failure::Unknown("the flush continues".to_owned())),
         }
     }
 

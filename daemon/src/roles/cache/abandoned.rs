@@ -1,5 +1,6 @@
 //! Finishes deletes and unconditional writes without their callers. [`dsync_core::cache::abandoned`] has the rule.
 
+use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -40,6 +41,10 @@ pub(super) struct Abandoned {
     next_bound: Mutex<Option<Bound>>,
     last_version: AtomicU64,
     unfinished: AtomicUsize,
+    /// Numbers the changes in the order in which they are accepted.
+    accepted: AtomicU64,
+    /// The number of the last unfinished write of each key. Earlier ones need not be finished.
+    last_writes: Mutex<HashMap<Key, u64>>,
     value_bytes: Semaphore,
     turns: Semaphore,
 }
@@ -50,6 +55,8 @@ impl Default for Abandoned {
             next_bound: Mutex::default(),
             last_version: 0.into(),
             unfinished: 0.into(),
+            accepted: 0.into(),
+            last_writes: Mutex::default(),
             value_bytes: Semaphore::new(VALUE_BYTES_MAX),
             turns: Semaphore::new(4 * TOGETHER),
         }
@@ -60,6 +67,20 @@ impl Abandoned {
     /// Records a version that the store has reached.
     pub(super) fn saw(&self, version: u64) {
         self.last_version.fetch_max(version, Ordering::Relaxed);
+    }
+
+    fn add_write(&self, key: &Key, number: u64) {
+        let mut writes = self.last_writes.lock();
+        let last = writes.entry(key.clone()).or_default();
+        *last = number.max(*last);
+    }
+
+    /// Cancels the unfinished writes of a key up to this number.
+    fn end_writes(&self, key: &Key, number: u64) {
+        let mut writes = self.last_writes.lock();
+        if writes.get(key).is_some_and(|last| *last <= number) {
+            writes.remove(key);
+        }
     }
 
     /// Whether any change is still being finished.
@@ -77,6 +98,7 @@ pub(super) struct Accepted<'a> {
 }
 
 struct Unfinished {
+    number: u64,
     known: u64,
     bound: Option<Bound>,
     attempts: Option<Attempts>,
@@ -97,7 +119,9 @@ impl Cache {
         } else {
             self.shared.abandoned.last_version.load(Ordering::Relaxed)
         };
-        let unfinished = will_finish.then_some(Unfinished { known, bound: None, attempts: None });
+        let number = self.shared.abandoned.accepted.fetch_add(1, Ordering::Relaxed);
+        let unfinished =
+            will_finish.then_some(Unfinished { number, known, bound: None, attempts: None });
         Accepted { cache: self, key, op, unfinished }
     }
 
@@ -135,9 +159,13 @@ impl Cache {
 
     /// Finishes a change without its caller. Returns `None` if the node has given up.
     async fn finish(&self, key: &Key, mut op: Op, unfinished: Unfinished) -> Option<()> {
-        let Unfinished { known, bound, attempts } = unfinished;
+        let Unfinished { number, known, bound, attempts } = unfinished;
         let (state, mut bound) =
             (&self.shared.abandoned, bound.unwrap_or_else(|| self.next_bound()));
+        // While its caller waited, a delete may have found a value that is newer than its bound.
+        let seen = if attempts.is_some() { state.last_version.load(Ordering::Relaxed) } else { 0 };
+        let is_write = op.action.value().is_some();
+        let is_superseded = || is_write && state.last_writes.lock().get(key) != Some(&number);
         let memory = op.action.value().and_then(|value| {
             let bytes = u32::try_from(value.bytes.as_slice().len()).ok()?;
             state.value_bytes.try_acquire_many(bytes).ok()
@@ -149,10 +177,13 @@ impl Cache {
             // The write of this version reached the home before the delete did.
             Some(Outcome::Unmet(Some(earlier))) => earlier,
             Some(_) => return Some(()),
-            None => (*bound.wait_for(Option::is_some).await.ok()?)?,
+            None => (*bound.wait_for(Option::is_some).await.ok()?)?.max(seen),
         };
         let _turn = state.turns.acquire().await;
-        if memory.is_some() && self.persist(|until| self.replace(key, &op, known, until)).await? {
+        let is_replaced = memory.is_some()
+            && !is_superseded()
+            && self.persist(|until| self.replace(key, &op, known, until)).await?;
+        if is_replaced || is_superseded() {
             return Some(());
         }
         self.persist(|until| self.change(key, removal(&op, bound), until)).await.map(drop)
@@ -226,7 +257,7 @@ impl Accepted<'_> {
         let (cache, op) = (self.cache, self.op.clone());
         let is_write = op.action.value().is_some();
         let timed_out = (Instant::now() >= until).then(|| cache.unavailable("the time ran out"));
-        let Some(Unfinished { known, bound, attempts }) = &mut self.unfinished else {
+        let Some(Unfinished { number, known, bound, attempts }) = &mut self.unfinished else {
             return match timed_out {
                 Some(fault) if is_write => Err(fault),
                 Some(_) | None => cache.change(&self.key, op, until).await,
@@ -243,6 +274,11 @@ impl Accepted<'_> {
             cache.with_bound(bound, attempts.insert(Box::pin(deleting))).await
         };
         *attempts = None;
+        if cache.shared.abandoned.are_unfinished()
+            && matches!(result, Ok(Changed { outcome: Outcome::Set, .. }))
+        {
+            cache.shared.abandoned.end_writes(&self.key, *number);
+        }
         match result {
             // Clients retry a write that had no effect, so it must not take effect later.
             Err(fault)
@@ -278,9 +314,16 @@ impl Drop for Accepted<'_> {
         let (cache, key, op) = (self.cache.clone(), self.key.clone(), self.op.clone());
         let has_room =
             cache.shared.abandoned.unfinished.fetch_add(1, Ordering::Relaxed) < UNFINISHED_MAX;
+        let write = (has_room && op.action.value().is_some()).then_some(rest.number);
+        if let Some(number) = write {
+            cache.shared.abandoned.add_write(&key, number);
+        }
         spawn(async move {
             if !has_room || cache.finish(&key, op, rest).await.is_none() {
                 tracing::warn!(%key, "a change was given up: the key may keep its old value");
+            }
+            if let Some(number) = write {
+                cache.shared.abandoned.end_writes(&key, number);
             }
             cache.shared.abandoned.unfinished.fetch_sub(1, Ordering::Relaxed);
         });
