@@ -31,7 +31,7 @@ properties() {
 doors() {
   step "Redis clients" redis_suites
   step "SQS clients" suite sqs-suite
-  step "Django and pytest" suite frameworks
+  NODE_MIB=${NODE_MIB:-24} step "Django and pytest" suite frameworks
   report_steps
 }
 

@@ -8,7 +8,9 @@ import os
 import re
 import socket
 import subprocess
+import threading
 import time
+from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -23,6 +25,8 @@ NODE_MIB = int(os.environ.get("NODE_MIB", "24"))
 HTML = "x" * 30_000
 #: How many tasks may wait while the workers count as keeping up: about a fifth of the memory for jobs.
 BACKLOG_MAX = NODE_MIB
+
+pytestmark = pytest.mark.skipif("NODE_MIB" not in os.environ, reason="takes minutes: tests/run --long doors runs it")
 
 
 def free_ports(count: int) -> list[int]:
@@ -70,10 +74,16 @@ def test_a_full_cluster_works_its_way_out(options: dict[str, Any], queue: str, s
             for _ in range(count):
                 send_mail.enqueue(HTML, queue)
 
+        def start_worker(*flags: str) -> subprocess.Popen[str]:
+            worker = start(*flags, "--threads", "4", **options)
+            # The worker would block when its log has filled the pipe.
+            threading.Thread(target=deque, args=(worker.stderr, 0), daemon=True).start()
+            return worker
+
         def drain_rate() -> float:
             """Returns the tasks per second, excluding the start of the worker."""
             before = stats()
-            worker = start("--drain", "--threads", "4", "--verbosity", "0", **options)
+            worker = start_worker("--drain")
             until(lambda: stats()["totals"]["acked"] > before["totals"]["acked"])
             begun, first, last = time.monotonic(), stats()["totals"]["acked"], before["totals"]["acked"] + 2 * before["ready"]
             until(lambda: stats()["totals"]["acked"] == last)
@@ -84,7 +94,7 @@ def test_a_full_cluster_works_its_way_out(options: dict[str, Any], queue: str, s
         enqueue(2 * BACKLOG_MAX)
         normal = drain_rate()
 
-        worker = start("--threads", "4", "--verbosity", "0", **options)
+        worker = start_worker()
         for _ in range((10 * NODE_MIB << 20) // (2 * len(HTML) * 20) + 1):
             enqueue(20)
             until(lambda: stats()["ready"] < BACKLOG_MAX)

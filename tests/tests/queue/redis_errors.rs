@@ -86,9 +86,7 @@ async fn a_full_server_lets_jobs_out() {
     assert_eq!(client.settle(release).await, [Settled::Done]);
     assert_eq!(client.ack(receipts(&held[1..])).await, [Settled::Done]);
     assert_eq!(client.counts().await, [1, 0, 0, 1]);
-    let logged = "cannot write heartbeats";
-    let node = &cluster.nodes[0];
-    cluster.wait_until(logged, async || node.logged().contains(logged).then_some(())).await;
+    assert!(!cluster.nodes[0].logged().contains("cannot write heartbeats"));
     run(&redis, &["CLIENT", "KILL", "TYPE", "normal"]);
     let job = client.take(Duration::from_secs(5), Duration::from_secs(5)).await;
     assert_eq!(client.ack(vec![job.receipt]).await, [Settled::Done]);

@@ -12,7 +12,7 @@
 
 use super::query::count;
 use super::state::Queue;
-use super::{Footprint, QueueMachine, QueueMemory, Trim};
+use super::{BATCH_MAX, Footprint, QueueMachine, QueueMemory, Trim};
 use crate::format::Rule;
 use crate::memory::{RESERVE, percent};
 use crate::name::Name;
@@ -99,19 +99,27 @@ impl Budget {
     /// A failed job needs a few hundred bytes that cannot be trimmed, which can double a backlog of tiny jobs.
     /// Retries are still delivered, so the queue recovers once its workers succeed.
     pub fn holds_back(self, machine: &QueueMachine, queue: &Name) -> bool {
-        let Some(own) = machine.queue(queue).filter(|_| self.is_overrun(machine.memory())) else {
-            return false;
-        };
+        self.pop_limit(machine, queue) == Some(0)
+    }
+
+    /// While first deliveries are held back, returns how many jobs a pop may take to get the next retries.
+    pub fn pop_limit(self, machine: &QueueMachine, queue: &Name) -> Option<u32> {
+        let own = machine.queue(queue).filter(|_| self.is_overrun(machine.memory()))?;
         let can_trim = machine.format().has(Rule::TrimHistory);
         let growth = |queue: &Queue| {
             queue.failure_memory() + if can_trim { 0 } else { queue.memory().bytes.history() }
         };
+        if own.order.ready.is_empty()
+            || growth(own) <= self.0 / 8 / count(machine.queues.len())
+            || machine.queues.values().map(growth).sum::<u64>() <= self.0 / 8
+        {
+            return None;
+        }
         let mut next =
             own.order.ready.iter().take(RETRY_LOOKAHEAD).filter_map(|(_, no)| own.jobs.get(*no));
-        !own.order.ready.is_empty()
-            && growth(own) > self.0 / 8 / count(machine.queues.len())
-            && machine.queues.values().map(growth).sum::<u64>() > self.0 / 8
-            && next.all(|job| job.rare.consumer.is_none())
+        let Some(ahead) = next.position(|job| job.rare.consumer.is_some()) else { return Some(0) };
+        let more = next.take(BATCH_MAX).take_while(|job| job.rare.consumer.is_some()).count();
+        u32::try_from(ahead + 1 + more).ok()
     }
 }
 

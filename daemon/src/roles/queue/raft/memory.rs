@@ -67,6 +67,18 @@ impl RaftQueues {
         Ok(!self.holds_back(queue))
     }
 
+    /// Returns a smaller pop if this one would take jobs that are held back.
+    pub(super) fn limit_pop(&self, queue: &Name, command: &Command) -> Option<Box<Command>> {
+        let Command::Pop { max: wanted, .. } = command else { return None };
+        let budget = self.budget();
+        let limit = self.engine().peek(|state| budget.pop_limit(&state.machine, queue))?;
+        let mut smaller = command.clone();
+        if let Command::Pop { max, .. } = &mut smaller {
+            *max = limit.max(1).min(*wanted);
+        }
+        Some(Box::new(smaller))
+    }
+
     pub(super) fn holds_back(&self, queue: &Name) -> bool {
         let budget = self.budget();
         self.engine().peek(|state| budget.holds_back(&state.machine, queue))

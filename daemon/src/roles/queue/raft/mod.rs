@@ -130,6 +130,8 @@ impl RaftQueues {
                 if matches!(command, Command::Pop { .. }) && !self.admit_pop(queue, until).await? {
                     return Ok(Box::pin(memory::paused(wait, until)).await);
                 }
+                let smaller = self.limit_pop(queue, command);
+                let command = smaller.as_deref().unwrap_or(command);
                 let id = self.knows_once().then_some(id);
                 let done = self.service.execute_command(queue, (command, id), wait, until);
                 let outcome = self.while_leading(pin!(done)).await?;
