@@ -48,7 +48,7 @@ pub(crate) fn main() -> ExitCode {
     let result = run::run(cli.command, &subject, &ctx);
     let may_lack_access = result.as_ref().map_or_else(
         |failure| failure.fault.code == dsync_core::Code::Denied,
-        |exit| *exit == Exit::Findings,
+        |exit| *exit == Exit::Findings && process_vars("DSCTL_TOKEN").is_none(),
     );
     let exit = result.unwrap_or_else(|failure| tell(&failure, &ctx.out));
     if may_lack_access

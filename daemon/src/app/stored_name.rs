@@ -51,6 +51,8 @@ pub(super) fn apply(resolved: &mut Resolved) {
     }
     if resolved.config.has_all_roles
         && resolved.is_default(Key::NodeId)
+        // A clone has a copy of an explicit address.
+        && resolved.is_default(Key::NodeAdvertise)
         && has_same_address(&resolved.config)
         && let Some(name) = member_in(Path::new(&resolved.config.data_dir))
     {

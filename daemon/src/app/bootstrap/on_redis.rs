@@ -106,7 +106,7 @@ pub(super) fn initial_agreement(config: &NodeConfig) -> Agreement {
     let has_raft_data = || {
         Owner::of(&RealFs, Path::new(&config.data_dir)).is_ok_and(|owner| owner.cluster.is_some())
     };
-    if config.has_all_roles && config.joins() && has_raft_data() {
+    if config.has_all_roles && config.seeds().next().is_some() && has_raft_data() {
         Agreement::Doubted
     } else {
         Agreement::Unknown

@@ -7,7 +7,7 @@ use crate::node::Role;
 pub enum Agreement {
     /// No peer has answered yet.
     Unknown,
-    /// Its data folder belongs to a Raft group, so `REDIS_HOST` may be a mistake.
+    /// It waits for a peer to confirm its store, because it has the data of a Raft group, or a majority has differed.
     Doubted,
     /// Most peers that answered use its store.
     Confirmed,
@@ -23,8 +23,8 @@ impl Agreement {
         let own_vote = usize::from(self == Self::Confirmed && role == Role::Queue);
         if same > 0 && same >= different {
             Self::Confirmed
-        } else if self == Self::Doubted {
-            self
+        } else if self == Self::Doubted || (role == Role::Queue && different > same + 1) {
+            Self::Doubted
         } else if different > same + own_vote {
             Self::Outvoted
         } else if self == Self::Outvoted {
@@ -55,7 +55,7 @@ mod tests {
             (Unknown, 0, 0, Unknown),
             (Unknown, 0, 1, Outvoted),
             (Confirmed, 0, 1, Confirmed),
-            (Confirmed, 0, 2, Outvoted),
+            (Confirmed, 0, 2, Doubted),
         ] {
             assert_eq!(
                 before.after_round(Role::Queue, same, different),

@@ -234,8 +234,7 @@ impl RedisQueues {
             let text = format!(
                 "{node} serves no jobs until most other queue nodes confirm that they use its store, {store}"
             );
-            let hint = "give all nodes the same STORE and REDIS_HOST; `dsctl doctor cluster health` shows the difference. \
-                If the only node has moved to Redis, move the folders queue and cache out of its DATA_DIR";
+            let hint = "give all nodes the same STORE and REDIS_HOST; `dsctl doctor cluster health` shows the difference";
             return self.forwarder.answer(Err(Fault::unavailable(text).hint(hint)));
         }
         match request {
