@@ -84,10 +84,13 @@ impl LockMachine {
         }
     }
 
+    fn compacts_refusals(&self) -> bool {
+        self.format.has(Rule::CompactRefusals) && self.state.remembered.len() >= WHOLE_REFUSALS_MAX
+    }
+
     /// Saves an outcome that no live session keeps.
     pub(super) fn remember(&mut self, now_ms: u64, key: RequestKey, mut outcome: Outcome) {
-        if self.format.has(Rule::CompactRefusals)
-            && self.state.remembered.len() >= WHOLE_REFUSALS_MAX
+        if self.compacts_refusals()
             && let Some(holders) = holders_of(&mut outcome)
         {
             *holders = Vec::new();
@@ -95,9 +98,9 @@ impl LockMachine {
         self.state.remembered.keep(now_ms, key, outcome);
     }
 
-    /// Adds the current holders to a refusal that was remembered without any.
+    /// Adds the current holders to a refusal that may have lost its own.
     fn with_holders(&self, request: &Request, mut outcome: Outcome) -> Outcome {
-        if self.format.has(Rule::CompactRefusals)
+        if self.compacts_refusals()
             && let Some(holders) = holders_of(&mut outcome).filter(|holders| holders.is_empty())
         {
             let names = request.command.locks().unwrap_or_default().into_iter();
