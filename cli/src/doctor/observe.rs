@@ -176,11 +176,16 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
     let (mut reach, mut met) = (Vec::new(), Vec::new());
     let answers = join_all(asked).await;
     // With no node to ask, the addresses in /etc/dsync are the best list of the members.
-    let expects_all =
-        *endpoints != local_endpoints() && answers.iter().all(|(_, one)| one.is_none());
+    let is_installed = *endpoints != local_endpoints();
+    let expects_all = answers.iter().all(|(_, one)| one.is_none());
     for (mut dialed, one) in answers {
-        if expects_all && dialed.listed == AddressSource::Default {
-            dialed.listed = AddressSource::Endpoint;
+        if is_installed && dialed.listed == AddressSource::Default {
+            if expects_all {
+                dialed.listed = AddressSource::Endpoint;
+            } else if dialed.dial.class.is_mute() {
+                // JOIN may name a machine that was removed. The nodes report the members that they miss.
+                continue;
+            }
         }
         reach.push(dialed);
         if let Some(one) = one {
