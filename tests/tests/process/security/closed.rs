@@ -49,7 +49,7 @@ async fn strangers_get_nothing_and_roles_what_is_theirs() {
     let force = ["lock", "force-release", "a", "--token", &token, "--reason", "test"];
     for question in [&["lock", "list"][..], &["ca"]] {
         let nobody = run_as(&cluster, None, question).await;
-        assert!(nobody.expect(77).stderr.contains("dsctl context import"), "{nobody}");
+        assert!(nobody.expect(77).stderr.contains("dsctl token create NAME"), "{nobody}");
     }
     let other = Access::of(&[secret(2)], Right::Admin);
     let other = run_as(&cluster, Some(&other), &["lock", "list"]).await;
