@@ -250,7 +250,10 @@ impl Pages {
 }
 
 fn denied() -> Page {
-    let why = format!("send Authorization: Bearer TOKEN; {}\n", token_hint(Right::Reader, &[]));
+    let why = format!(
+        "a token is required: send Authorization: Bearer TOKEN; {}\n",
+        token_hint(Right::Reader, &[])
+    );
     let how = (header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     with(page(StatusCode::UNAUTHORIZED, why), how)
 }
