@@ -162,7 +162,7 @@ async fn a_node_is_replaced_and_then_all_are_moved() {
     let name = cluster.node(2).name.clone();
     cluster.node(2).edit(&format!("NODE_ID={name}\n"), "NODE_ID=node-lock-9\n");
     cluster.node(2).spawn();
-    let told = "To replace a lost member instead, start this node with that member's NODE_ID";
+    let told = "If it replaces a lost member, restart it with that member's NODE_ID";
     let says = async || cluster.nodes.get(2)?.logged().contains(told).then_some(());
     cluster.wait_until("it to be told its name", says).await;
 }
