@@ -2,6 +2,8 @@
 //!
 //! A request enters at [`server`] (or one of the `gateways`), is routed by [`node`] to one of the
 //! [`roles`], and is stored by [`raft`] or an external [`store`]. [`app`] builds and runs all that.
+// Proving that the nested futures of a request are Send exceeds the default.
+#![recursion_limit = "256"]
 
 pub mod app;
 pub mod cluster;
