@@ -189,7 +189,7 @@ fn spread((first, length): Run, count: u64, random: u64) -> Vec<Run> {
     (0..runs).map(|run| (first + run * step + offset, RUN)).collect()
 }
 
-/// The keys of a sample to evict, given how often each was used lately: enough to free so many bytes, but only the
+/// The keys of a sample to evict, given how often each was used recently: enough to free `bytes`, but only the
 /// worst part of the sample.
 pub fn victims(mut sample: Vec<(Candidate, u32)>, bytes: u64) -> Vec<Candidate> {
     // Counts stop at 15 on each node, so that a high one stands for many more reads. Among equals the oldest goes.

@@ -63,7 +63,7 @@ pub struct Master {
 }
 
 impl Master {
-    /// The answer of a node that sees so many cache nodes, and offers `peers` as further Sentinels.
+    /// Returns the reply to `question`. `nodes` is the number of cache nodes; `peers` are listed as other Sentinels.
     pub fn answer(&self, question: Question, nodes: usize, peers: &[Self]) -> Reply {
         let port = self.port.to_string();
         let others = nodes.saturating_sub(1).to_string();

@@ -18,7 +18,7 @@ pub struct Turnover {
 }
 
 impl Turnover {
-    /// Counts an eviction of so many bytes, out of a sample of keys that were used so often.
+    /// Records an eviction that freed `bytes`. `uses` has the access count of each sampled key.
     pub fn note(&mut self, now: u64, uses: &[u32], bytes: u64, share: u64) {
         if self.bytes == 0 || now > self.since_ms + QUICK_MS {
             *self = Self { since_ms: now, last: self.last, ..Self::default() };
