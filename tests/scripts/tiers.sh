@@ -45,4 +45,4 @@ seldom='test(/^(admission::floods::seldom|busy|http::quick|redis_topologies)::/)
 
 # The simulations of --rest: the usual faults of each role. --long has all of them.
 simulations='test(/^(deployment|queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(seeds_of_the_first|with_bad_links)/)
-  | test(/^cache::(three_nodes|with_a_store|with_write_back_planned)/)'
+  | test(/^cache::(three_nodes|with_a_store|with_hang_ups|with_write_back_planned)/)'

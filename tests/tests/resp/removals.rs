@@ -138,6 +138,21 @@ async fn no_old_value_stays_after_a_write_has_timed_out_on_redis() {
     writes_outlive_their_callers(true).await;
 }
 
+#[tokio::test]
+async fn an_abandoned_write_spares_a_later_write_at_the_same_node_on_raft() {
+    let mut nodes = Nodes::start(false, false, "").await;
+    nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
+    let keys = fill(&nodes, "k", 30).await;
+    nodes.cluster.node(2).kill();
+    let write_twice = async |key| {
+        drop(timeout(SECOND / 3, swallow(&nodes, &[format!("SET {key} first")])).await);
+        swallow(&nodes, &[format!("SET {key} later")]).await;
+    };
+    join_all(keys.iter().map(write_twice)).await;
+    let wanted = format!("*30{}", " $5 later".repeat(30));
+    until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
+}
+
 /// The lease is so long that the pipeline stalls until the end of the test.
 async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
