@@ -1,19 +1,20 @@
 //! Lets TLS handshakes and costly connections take turns. Each needs the processor for a while, and a burst of them would
 //! fill the runtime's queue for so long that Raft misses its heartbeats.
 
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use dsync::transport::time_step;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 use crate::inbound::memory::Accounts;
 
 /// Maximum number of them that compute at the same time.
 const AT_ONCE: usize = 2;
-/// A connection with a longer step is costly.
+/// A connection is costly if one of its steps takes more CPU time.
 const COSTLY: Duration = Duration::from_millis(2);
 /// It then waits for a turn before so many steps: reading a long request takes many cheap ones.
 const STEPS_IN_TURN: u32 = 32;
@@ -57,11 +58,12 @@ impl Turns {
                 // Timers, sockets and all other tasks come first.
                 tokio::task::yield_now().await;
             }
-            let begun = Instant::now();
-            if let Poll::Ready(output) = futures::poll!(work.as_mut()) {
+            let (step, cpu_time) =
+                poll_fn(|cx| Poll::Ready(time_step(|| work.as_mut().poll(cx)))).await;
+            if let Poll::Ready(output) = step {
                 return output;
             }
-            if begun.elapsed() > COSTLY {
+            if cpu_time > COSTLY {
                 in_turn = in_turn.max(STEPS_IN_TURN);
             }
             drop(turn);

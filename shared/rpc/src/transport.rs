@@ -17,6 +17,7 @@
 mod backpressure;
 mod inbound_budget;
 pub mod serve;
+mod step_timer;
 pub(crate) mod time_slice;
 
 use std::future::Future;
@@ -36,6 +37,7 @@ use tokio_util::codec::{Decoder, Encoder, Framed, FramedParts};
 pub use self::backpressure::{InFlightLimit, Permit};
 pub use self::inbound_budget::InboundBudget;
 use self::inbound_budget::Share;
+pub use self::step_timer::time_step;
 pub use self::time_slice::fairly;
 use crate::codec::Inbound;
 use crate::net::Stream;

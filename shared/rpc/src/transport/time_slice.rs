@@ -9,7 +9,8 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
-use tokio::time::Instant;
+
+use super::time_step;
 
 /// The time that counts as one operation: a task runs for about a millisecond.
 const OPERATION: Duration = Duration::from_micros(8);
@@ -34,9 +35,8 @@ pub(crate) fn spend_bytes(bytes: usize) {
 pub async fn fairly<F: Future + ?Sized>(mut work: Pin<&mut F>) -> F::Output {
     poll_fn(|cx| {
         drop(ready!(poll_proceed(cx)));
-        let begun = Instant::now();
-        let step = work.as_mut().poll(cx);
-        spend(begun.elapsed().as_nanos() / OPERATION.as_nanos());
+        let (step, cpu_time) = time_step(|| work.as_mut().poll(cx));
+        spend(cpu_time.as_nanos() / OPERATION.as_nanos());
         step
     })
     .await
