@@ -1,5 +1,6 @@
 //! Starts tasks, and waits for several futures at once.
 
+use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -7,12 +8,26 @@ use std::task::{Context, Poll};
 use futures::FutureExt as _;
 use futures::future::{MaybeDone, maybe_done};
 use tokio::task::JoinHandle;
-use tracing::Instrument as _;
+use tracing::{Id, Instrument as _, Span};
+
+thread_local! {
+    static THREAD_SPAN: RefCell<Option<Id>> = const { RefCell::new(None) };
+}
+
+/// Records that all threads of this thread's runtime stay inside `span`, so that tasks need not enter it at each poll.
+pub(crate) fn set_thread_span(span: &Span) {
+    THREAD_SPAN.set(span.id());
+}
+
+fn span_for_task() -> Span {
+    let span = Span::current();
+    if THREAD_SPAN.with_borrow(|entered| *entered == span.id()) { Span::none() } else { span }
+}
 
 /// Starts a task in the current span. Boxed, so that what tokio needs for a task is compiled once for each type of
 /// result, and not for each task.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    tokio::spawn(task.boxed().in_current_span())
+    tokio::spawn(task.boxed().instrument(span_for_task()))
 }
 
 /// `join_all` for one future per node: whenever one is woken, all are polled. That of `futures`

@@ -7,6 +7,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tracing::Span;
 
+use crate::task::set_thread_span;
+
 /// Maximum number of threads of a runtime, because most of its work is a single Raft log.
 const WORKERS_MAX: usize = 4;
 
@@ -48,10 +50,18 @@ impl RoleRuntime {
         let ((started, handle), (end, ended)) = (oneshot::channel(), oneshot::channel::<()>());
         std::thread::Builder::new().name(role.to_string()).spawn(move || {
             let (_within, first, last) = (span.enter(), span.clone(), span.clone());
-            let mut builder = runtime();
+            set_thread_span(&span);
+            // Locks and jobs pass through one log, and are batched best if their clients share its thread.
+            // Cache hits are independent of each other, so they can use more threads.
+            let mut builder =
+                if role == Role::Cache { runtime() } else { Builder::new_current_thread() };
             builder
+                .enable_all()
                 .thread_name(role.as_str())
-                .on_thread_start(move || _ = first.with_subscriber(|(id, to)| to.enter(id)))
+                .on_thread_start(move || {
+                    set_thread_span(&first);
+                    first.with_subscriber(|(id, to)| to.enter(id));
+                })
                 .on_thread_stop(move || _ = last.with_subscriber(|(id, to)| to.exit(id)));
             match builder.build() {
                 Ok(runtime) => {

@@ -8,6 +8,7 @@ pub(crate) mod handshake_slots;
 mod identity;
 mod limits;
 pub(crate) mod memory;
+pub(crate) mod movable;
 pub(crate) mod origin;
 pub(crate) mod refusals;
 pub(crate) mod replies;

@@ -10,6 +10,7 @@ use dsync::api::{
 };
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::cache::op::Key;
+use dsync_core::node::Role;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use super::connect::note_refusal;
 use super::handler::NodeHandler;
 use super::log_throttle::LogThrottle;
+use super::placement::Placement;
 use super::serve::{NodeService, Scope};
 use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Caller, Counters, Identity, NodeAccess, count};
@@ -53,7 +55,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<LockReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.lock(call, head, request);
-        Box::pin(self.scope.answer(("lock", 0), head, request, handle))
+        Box::pin(self.scope.answer((Some(Role::Lock), 0), head, request, handle))
     }
 
     fn queue(
@@ -64,7 +66,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<QueueReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.queue(call, head, request);
-        Box::pin(self.scope.answer(("queue", 0), head, request, handle))
+        Box::pin(self.scope.answer((Some(Role::Queue), 0), head, request, handle))
     }
 
     fn cache(
@@ -75,7 +77,12 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<CacheReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.cache(call, head, request);
-        Box::pin(self.scope.answer(("cache", memory_for_keys(&request)), head, request, handle))
+        Box::pin(self.scope.answer(
+            (Some(Role::Cache), memory_for_keys(&request)),
+            head,
+            request,
+            handle,
+        ))
     }
 
     fn admin(
@@ -86,7 +93,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<AdminReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.admin(call, head, request);
-        Box::pin(self.scope.answer(("admin", 0), head, request, handle))
+        Box::pin(self.scope.answer((None, 0), head, request, handle))
     }
 
     fn audit(&self, action: &str) {
@@ -129,6 +136,7 @@ pub(super) struct NodeAuthenticator<N> {
     /// Number of the connection.
     pub(super) connection: u64,
     pub(super) memory: Accounts,
+    pub(super) placement: Placement,
     /// What everybody gets, if everybody is let in.
     pub(super) open: OnceLock<Arc<dyn NodeAccess>>,
 }
@@ -152,6 +160,7 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
             counters,
             memory: self.memory.clone(),
             conversions: Arc::default(),
+            placement: self.placement.clone(),
         };
         Arc::new(NodeService { handler: self.handler.clone(), scope })
     }

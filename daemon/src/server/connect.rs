@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use dsync::codec::{FRAME_MAX_CLIENT, FRAME_MAX_PEER};
 use dsync::dial::{MIXED, member_as};
 use dsync::net::Stream;
-use dsync::net::local::{adopt, local_address};
+use dsync::net::local::local_address;
 use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
@@ -21,12 +21,12 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::accept::Shared;
 use super::greeting::{self, Hail, HandshakeResult};
 use super::handler::{NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
+use super::placement::Placement;
 use super::serve::{NodeService, PeerService, Scope};
 use super::turned_away;
 use super::visitors::{self, HttpConnection, RespConnection};
@@ -51,36 +51,32 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
         }
     };
     let Some(began) = began else { return };
-    match began {
-        Accepted::Greeted(mut welcome) => {
-            drop(slot);
-            let (thread, shared) = (shared.thread_of(welcome.hail.role), Arc::clone(shared));
-            let staying = async move {
-                if welcome.hail.role.is_some() {
-                    adopt(&mut welcome.stream);
-                }
-                stay(&shared, *welcome, from, connection).await;
-            };
-            match thread {
-                None => staying.boxed().await,
-                Some(thread) => {
-                    let task = thread.runtime.spawn(staying.boxed());
-                    drop(AbortOnDropHandle::new(task).await);
-                }
-            }
+    // A probe at a full node stays in its handshake slot.
+    let slot = matches!(&began, Accepted::Http(http) if http.slot_permit.is_none()).then_some(slot);
+    let placement = Placement::new(shared);
+    let (server, placed) = (Arc::clone(shared), placement.clone());
+    let serving = match began {
+        Accepted::Greeted(mut rpc) => {
+            rpc.stream = placed.wrap(rpc.stream);
+            // A connection that names its role stays there, so its requests are not counted.
+            let placed = rpc.hail.role.map_or(placed, |role| {
+                placement.count(role);
+                Placement::default()
+            });
+            async move { stay(&server, *rpc, from, connection, placed).await }.boxed()
         }
-        Accepted::Resp(resp_connection) => {
-            drop(slot);
-            visitors::resp(shared, resp_connection, from, connection).await;
+        Accepted::Resp(resp) => {
+            placed.count(Role::Cache);
+            async move { visitors::resp(&server, resp, from, connection, placed).await }.boxed()
         }
-        Accepted::Http(http_connection) => {
-            // A probe at a full node stays in its handshake slot.
-            let slot = http_connection.slot_permit.is_none().then_some(slot);
-            tokio::select! {
-                () = visitors::http(shared, http_connection, from, connection) => {}
-                Some(()) = OptionFuture::from(slot.as_ref().map(Slot::must_leave)) => {}
-            }
+        Accepted::Http(http) => {
+            async move { visitors::http(&server, http, from, connection, placed).await }.boxed()
         }
+    };
+    tokio::select! {
+        biased;
+        () = placement.run(shared, serving) => {}
+        Some(()) = OptionFuture::from(slot.as_ref().map(Slot::must_leave)) => {}
     }
 }
 
@@ -90,6 +86,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
     welcome: RpcConnection,
     from: SocketAddr,
     connection: u64,
+    placement: Placement,
 ) {
     let RpcConnection { stream, hail, admission, leftover, slot_permit } = welcome;
     let Hail { hello: ClientHello { plane, id, version, .. }, format, role } = hail;
@@ -116,6 +113,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
         counters: Arc::clone(&shared.counters),
         memory: shared.budgets.open(connection),
         conversions: Arc::default(),
+        placement,
     };
     let talking = pin!(async {
         tokio::select! {

@@ -26,7 +26,8 @@
 //!   connections wait in handshake slots, where silent ones are evicted first, or are refused.
 //!   Either way nodes can connect.
 //! - S8 In a process with all roles, a connection between nodes names its role, and runs on the
-//!   threads of that role. So neither clients nor another role delay its heartbeats.
+//!   threads of that role. So another role does not delay its heartbeats. A client connection moves to
+//!   the role that it mostly uses, after its TLS handshake.
 
 mod accept;
 mod access;
@@ -34,6 +35,7 @@ mod connect;
 mod greeting;
 mod handler;
 mod log_throttle;
+mod placement;
 mod serve;
 mod turned_away;
 mod turns;

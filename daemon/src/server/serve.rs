@@ -21,6 +21,7 @@ use dsync_core::access::token_hint;
 use dsync_core::error::Fault;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::logs::NodeEvent;
+use dsync_core::node::Role;
 use dsync_core::spec::{Idempotency, RequestKind};
 use dsync_core::work::refusals::Refused;
 use dsync_core::{Code, Effect};
@@ -29,8 +30,10 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
+use tracing::{Instrument as _, Span};
 
 use super::handler::{Call, NodeHandler, PeerHandler};
+use super::placement::Placement;
 use crate::gateways::resp;
 use crate::inbound::memory::{Accounts, Share};
 use crate::inbound::refusals::{LONGER_LEASE, Mistake, is_refusal};
@@ -54,6 +57,7 @@ pub(super) struct Scope {
     pub(super) memory: Accounts,
     /// The latest conversions that may wait. They have the lease of their grant, and would outlast the token.
     pub(super) conversions: Arc<Mutex<VecDeque<RequestKey>>>,
+    pub(super) placement: Placement,
 }
 
 impl Scope {
@@ -80,6 +84,7 @@ impl Scope {
     }
 
     pub(super) fn audit(&self, action: &str, request_id: Option<u128>) {
+        let _entered = self.placement.node_span().entered();
         tracing::info!(
             target: ADMIN,
             event = %NodeEvent::AdminAction,
@@ -152,7 +157,7 @@ impl Scope {
         F: Future<Output = NodeAnswer<R::Reply>>,
     >(
         &self,
-        (what, work): (&str, usize),
+        (role, work): (Option<Role>, usize),
         head: RequestHeader,
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
@@ -163,12 +168,19 @@ impl Scope {
             Ok(memory) => memory,
             Err(fault) => return self.noted::<R>(spec.name, self.refuse(fault)),
         };
-        let id = Some(head.request_id);
+        let is_local = role.is_some_and(|role| self.placement.count(role));
+        let span = if is_local { Span::none() } else { self.placement.node_span() };
+        // Forwarding may open a connection to the leader, which stays on the thread that opens it. Only HTTP waits
+        // for the move, because in other protocols a later request could overtake this one.
+        if self.placement.is_moving() && self.protocol == "http" {
+            tokio::task::yield_now().await;
+        }
+        let (what, id) = (role.map_or("admin", Role::as_str), Some(head.request_id));
         // Changes begin in their order. They cost no more than their bytes, which were counted as they were decoded.
         let may_wait = spec.idempotency == Idempotency::ReadOnly || spec.kind == RequestKind::Pop;
         let handled = pin!(handle(head, request));
-        let handled =
-            pin!(if may_wait { fairly(handled).left_future() } else { handled.right_future() });
+        let handled = if may_wait { fairly(handled).left_future() } else { handled.right_future() };
+        let handled = pin!(handled.instrument(span));
         self.noted::<R>(spec.name, self.guard(what, id, handled, |fault| self.refuse(fault)).await)
     }
 
@@ -296,6 +308,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
         let answer = AssertUnwindSafe(|| self.handler.cache_at_once(head, request));
         let answer = std::panic::catch_unwind(answer).ok()??;
         count(&self.scope.counters.requests);
+        self.scope.placement.count(Role::Cache);
         Some(Box::new(NodeResponse::Cache(answer)))
     }
 }

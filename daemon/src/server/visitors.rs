@@ -12,6 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::accept::Shared;
 use super::access::NodeAuthenticator;
 use super::handler::NodeHandler;
+use super::placement::Placement;
 use crate::gateways::{http, resp};
 use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Gauge, count};
@@ -38,6 +39,7 @@ fn authenticator<N: NodeHandler, P>(
     protocol: &'static str,
     (address, connection): (SocketAddr, u64),
     memory: &Accounts,
+    placement: &Placement,
 ) -> Arc<dyn Authenticator> {
     Arc::new(NodeAuthenticator {
         handler: shared.handlers.node.clone(),
@@ -49,6 +51,7 @@ fn authenticator<N: NodeHandler, P>(
         address,
         connection,
         memory: memory.clone(),
+        placement: placement.clone(),
         open: OnceLock::new(),
     })
 }
@@ -59,13 +62,14 @@ pub(super) async fn http<N: NodeHandler, P>(
     http_connection: HttpConnection,
     from: SocketAddr,
     connection: u64,
+    placement: Placement,
 ) {
     let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
     let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
     let memory = shared.budgets.open(connection);
     let state = http::HttpState {
-        authenticator: authenticator(shared, "http", (from, connection), &memory),
+        authenticator: authenticator(shared, "http", (from, connection), &memory, &placement),
         node: Arc::clone(&shared.identity),
         limits: shared.limits,
         waits: Arc::clone(&shared.connection_slots.waits),
@@ -77,7 +81,7 @@ pub(super) async fn http<N: NodeHandler, P>(
         keep_alive: slot_permit.is_some(),
         stop: shared.stop.clone(),
     };
-    let mut serving = Box::pin(http::serve(stream, head, state));
+    let mut serving = Box::pin(http::serve(placement.wrap(stream), head, state));
     if let Err(error) = shared.costly_connections.run_if_costly(serving.as_mut(), &memory).await {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
@@ -93,13 +97,14 @@ pub(super) async fn resp<N: NodeHandler, P>(
     resp_connection: RespConnection,
     from: SocketAddr,
     connection: u64,
+    placement: Placement,
 ) {
     let RespConnection { stream, head, local, slot_permit } = resp_connection;
     tracing::debug!(%from, connection, "connected by the Redis protocol");
     let _open = Gauge::up(&shared.counters.clients);
     let memory = shared.budgets.open(connection);
     let state = resp::RespState {
-        authenticator: authenticator(shared, "resp", (from, connection), &memory),
+        authenticator: authenticator(shared, "resp", (from, connection), &memory, &placement),
         node: Arc::clone(shared.identity_of(Some(Role::Cache))),
         limits: shared.limits,
         common: Arc::clone(&shared.resp),
@@ -112,7 +117,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
         // Its own, or all connections would share one lock for each wait.
         stop: shared.stop.child_token(),
     };
-    let mut serving = Box::pin(resp::serve(stream, head, state));
+    let mut serving = Box::pin(resp::serve(placement.wrap(stream), head, state));
     if let Err(error) = shared.costly_connections.run_if_costly(serving.as_mut(), &memory).await {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);

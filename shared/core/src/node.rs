@@ -8,6 +8,8 @@ use crate::fault::{Code, Fault};
 use crate::format::{Format, Rule};
 use crate::name::{NAME_MAX, Name};
 
+#[doc(hidden)]
+pub mod affinity;
 mod clusters;
 mod directory;
 mod names;

@@ -23,6 +23,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::rollback::Rollback;
 use crate::inbound::Limits;
+use crate::inbound::movable::MovableStream;
 
 /// Maximum time between the first and the last byte of a request, as in dsync's own protocol.
 pub(super) const WHOLE: Duration = Duration::from_secs(20);
@@ -242,7 +243,7 @@ impl TimeoutStream {
 /// Asks the system whether the client has closed its side. A read would not tell on a new connection: the runtime may
 /// not have heard of its events yet. With TLS it has, since the handshake.
 fn is_at_end(stream: &Stream) -> bool {
-    let stream: &dyn Any = &**stream;
+    let stream: &dyn Any = &**MovableStream::inner(stream);
     stream.downcast_ref::<TcpStream>().is_some_and(|socket| {
         match SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]) {
             Ok(count) => count == 0,

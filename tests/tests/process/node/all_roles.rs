@@ -294,3 +294,26 @@ async fn clients_go_on_to_an_endpoint_that_reaches_the_role() {
     jobs.kill_all();
     dsctl::run(&both.join(","), &["queue", "stats"]).await.expect(69);
 }
+
+/// The CPU time that the threads with this name have used, in clock ticks.
+fn cpu_of_threads(node: &Node, name: &str) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid().unwrap())).unwrap();
+    let ticks = threads.flatten().filter_map(|thread| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
+        let (_, fields) = stat.split_once(&format!("({name}) "))?;
+        fields.split(' ').skip(11).take(2).map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
+    });
+    ticks.sum()
+}
+
+#[tokio::test]
+async fn clients_are_served_by_the_thread_of_their_role() {
+    let cluster = machines::start(1, "").await;
+    for role in Role::ALL.map(Role::as_str) {
+        let used = || ["dsd", role].map(|name| cpu_of_threads(&cluster.nodes[0], name));
+        let before = used();
+        cluster.dsctl(&["bench", role, "--duration", "1s"]).await.expect(0);
+        let [main, own] = [0, 1].map(|at| used()[at] - before[at]);
+        assert!(main <= own / 4 + 2, "{role}: {main} ticks on the main thread, {own} on its own");
+    }
+}
