@@ -355,6 +355,8 @@ rules! {
         EvictOutdatedPins,
         /// When pins take half of the cache, long-lived keys are stored unpinned, and others use a reserve.
         PinReserve,
+        /// A home sends revocations in batches, and a node that keeps its copy returns the item.
+        RevocationBatches,
     }
 }
 

@@ -23,7 +23,7 @@ use crate::api::TokenNews;
 
 mod cache;
 
-pub use cache::{CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall};
+pub use cache::{CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, RevokeReply};
 
 /// Requests between nodes.
 #[tarpc::service]

@@ -14,6 +14,8 @@ use dsync_core::cache::op::{Action, Condition, Outcome, VALUE_MAX};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if};
 use dsync_tests::process::cluster::client_of;
+use dsync_tests::process::node::http_get;
+use dsync_tests::process::resp::Resp;
 use futures::future::join_all;
 use rustix::process::Signal;
 
@@ -120,4 +122,50 @@ async fn a_key_that_waits_for_a_revocation_holds_up_no_other_on_redis() {
     assert!(!done.is_empty() && done.iter().all(Result::is_ok), "{done:?}");
     nodes.cluster.nodes[sharer].signal(Signal::CONT);
     held.await.unwrap();
+}
+
+/// The calls that all nodes have made to other nodes, and their requests to the store.
+async fn calls(nodes: &Nodes) -> [u64; 2] {
+    let mut sums = [0; 2];
+    for node in &nodes.cluster.nodes {
+        let metrics = http_get(&node.metrics, "/metrics").await;
+        for line in metrics.lines().filter(|line| line.starts_with("dsync_cache_calls_total")) {
+            let count: u64 = line.rsplit(' ').next().unwrap().parse().unwrap();
+            sums[usize::from(line.contains("to=\"memory\""))] += count;
+        }
+    }
+    sums
+}
+
+async fn readers_after_a_write_do_not_ask_the_store(nodes: &Nodes) {
+    let clients = [0, 1, 2].map(|at| nodes.at(at));
+    let [_, before] = calls(nodes).await;
+    for round in 0..90 {
+        let value = round.to_string();
+        clients[round % 3].set("shared", &value).await.unwrap();
+        for client in &clients {
+            assert_eq!(client.get("shared").await.unwrap().as_ref(), Some(&value));
+        }
+    }
+    let requests = calls(nodes).await[1] - before;
+    assert!((90..220).contains(&requests), "{requests} requests for 90 writes");
+}
+
+#[tokio::test]
+async fn readers_after_a_write_do_not_ask_the_store_on_raft() {
+    readers_after_a_write_do_not_ask_the_store(&Nodes::start(false, false, "").await).await;
+}
+
+#[tokio::test]
+async fn readers_do_not_ask_the_store_and_revocations_share_calls_on_redis() {
+    let nodes = Nodes::start(true, false, "").await;
+    readers_after_a_write_do_not_ask_the_store(&nodes).await;
+    let keys: Vec<_> = (0..600).map(|at| format!("k{at}")).collect();
+    let at = async |node: usize| Resp::open(&nodes.cluster.nodes[node].listen).await;
+    at(1).await.ask(&format!("MGET {}", keys.join(" "))).await;
+    at(2).await.ask(&format!("MGET {}", keys.join(" "))).await;
+    let [before, _] = calls(&nodes).await;
+    assert_eq!(at(0).await.ask(&format!("MSET {} x", keys.join(" x "))).await, "+OK");
+    let made = calls(&nodes).await[0] - before;
+    assert!(made < 700, "{made} calls to revoke about 800 copies at other nodes");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dsync::api::*;
 use dsync::peer::{
-    CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, PeerRequest, PeerResponse,
+    CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, RevokeReply, PeerRequest, PeerResponse,
 };
 use dsync_core::cache::command::*;
 use dsync_core::cache::edit::{Edit, EditKind};
@@ -371,6 +371,7 @@ fn calls_between_nodes() {
         CacheCall::Rest(300),
         CacheCall::MemoryBatch(vec![StoreRequest::Look(Query::Get(key()))]),
         CacheCall::Refresh,
+        CacheCall::RevokeBatch(vec![(key(), revocation(RevokeKind::Downgrade))]),
     ];
     let answers = [
         CacheAnswer::Memory(StoreReply::Done(CommandResult::Fenced)),
@@ -400,15 +401,16 @@ fn calls_between_nodes() {
             Err(Effect::Unknown),
         ]),
         CacheAnswer::Heartbeat(Box::new((HeartbeatReply::default(), news()))),
+        CacheAnswer::RevokeBatch(revoke_replies()),
     ];
     let text = [
         golden(
             &calls,
-            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch Refresh),
+            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch Refresh RevokeBatch),
         ),
         golden(
             &answers,
-            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch Heartbeat),
+            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch Heartbeat RevokeBatch),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -449,4 +451,9 @@ fn services() {
         hex(&postcard::to_stdvec(&PeerResponse::Cache(Ok(CacheAnswer::Renewed))).unwrap()),
     ];
     insta::assert_snapshot!(lines.join("\n"));
+}
+
+fn revoke_replies() -> Vec<RevokeReply> {
+    let kept = RevokeReply::Kept(Some((item(), Some(400))));
+    vec![RevokeReply::Dropped, kept, RevokeReply::Over, RevokeReply::Busy]
 }

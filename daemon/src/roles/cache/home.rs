@@ -20,9 +20,12 @@ use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub(super) use self::recent::RecentItem;
+use self::recent::RecentItems;
 pub(super) use self::work::{Executed, HomeWork, Task, WorkKind};
 use super::lost_writes::UnwrittenKey;
 
+mod recent;
 mod unwritten;
 mod work;
 
@@ -68,6 +71,7 @@ struct Keys {
     epoch: u64,
     numbers: Sequences,
     entries: HashMap<Key, KeyEntry>,
+    recent: RecentItems,
     /// The keys to remove next when there are too many: all that there were when this list was last
     /// made, so that a new key stays for a while.
     surplus: Vec<Key>,
@@ -82,11 +86,12 @@ struct Keys {
 }
 
 impl Keys {
-    fn new(epoch: u64) -> Self {
+    fn new(epoch: u64, recent: RecentItems) -> Self {
         Self {
             epoch,
             numbers: Sequences::new(epoch),
             entries: HashMap::new(),
+            recent,
             surplus: Vec::new(),
             asked: BTreeMap::new(),
             requests: 0,
@@ -112,13 +117,14 @@ impl Keys {
 impl Home {
     /// A home node without keys. `seed` prevents others from choosing keys whose hashes collide.
     pub(super) fn new(me: &Member, seed: u64) -> Self {
+        let shard = |_| Mutex::new(Keys::new(0, RecentItems::new(0, seed)));
         let lease_ms = me.lease_ms;
         let executor = Name::parse("name", &format!("home/{}", me.node));
         Self {
             executor: executor.unwrap_or_else(|_| me.node.clone()),
             before: Arc::default(),
             generation: Arc::new(AtomicU64::new(1)),
-            shards: (0..SHARDS).map(|_| Mutex::new(Keys::new(0))).collect(),
+            shards: (0..SHARDS).map(shard).collect(),
             sessions: Arc::new(Mutex::new(HomeSessions::new(0, lease_ms))),
             ending: Arc::default(),
             lease_ms,
@@ -128,11 +134,13 @@ impl Home {
 
     /// Starts a new epoch without sessions and entries. Waiting requests get no answer, except
     /// those for changes that were already sent to the backing store.
-    pub(super) fn begin(&self, epoch: u64) {
+    /// `recent_bytes` is the capacity for [`RecentItems`].
+    pub(super) fn begin(&self, epoch: u64, recent_bytes: u64) {
         *self.sessions.lock() = HomeSessions::new(epoch, self.lease_ms);
         for shard in &*self.shards {
             let mut keys = shard.lock();
-            let before = std::mem::replace(&mut *keys, Keys::new(epoch));
+            let recent = RecentItems::new(recent_bytes, self.seed);
+            let before = std::mem::replace(&mut *keys, Keys::new(epoch, recent));
             let executing: HashSet<u64> =
                 before.entries.values().filter_map(KeyEntry::executing).collect();
             keys.late = before.late;
@@ -419,6 +427,9 @@ impl Home {
         let live = |node: &Name| self.sessions.lock().live(node);
         let entry = keys.entries.entry(key.clone()).or_default();
         let effects = step(entry, &mut keys.numbers, &live);
+        if entry.may_be_written() {
+            keys.recent.remove(key);
+        }
         if entry.is_empty() {
             keys.entries.remove(key);
         }

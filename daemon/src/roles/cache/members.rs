@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::backing::BackingStore;
 use super::remote_calls::Cache;
+use super::table::bytes_for_home;
 use crate::task::spawn;
 use crate::telemetry::wall_ms;
 
@@ -255,7 +256,10 @@ impl Members {
         );
         self.give_up().await;
         cache.report_departed(&view);
-        cache.shared.home.begin(view.epoch);
+        // A node with write-back needs the store's latest version with each grant, which only a read gives.
+        let writes_back = view.members.iter().any(|member| member.writes_back);
+        let recent_bytes = if writes_back { 0 } else { bytes_for_home(&cache.shared.config) };
+        cache.shared.home.begin(view.epoch, recent_bytes);
         let epoch = view.epoch;
         cache.shared.active.write().adopt(view, cache.now());
         cache.shared.adopted.send_replace(epoch);

@@ -39,6 +39,7 @@ mod removals;
 mod report;
 mod requests;
 mod revocation;
+mod revocation_batches;
 mod room;
 mod session_end;
 mod sessions;
@@ -161,6 +162,7 @@ impl CacheRole {
             writing: merging::Writing::default(),
             to_homes: outbox::Outbox::default(),
             to_store: outbox::Outbox::default(),
+            to_holders: outbox::Outbox::default(),
             rests: at_home::Rests::default(),
             notifier,
             stop,

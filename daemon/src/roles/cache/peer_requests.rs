@@ -68,6 +68,7 @@ impl Cache {
             },
             CacheCall::Rest(number) => shared.rests.reply(shared.rests.take(number)?).await,
             CacheCall::Revoke { key, revocation } => self.give_back(&key, revocation).await,
+            CacheCall::RevokeBatch(all) => CacheAnswer::RevokeBatch(self.give_back_batch(all)),
             CacheCall::Reads(keys) => CacheAnswer::Reads(shared.table.reads(&keys)),
             CacheCall::Evict { epoch, keys } => self.evict_here(epoch, keys).await,
             CacheCall::Directory { key } => {

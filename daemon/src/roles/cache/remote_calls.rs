@@ -43,6 +43,7 @@ use super::merging::Writing;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use super::removals::Removals;
+use super::revocation_batches::PendingRevocation;
 use super::room::Room;
 use super::store_calls::{Answered, Tried};
 use super::table::{Ctx, Table, Work};
@@ -77,6 +78,7 @@ pub(super) struct Shared {
     pub(super) writing: Writing,
     pub(super) to_homes: Outbox<Letter>,
     pub(super) to_store: Outbox<(Key, Errand)>,
+    pub(super) to_holders: Outbox<PendingRevocation>,
     pub(super) rests: Rests,
     /// Notifies the membership task.
     pub(super) notifier: ViewNotifier,

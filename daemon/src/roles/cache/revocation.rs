@@ -1,26 +1,28 @@
 //! Executes what the directory of a home node requests, such as revocations.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::cache::line_events::Revocation;
-use dsync_core::cache::op::Key;
-use dsync_core::name::Name;
 use tokio::time::Instant;
 
 use super::evictions::Revoked;
 use super::home::{HomeWork, Task, WorkKind};
 use super::remote_calls::{Cache, PAUSE, PAUSE_MAX};
+use super::revocation_batches::PendingRevocation;
 use super::to_store::Errand;
 use crate::task::spawn;
 
 impl Cache {
     /// Executes what the directory requests.
     pub(super) fn perform_at_home(&self, work: Vec<HomeWork>) {
-        let mut revoked = Vec::new();
-        for HomeWork { epoch, key, what } in work {
+        let (mut work, mut revoked) = (VecDeque::from(work), Vec::new());
+        while let Some(HomeWork { epoch, key, what }) = work.pop_front() {
             match what {
-                WorkKind::Read => self.send_to_store(key, Errand::Read { epoch }),
+                WorkKind::Read => match self.shared.home.read_recent(epoch, &key, self.now()) {
+                    Some(more) => work.extend(more),
+                    None => self.send_to_store(key, Errand::Read { epoch }),
+                },
                 WorkKind::Execute { request, task: Task::Change(change) } => {
                     self.send_to_store(key, Errand::Execute { epoch, request, change });
                 }
@@ -28,11 +30,7 @@ impl Cache {
                     revoked.push(Revoked { epoch, key, request, version });
                 }
                 WorkKind::Revoke { from, revocation } => {
-                    let cache = self.clone();
-                    spawn(async move {
-                        let more = cache.send_revocation(epoch, key, from, revocation).await;
-                        cache.perform_at_home(more);
-                    });
+                    self.revoke(PendingRevocation { epoch, key, from, revocation });
                 }
                 WorkKind::Fence { node, session } => {
                     let cache = self.clone();
@@ -53,13 +51,13 @@ impl Cache {
         active.view.epoch == epoch && !self.shared.stop.is_cancelled()
     }
 
-    async fn send_revocation(
-        &self,
-        epoch: u64,
-        key: Key,
-        from: Name,
-        revocation: Revocation,
-    ) -> Vec<HomeWork> {
+    /// Repeats one revocation until it is acknowledged or its session has ended.
+    pub(super) async fn revoke_alone(self, pending: PendingRevocation) {
+        self.perform_at_home(self.send_revocation(pending).await);
+    }
+
+    async fn send_revocation(&self, pending: PendingRevocation) -> Vec<HomeWork> {
+        let PendingRevocation { epoch, key, from, revocation } = pending;
         let shared = &*self.shared;
         let (id, session) = (revocation.id, revocation.session);
         let mut pause = PAUSE;

@@ -27,6 +27,11 @@ const SHARD_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum number of shards.
 const SHARDS_MAX: u64 = 16;
 
+/// The part of the memory for copies in which the home keeps its recent items.
+pub(super) const fn bytes_for_home(config: &CacheConfig) -> u64 {
+    config.bytes / 32
+}
+
 /// The answer for a waiting request.
 #[derive(Debug)]
 pub(super) enum WaiterReply {
@@ -163,7 +168,8 @@ impl Table {
     pub(super) fn new(config: &CacheConfig, seed: u64, first: u64, journal: &Arc<Journal>) -> Self {
         let count = (config.bytes / SHARD_BYTES).clamp(1, SHARDS_MAX);
         let entries = (config.entries > 0).then(|| config.entries.div_ceil(count));
-        let limits = Limits { bytes: Some(config.bytes / count), entries };
+        let limits =
+            Limits { bytes: Some((config.bytes - bytes_for_home(config)) / count), entries };
         let shard = Config { policy: config.policy, limits, seed };
         let evictions_pending = Arc::<Notify>::default();
         // The numbers of writes must be unique for the node.
@@ -306,6 +312,15 @@ impl Table {
         let shard = self.shard(key).lock();
         let (item, _, session, until) = shard.store.peek(key)?.kept()?;
         Some((item.clone(), session, until))
+    }
+
+    /// The item of a key and its remaining time to live, if it can be read here. This does not count as a use.
+    pub(super) fn peek(&self, key: &Key, ctx: Ctx<'_>) -> Option<(Item<Value>, Option<u64>)> {
+        let shard = self.shard(key).lock();
+        let line = shard.store.peek(key)?;
+        let (item, _) = line.readable(ctx.now, ctx.session(key))?;
+        let (.., until) = line.kept()?;
+        Some((item.clone(), until.map(|until| until.saturating_sub(ctx.now))))
     }
 
     /// The state of a key's cache line, and the version of its value.

@@ -6,13 +6,14 @@ use dsync_core::Effect;
 use dsync_core::cache::command::{
     BatchReply, Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, Writer,
 };
-use dsync_core::cache::item::{Item, Session};
+use dsync_core::cache::item::{Expiry, Item, Session};
 use dsync_core::cache::line_events::{Change, WriteResult};
-use dsync_core::cache::merge::Merged;
-use dsync_core::cache::op::{Key, Outcome};
+use dsync_core::cache::merge::{Merged, overwrites};
+use dsync_core::cache::op::{Action, Key, Outcome};
+use dsync_core::format::Rule;
 use tokio::time::Instant;
 
-use super::home::{Executed, HomeWork};
+use super::home::{Executed, HomeWork, RecentItem};
 use super::outbox::{BATCH_MAX, batches};
 use super::remote_calls::{ANSWER, Cache, count};
 use super::store_calls::Tried;
@@ -103,8 +104,16 @@ impl Cache {
             (
                 Errand::Read { epoch },
                 StoreReply::Found(QueryResult::Item { item, ttl_ms, versions }),
-            ) => Some(home.read(*epoch, key, Some((item, ttl_ms, versions)))),
-            (Errand::Execute { epoch, request, .. }, StoreReply::Done(done)) => {
+            ) => {
+                home.keep_item(*epoch, key, RecentItem { item: item.clone(), ttl_ms, sent });
+                Some(home.read(*epoch, key, Some((item, ttl_ms, versions))))
+            }
+            (Errand::Execute { epoch, request, change }, StoreReply::Done(done)) => {
+                if self.shared.backing.format().has(Rule::DerivedWriteIds)
+                    && let Some(recent) = written_item(&change.op.action, &done, sent)
+                {
+                    home.keep_item(*epoch, key, recent);
+                }
                 Some(home.executed(*epoch, key, (*request, Executed::of(&done)?)))
             }
             (
@@ -136,4 +145,16 @@ impl Cache {
         };
         self.perform_at_home(work);
     }
+}
+
+/// Returns the item that a write has stored, if it follows from the request. Replies in a batch have no values.
+fn written_item(action: &Action, result: &CommandResult, sent: u64) -> Option<RecentItem> {
+    let &CommandResult::Written { ref item, outcome: Some(Outcome::Set), ttl_ms } = result else {
+        return None;
+    };
+    // If a value that expires has no time left, the key is already gone.
+    let is_stored =
+        overwrites(action) && (ttl_ms.is_some() || action.edit().expiry == Expiry::Never);
+    let item = Item { version: item.version, value: action.value().cloned() };
+    is_stored.then_some(RecentItem { item, ttl_ms, sent })
 }

@@ -171,10 +171,8 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Handles the acknowledgement of a revocation. Late and repeated ones have no effect.
     pub fn acknowledged<V>(&mut self, node: &N, id: u64, kept: bool) -> Effects<N, V, O> {
         let mut out = Vec::new();
-        let Some(serving) = &mut self.serving else { return out };
-        if serving.waiting.get(node).is_none_or(|(expected, _)| *expected != id) {
-            return out;
-        }
+        let is_awaited = self.awaits(node, id);
+        let Some(serving) = self.serving.as_mut().filter(|_| is_awaited) else { return out };
         serving.waiting.remove(node);
         self.taken(node, kept);
         self.advance(&mut out);
@@ -317,6 +315,20 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     pub fn executing(&self) -> Option<RequestId> {
         let serving = self.serving.as_ref().filter(|one| one.stage == Stage::BackingStore)?;
         matches!(serving.request.want, HomeRequest::Execute(_)).then_some(serving.request.id)
+    }
+
+    /// Whether the key can be written in the backing store now. The home may remember an item, and use it to answer
+    /// [`HomeEffect::Read`], only until this is true after a step.
+    pub fn may_be_written(&self) -> bool {
+        matches!(self.holders, Holders::Exclusive(..))
+            || !self.unfenced.is_empty()
+            || self.executing().is_some()
+    }
+
+    /// Whether the current request waits for the acknowledgement of this revocation.
+    pub fn awaits(&self, node: &N, id: u64) -> bool {
+        let waiting = self.serving.as_ref().and_then(|serving| serving.waiting.get(node));
+        waiting.is_some_and(|(expected, _)| *expected == id)
     }
 
     /// Number of requests in the queue behind the current one; `None`: no request is being served.

@@ -99,6 +99,21 @@ pub enum CacheCall {
     MemoryBatch(Vec<StoreRequest>),
     /// Has the node send a heartbeat now, and so learn of all removals. The reply is `Renewed`.
     Refresh,
+    /// Several `Revoke` calls. The reply waits for none of them. Since format 5.
+    RevokeBatch(Vec<(Key, Revocation)>),
+}
+
+/// The reply to one revocation of a batch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RevokeReply {
+    /// The node has no copy any more.
+    Dropped,
+    /// The node keeps a shared copy. It may send the item and its time to live, which saves the home a read.
+    Kept(Option<(Item<Value>, Option<u64>)>),
+    /// The session has ended.
+    Over,
+    /// A write is in progress. The home must repeat the revocation with [`CacheCall::Revoke`], which waits.
+    Busy,
 }
 
 /// One request of a batch for a home node.
@@ -211,6 +226,8 @@ pub enum CacheAnswer {
     MemoryBatch(Vec<BatchReply>),
     /// Reply to `Memory` for a heartbeat. Since format 4.
     Heartbeat(Box<(HeartbeatReply, News)>),
+    /// Reply to `RevokeBatch`, for each revocation.
+    RevokeBatch(Vec<RevokeReply>),
 }
 
 impl From<StoreReply> for CacheAnswer {

@@ -17,7 +17,7 @@ fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
     let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };
     let (home, key) = (Home::new(&me, 7), name("k"));
-    home.begin(1);
+    home.begin(1, 0);
     let op = || Op { request: 5, action: Action::Increment { by: 1 } };
     let execute = || {
         let (answer, work) = home.execute(1, &key, op().into());
@@ -30,8 +30,8 @@ fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
     let (mut first, asked) = execute();
     let (mut second, waits) = execute();
     assert_eq!(waits, None, "one change of a key is in the memory's hands at a time");
-    home.begin(2);
-    home.begin(3);
+    home.begin(2, 0);
+    home.begin(3, 0);
     assert!(matches!(second.try_recv(), Ok(HomeAnswer::NotNow(_))), "nothing was done");
     assert!(first.try_recv().is_err(), "the memory has not answered");
     let done = Executed::Done(Outcome::Number(1), 9);
@@ -46,7 +46,7 @@ fn what_a_node_had_whose_session_ran_out_is_lost_only_if_it_did_not_leave() {
         let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
         let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: true };
         let (home, node, key) = (Home::new(&me, 7), name("n"), name("k"));
-        home.begin(1);
+        home.begin(1, 0);
         let open = |number, now| home.open(&node, (1, number), now).0;
         let CacheAnswer::Opened(session) = open(1, 0) else { panic!("no session") };
         drop(home.line(&node, session, (&key, Right::Exclusive)));
@@ -71,7 +71,7 @@ fn what_was_given_by_a_session_is_taken_back_before_there_is_another() {
     let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };
     let (home, stop) = (Home::new(&me, 7), Arc::new(AtomicBool::new(false)));
-    home.begin(1);
+    home.begin(1, 0);
     let ending = {
         let (home, stop) = (home.clone(), Arc::clone(&stop));
         thread::spawn(move || {
@@ -112,7 +112,7 @@ fn the_newest_keys_stay_when_there_are_too_many() {
     let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };
     let (home, node) = (Home::new(&me, 7), name("n"));
-    home.begin(1);
+    home.begin(1, 0);
     let CacheAnswer::Opened(session) = home.open(&node, (1, 1), 0).0 else { panic!("no session") };
     for number in 0..2_000 {
         let key = name(&format!("k{number}"));

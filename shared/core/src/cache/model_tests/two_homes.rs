@@ -115,6 +115,7 @@ impl Model for Setup {
         for message in &world.net {
             self.acts_of_message(world, message, acts);
         }
+        self.add_recent_acts(world, acts);
     }
 
     fn next_state(&self, last: &World, act: Act) -> Option<World> {
@@ -159,6 +160,7 @@ impl Model for Setup {
                 world.backing.item().value.is_none()
                     && world.nodes.iter().any(|at| at.right().is_some())
             }),
+            Property::sometimes(RECALLED, |_, world: &World| world.used.recalls > 0),
             Property::sometimes("nobody knows", |_, world: &World| told(world, Said::Unknown)),
             Property::sometimes("not done", |_, world: &World| told(world, Said::Not)),
         ]
@@ -178,6 +180,7 @@ const REFUSED: &str = "a write of the old epoch is refused";
 const OVER: &str = "a value is over and known to be";
 const APART: &str = "over at the memory, read at a node";
 const UNKNOWN: &str = "nobody knows";
+const RECALLED: &str = "a home answers with its recent item";
 const NOT: &str = "not done";
 
 impl World {
@@ -221,7 +224,7 @@ fn search(setup: &Setup) -> (String, Vec<&'static str>) {
     }
     let (states, depth) = (found.unique_state_count(), found.max_depth());
     println!("{setup:?}: {states} states, depth {depth}");
-    let never = [SHARE, CACHES, OLD, NEW, REFUSED, OVER, APART, UNKNOWN, NOT];
+    let never = [SHARE, CACHES, OLD, NEW, REFUSED, OVER, APART, UNKNOWN, NOT, RECALLED];
     let never = never.into_iter().filter(|name| !discoveries.contains_key(name)).collect();
     (text, never)
 }
@@ -271,6 +274,26 @@ fn values_that_are_over() {
 fn answers_that_are_lost() {
     let most = Budget { lost: 1, full: 1, unread: 1, lapses: 1, ..few(1, 2) };
     holds(&setup(most), &[UNKNOWN, NOT]);
+}
+
+#[test]
+fn recent_items_with_expiry() {
+    holds(&setup(Budget { recalls: 2, expiries: 2, ..few(1, 3) }), &[RECALLED, OVER]);
+}
+
+#[test]
+fn recent_items_with_writes_at_the_home_and_flushes() {
+    holds(&setup(Budget { recalls: 2, executes: 2, ..few(0, 2) }), &[RECALLED, OVER]);
+}
+
+#[test]
+fn recent_items_with_an_expired_owner() {
+    holds(&setup(Budget { recalls: 1, executes: 1, lapses: 1, ..few(1, 2) }), &[RECALLED]);
+}
+
+#[test]
+fn recent_items_with_a_view_change_and_a_restore() {
+    holds(&setup(Budget { recalls: 2, views: 1, executes: 1, ..few(0, 2) }), &[RECALLED, OLD, NEW]);
 }
 
 /// Each wrong assumption about the environment is found. `tests/suites/mutants` has the bugs in the code.

@@ -5,10 +5,12 @@
 
 mod leases;
 mod message;
+mod recent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(super) use self::message::Message;
+use self::recent::RecentAct;
 use super::super::backing::OneKey;
 use super::super::command::Writer;
 use super::super::directory::{HomeEffect, HomeRequest, Request, Sequences};
@@ -43,6 +45,8 @@ pub(super) struct Home {
     pub(super) serving: bool,
     pub(super) gone: bool,
     entry: Entry,
+    /// The item that it has just written or read.
+    recent: Option<Item<()>>,
     numbers: Sequences,
     pub(super) sessions: BTreeMap<Node, Session>,
     generations: BTreeMap<Node, u64>,
@@ -89,6 +93,8 @@ pub(super) struct Budget {
     pub(super) full: u8,
     /// Reads that the backing store does not answer.
     pub(super) unread: u8,
+    /// Reads that a home answers with its recent item.
+    pub(super) recalls: u8,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -116,6 +122,7 @@ pub(super) enum Act {
     AnswerLost(Message),
     Full(Message),
     Unread(u64),
+    Recent(RecentAct),
     /// Delivered, and a copy comes later.
     Twice(Message),
 }
@@ -162,6 +169,7 @@ impl Home {
             serving: epoch == 1,
             gone: false,
             entry: Entry::default(),
+            recent: None,
             numbers: Sequences::new(epoch),
             sessions: BTreeMap::new(),
             generations: BTreeMap::new(),
@@ -265,7 +273,8 @@ impl Setup {
                 Effect::Fail { waiter, .. } => drop(world.nodes[node].readers.remove(&waiter)),
                 Effect::Acknowledge { id, kept } => {
                     let epoch = world.nodes[node].session.map_or(0, |session| session.epoch);
-                    world.net.insert(Message::Acknowledge { node, id, kept, epoch });
+                    let item = self.item_at(world, node).filter(|_| kept);
+                    world.net.insert(Message::Acknowledge { node, id, kept, epoch, item });
                 }
                 Effect::Lost { .. } => world.bad = Some("something is lost"),
             }
@@ -290,6 +299,7 @@ impl Setup {
         let sessions = home.sessions.clone();
         let live = |node: &Node| sessions.get(node).copied();
         let mut todo: VecDeque<_> = step(&mut home.entry, &mut home.numbers, &live).into();
+        home.recent.take_if(|_| home.entry.may_be_written());
         while let Some(effect) = todo.pop_front() {
             let message = match effect {
                 HomeEffect::Revoke { from: node, session, id, upto, take } => {
@@ -349,7 +359,10 @@ impl Setup {
                     self.at(world, node, true, |line, env| line.revoke(env, revocation))?;
                 }
             }
-            Message::Acknowledge { node, id, kept, epoch } => {
+            Message::Acknowledge { node, id, kept, epoch, item } => {
+                if let Some(item) = item.filter(|_| world.home(epoch).entry.awaits(&node, id)) {
+                    self.keep(world, epoch, item);
+                }
                 Self::home(world, epoch, |entry, _, _| entry.acknowledged(&node, id, kept));
             }
             Message::Granted { node, request, right, item, gid, session } => {
@@ -378,12 +391,14 @@ impl Setup {
             }
             Message::HomeReads { epoch } => {
                 let item = world.backing.item().clone();
+                self.keep(world, epoch, item.clone());
                 Self::home(world, epoch, |entry, numbers, live| entry.read(numbers, &live, &item));
             }
             Message::HomeWrites { epoch, request } => {
                 let by = (self.nodes + place(epoch), request);
                 if let Said::Done(version) = Self::write(world, &Writer::Home(epoch), by) {
                     world.seen = world.seen.max(2 * version);
+                    self.keep(world, epoch, Item { version, value: Some(()) });
                 }
                 Self::home(world, epoch, |entry, numbers, live| entry.executed(numbers, &live));
             }
@@ -463,6 +478,7 @@ impl Setup {
                 world.net.remove(&Message::HomeReads { epoch });
                 Self::home(world, epoch, |entry, numbers, live| entry.unread(numbers, &live));
             }
+            Act::Recent(act) => self.recent_step(world, act)?,
             other => Self::lease(world, &other)?,
         }
         Some(())

@@ -22,6 +22,7 @@ pub(in super::super) enum Message {
         id: u64,
         kept: bool,
         epoch: u64,
+        item: Option<Item<()>>,
     },
     Granted {
         node: Node,

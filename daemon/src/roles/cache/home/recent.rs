@@ -1,0 +1,99 @@
+//! The items that a home has just written or read, so that further readers need no trip to the backing store.
+//!
+//! Such an item is as safe as a shared copy at a node: it is dropped before the key
+//! [may be written](dsync_core::cache::directory::Entry::may_be_written), when it expires, and with its epoch.
+
+use dsync_core::cache::cost;
+use dsync_core::cache::item::Item;
+use dsync_core::cache::op::{Key, Value};
+use dsync_core::cache::store::{Config, Limits, Policy, Shard, Verdict};
+use dsync_core::name::Name;
+
+use super::{Home, HomeWork, SHARDS};
+
+/// How long an item is used. This limits how long a home overlooks a key that was edited in Redis directly.
+const MAX_AGE_MS: u64 = 2_000;
+
+/// An item that the backing store had at a known time.
+#[derive(Debug)]
+pub(in crate::roles::cache) struct RecentItem {
+    pub(in crate::roles::cache) item: Item<Value>,
+    pub(in crate::roles::cache) ttl_ms: Option<u64>,
+    /// When the request was sent. The time to live counts from then, so the item cannot outlive the stored value.
+    pub(in crate::roles::cache) sent: u64,
+}
+
+/// The recent items of one shard of the directory.
+#[derive(Debug)]
+pub(super) struct RecentItems(Shard<Key, RecentItem>);
+
+impl RecentItems {
+    /// `bytes` is the capacity of all shards together.
+    pub(super) fn new(bytes: u64, seed: u64) -> Self {
+        let limits =
+            Limits { bytes: Some(bytes / u64::try_from(SHARDS).unwrap_or(1)), entries: None };
+        Self(Shard::new(Config { policy: Policy::Lru, limits, seed: seed.rotate_left(7) }))
+    }
+
+    fn insert(&mut self, key: &Key, recent: RecentItem) {
+        self.remove(key);
+        // A missing key is not remembered, because its version is that of the whole store.
+        let Some(bytes) = recent.item.value.as_ref().map(cost::of_value) else { return };
+        if self.0.insert(key.clone(), recent, cost::of_key(key) + bytes).is_ok() {
+            while self.0.propose(|_, _| Verdict::Evict).is_some() {}
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) {
+        self.0.remove(key);
+    }
+
+    /// Returns the item of a key with its remaining time to live.
+    fn get(&self, key: &Key, now: u64) -> Option<(Item<Value>, Option<u64>)> {
+        let RecentItem { item, ttl_ms, sent } = self.0.peek(key)?;
+        let age = now.saturating_sub(*sent);
+        (age < ttl_ms.unwrap_or(u64::MAX).min(MAX_AGE_MS))
+            .then(|| (item.clone(), ttl_ms.map(|ttl| ttl - age)))
+    }
+}
+
+impl Home {
+    /// Remembers what the backing store has answered. Call this before the answer is passed to the directory, which
+    /// drops the item again if the key may be written.
+    pub(in crate::roles::cache) fn keep_item(&self, epoch: u64, key: &Key, recent: RecentItem) {
+        let mut keys = self.shard(key).lock();
+        if keys.epoch == epoch {
+            keys.recent.insert(key, recent);
+        }
+    }
+
+    /// Handles the acknowledgement of a downgrade that came with the node's item.
+    pub(in crate::roles::cache) fn downgraded(
+        &self,
+        epoch: u64,
+        key: &Key,
+        node: &Name,
+        id: u64,
+        recent: RecentItem,
+    ) -> Vec<HomeWork> {
+        let mut keys = self.shard(key).lock();
+        // The item of a late acknowledgement may have been overwritten since.
+        if keys.epoch != epoch || !keys.entries.get(key).is_some_and(|it| it.awaits(node, id)) {
+            return Vec::new();
+        }
+        keys.recent.insert(key, recent);
+        self.step(&mut keys, key, |entry, _, _| entry.acknowledged(node, id, true))
+    }
+
+    /// Answers a read of the directory with a recent item. Returns `None` if there is none.
+    pub(in crate::roles::cache) fn read_recent(
+        &self,
+        epoch: u64,
+        key: &Key,
+        now: u64,
+    ) -> Option<Vec<HomeWork>> {
+        let (item, ttl_ms) = self.shard(key).lock().recent.get(key, now)?;
+        let version = item.version;
+        Some(self.read(epoch, key, Some((item, ttl_ms, version))))
+    }
+}

@@ -1,0 +1,71 @@
+//! The item that a home remembers, and the changes of the store that do not replace that item.
+//!
+//! The item never expires here, so the result does not depend on the home's clock.
+
+use super::{Act, Item, Message, Node, Said, Setup, World, Writer, place, rank};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(in super::super) enum RecentAct {
+    /// The home of this epoch answers its read with the recent item.
+    Recall(u64),
+    /// The change that the home executes is the delete of a flush.
+    Flush { epoch: u64, request: u64 },
+    /// The second epoch begins with data that no home has written.
+    Restore,
+}
+
+impl Setup {
+    pub(in super::super) fn add_recent_acts(&self, world: &World, acts: &mut Vec<Act>) {
+        if world.used.recalls >= self.most.recalls {
+            return;
+        }
+        if acts.contains(&Act::Ready) {
+            acts.push(Act::Recent(RecentAct::Restore));
+        }
+        for message in &world.net {
+            if let Message::HomeReads { epoch } = *message {
+                acts.push(Act::Recent(RecentAct::Recall(epoch)));
+            } else if let Message::HomeWrites { epoch, request } = *message {
+                acts.push(Act::Recent(RecentAct::Flush { epoch, request }));
+            }
+        }
+    }
+
+    pub(super) fn recent_step(&self, world: &mut World, act: RecentAct) -> Option<()> {
+        match act {
+            RecentAct::Recall(epoch) => {
+                let item = world.home(epoch).recent.clone()?;
+                world.used.recalls += 1;
+                world.net.remove(&Message::HomeReads { epoch });
+                Self::home(world, epoch, |entry, numbers, live| entry.read(numbers, &live, &item));
+            }
+            RecentAct::Flush { epoch, request } => {
+                world.net.remove(&Message::HomeWrites { epoch, request });
+                let id = (self.nodes + place(epoch), request);
+                if let Said::Done(_) = Self::write(world, &Writer::Home(epoch), id) {
+                    world.backing.expire();
+                    world.seen = world.seen.max(rank(world.backing.item()));
+                }
+                Self::home(world, epoch, |entry, numbers, live| entry.executed(numbers, &live));
+            }
+            RecentAct::Restore => {
+                Self::lease(world, &Act::Ready)?;
+                Self::write(world, &Writer::Home(2), (Node::MAX, 0));
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn keep(&self, world: &mut World, epoch: u64, item: Item<()>) {
+        let home = &mut world.homes[place(epoch)];
+        let is_kept = self.most.recalls > 0 && !home.gone && item.value.is_some();
+        home.recent = is_kept.then_some(item);
+    }
+
+    /// The item that a node sends with the acknowledgement of a downgrade.
+    pub(super) fn item_at(&self, world: &World, node: Node) -> Option<Item<()>> {
+        let at = &world.nodes[node];
+        let (item, _) = at.line.readable(at.now, at.usable())?;
+        (self.most.recalls > 0 && item.value.is_some()).then(|| item.clone())
+    }
+}
