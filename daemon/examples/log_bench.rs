@@ -145,7 +145,7 @@ async fn compare(folder: &Path, batch: usize, slices: u32) -> Result<(), Failure
     }
     let (base, rate) = (plain.tally.rate(), ours.tally.rate());
     let watch = ours.store.watch();
-    let sync = watch.status().sync;
+    let sync = watch.sync_latency();
     let per_sync = f64::from(ours.tally.count) / f64::from(u32::try_from(sync.total)?);
     println!(
         "{batch:4} outstanding: plain {base:9.0}/s, log {rate:9.0}/s, ratio {:.2}; \

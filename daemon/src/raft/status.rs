@@ -59,7 +59,7 @@ pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
             id,
         )
     };
-    let flush = engine.log().status().sync;
+    let flush = engine.log().sync_latency();
     let vote = m.vote;
     RaftStatus {
         node: me.node.to_string(),

@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Serialize, Serializer};
 
 use crate::Error;
-use crate::documents::Document;
+use crate::documents::{API_VERSION, Document};
 use crate::view::View;
 
 /// The kinds of documents that an answer can be, each with the schema of its fields.
@@ -21,6 +21,20 @@ pub trait Answer: Serialize + JsonSchema + Send {
 
     /// For a list, which has the field `items`: the `kind` of each item, as `-o jsonl` prints it.
     const ITEM_KIND: Option<&'static str> = None;
+
+    /// Whether programs ask for this answer so often that it is worth compiling [`Self::write_json`] for it.
+    const IS_FREQUENT: bool = false;
+
+    /// Writes the same JSON as [`Self::document`], without building it as a value first.
+    ///
+    /// # Errors
+    /// Those of the writer.
+    fn write_json(&self, to: impl std::io::Write) -> serde_json::Result<()> {
+        serde_json::to_writer(
+            to,
+            &Whole { api_version: API_VERSION, kind: Self::KIND, fields: self },
+        )
+    }
 
     /// What `dsctl` prints. It begins with [`Self::document`].
     fn view(&self) -> View;
@@ -46,6 +60,15 @@ pub trait Answer: Serialize + JsonSchema + Send {
     fn schemas(generator: &mut SchemaGenerator) -> Schemas {
         vec![(Self::KIND, Self::json_schema(generator))]
     }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Whole<T> {
+    api_version: &'static str,
+    kind: &'static str,
+    #[serde(flatten)]
+    fields: T,
 }
 
 /// How `dsctl` ends after an answer.
@@ -76,6 +99,14 @@ pub enum Either<A, B> {
 
 impl<A: Answer, B: Answer> Answer for Either<A, B> {
     const KIND: &'static str = A::KIND;
+    const IS_FREQUENT: bool = A::IS_FREQUENT;
+
+    fn write_json(&self, to: impl std::io::Write) -> serde_json::Result<()> {
+        match self {
+            Self::First(answer) => answer.write_json(to),
+            Self::Second(answer) => answer.write_json(to),
+        }
+    }
 
     fn view(&self) -> View {
         match self {

@@ -34,7 +34,13 @@ impl Context {
     }
 
     /// The reply with this answer.
-    pub(super) fn reply(&self, answer: &impl Answer) -> Reply {
+    pub(super) fn reply<A: Answer>(&self, answer: &A) -> Reply {
+        if A::IS_FREQUENT
+            && matches!(self.given.field(), Ok(None))
+            && let Some(reply) = Reply::if_short(answer)
+        {
+            return reply.by(self.backend.served_by());
+        }
         Reply::of(answer.document(), self.backend.served_by())
     }
 

@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
+use dsync_ops::Answer;
 use dsync_ops::documents::Document;
 use dsync_ops::documents::ids::hex_id;
 use futures::future::BoxFuture;
@@ -35,6 +36,9 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("dsync-request-id");
 
 /// Tells nginx to pass on a response as it comes.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// Maximum size of an answer that is serialized directly.
+const DIRECT_MAX: usize = 16 * 1024;
 
 /// What follows the headers.
 pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -83,6 +87,15 @@ impl Reply {
     pub(super) fn of(document: Document, served_by: impl Into<String>) -> Self {
         let reply = Self::new(StatusCode::OK, Content::Document(document));
         Self { served_by: Some(served_by.into()), ..reply }
+    }
+
+    /// Serializes an answer directly. Returns `None` for a long one, whose escapes could take too much memory.
+    pub(super) fn if_short(answer: &impl Answer) -> Option<Self> {
+        let mut json = Vec::with_capacity(512).limit(DIRECT_MAX).writer();
+        answer.write_json(&mut json).ok()?;
+        let mut line = json.into_inner().into_inner();
+        line.push(b'\n');
+        Some(Self::bytes(JSON, line))
     }
 
     /// Answers with text.

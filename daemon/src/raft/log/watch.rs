@@ -33,8 +33,6 @@ pub struct LogStatus {
     pub segments: usize,
     /// Their size on disk in bytes.
     pub disk_bytes: usize,
-    /// Duration of syncs, including the current one if it is slow.
-    pub sync: SyncLatency,
     /// Duration of the current sync so far.
     pub syncing: Option<Duration>,
     /// Why the store has stopped, if it has.
@@ -52,8 +50,6 @@ impl LogWatch {
         let disk = self.0.disk.lock();
         let (entries, memory_bytes) = memory.size();
         let syncing = disk.syncing.map(|since| since.elapsed());
-        let mut sync = disk.latencies.summary(Instant::now());
-        sync.p99 = sync.p99.max(syncing.unwrap_or_default());
         LogStatus {
             vote: memory.vote,
             purged: memory.purged,
@@ -64,10 +60,17 @@ impl LogWatch {
             bytes: memory_bytes + memory.spans.weight(),
             segments: disk.segments,
             disk_bytes: disk.bytes,
-            sync,
             syncing,
             failed: self.0.failure(),
         }
+    }
+
+    /// Summarizes the durations of recent syncs, including the current one if it is slow. This sorts them.
+    pub fn sync_latency(&self) -> SyncLatency {
+        let disk = self.0.disk.lock();
+        let mut sync = disk.latencies.summary(Instant::now());
+        sync.p99 = sync.p99.max(disk.syncing.map(|since| since.elapsed()).unwrap_or_default());
+        sync
     }
 
     /// Changes when entries could not be read for a follower.

@@ -230,6 +230,7 @@ const COLUMNS: &str =
 
 impl Answer for LockGrant {
     const KIND: &'static str = "LockGrant";
+    const IS_FREQUENT: bool = true;
 
     fn view(&self) -> View {
         View::from(self.document()).columns(COLUMNS).named("name")

@@ -107,6 +107,7 @@ impl LockRelease {
 
 impl Answer for LockRelease {
     const KIND: &'static str = "LockRelease";
+    const IS_FREQUENT: bool = true;
 
     fn view(&self) -> View {
         View::from(self.document())

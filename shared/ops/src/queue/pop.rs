@@ -163,6 +163,7 @@ impl QueueJobList {
 
 impl Answer for QueueJobList {
     const KIND: &'static str = "QueueJobList";
+    const IS_FREQUENT: bool = true;
     const ITEM_KIND: Option<&'static str> = Some("QueueJob");
 
     fn view(&self) -> View {

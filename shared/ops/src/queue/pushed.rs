@@ -152,6 +152,7 @@ const COLUMNS: &str = "QUEUE:queue,ID:id,STATUS:status,STATE:state,DURABILITY:du
 
 impl Answer for QueuePush {
     const KIND: &'static str = "QueuePush";
+    const IS_FREQUENT: bool = true;
 
     fn view(&self) -> View {
         View::from(self.document()).columns(COLUMNS).look("STATE", Look::IfAny).named("id")
@@ -218,6 +219,7 @@ pub struct QueuePushItem {
 
 impl Answer for QueuePushList {
     const KIND: &'static str = "QueuePushList";
+    const IS_FREQUENT: bool = true;
     const ITEM_KIND: Option<&'static str> = Some(QueuePush::KIND);
 
     fn view(&self) -> View {

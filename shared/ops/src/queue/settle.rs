@@ -324,6 +324,7 @@ impl QueueReceiptList {
 
 impl Answer for QueueReceiptList {
     const KIND: &'static str = "QueueReceiptList";
+    const IS_FREQUENT: bool = true;
     const ITEM_KIND: Option<&'static str> = Some("QueueReceipt");
 
     fn view(&self) -> View {
