@@ -120,14 +120,11 @@ resp_hits() {
   resp_spread $((requests * 8)) -P 16
 }
 
-section_resp() { resp_with resp_hits; }
-
-# Measures hits by this command, and then what needs the store.
-resp_with() {
+section_resp() {
   need redis-server redis-server
   need redis-benchmark redis-tools
   # start_cache sees these, so that the nodes of the section `cache` keep their own files and their own Redis.
-  local work=$work/resp-$1 peer_port=$peer_port cache_raft cache_redis
+  local work=$work/resp peer_port=$peer_port cache_raft cache_redis
   local earlier=${#pids[@]} first raft_nodes kinds
   local -A ports processes
   mkdir "$work"
@@ -143,7 +140,7 @@ resp_with() {
   resp_fill "$first"
   resp_fill "${ports[node]}"
   resp_all_hit $(seq "$first" $((first + 3)))
-  "$@"
+  resp_hits
   resp_all_hit $(seq "$first" $((first + 3)))
 
   first=$(resp_ports)

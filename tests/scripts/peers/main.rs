@@ -1,5 +1,8 @@
-//! Does to etcd, Redis and NATS what `dsctl bench` does to dsync: each client has a connection of its own and repeats
+//! Does to etcd, Redis, Valkey, `RabbitMQ` and NATS what `dsctl bench` does to dsync: each client has a connection of its own and repeats
 //! one operation, all on one thread.
+
+mod rabbitmq;
+mod resp;
 
 use std::error::Error;
 use std::time::Duration;
@@ -24,6 +27,16 @@ enum Load {
     RedisList,
     /// Reads a key that exists
     RedisGet,
+    /// Sets one of 100 000 keys
+    RedisSet,
+    /// Nine GETs to one SET, over 1000 keys that all clients share
+    RedisMixed,
+    /// Sets one of 100 000 keys, and waits until the primary and a replica have synced it
+    SyncedSet,
+    /// Adds, reads and acknowledges an entry of a shared stream, each synced in the same way
+    SyncedStream,
+    /// Publishes with a confirm, receives and acknowledges on a shared quorum queue
+    Rabbitmq,
     /// Publishes, fetches and acknowledges on a stream of its own, with a replica at each server
     Jetstream,
 }
@@ -43,9 +56,12 @@ struct Args {
 /// When the clock began, and how long each operation took.
 type Times = (Instant, Vec<Duration>);
 
+/// The barrier at which the clients start together, and the duration in seconds.
+type Run<'a> = (&'a tokio::sync::Barrier, u64);
+
 /// Repeats an operation, once all clients are `ready`.
 async fn repeat(
-    (ready, seconds): (&tokio::sync::Barrier, u64),
+    (ready, seconds): Run<'_>,
     mut operation: impl AsyncFnMut() -> Result<()>,
 ) -> Result<Times> {
     ready.wait().await;
@@ -62,8 +78,9 @@ async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Res
     let server = &args.servers[number % args.servers.len()];
     let (name, run) = (format!("bench-{number}"), (ready, args.seconds));
     let redis = async || -> Result<_> {
+        let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
         Ok(redis::Client::open(format!("redis://{server}"))?
-            .get_multiplexed_async_connection()
+            .get_multiplexed_async_connection_with_config(&config)
             .await?)
     };
     match args.load {
@@ -93,6 +110,11 @@ async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Res
             repeat(run, async || Ok(redis::cmd("GET").arg(&key).exec_async(&mut redis).await?))
                 .await
         }
+        Load::RedisSet => resp::set(redis().await?, false, run).await,
+        Load::SyncedSet => resp::set(redis().await?, true, run).await,
+        Load::RedisMixed => resp::mixed(redis().await?, run).await,
+        Load::SyncedStream => resp::stream(redis().await?, &name, run).await,
+        Load::Rabbitmq => rabbitmq::jobs(server, run).await,
         Load::Jetstream => {
             let nats = async_nats::jetstream::new(async_nats::connect(server).await?);
             let (retention, num_replicas) = (RetentionPolicy::WorkQueue, args.servers.len());
