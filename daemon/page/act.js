@@ -27,12 +27,19 @@ const TOLD_MS = 8_000;
 let toldTimer = 0;
 
 /**
+ * Whether the caller has this role or a higher one.
+ * @param {Caller} me
+ * @param {Role} role
+ */
+export const hasRole = (me, role) => ROLES.indexOf(me.role) >= ROLES.indexOf(role);
+
+/**
  * The button of an act, if the caller may do it. The act is fixed by the click, whatever changes behind the dialog.
  * @param {Caller} me
  * @param {Act} act
  */
 export function button(me, act) {
-  if (ROLES.indexOf(me.role) < ROLES.indexOf(act.needs)) return null;
+  if (!hasRole(me, act.needs)) return null;
   const label = `${act.verb} ${act.what}`;
   return h("button", { key: act.verb, type: "button", "aria-label": label, onclick: () => ask(act) }, act.verb);
 }

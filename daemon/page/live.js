@@ -11,7 +11,7 @@ import { address, Problem, send } from "./api.js";
  * @property {number} at when `data` came
  * @property {number} [sent] when the attempt that is under way began
  */
-/** @typedef {Live<any> & {call: import("./api.js").Call, every: number, due: number, version?: unknown, control?: AbortController}} Entry */
+/** @typedef {Live<any> & {call: import("./api.js").Call, every: number, due: number, version?: unknown, isBackground?: boolean, control?: AbortController}} Entry */
 
 /** After this time without an answer, figures are shown as old. */
 const LATE_MS = 4_000;
@@ -20,6 +20,8 @@ export const ONCE = Number.POSITIVE_INFINITY;
 const RETRY_MS = 2_000;
 /** Values in a trail. */
 const TRAIL = 60;
+/** Browsers open six connections to a node. Requests for each row of a list must leave some for the rest of the page. */
+const BACKGROUND_MAX = 2;
 
 /** @type {Map<string, Entry>} */
 const entries = new Map();
@@ -32,19 +34,23 @@ export const live = { isPaused: false, redraw: () => {} };
 
 /**
  * The answer of a route, asked anew `every` so many milliseconds, and soon after `version` has changed.
+ * Requests with `isBackground` are sent a few at a time.
  * @template {keyof Routes} R
  * @param {R} route
- * @param {{name?: string, query?: import("./api.js").Query, every?: number, version?: unknown}} [options]
+ * @param {{name?: string, query?: import("./api.js").Query, every?: number, version?: unknown, isBackground?: boolean}} [options]
  * @returns {Live<Routes[R]>}
  */
-export function watch(route, { every = 2_000, version, ...rest } = {}) {
+export function watch(route, { every = 2_000, version, isBackground = false, ...rest } = {}) {
   const call = { route, ...rest };
   const key = `${rest.name} ${address(call)}`;
   /** @type {Entry} */
   const entry = entries.get(key) ?? { call, every, due: 0, at: 0, data: null, problem: null };
   entry.every = needed.has(key) ? Math.min(every, entry.every) : every;
+  // A view that takes over a background request must not wait for its longer interval.
+  if (entry.isBackground && !isBackground) entry.due = 0;
   if (version !== entry.version) entry.due = Math.min(entry.due, entry.at + LATE_MS);
   entry.version = version;
+  entry.isBackground = isBackground;
   entries.set(key, entry);
   needed.add(key);
   return entry;
@@ -57,15 +63,21 @@ export function watch(route, { every = 2_000, version, ...rest } = {}) {
 export function frame(draw) {
   needed.clear();
   draw();
+  /** @type {Entry[]} */
+  const waiting = [];
   for (const [key, entry] of entries) {
     const mayLoad = entry.due === 0 || !(live.isPaused || document.hidden);
     if (!needed.has(key)) {
       entries.delete(key);
       entry.control?.abort();
     } else if (mayLoad && entry.sent === undefined && entry.due <= Date.now()) {
-      void load(entry);
+      if (entry.isBackground) waiting.push(entry);
+      else void load(entry);
     }
   }
+  const running = [...entries.values()].filter((entry) => entry.isBackground && entry.sent !== undefined).length;
+  waiting.sort((a, b) => a.due - b.due);
+  for (const entry of waiting.slice(0, Math.max(0, BACKGROUND_MAX - running))) void load(entry);
 }
 
 /** @param {Entry} entry */

@@ -63,7 +63,7 @@ function status(me, at) {
     {},
     verdict(me),
     live.isPaused && muted(`as of ${duration(Date.now() - at)} ago`),
-    h("button", { key: "live", type: "button", onclick }, live.isPaused ? "Go live" : "Freeze"),
+    h("button", { key: "live", type: "button", onclick }, `Auto-refresh: ${live.isPaused ? "off" : "on"}`),
     me.token !== null && [
       muted(`${me.token}, ${me.role}${within}`),
       h("button", { key: "out", type: "button", onclick: signOut }, "Sign out"),

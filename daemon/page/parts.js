@@ -26,10 +26,24 @@ export const code = (text) => h("code", {}, text);
 export const muted = (text) => h("span.muted", {}, text);
 
 /**
- * Nodes write commands between backticks.
- * @param {string} text
+ * Marks the commands in a fix, which nodes write between backticks. Never use this for summaries, names or errors:
+ * they contain users' text, which could then pose as a suggested command.
+ * @param {string} fix
  */
-export const prose = (text) => text.split("`").map((part, at) => (at % 2 ? code(part) : part));
+export const fixText = (fix) => fix.split("`").map((part, at) => (at % 2 ? h("code.command", {}, part) : part));
+
+/** @param {string} fix */
+export const commandsIn = (fix) => fix.split("`").filter((_, at) => at % 2);
+
+/**
+ * One line that expands to the whole summary and its fix.
+ * @param {string} key must not change with the figures in the summary, or a refresh would close the fix
+ * @param {Content} summary
+ * @param {string | null} fix
+ * @param {Content} [link]
+ */
+export const finding = (key, summary, fix, link) =>
+  h("details.finding", { key }, h("summary", {}, summary), fix && h("p", {}, muted("Fix: "), fixText(fix)), link);
 
 /**
  * @param {Tone} tone

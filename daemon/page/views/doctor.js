@@ -3,7 +3,7 @@
 import { h } from "../dom.js";
 import { plural } from "../format.js";
 import { isStale, watch } from "../live.js";
-import { badge, card, loaded, muted, prose, table } from "../parts.js";
+import { badge, card, finding, fixText, loaded, table } from "../parts.js";
 import { href } from "../place.js";
 
 /** @type {Record<string, import("../parts.js").Tone>} */
@@ -16,6 +16,13 @@ const WORST_FIRST = ["fail", "warn", "unknown", "pass", "skip"];
  */
 export const report = (me) =>
   me.prefixes ? null : watch("doctor/cluster/health", { query: { quick: true }, every: 15_000 });
+
+/**
+ * Identifies a finding across refreshes. Findings without a queue or lock differ by their fix, ignoring its figures.
+ * @param {Partial<DoctorResult>} check
+ */
+export const checkKey = ({ id, node, queue, lock, fix }) =>
+  JSON.stringify([id, queue ?? lock ?? [node, fix?.replace(/\d+/g, "")]]);
 
 /** @param {string} word */
 const word = (word) => badge(TONES[word] ?? "muted", word);
@@ -40,15 +47,20 @@ export function diagnosis(me) {
     const number = (/** @type {string} */ status) => checks.filter((check) => check.status === status).length;
     const tally = `${plural(number("fail"), "failure")}, ${plural(number("warn"), "warning")}: see all`;
     const passed = cause ? tally : `${plural(number("pass"), "check")} passed`;
-    const list = (/** @type {string} */ title, /** @type {string[]} */ lines) =>
-      lines.length > 0 && [h("dt", {}, title), lines.map((line) => h("dd", {}, prose(line)))];
+    const list = (/** @type {string} */ title, /** @type {import("../dom.js").Content[]} */ lines) =>
+      lines.length > 0 && [h("dt", {}, title), lines.map((line) => h("dd", {}, line))];
     // The overview lists the findings on the work by themselves.
     const isOfNodes = cause && !cause.id.startsWith("DS-WORK-");
     const calm = cause ? "The cluster serves, but some work needs attention." : "The doctor finds nothing wrong.";
-    const summary = isOfNodes ? prose(cause.summary) : calm;
+    const summary = isOfNodes ? cause.summary : calm;
+    const details = isOfNodes && [
+      list("Fix", [fixText(cause.fix)]),
+      list("Seen", cause.evidence),
+      list("Effects", cause.effects),
+    ];
     return [
       h("div.heading", {}, word(verdict), h("h2", {}, summary), h("a.aside", { href: href("nodes") }, passed)),
-      isOfNodes && h("dl", {}, list("Fix", [cause.fix]), list("Seen", cause.evidence), list("Effects", cause.effects)),
+      details && h("details", {}, h("summary", {}, "Fix and evidence"), h("dl", {}, details)),
     ];
   };
   return found && h("section.card.diagnosis", { class: TONES[found.data?.verdict ?? ""] }, loaded(found, draw));
@@ -64,10 +76,9 @@ export function checks(me) {
   const columns = [
     ["Result", (check) => word(check.status)],
     ["Check", (check) => h("code.whole", {}, check.id)],
-    ["Finding", ({ summary, fix }) => [prose(summary), fix && h("div", {}, muted(["Fix: ", prose(fix)]))]],
+    ["Finding", ({ summary, fix }) => (fix ? finding("fix", summary, fix) : summary)],
   ];
-  const list = (/** @type {DoctorResult[]} */ some) =>
-    some.length > 0 && table("Checks", columns, some, (check) => `${check.id} ${check.node} ${some.indexOf(check)}`);
+  const list = (/** @type {DoctorResult[]} */ some) => some.length > 0 && table("Checks", columns, some, checkKey);
   const draw = (/** @type {DoctorReport} */ { checks }) => {
     const all = checks.toSorted((a, b) => WORST_FIRST.indexOf(a.status) - WORST_FIRST.indexOf(b.status));
     const fine = all.filter(({ status }) => status === "pass" || status === "skip");

@@ -1,33 +1,95 @@
-// Why jobs and locks wait, in the words of the node.
+// Findings about queues, locks and clients, with links to the buttons that fix them.
 
+import { hasRole } from "../act.js";
 import { h } from "../dom.js";
 import { watch } from "../live.js";
-import { badge, card, muted, named, prose } from "../parts.js";
-import { report } from "./doctor.js";
+import { badge, card, commandsIn, finding, named } from "../parts.js";
+import { here, href } from "../place.js";
+import { checkKey, report } from "./doctor.js";
+
+/** @typedef {{section: string, name: string}} Subject */
 
 /** Without a warning, the overview names so many queues whose jobs have waited so long. */
 const FEW = 5;
 const NOTABLE_MS = 10_000;
+const TITLE = "Findings";
+/** The doctor's check for jobs that wait. */
+const WAITING_CHECK = "DS-WORK-001";
 
 /**
- * @param {Pick<Obstacle, "warning" | "summary" | "fix">} obstacle
- * @param {import("../dom.js").Content} [subject]
+ * The commands that have a button. `state` is the tab of the queue that shows it.
+ * @type {{verb: string, label: string, needs: Role, state?: JobState}[]}
  */
-const line = ({ warning, summary, fix }, subject) =>
-  h(
-    "div.obstacle",
-    {},
-    h("p", {}, badge(warning ? "wait" : "later", warning ? "warning" : "note"), " ", subject, summary),
-    h("p", {}, muted(["Fix: ", prose(fix)])),
-  );
+const BUTTONS = [
+  { verb: "queue resume", label: "Open the queue to resume it", needs: "admin" },
+  { verb: "queue pause", label: "Open the queue to pause it", needs: "admin" },
+  { verb: "queue dlq redrive", label: "Open the dead jobs to redrive them", needs: "writer", state: "dead" },
+  { verb: "queue dlq purge", label: "Open the dead jobs to delete them", needs: "admin", state: "dead" },
+  { verb: "queue job force-release", label: "Open the job to release or cancel it", needs: "admin", state: "leased" },
+  { verb: "queue job run", label: "Open the job to run or cancel it", needs: "writer", state: "delayed" },
+  { verb: "queue job cancel", label: "Open the job to cancel it", needs: "writer", state: "leased" },
+  { verb: "lock force-release", label: "Open the lock to release it", needs: "admin" },
+];
+
+/**
+ * Returns the id in `dsctl queue job VERB [OPTIONS --] QUEUE ID`. Returns nothing for quoting other than single
+ * quotes, because a link to the list of jobs is better than a link to the wrong job.
+ * @param {string} command
+ */
+function jobId(command) {
+  if (!command.startsWith("dsctl queue job ")) return undefined;
+  /** @type {string[]} */
+  const words = command.match(/(?:'[^']*'|\\.|[^\s'\\])+/g) ?? [];
+  const [, id = ""] = words.slice(words.includes("--") ? words.indexOf("--") + 1 : 4);
+  const [, quoted, plain] = /^(?:'([^']+)'|([\w./:@+,-]+))$/.exec(id) ?? [];
+  return quoted ?? plain;
+}
+
+/**
+ * Links to the view that has a button for a command in the fix, unless that view is already open.
+ * @param {string} fix
+ * @param {Subject} subject
+ */
+function linkToButton(fix, { section, name }) {
+  const me = watch("whoami").data;
+  for (const { verb, label, needs, state } of BUTTONS) {
+    const command = commandsIn(fix).find((text) => text.startsWith(`dsctl ${verb} `));
+    if (!command || !me || !hasRole(me, needs)) continue;
+    const job = jobId(command);
+    const place = here();
+    const isOpen = place.name === name && place.query.job === job && (job || !state || place.query.state === state);
+    return !isOpen && h("p", {}, h("a", { href: href(section, name, job ? { job } : { state }) }, label));
+  }
+  return null;
+}
+
+/**
+ * @param {string} key
+ * @param {{warning: boolean, summary: import("../dom.js").Content, fix: string | null}} obstacle
+ * @param {Subject} [subject]
+ */
+function line(key, { warning, summary, fix }, subject) {
+  const level = warning ? badge("wait", "warning") : badge("later", "note");
+  return finding(key, [level, " ", summary], fix, fix && subject && linkToButton(fix, subject));
+}
 
 /** @param {Obstacle[]} [all] nodes tell none until their upgrade is finished */
 export const obstacles = (all = []) =>
   all.length > 0 &&
   card(
-    "What is in the way",
-    all.map((one) => line(one)),
+    TITLE,
+    all.map((one) => line(one.reason, one, here())),
   );
+
+/** @param {DoctorResult} check */
+function warningLine(check) {
+  const [noun, name] = check.queue ? ["queue", check.queue] : ["lock", check.lock];
+  if (!name) return line(checkKey(check), { ...check, warning: true });
+  const [section, prefix] = [`${noun}s`, `${noun} ${name}`];
+  const rest = check.summary.startsWith(prefix) ? check.summary.slice(prefix.length) : `: ${check.summary}`;
+  const summary = [`${noun} `, named(section, name), rest];
+  return line(checkKey(check), { warning: true, summary, fix: check.fix }, { section, name });
+}
 
 /**
  * The doctor's warnings about the work, and then the queues with the oldest jobs.
@@ -36,17 +98,16 @@ export const obstacles = (all = []) =>
 export function stuck(me) {
   const checks = report(me)?.data?.checks ?? [];
   const warned = checks.filter(({ id, status }) => status === "warn" && id.startsWith("DS-WORK-"));
-  const ofDoctor = warned.map(({ queue, lock, summary, fix }) => {
-    const [noun, name] = queue ? ["queue", queue] : ["lock", lock];
-    const one = { warning: true, summary: name ? summary.slice(`${noun} ${name}`.length) : summary, fix: fix ?? "" };
-    return line(one, name && [`${noun} `, named(`${noun}s`, name)]);
-  });
   const oldest = watch("queue/overview", { query: { sort: "oldest", limit: FEW }, every: 5_000 }).data?.items ?? [];
   const others = oldest
     .filter((one) => (one.oldest_ms ?? 0) >= NOTABLE_MS && !warned.some(({ queue }) => queue === one.queue))
     .flatMap(({ queue: name }) => {
       const [first] = watch("queue/show", { name, every: 5_000 }).data?.obstacles ?? [];
-      return first ? [line(first, ["queue ", named("queues", name), ": "])] : [];
+      if (!first) return [];
+      // With the doctor's key, an opened fix stays open when the note becomes a warning.
+      const key = checkKey({ id: WAITING_CHECK, queue: name });
+      const summary = ["queue ", named("queues", name), `: ${first.summary}`];
+      return [line(key, { ...first, summary }, { section: "queues", name })];
     });
-  return ofDoctor.length + others.length > 0 && card("What waits", [ofDoctor, others]);
+  return warned.length + others.length > 0 && card(TITLE, [warned.map(warningLine), others]);
 }

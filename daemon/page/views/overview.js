@@ -96,7 +96,6 @@ export function overview(me) {
   return [
     h("div.unseen", {}, heading("Overview")),
     doctor,
-    stuck(me),
     me.prefixes && h("p", {}, muted(`This token sees names that begin with ${me.prefixes.join(", ")}.`)),
     h(
       "div.tiles",
@@ -106,6 +105,7 @@ export function overview(me) {
       tile("cache", "Cache", lacking("cache") ?? cacheTile(me)),
     ),
     !lacking("queue") && plots(),
+    stuck(me),
     h(
       "div.pair",
       { key: "worst" },

@@ -1,7 +1,7 @@
 // All queues.
 
 import { h } from "../dom.js";
-import { bytes, duration } from "../format.js";
+import { bytes, duration, NONE, rate } from "../format.js";
 import { isStale, watch } from "../live.js";
 import * as parts from "../parts.js";
 import { href, nearby } from "../place.js";
@@ -11,6 +11,30 @@ const { badge, figure, heading, loaded, muted, named, note, table } = parts;
 
 /** Counts that are older say so. */
 const FRESH_MS = 10_000;
+/** The period over which throughput is averaged and workers are counted. */
+const RECENT_MS = 60_000;
+/** Nodes remember at most this many workers of a queue. */
+const WORKERS_MAX = 100;
+/** These requests are made for every row, so they are repeated less often than the list itself. */
+const PER_ROW = { every: 10_000, isBackground: true };
+
+/** @param {QueueTrend} row */
+function throughput({ queue }) {
+  const history = watch("queue/history", { query: { queue, span: `${RECENT_MS}ms` }, ...PER_ROW });
+  const steps = history.data?.items ?? [];
+  const ms = steps.reduce((sum, step) => sum + step.length_ms, 0);
+  const done = steps.reduce((sum, step) => sum + step.done, 0);
+  if (ms === 0 || isStale(history)) return muted(NONE);
+  return h("span", { class: done ? "good" : "muted" }, rate((done * 1_000) / ms));
+}
+
+/** @param {QueueTrend} row */
+function workerCount({ queue }) {
+  const report = watch("queue/show", { name: queue, ...PER_ROW });
+  const active = report.data?.consumers?.filter((one) => one.waiting || one.seen_ms_ago < RECENT_MS);
+  if (!active || isStale(report)) return muted(NONE);
+  return [figure(active.length), active.length >= WORKERS_MAX && "+"];
+}
 
 /**
  * @param {string} title
@@ -51,9 +75,13 @@ export function counted(one, draw) {
 /** @type {import("../main.js").View} */
 export function queues(me, { query: { q, sort = "name" } }) {
   const list = watch("queue/overview", { query: { contains: q, sort, skip: parts.skipped(), limit: parts.ROWS } });
+  const { name, ...counts } = QUEUE;
   /** @type {parts.Column<QueueTrend>[]} */
   const columns = [
-    ...Object.values(QUEUE),
+    name,
+    [h("span", { title: "Average of the last minute" }, "Done/s"), throughput, "figure"],
+    [h("span", { title: "Waiting for a job, or seen in the last minute" }, "Workers"), workerCount, "figure"],
+    ...Object.values(counts),
     ["Memory", ({ memory }) => (memory ? bytes(memory.total_bytes) : ""), "figure"],
     ["Backlog, 5 min", (queue) => sparkline(queue.trend, "wait"), "figure"],
   ];

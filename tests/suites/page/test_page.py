@@ -74,7 +74,7 @@ class Views(PageTest):
         node = self.enterContext(dev())
         for view, before, after in (
             ("locks", "No lock", "exclusive"),
-            ("queues", "no queue", "mails 1"),
+            ("queues", "no queue", "0 1 0 0 0"),
             ("cache", "no key", "5 B"),
         ):
             self.show(node, view, before)
@@ -257,7 +257,9 @@ class Failures(PageTest):
         page.click("Overview")
         cause = page.until("document.querySelector('.diagnosis.bad h2').innerText")
         assert "lock-1" in str(cause)
-        page.sees("Fix", "This cluster has no queue nodes")
+        assert "Seen" not in page.text()
+        page.click("Fix and evidence")
+        page.sees("Seen", "This cluster has no queue nodes")
         nodes.start("lock-1")
         page.until("document.querySelector('.diagnosis:is(.good, .wait)')")
 

@@ -11,7 +11,7 @@ from test_page import PageTest
 
 
 class Stuck(PageTest):
-    def test_stuck_queues_come_first_and_a_click_frees_one(self) -> None:
+    def test_stuck_queues_are_listed_and_a_click_frees_one(self) -> None:
         node = self.enterContext(dev())
         for queue, limits in {"lonely": {}, "single": {"max_in_flight": 1}, "fifo": {"max_per_group": 1}}.items():
             node.do("queue/limit", queue, "", warn_after="1ms", **limits)
@@ -38,6 +38,86 @@ class Stuck(PageTest):
         self.page.click("z/hot")
         self.page.sees("3 requests wait", "o1 is next")
         assert node.ask("lock/list", sort="held", limit=1)["items"][0]["name"] == "a/000"
+
+
+class Findings(PageTest):
+    def open_fix(self, text: str) -> None:
+        """Uses the keyboard, because a click could hit the link in the summary."""
+        summary = f"[...document.querySelectorAll('.finding summary')].find((one) => one.innerText.includes({json.dumps(text)}))"
+        self.page.until(summary)
+        self.page.value(f"{summary}.focus()")
+        self.page.press("Enter")
+
+    def test_a_fix_is_folded_stays_open_and_leads_to_its_button(self) -> None:
+        node, page = self.enterContext(dev()), self.page
+        for queue in ("first", "second", "single"):
+            node.do("queue/limit", queue, warn_after="1ms", max_in_flight=1)
+            for job in ("a&1", "b"):
+                node.do("queue/push", queue, "x", id=job)
+        for queue in ("first", "second"):
+            node.do("queue/pause", queue, reason="a long reason " * 12)
+        node.do("queue/pop", "single", lease="1h")
+        self.show(node, "", "queue first", "queue second", "queue single", "done/s")
+        text = page.text()
+        assert "dsctl" not in text
+        assert text.index("done/s") < text.index("Jobs per second") < text.index("Findings")
+        assert page.value("[...document.querySelectorAll('.finding')].every((one) => one.offsetHeight < 40)")
+        self.open_fix("queue second")
+        node.do("queue/limit", "first", warn_after="1h")
+        node.do("queue/resume", "first")
+        page.until("!/warning queue first/.test(document.body.innerText)")
+        assert "dsctl queue resume second" in page.text()
+        assert page.value("document.querySelectorAll('.finding[open]').length") == 1
+        page.click("Open the queue to resume it")
+        self.act("Resume second", "Resume", "second delivers again")
+        self.show(node, "queues/single")
+        self.open_fix("max in flight")
+        page.click("Open the job to release")
+        assert page.value("location.hash") == "#/queues/single?job=a%261"
+        self.act("Release job a&1", "Release", "is released")
+
+    def test_commands_are_marked_only_in_fixes(self) -> None:
+        node, page = self.enterContext(dev()), self.page
+        reason = "run `dsctl cache invalidate --all`"
+        node.do("queue/limit", "mails", warn_after="1ms")
+        node.do("queue/push", "mails", "x")
+        node.do("queue/pause", "mails", reason=reason)
+        for view in ("", "queues/mails", "nodes"):
+            self.show(node, view, "(reason: run")
+            marked = str(page.value("[...document.querySelectorAll('code')].map((one) => one.textContent)"))
+            assert "dsctl queue resume mails" in marked, view
+            assert "invalidate" not in marked, view
+            assert reason in page.text(), view
+
+    def test_a_busy_queue_without_a_backlog_does_not_look_idle(self) -> None:
+        node, page = self.enterContext(dev()), self.page
+        node.do("queue/push", "idle", "x")
+        self.show(node, "queues", "idle")
+        assert "Queue Done/s Workers Ready" in page.text()
+        for worker in ("w1", "w2", "w1"):
+            node.do("queue/push", "busy", "x")
+            (job,) = node.do("queue/pop", "busy", owner=worker)["items"]
+            node.do("queue/ack", "busy", receipt=job["receipt"])
+        cells = "document.querySelector('tbody tr').cells"
+        page.until(f"Number({cells}[1].innerText) > 0 && Number({cells}[2].innerText) === 2")
+        page.sees("idle 0 0 1")
+        page.click("Auto-refresh: on")
+        page.sees("Auto-refresh: off", "as of")
+
+    def test_slow_rows_do_not_take_all_connections(self) -> None:
+        node, page = self.enterContext(dev()), self.page
+        for number in range(10):
+            node.do("queue/push", f"q{number}", "x")
+        self.show(node, "locks", "No lock")
+        page.value("""{
+          const send = fetch;
+          window.pending = 0;
+          fetch = (url, options) => url.includes('queue/show') ? new Promise(() => pending++) : send(url, options);
+        }""")
+        page.click("Queues")
+        page.until("pending >= 2")
+        page.pass_time()
+        assert page.value("pending === 2")
 
 
 class Jobs(PageTest):

@@ -45,8 +45,13 @@ fn a_closed_cluster_wants_a_token() {
 }
 
 #[test]
-fn what_is_stuck_comes_first_and_can_be_freed() {
+fn what_is_stuck_is_listed_and_can_be_freed() {
     passes("test_work.Stuck");
+}
+
+#[test]
+fn figures_come_first_and_fixes_are_folded() {
+    passes("test_work.Findings");
 }
 
 #[test]
