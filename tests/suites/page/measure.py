@@ -26,6 +26,8 @@ VIEWS = (
 )
 #: The page asks for these less often than every 2 s.
 SECONDS = {"doctor": 15, "dlq-errors": 30, "events": 10, "history": 5, "cache/keys": 5, "deadlocks": 4, "peers": 4, "status": 4}
+#: The list of queues makes these requests for each row.
+ROW_SECONDS = {"span=60000ms": 10, "queue/show/queue-": 10}
 
 
 def fill(locks: Node, queues: Node, records: int) -> None:
@@ -58,13 +60,16 @@ def open_views(node: Node, rounds: int) -> list[set[str]]:
                 browser.settled()
                 times.append(float(str(browser.value("performance.now()"))))
             print(f"page     #/{view:24} median {statistics.median(times):.0f} ms, slowest {max(times):.0f} ms", flush=True)
+            if view.partition("?")[0] == "queues":
+                # The rows load their workers after the list is shown.
+                browser.until("/[0-9]/.test(document.querySelector('tbody tr:last-child').cells[2].innerText)")
             asked.append({url for _, url in browser.requests if "/v1/" in url})
     return asked
 
 
 def poll(node: Node, url: str, stop: threading.Event, phase: float) -> None:
     """Asks as an open page does. A browser on the same cores would be what is measured."""
-    every = next((seconds for word, seconds in SECONDS.items() if word in url), 2)
+    every = next((seconds for word, seconds in (ROW_SECONDS | SECONDS).items() if word in url), 2)
     pause = every * phase
     while not stop.wait(pause):
         node.opener.open(url).read()
