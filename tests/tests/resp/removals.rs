@@ -146,9 +146,11 @@ async fn an_abandoned_write_spares_a_later_write_at_the_same_node_on_raft() {
     nodes.cluster.node(2).kill();
     let write_twice = async |key| {
         drop(timeout(SECOND / 3, swallow(&nodes, &[format!("SET {key} first")])).await);
-        swallow(&nodes, &[format!("SET {key} later")]).await;
+        while at(&nodes, 0).await.ask(&format!("SET {key} later")).await != "+OK" {}
     };
     join_all(keys.iter().map(write_twice)).await;
+    // Give the node time to finish the abandoned writes.
+    tokio::time::sleep(SECOND).await;
     let wanted = format!("*30{}", " $5 later".repeat(30));
     until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
 }
