@@ -1,13 +1,13 @@
 //! The command that `lock run`, `queue work` and `cache get --or-load` start: it has its own process group, gets the
-//! terminal when it wants it, and is killed when dsctl dies.
+//! terminal when it wants it, and is killed with its descendants when dsctl dies.
 
 mod ending;
+mod guardian;
 mod orphans;
 mod process_tree;
 mod system;
 mod terminal;
 
-use std::cell::RefCell;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -23,16 +23,16 @@ use rustix::process::{
     test_kill_process, test_kill_process_group, waitid,
 };
 use tokio::process::{Child as Process, ChildStderr, ChildStdin, ChildStdout, Command};
-use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::settings::process_vars;
 
-use self::process_tree::{MARKS, ProcessTree};
+use self::guardian::Guardian;
 
-pub(crate) use orphans::inherit_orphans;
+pub(crate) use guardian::GUARDIAN_NAME;
 pub(crate) use system::exit_by_signal;
 
 /// Maximum time until a change of the command is noticed that no signal reports.
@@ -54,14 +54,14 @@ pub(crate) struct SpawnOptions<'a> {
 /// A running command.
 #[derive(Debug)]
 pub(crate) struct Child {
+    /// The guardian, or the command if it has none.
     process: Process,
+    /// The id of the command.
     pid: Pid,
-    group: bool,
-    /// All that it starts.
-    tree: RefCell<ProcessTree>,
+    /// A command has a guardian if it has its own process group.
+    guardian: Option<Guardian>,
+    status: Option<ExitStatus>,
     out: Output,
-    /// Reports that a child has ended or stopped.
-    changes: Stream,
     /// The signal that stopped it.
     stopped: Option<Signal>,
     /// The last signal that it was sent in order to end; TERM, if that was among them.
@@ -130,34 +130,34 @@ fn prepare(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> 
     };
     let mut starting = Command::new(program);
     starting.args(arguments).envs(options.variables.iter().map(|(name, value)| (name, value)));
-    if options.group {
-        starting.process_group(0);
-        system::ignore_terminal_stops(&mut starting);
-    }
-    system::before_exec(&mut starting, options.deadline);
     Ok(starting)
 }
 
 fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
-    let changes = signal(SignalKind::child())
-        .map_err(|error| run_failed(format!("cannot listen for the end of commands: {error}")))?;
-    let is_first = orphans::is_idle();
-    let tree = ProcessTree::new(is_first && orphans::has_children());
-    starting.env(MARKS, tree.marks());
+    let no_guardian = |error| run_failed(format!("cannot supervise the command: {error}"));
+    let socket =
+        options.group.then(|| Guardian::prepare(&mut starting)).transpose().map_err(no_guardian)?;
+    if options.group {
+        system::ignore_terminal_stops(&mut starting);
+    }
+    system::before_exec(&mut starting, options.group, options.deadline);
+    // With SIGCHLD ignored, as a parent may have left it, exit codes would be discarded.
+    drop(signal(SignalKind::child()).map_err(no_guardian)?);
     let process = starting.spawn().map_err(|error| cannot_start(program, &error))?;
     let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     let Some(pid) = pid else {
         return Err(run_failed("the command has no process id".to_owned()));
     };
-    orphans::adopt(pid, is_first);
+    let guardian =
+        socket.map(|socket| Guardian::connect(pid, socket)).transpose().map_err(no_guardian)?;
+    orphans::adopt(pid);
     Ok(Child {
         process,
-        pid,
-        group: options.group,
-        tree: RefCell::new(tree),
+        pid: guardian.as_ref().map_or(pid, |guardian| guardian.command),
+        guardian,
+        status: None,
         out: options.out.clone(),
-        changes,
         stopped: None,
         stop_signal: None,
         terminal: None,
@@ -171,7 +171,16 @@ fn run_failed(message: String) -> Failure {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        orphans::forget(self.pid);
+        let child = self.guardian.as_ref().map_or(self.pid, |guardian| guardian.pid);
+        // After the command has ended, its leftovers may stay. Before that, the guardian kills them all.
+        if self.guardian.is_some() && self.status.is_some() && self.process.start_kill().is_ok() {
+            // Reap it here, because the first process of a container may never do so.
+            let until_exit =
+                || waitid(WaitId::Pid(child), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+            rustix::io::retry_on_intr(until_exit).unwrap_or_default();
+            drop(self.process.try_wait());
+        }
+        orphans::forget(child);
     }
 }
 
@@ -182,12 +191,16 @@ impl Child {
     /// Cancel safe.
     pub(crate) async fn wait(&mut self) -> Result<ExitStatus> {
         let ended = loop {
-            orphans::fetch();
+            if let Some(status) = self.status {
+                break Ok(status);
+            }
             self.look();
-            tokio::select! {
-                ended = self.process.wait() => break ended,
-                _ = self.changes.recv() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+            let Some(guardian) = &mut self.guardian else { break self.process.wait().await };
+            if let Ok(status) = tokio::time::timeout(POLL_INTERVAL, guardian.next_status()).await {
+                match status.stopped_signal() {
+                    Some(signal) => self.stopped = Signal::from_named_raw(signal),
+                    None => self.status = Some(status),
+                }
             }
         };
         let ended =
@@ -206,15 +219,11 @@ impl Child {
     /// Continues a command that the kernel stopped because of the terminal. Nobody else would: a
     /// shell sees only dsctl, which runs on and renews the lease.
     fn look(&mut self) {
-        if !self.group {
+        if self.guardian.is_none() {
             return;
         }
         if self.test() == Err(Errno::PERM) {
             self.tell_out_of_reach();
-        }
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        if let Ok(Some(change)) = waitid(WaitId::Pid(self.pid), options) {
-            self.stopped = change.stopping_signal().and_then(Signal::from_named_raw);
         }
         let goes_on = match self.stopped {
             Some(Signal::TTIN | Signal::TTOU) => self.lend_terminal(),
@@ -240,11 +249,15 @@ impl Child {
     }
 
     fn test(&self) -> rustix::io::Result<()> {
-        if self.group { test_kill_process_group(self.pid) } else { test_kill_process(self.pid) }
+        if self.guardian.is_some() {
+            test_kill_process_group(self.pid)
+        } else {
+            test_kill_process(self.pid)
+        }
     }
 
     fn send(&self, signal: Signal) -> rustix::io::Result<()> {
-        if self.group {
+        if self.guardian.is_some() {
             kill_process_group(self.pid, signal)
         } else {
             kill_process(self.pid, signal)
@@ -266,7 +279,6 @@ impl Child {
     pub(crate) fn signal(&mut self, signal: Signal) {
         let asks_to_end = crate::signals::ENDING.contains(&signal);
         if asks_to_end || signal == Signal::KILL {
-            self.note_family();
             self.stop_signal = self.stop_signal.filter(|one| *one == Signal::TERM).or(Some(signal));
         }
         // Other errors mean that the command has just ended, which does not matter.
@@ -284,7 +296,8 @@ impl Child {
     /// already sent the signal to it.
     pub(crate) fn pass_on(&mut self, signal: Signal) {
         let by_terminal = [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal);
-        if signal == Signal::TSTP || (!self.group && by_terminal && terminal::is_own()) {
+        if signal == Signal::TSTP || (self.guardian.is_none() && by_terminal && terminal::is_own())
+        {
             return;
         }
         // The terminal may signal processes of another user.
@@ -301,16 +314,9 @@ impl Child {
     /// Kills all that the command has started, however deep: it may have ended before them. Without
     /// a group of its own nothing is killed, as `--foreground` promises.
     fn kill_rest(&self) {
-        if self.group {
+        if let Some(guardian) = &self.guardian {
             self.kill_group();
-            self.tree.borrow_mut().kill(self.pid, orphans::is_alone(self.pid));
-        }
-    }
-
-    /// Looks at the processes of the command while their parents still lead to them.
-    fn note_family(&self) {
-        if self.group && !orphans::is_alone(self.pid) {
-            self.tree.borrow_mut().find(self.pid, false);
+            process_tree::kill_descendants(guardian.pid);
         }
     }
 

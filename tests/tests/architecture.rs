@@ -145,7 +145,11 @@ const OWNERS: [Owner; 9] = [
         owners: &["shared/rpc/src/api.rs", "shared/rpc/src/peer.rs"],
     },
     Owner { what: "names openraft", words: &["openraft::"], owners: &["daemon/src/raft"] },
-    Owner { what: "holds unsafe code", words: &["unsafe "], owners: &["cli/src/child/system.rs"] },
+    Owner {
+        what: "holds unsafe code",
+        words: &["unsafe "],
+        owners: &["cli/src/child/guardian.rs", "cli/src/child/system.rs"],
+    },
     Owner {
         what: "asks for the wall clock",
         words: &["SystemTime::now"],

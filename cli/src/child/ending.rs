@@ -1,20 +1,23 @@
-//! The end of all that a command has started, once a signal or a loss has ended the command itself. Only after that may
-//! its lock or its job go to another.
+//! Stops the processes that a command has left running, before its lock or its job goes to somebody else.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Signal, kill_process};
+use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
 use tokio::time::{Instant, sleep};
 
-use super::process_tree::ignores;
-use super::{Child, orphans};
+use super::Child;
+use super::process_tree::{Process, descendants};
 use crate::output::human;
 
 /// Time between two looks at processes that are about to end.
 const SOON: Duration = Duration::from_millis(20);
+/// How long processes such as the `tee` of `> >(tee log)` get to finish before they count as leftovers.
+const SETTLE_TIME: Duration = Duration::from_millis(200);
+/// How many processes a message names.
+const NAMED_MAX: usize = 3;
 /// A longer wait gets a line on stderr.
 const A_WHILE: Duration = Duration::from_secs(1);
 /// A killed process may be stuck in the kernel, or belong to another user.
@@ -46,26 +49,60 @@ impl Child {
         self.test().is_ok()
     }
 
+    /// Waits briefly for processes that end with the command.
+    pub(crate) async fn let_rest_finish(&self) {
+        let begun = Instant::now();
+        while self.rest().is_some() && begun.elapsed() < SETTLE_TIME {
+            sleep(SOON).await;
+        }
+    }
+
+    /// Warns if a failed command has left processes running. `lease` names what they no longer hold.
+    pub(crate) async fn warn_of_leftovers(&self, status: ExitStatus, lease: &str) {
+        if status.success() {
+            return;
+        }
+        self.let_rest_finish().await;
+        if let Some(rest) = self.rest() {
+            self.out.note_aside(format!(
+                "the command failed and left {} running without the {lease}; use --stop-leftovers to stop them",
+                describe(&rest)
+            ));
+        }
+    }
+
+    fn note_stop(&self, verb: &str, rest: &[Process]) {
+        let code = self.status.and_then(|status| signal_of(status).and(status.code()));
+        let why =
+            code.map(|code| format!(", because its exit code {code} means that a signal ended it"));
+        let (what, why) = (describe(rest), why.unwrap_or_default());
+        self.out.note_aside(format!("{verb} {what}, which the command left running{why}"));
+    }
+
     /// Asks the remaining processes to end, and kills them after `grace`, or when `is_lost` says so.
     pub(crate) async fn end_rest(&self, grace: Duration, is_lost: impl Fn() -> bool) {
         let (begun, mut asked) = (Instant::now(), BTreeSet::new());
+        let guardian = self.guardian.as_ref().map(|guardian| guardian.pid.as_raw_pid());
         let mut note = Some(format!(
             "waiting for what the command has started, at most {}",
             human::ms(human::millis(grace))
         ));
-        while let Some(orphans) = self.rest().filter(|_| begun.elapsed() < grace && !is_lost()) {
+        while let Some(rest) = self.rest().filter(|_| begun.elapsed() < grace && !is_lost()) {
             // Once, and not beside a parent that passes it on: for many programs a second TERM means "at once".
-            for (orphan, is_in_group) in orphans {
+            for orphan in rest.iter().filter(|one| Some(one.parent) == guardian) {
+                let is_in_group = orphan.group == self.pid.as_raw_pid();
                 let is_due = match self.stop_signal.filter(|_| is_in_group) {
                     None => true,
                     Some(Signal::TERM) => false,
                     // It may be cleaning up.
-                    Some(other) => ignores(orphan, other) || begun.elapsed() >= grace / 4 * 3,
+                    Some(other) => orphan.ignores(other) || begun.elapsed() >= grace / 4 * 3,
                 };
-                if is_due && asked.insert(orphan.as_raw_pid()) {
-                    for signal in [Signal::TERM, Signal::CONT] {
-                        kill_process(orphan, signal).unwrap_or_default();
+                if is_due && asked.insert(orphan.id) {
+                    if asked.len() == 1 {
+                        self.note_stop("stopping", &rest);
                     }
+                    orphan.send(Signal::TERM);
+                    orphan.send(Signal::CONT);
                 }
             }
             if let Some(note) = note.take_if(|_| begun.elapsed() >= A_WHILE) {
@@ -73,9 +110,8 @@ impl Child {
             }
             sleep(SOON).await;
         }
-        if self.rest().is_none() {
-            return;
-        }
+        let Some(rest) = self.rest() else { return };
+        self.note_stop("killing", &rest);
         self.kill_rest();
         let killed = Instant::now();
         while self.rest().is_some() && killed.elapsed() < TO_DIE {
@@ -83,11 +119,21 @@ impl Child {
         }
     }
 
-    /// As [`ProcessTree::orphans`](super::ProcessTree::orphans). Without `/proc` only the group can be seen.
-    fn rest(&self) -> Option<Vec<(rustix::process::Pid, bool)>> {
-        orphans::fetch();
-        let mut tree = self.group.then(|| self.tree.borrow_mut())?;
-        let found = tree.orphans(self.pid, orphans::is_alone(self.pid));
-        found.or_else(|| self.test().is_ok().then(Vec::new))
+    /// The processes that are left, or `None` if there are none. Without `/proc`, the list is empty.
+    fn rest(&self) -> Option<Vec<Process>> {
+        let guardian = self.guardian.as_ref().filter(|guardian| guardian.has_children)?;
+        // A search misses a process that forks and exits meanwhile, but the guardian lives as long as any is left.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        matches!(waitid(WaitId::Pid(guardian.pid), options), Ok(None))
+            .then(|| descendants(guardian.pid))
+    }
+}
+
+fn describe(processes: &[Process]) -> String {
+    let named: Vec<_> = processes.iter().take(NAMED_MAX).map(|one| one.label()).collect();
+    match processes.len() - named.len() {
+        0 if named.is_empty() => "processes".to_owned(),
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
     }
 }

@@ -1,137 +1,121 @@
-//! All that a command has started, however deep: also processes with a group or session of their
-//! own, and those whose parents have ended.
-//!
-//! dsctl inherits the orphans (see [`orphans`](super::orphans)), so all of them stay below it. If it
-//! runs one command at a time, they are all but those that were there before. With several jobs at
-//! once, an orphan is known by a mark in its environment, or by a process group in which the command
-//! had a process.
+//! Finds processes in `/proc`. The [guardian](super::guardian) uses [`Process::read`] and [`for_each`], so these
+//! must not allocate memory.
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Write as _;
+use std::mem::MaybeUninit;
 
+use rustix::fs::{CWD, Mode, OFlags, RawDir, open, readlinkat_raw};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
-use crate::settings::process_vars;
 use crate::signals::is_ignored;
 
-/// The marks of the commands around a process, separated by commas.
-pub(super) const MARKS: &str = "DSYNC_RUN_MARKS";
 /// Maximum number of searches for one kill: processes of another user may go on starting others.
 const ROUNDS_MAX: usize = 100;
 
 /// A process, as `/proc` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Process {
-    id: i32,
-    parent: i32,
-    group: i32,
+pub(super) struct Process {
+    pub(super) id: i32,
+    pub(super) parent: i32,
+    pub(super) group: i32,
 }
 
-/// How the processes of one command are recognized.
-#[derive(Debug)]
-pub(super) struct ProcessTree {
-    mark: String,
-    groups: BTreeSet<i32>,
-    /// What was below dsctl before the command, such as the `tee` of `> >(tee log)`.
-    before: BTreeSet<i32>,
+impl Process {
+    /// Returns `None` if there is no such process.
+    pub(super) fn read(id: i32) -> Option<Self> {
+        let (mut path, mut stat) = ([0; 32], [0; 256]);
+        write!(path.as_mut_slice(), "/proc/{id}/stat").ok()?;
+        let path = std::ffi::CStr::from_bytes_until_nul(&path).ok()?;
+        let file = open(path, OFlags::CLOEXEC, Mode::empty()).ok()?;
+        let length = rustix::io::read(file, &mut stat).ok()?;
+        Self::parse(id, stat.get(..length)?)
+    }
+
+    fn parse(id: i32, stat: &[u8]) -> Option<Self> {
+        let mut fields = fields(stat).skip(1);
+        Some(Self { id, parent: number(fields.next()?)?, group: number(fields.next()?)? })
+    }
+
+    /// Returns false if the process has ended, or belongs to another user.
+    pub(super) fn send(self, signal: Signal) -> bool {
+        Pid::from_raw(self.id).is_some_and(|pid| kill_process(pid, signal).is_ok())
+    }
+
+    /// Whether it ignores a signal, as processes in the background of a script ignore INT.
+    pub(super) fn ignores(self, signal: Signal) -> bool {
+        is_ignored(&self.file("status"), signal)
+    }
+
+    /// Its name and id, for a message.
+    pub(super) fn label(self) -> String {
+        format!("{} (pid {})", self.file("comm").trim_end(), self.id)
+    }
+
+    fn file(self, name: &str) -> String {
+        String::from_utf8_lossy(&fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default())
+            .into()
+    }
 }
 
-impl ProcessTree {
-    /// For a command that is about to start. `has_others`: dsctl has children that are no commands.
-    pub(super) fn new(has_others: bool) -> Self {
-        let all = if has_others { processes() } else { Vec::new() };
-        let before = below(&all, BTreeSet::from([getpid().as_raw_pid()]));
-        let before = before.iter().map(|one| one.id).collect();
-        Self { mark: format!("{:016x}", rand::random::<u64>()), groups: BTreeSet::new(), before }
-    }
+fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
+    str::from_utf8(digits).ok()?.parse().ok()
+}
 
-    /// The value of [`MARKS`] for the command. Those of outer commands stay, because an outer
-    /// `dsctl` inherits what this one leaves behind.
-    pub(super) fn marks(&self) -> String {
-        let outer = process_vars(MARKS).map(|outer| format!("{outer},"));
-        outer.unwrap_or_default() + &self.mark
-    }
+/// The fields of `/proc/PID/stat` from the third one on. The second is a name in brackets, which may contain anything.
+fn fields(stat: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let rest = stat.rsplit(|byte| *byte == b')').next().unwrap_or_default();
+    rest.split(|byte| *byte == b' ').skip(1)
+}
 
-    /// Finds the processes of the command with that group, and remembers their groups for the time
-    /// when their parents have ended. `is_alone`: dsctl has run no other command beside it.
-    pub(super) fn find(&mut self, group: Pid, is_alone: bool) -> BTreeSet<i32> {
-        self.groups.insert(group.as_raw_pid());
-        let (all, me) = (processes(), getpid().as_raw_pid());
-        let ours = below(&all, BTreeSet::from([me]));
-        let own = all.iter().find(|one| one.id == me).map(|one| one.group);
-        let mut others = self.before.clone();
-        others.extend(below(&ours, self.before.clone()).iter().map(|one| one.id));
-        // What those others start stays in the group of dsctl, also as an orphan.
-        let is_new = |one: &Process| !others.contains(&one.id) && Some(one.group) != own;
-        let is_known = |one: &&Process| {
-            is_alone && is_new(one) || self.groups.contains(&one.group) || self.has_mark(one.id)
-        };
-        let known: Vec<Process> = ours.iter().filter(is_known).copied().collect();
-        let found = [below(&ours, known.iter().map(|one| one.id).collect()), known].concat();
-        self.groups.extend(found.iter().map(|one| one.group).filter(|group| Some(*group) != own));
-        found.iter().map(|one| one.id).collect()
-    }
+/// The address and length of this process's command line.
+pub(super) fn own_command_line() -> Option<(usize, usize)> {
+    let stat = fs::read("/proc/self/stat").ok()?;
+    // The fields 48 and 49 of proc_pid_stat(5).
+    let mut range = fields(&stat).skip(48 - 3).map(number::<usize>);
+    let (start, end) = (range.next()??, range.next()??);
+    let length: usize = std::env::args_os().map(|argument| argument.len() + 1).sum();
+    // An emulator may report its own command line.
+    (end.checked_sub(start) == Some(length)).then_some((start, length))
+}
 
-    /// Those of them whose parents have ended, each with whether it is in the group of the command. `None`: no process is left.
-    pub(super) fn orphans(&mut self, group: Pid, is_alone: bool) -> Option<Vec<(Pid, bool)>> {
-        let (found, me) = (self.find(group, is_alone), getpid().as_raw_pid());
-        let orphans =
-            processes().into_iter().filter(|one| one.parent == me && found.contains(&one.id));
-        let orphans = orphans
-            .filter_map(|one| Some((Pid::from_raw(one.id)?, one.group == group.as_raw_pid())));
-        (!found.is_empty()).then(|| orphans.collect())
+/// Visits all processes. There are none if `/proc` belongs to another namespace, whose ids mean others here.
+pub(super) fn for_each(mut visit: impl FnMut(Process)) {
+    let mut link = [0; 16];
+    let length = readlinkat_raw(CWD, c"/proc/self", &mut link).unwrap_or(0);
+    if link.get(..length).and_then(number) != Some(getpid().as_raw_pid()) {
+        return;
     }
-
-    /// Kills them. A killed process starts no more, so this is done when a search finds no new one.
-    pub(super) fn kill(&mut self, group: Pid, is_alone: bool) {
-        let mut killed = BTreeSet::new();
-        for _ in 0..ROUNDS_MAX {
-            let found = self.find(group, is_alone);
-            if found.is_subset(&killed) {
-                return;
-            }
-            for one in found.difference(&killed).copied().filter_map(Pid::from_raw) {
-                // It may have ended by now.
-                kill_process(one, Signal::KILL).unwrap_or_default();
-            }
-            killed.extend(found);
+    let Ok(folder) = open(c"/proc", OFlags::CLOEXEC, Mode::empty()) else { return };
+    let mut buffer = [MaybeUninit::uninit(); 4096];
+    let mut entries = RawDir::new(folder, &mut buffer);
+    while let Some(Ok(entry)) = entries.next() {
+        if let Some(process) = number(entry.file_name().to_bytes()).and_then(Process::read) {
+            visit(process);
         }
     }
+}
 
-    fn has_mark(&self, process: i32) -> bool {
-        let environment = fs::read(format!("/proc/{process}/environ")).unwrap_or_default();
-        let lines = environment.split(|byte| *byte == 0);
-        let values =
-            lines.filter_map(|line| line.strip_prefix(MARKS.as_bytes())?.strip_prefix(b"="));
-        let mut marks = values.flat_map(|value| value.split(|byte| *byte == b','));
-        marks.any(|mark| mark == self.mark.as_bytes())
+/// All processes below `root`, parents first.
+pub(super) fn descendants(root: Pid) -> Vec<Process> {
+    let mut all = Vec::new();
+    for_each(|one| all.push(one));
+    below(&all, BTreeSet::from([root.as_raw_pid()]))
+}
+
+/// Kills all processes below `root`. A killed process starts no more, so this is done when a search finds no new one.
+pub(super) fn kill_descendants(root: Pid) {
+    let mut killed = BTreeSet::new();
+    for _ in 0..ROUNDS_MAX {
+        let before = killed.len();
+        for one in descendants(root).into_iter().filter(|one| killed.insert(one.id)) {
+            one.send(Signal::KILL);
+        }
+        if killed.len() == before {
+            return;
+        }
     }
-}
-
-/// All processes; none if `/proc` is that of another namespace, whose numbers mean others here.
-fn processes() -> Vec<Process> {
-    let me = getpid().as_raw_pid().to_string();
-    if !fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == me.as_str()) {
-        return Vec::new();
-    }
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let stats = entries.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
-    stats.filter_map(|stat| read(&String::from_utf8_lossy(&stat))).collect()
-}
-
-/// Whether a process ignores a signal, as those in the background of a script do INT.
-pub(super) fn ignores(process: Pid, signal: Signal) -> bool {
-    let status = fs::read(format!("/proc/{}/status", process.as_raw_pid())).unwrap_or_default();
-    is_ignored(&String::from_utf8_lossy(&status), signal)
-}
-
-/// Reads `/proc/PID/stat`. The name of the program is in brackets, and may contain anything.
-fn read(stat: &str) -> Option<Process> {
-    let (id, rest) = stat.split_once(' ')?;
-    let (_, rest) = rest.rsplit_once(')')?;
-    let mut numbers = rest.split_whitespace().skip(1).map(|word| word.parse().ok());
-    let mut next = || numbers.next().flatten();
-    Some(Process { id: id.parse().ok()?, parent: next()?, group: next()? })
 }
 
 /// The descendants of these processes, without themselves.
@@ -152,9 +136,9 @@ mod tests {
 
     #[test]
     fn a_process_is_read_whatever_its_name() {
-        let stat = "71 (a) (b 1 2) S 70 71 9 0 -1 4194304 105";
-        assert_eq!(read(stat), Some(Process { id: 71, parent: 70, group: 71 }));
-        assert_eq!(read("71 (a"), None);
+        let stat = b"71 (a) (b 1 2) S 70 71 9 0 -1 4194304 105";
+        assert_eq!(Process::parse(71, stat), Some(Process { id: 71, parent: 70, group: 71 }));
+        assert_eq!(Process::parse(71, b"71 (a"), None);
     }
 
     #[test]

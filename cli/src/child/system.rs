@@ -1,6 +1,6 @@
 //! Calls to the system that have no safe library: what runs between fork and exec, the terminal,
 //! and the end by a signal.
-#![expect(unsafe_code, reason = "the only place that makes such calls")]
+#![expect(unsafe_code, reason = "these calls prepare and supervise child processes")]
 
 use std::fs::File;
 use std::io;
@@ -15,19 +15,23 @@ use tokio::process::Command;
 /// The error of a command whose lease was over before it could start.
 pub(super) const TOO_LATE: i32 = libc::ETIME;
 
-/// Prepares the child between fork and exec. If dsctl is killed, nobody enforces the command's
-/// deadline any more, so the command is killed too. If the machine slept, and it is past `deadline`
-/// on the boot clock, the command does not start.
-pub(super) fn before_exec(command: &mut Command, deadline: Option<Duration>) {
+/// Has this process killed when `parent` dies, because nobody would enforce its deadline any more.
+pub(super) fn die_with(parent: Pid) -> io::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    // The parent may have died before the signal was set.
+    if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+}
+
+/// Prepares the child between fork and exec. Without a guardian, it dies with dsctl. If the machine
+/// slept, and it is past `deadline` on the boot clock, the command does not start.
+pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: Option<Duration>) {
     let parent = getpid();
     // SAFETY: between fork and exec only async-signal-safe calls are allowed. This closure makes
     // plain system calls, allocates no memory and takes no lock.
     unsafe {
         command.pre_exec(move || {
-            rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            // The parent may have died before the signal was set.
-            if getppid() != Some(parent) {
-                return Err(io::Error::from_raw_os_error(libc::ESRCH));
+            if !has_guardian {
+                die_with(parent)?;
             }
             let now = clock_gettime(ClockId::Boottime);
             let now = Duration::try_from(now).unwrap_or(Duration::MAX);

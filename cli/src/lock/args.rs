@@ -47,8 +47,8 @@ pub(crate) struct Acquire {
 /// command runs, and releases them when it ends. The command runs without a shell in its own
 /// process group, and gets the signals that dsctl gets, and the terminal when it reads from it.
 /// If the lease cannot be renewed, the command gets TERM, and all that it has started is killed before
-/// anyone else can get the locks; also if a signal ends it. If dsctl itself is killed, the command is killed too, but not
-/// the processes that it has started. The command's environment has DSYNC_LOCK_NAME, _TOKEN,
+/// anyone else can get the locks; also if a signal ends it, or if dsctl itself is killed.
+/// The command's environment has DSYNC_LOCK_NAME, _TOKEN,
 /// _MODE, _SESSION, _OWNER and _TTL_MS; with several locks, NAME, TOKEN and MODE have one line
 /// per lock. DSYNC_LOCK_IDS makes the `dsctl` commands that it starts a part of the same owner.
 #[derive(Debug, Args)]
@@ -86,6 +86,9 @@ pub(crate) struct Run {
     /// killed, not the processes it starts
     #[arg(long)]
     pub(crate) foreground: bool,
+    /// When the command exits, stop every process that it has left running before releasing the locks
+    #[arg(long, conflicts_with = "foreground")]
+    pub(crate) stop_leftovers: bool,
     /// Owner: a label for the holder
     #[arg(
         long,

@@ -46,15 +46,21 @@ impl Process {
         line.into_iter().skip_while(|byte| *byte != 0).collect()
     }
 
+    fn is_guardian(self) -> bool {
+        let name = fs::read(format!("/proc/{}/comm", self.id)).unwrap_or_default();
+        name.trim_ascii_end() == crate::child::GUARDIAN_NAME.to_bytes()
+    }
+
     fn noted(text: &str) -> Option<Self> {
         let (id, started) = text.split_once('@')?;
         Self::read(id.parse().ok()?).filter(|process| started.parse() == Ok(process.started))
     }
 }
 
-/// This process, and all above it.
+/// This process and all above it, without the guardians of `lock run` and `queue work`.
 fn lineage() -> impl Iterator<Item = Process> {
     std::iter::successors(Process::read(getpid().as_raw_pid()), |one| Process::read(one.parent))
+        .filter(|one| !one.is_guardian())
 }
 
 /// Where these ids of processes hold: one boot of one machine, and one container.

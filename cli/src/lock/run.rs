@@ -93,7 +93,7 @@ async fn once(args: &Run, ctx: &Ctx, signals: &mut Signals) -> Result<Exit> {
         out: &ctx.out,
     };
     let result = match child::start(&args.command, &opts) {
-        Ok(child) => supervise(ctx, &held, child, args.grace, signals).await,
+        Ok(child) => supervise(ctx, &held, child, args, signals).await,
         Err(failure) => {
             give_back(ctx, held.session, CLEANUP_TIMEOUT, signals).await;
             return Err(failure);
@@ -198,9 +198,10 @@ async fn supervise(
     ctx: &Ctx,
     held: &Acquired,
     mut child: Child,
-    grace: Option<Duration>,
+    args: &Run,
     signals: &mut Signals,
 ) -> Result<Exit> {
+    let grace = args.grace;
     let mut renewer =
         LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
     let (mut ending, mut slept) = (ChildEnd::No, false);
@@ -219,6 +220,11 @@ async fn supervise(
                 if ending == ChildEnd::No {
                     if was_stopped(&mut child, status, signals).await {
                         outlast(ctx, &child, held, &renewer, grace).await;
+                    } else if args.stop_leftovers {
+                        child.let_rest_finish().await;
+                        outlast(ctx, &child, held, &renewer, grace).await;
+                    } else {
+                        child.warn_of_leftovers(status, "lock").await;
                     }
                     return Ok(child::exit_of(status));
                 }

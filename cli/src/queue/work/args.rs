@@ -62,6 +62,9 @@ pub(crate) struct Work {
     /// [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, allow_hyphen_values = true)]
     pub(crate) stop_timeout: Option<Duration>,
+    /// When a command exits, stop every process that it has left running before finishing its job
+    #[arg(long)]
+    pub(crate) stop_leftovers: bool,
     /// Keep the command's stdout, up to 64 KiB, as the result of the job instead of printing it
     #[arg(long)]
     pub(crate) result: bool,

@@ -305,6 +305,11 @@ async fn watch_over(
         End::Itself(status) => {
             if child.was_stopped(status) || failed_at_stop(child, status, &mut stage).await {
                 child.end_rest(args.grace, is_lost).await;
+            } else if args.stop_leftovers {
+                child.let_rest_finish().await;
+                child.end_rest(args.grace, is_lost).await;
+            } else {
+                child.warn_of_leftovers(status, "job's lease").await;
             }
             return Ok(ended);
         }

@@ -141,7 +141,7 @@ async fn a_signal_counts_although_the_command_has_ended_before_it_is_noticed() {
         "dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1 & run=$!
         until [ -e began ]; do sleep 0.05; done; pid=$(cat pid); kill -STOP $run
         until grep -q ') T' /proc/$run/stat; do sleep 0.05; done; kill $run $pid
-        until grep -q ') Z' /proc/$pid/stat; do sleep 0.05; done
+        while [ -e /proc/$pid ]; do sleep 0.05; done
         kill -CONT $run; wait $run; echo next >> log; cat log; kill -KILL -- -$pid"
     );
     assert_eq!(shell.run(&text).await.stdout, "worker\nnext\n");

@@ -1,0 +1,54 @@
+//! No process of a command outlives a killed `dsctl`, or `--stop-leftovers`.
+
+use std::fs;
+
+use super::shell_doubts::Shell;
+
+/// Holds a file lock in a daemon that has left its session and its environment, and in a foreground step.
+const JOB: &str = "exec 9> busy; flock 9; (env -i setsid sleep 40 &); touch began; sleep 40; true";
+
+#[tokio::test]
+async fn everything_that_a_command_has_started_dies_with_dsctl() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("job"), JOB).unwrap();
+    for (verb, victim) in [
+        ("lock run a", "$!"),
+        ("lock run b", "-$!"),
+        ("lock run c -- dsctl lock run d", "$!"),
+        ("queue work q --concurrency 2", "-$!"),
+    ] {
+        let script = format!(
+            "set -m; rm -f began; dsctl queue push q x; dsctl {verb} -- sh job >/dev/null 2>&1 &
+            until [ -e began ]; do sleep 0.05; done; kill -KILL -- {victim}; flock -w 20 busy true"
+        );
+        shell.run(&script).await.expect(0);
+    }
+}
+
+#[tokio::test]
+async fn leftovers_are_stopped_on_request_and_reported_after_a_failure() {
+    let shell = Shell::start();
+    let job = "setsid sleep 40 >/dev/null 2>&1 & echo $! > pid; exit $1";
+    fs::write(shell.folder().join("job"), job).unwrap();
+    for verb in ["lock run l", "queue work q --max-jobs 1"] {
+        for (flag, code, fate, note) in [
+            ("", 0, "runs", None),
+            ("", 1, "runs", Some("use --stop-leftovers")),
+            ("", 141, "gone", Some("exit code 141")),
+            ("--stop-leftovers", 0, "gone", Some("stopping")),
+            ("--stop-leftovers", 124, "gone", Some("stopping")),
+        ] {
+            let script = format!(
+                "dsctl queue push q x >/dev/null; dsctl {verb} {flag} -- sh job {code}
+                kill $(cat pid) 2>/dev/null && echo runs || echo gone"
+            );
+            let run = shell.run(&script).await;
+            assert_eq!(
+                (run.stdout.trim(), run.stderr.contains("(pid ")),
+                (fate, note.is_some()),
+                "{run}"
+            );
+            assert!(run.stderr.contains(note.unwrap_or_default()), "{run}");
+        }
+    }
+}
