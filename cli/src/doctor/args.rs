@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use dsync_core::doctor::entry;
 use dsync_ops::parse;
 
 /// `doctor`, with a verb or without.
@@ -90,6 +91,9 @@ pub(crate) struct DoctorOptions {
     /// Skip the checks that write: a lock, a job, a key, a no-op in a log
     #[arg(long)]
     pub(crate) no_write: bool,
+    /// Leave out a check, or a family such as DS-WORK (stuck jobs and locks); may be repeated
+    #[arg(long, value_name = "CHECK", value_delimiter = ',', value_parser = check_or_family)]
+    pub(crate) skip: Vec<String>,
     /// Which results cause an exit code other than 0
     #[arg(long, value_enum, value_name = "STATUS", default_value = "fail")]
     pub(crate) fail_on: FailOn,
@@ -103,4 +107,11 @@ pub(crate) enum FailOn {
     Fail,
     /// Failures, and warnings (exit code 2)
     Warning,
+}
+
+fn check_or_family(text: &str) -> Result<String, &'static str> {
+    let id = text.trim().to_ascii_uppercase();
+    // Every family has a check with the number 1.
+    let is_known = entry(&id).or_else(|| entry(&format!("{id}-001"))).is_some();
+    is_known.then_some(id).ok_or("use an id from `dsctl doctor list`, or a family such as DS-WORK")
 }

@@ -44,8 +44,10 @@ pub(super) async fn run(args: DoctorArgs, ctx: &Ctx) -> Result<Exit> {
         return check_and_report(&args.options, plan, ctx).await;
     };
     if args.options != DoctorOptions::default() {
-        return Err(Failure::usage("--wait, --no-write and --fail-on belong after the subcommand")
-            .hint("dsctl doctor cluster health --wait 30s"));
+        return Err(Failure::usage(
+            "--wait, --no-write, --skip and --fail-on belong after the subcommand",
+        )
+        .hint("dsctl doctor cluster health --wait 30s"));
     }
     match verb {
         Doctor::Cluster(verb) => {
@@ -101,6 +103,8 @@ async fn check_and_report(options: &DoctorOptions, plan: Plan, ctx: &Ctx) -> Res
         } else {
             doctor::diagnose(&seen, plan.scope)
         };
+        let report =
+            if options.skip.is_empty() { report } else { report.without(&seen, &options.skip) };
         // Nagios has a code for warnings of its own, whatever --fail-on says.
         let is_good = exit(&report, options.fail_on, Format::Json) == Exit::Done;
         if is_good || tokio::time::Instant::now() + PAUSE >= until {

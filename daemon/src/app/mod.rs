@@ -19,5 +19,6 @@ pub mod run;
 mod sample;
 pub mod shutdown_notice;
 pub mod start;
+mod starts;
 mod stored_name;
 mod threads;

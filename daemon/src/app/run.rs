@@ -42,6 +42,7 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
     last_words::forget(config.port);
     data_dir::remember(&config);
     super::stored_name::record_address(&config);
+    recent.starts.get_or_init(|| super::starts::record(&config));
     let code = until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;
@@ -173,6 +174,7 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
                 signal,
                 "stopping; signal again to stop immediately"
             );
+            super::starts::clear(node.config());
             Ok(stop(node, signals).await)
         }
         StopReason::Failed(why) => {

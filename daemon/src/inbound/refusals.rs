@@ -2,10 +2,14 @@
 
 use std::net::SocketAddr;
 
-use dsync::api::{AdminReply, CacheReply, LockReply, QueueReply};
+use dsync::api::{
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
+    QueueRequest,
+};
 use dsync::lock::cycle::describe_cycle;
 use dsync_core::cache::op as cache;
 use dsync_core::doctor::Problem;
+use dsync_core::name::Name;
 use dsync_core::work::refusals::{RefusalLog, Refused};
 use dsync_core::{Code, Fault, lock, queue};
 use dsync_ops::human::millis;
@@ -48,6 +52,31 @@ impl Refusals {
 /// Whether an error says that the client, or a setting, must change. An outage or a lock that is taken does not.
 pub(crate) const fn is_refusal(code: Code) -> bool {
     matches!(code, Code::Denied | Code::InvalidArgument | Code::LimitReached | Code::WrongRole)
+}
+
+/// A request that may name a lock or a queue.
+pub(crate) trait Named {
+    fn name(&self) -> Option<&Name> {
+        None
+    }
+}
+
+impl Named for AdminRequest {}
+
+impl Named for CacheRequest {}
+
+impl Named for LockRequest {
+    fn name(&self) -> Option<&Name> {
+        let Self::Do(request) = self else { return None };
+        request.command.lock_names()?.first().copied()
+    }
+}
+
+impl Named for QueueRequest {
+    fn name(&self) -> Option<&Name> {
+        let (Self::Do { queue, .. } | Self::Schedule { queue, .. }) = self else { return None };
+        Some(queue)
+    }
 }
 
 /// A reply that may tell of a mistake of its client, although it is no error.

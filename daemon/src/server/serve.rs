@@ -36,7 +36,7 @@ use super::handler::{Call, NodeHandler, PeerHandler};
 use super::placement::Placement;
 use crate::gateways::resp;
 use crate::inbound::memory::{Accounts, Share};
-use crate::inbound::refusals::{LONGER_LEASE, Mistake, is_refusal};
+use crate::inbound::refusals::{LONGER_LEASE, Mistake, Named, is_refusal};
 use crate::inbound::replies::{UNCOUNTED, crowded, within_budget};
 use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
 use crate::telemetry::ADMIN;
@@ -153,7 +153,7 @@ impl Scope {
 
     /// Checks the caller's right, and passes a client request to its handler, which needs `work` bytes for it.
     pub(super) async fn answer<
-        R: ServiceRequest<Reply: Mistake> + Serialize,
+        R: ServiceRequest<Reply: Mistake> + Named + Serialize,
         F: Future<Output = NodeAnswer<R::Reply>>,
     >(
         &self,
@@ -162,11 +162,12 @@ impl Scope {
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
     ) -> NodeAnswer<R::Reply> {
-        let spec = request.spec();
+        let (spec, name) = (request.spec(), request.name().cloned());
+        let name = name.as_ref().map(AsRef::as_ref);
         let _memory = match self.allow(&head, &request).and_then(|()| self.reserve(&request, work))
         {
             Ok(memory) => memory,
-            Err(fault) => return self.noted::<R>(spec.name, self.refuse(fault)),
+            Err(fault) => return self.noted::<R>(spec.name, name, self.refuse(fault)),
         };
         let is_local = role.is_some_and(|role| self.placement.count(role));
         let span = if is_local { Span::none() } else { self.placement.node_span() };
@@ -181,13 +182,18 @@ impl Scope {
         let handled = pin!(handle(head, request));
         let handled = if may_wait { fairly(handled).left_future() } else { handled.right_future() };
         let handled = pin!(handled.instrument(span));
-        self.noted::<R>(spec.name, self.guard(what, id, handled, |fault| self.refuse(fault)).await)
+        self.noted::<R>(
+            spec.name,
+            name,
+            self.guard(what, id, handled, |fault| self.refuse(fault)).await,
+        )
     }
 
     /// Notes an answer that refuses a client. The doctor itself tries requests about nodes that its token may lack.
     fn noted<R: ServiceRequest<Reply: Mistake>>(
         &self,
         asked: &str,
+        name: Option<&str>,
         answer: NodeAnswer<R::Reply>,
     ) -> NodeAnswer<R::Reply> {
         let fault = match &answer.result {
@@ -207,7 +213,7 @@ impl Scope {
             self.counters.refusals.note(
                 *address,
                 admission.token_name(),
-                Refused { protocol, code, asked, why, fix },
+                Refused { protocol, code, asked, name, why, fix },
             );
         }
         answer

@@ -14,7 +14,7 @@ fn note(counters: &Counters, from: SocketAddr, code: Code, [asked, why, fix]: [&
     counters.refusals.note(
         from,
         None,
-        Refused { protocol: "connection", code, asked, why, fix: Some(fix) },
+        Refused { protocol: "connection", code, asked, name: None, why, fix: Some(fix) },
     );
 }
 
@@ -31,7 +31,7 @@ pub(super) fn greeting(counters: &Counters, from: SocketAddr, refusal: &Refusal)
         "tls" => (
             Code::Denied,
             "a TLS handshake",
-            "mend any other finding on secrets or certificates first; else let that client trust what `dsctl ca` \
+            "fix any other finding on secrets or certificates first; else let that client trust what `dsctl ca` \
              prints, and add the name that it uses to TLS_NAMES",
         ),
         "http" => (Code::Denied, "HTTP", "set HTTP=true, or send that client to another node"),

@@ -48,6 +48,8 @@ pub struct Recent {
     warnings: Arc<Mutex<VecDeque<String>>>,
     series: Arc<Mutex<Vec<Series>>>,
     mistakes: Arc<Mutex<Vec<Explanation>>>,
+    /// When the node has started since its last clean shutdown.
+    pub(crate) starts: Arc<std::sync::OnceLock<Vec<u64>>>,
     lines: Lines,
     /// Those of each node, if the process has several.
     nodes: Arc<Mutex<VecMap<String, Self>>>,

@@ -351,6 +351,8 @@ rules! {
         CountDroppedDeadLetters,
         /// While many lock outcomes are remembered, refusals are remembered without their holders.
         CompactRefusals,
+        /// The lock leader reports the locks that requests keep giving up on.
+        SkippedLocks,
         /// A value that a failed write has made outdated is evicted even if it is pinned.
         EvictOutdatedPins,
         /// When pins take half of the cache, long-lived keys are stored unpinned, and others use a reserve.

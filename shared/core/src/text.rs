@@ -79,7 +79,17 @@ pub fn shell_word(text: &str) -> String {
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();
     }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    // Backticks delimit the commands in a message, so a name must not contain one.
+    format!("'{}'", text.replace('\'', r"'\''").replace('`', r#"'"$(printf '\140')"'"#))
+}
+
+/// A `dsctl` command for a message, between backticks. `names` may be any text that users have chosen.
+pub fn dsctl_command(verb: &str, names: &[&str], flags: &str) -> String {
+    let words = names.iter().map(|name| shell_word(name)).collect::<Vec<_>>().join(" ");
+    let has_dash = names.iter().any(|name| name.starts_with('-'));
+    let parts = if has_dash { [verb, flags, "--", &words] } else { [verb, &words, flags, ""] };
+    let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    format!("`dsctl {}`", parts.join(" "))
 }
 
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {

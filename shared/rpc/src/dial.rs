@@ -307,7 +307,7 @@ fn parse_greeting(line: &[u8]) -> Result<Greeting, DialError> {
                 "cluster" => Class::WrongCluster,
                 _ => Class::Foreign,
             };
-            Err((class, format!("the dsd there refused the connection: {refusal}"), None))
+            Err((class, format!("the node refused the connection: {refusal}"), None))
         }
         Err(Malformed::Version(spoken)) => {
             Err(version(None, Malformed::Version(spoken).to_string()))

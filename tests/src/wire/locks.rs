@@ -342,6 +342,7 @@ impl NodeHandler for Locks {
             LockRequest::Get { .. }
             | LockRequest::List { .. }
             | LockRequest::Holders { .. }
+            | LockRequest::Skipped { .. }
             | LockRequest::Watch { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }

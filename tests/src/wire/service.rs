@@ -133,6 +133,7 @@ impl Service {
             LockRequest::KeepAlive { .. }
             | LockRequest::Validate { .. }
             | LockRequest::Holders { .. }
+            | LockRequest::Skipped { .. }
             | LockRequest::Watch { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }

@@ -104,6 +104,7 @@ pub(super) fn lock_requests_all() -> Vec<LockRequest> {
         },
         LockRequest::Holders { locks: vec![name("l")], each: 2 },
         LockRequest::Watch { from_index: 1, wait_ms: 2 },
+        LockRequest::Skipped { lock: Some(name("l")) },
     ]
 }
 
@@ -113,7 +114,7 @@ fn lock_requests() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockRequest: Do KeepAlive Await Get List Validate WaitGraph Sessions Events Holding
-            Holders Watch)
+            Holders Watch Skipped)
     ));
 }
 
@@ -306,11 +307,12 @@ fn lock_replies() {
             next_index: 4,
             gap: false,
         }),
+        LockReply::Skipped(vec![(name("l"), super::queue_samples::skipped_lock())]),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockReply: Outcome KeptAlive Lookup Lock Locks Valid WaitGraph Sessions Events
-            Holding Holders Watched)
+            Holding Holders Watched Skipped)
     ));
 }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use dsync::api::*;
 use dsync::peer::{
-    CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, RevokeReply, PeerRequest, PeerResponse,
+    CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, PeerRequest, PeerResponse,
+    RevokeReply,
 };
 use dsync_core::cache::command::*;
 use dsync_core::cache::edit::{Edit, EditKind};

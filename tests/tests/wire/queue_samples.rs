@@ -172,3 +172,9 @@ pub(super) fn explained() -> Explained {
         consumers: vec![Consumer { name: name("c"), seen_ms_ago: 5, is_waiting: false }],
     })))
 }
+
+pub(super) fn skipped_lock() -> Finding {
+    let (owner, token) = (name("o"), "1".to_owned());
+    let obstacle = Obstacle::LockSkipped { owner, token, held_ms: 2, tries: 3, last_ms_ago: 4 };
+    Finding { obstacle, is_warning: true }
+}

@@ -41,11 +41,14 @@ impl Asked {
         // Without the name and the query, which differ from request to request.
         let route: Vec<&str> = self.uri.path().split('/').take(4).collect();
         let asked = &format!("{} {}", self.method, route.join("/"));
+        let name = self.uri.path().splitn(5, '/').nth(4);
+        let name = name.filter(|_| matches!(route.get(2), Some(&("lock" | "queue"))));
+        let name = name.map(|name| percent_encoding::percent_decode_str(name).decode_utf8_lossy());
         let headers: HeaderMap =
             self.authorization.map(|it| (AUTHORIZATION, it)).into_iter().collect();
         let access = state.authenticator.admit(token(&headers).as_deref()).ok();
         let (code, why, fix) = (fault.code, &fault.message, fault.hint.as_deref());
-        let refused = Refused { protocol: "http", code, asked, why, fix };
+        let refused = Refused { protocol: "http", code, asked, name: name.as_deref(), why, fix };
         state.authenticator.refused(access.as_ref().map(|it| it.caller()), refused);
     }
 }

@@ -59,6 +59,7 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
         | LockRequest::Events { .. }
         | LockRequest::Watch { .. }
         | LockRequest::Holders { .. }
+        | LockRequest::Skipped { .. }
         | LockRequest::Holding { .. } => None,
     };
     match instead {

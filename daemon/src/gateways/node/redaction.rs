@@ -40,6 +40,7 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         | LockReply::KeptAlive { .. }
         | LockReply::Valid(_)
         | LockReply::Holders(_)
+        | LockReply::Skipped(_)
         | LockReply::Holding(_) => {}
     }
 }

@@ -54,6 +54,7 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
         | LockRequest::Await { .. }
         | LockRequest::Sessions { .. } => NameScope::Nothing,
         LockRequest::Get { lock }
+        | LockRequest::Skipped { lock: Some(lock) }
         | LockRequest::Validate { lock, .. }
         | LockRequest::Holding { lock, .. } => NameScope::Names(vec![lock.as_str()]),
         LockRequest::Holders { locks, .. } => {
@@ -61,7 +62,7 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
         }
         LockRequest::List { prefix, .. } => NameScope::Visible(prefix),
         LockRequest::Events { .. } | LockRequest::Watch { .. } => NameScope::Visible(""),
-        LockRequest::WaitGraph => NameScope::All(""),
+        LockRequest::WaitGraph | LockRequest::Skipped { lock: None } => NameScope::All(""),
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn note(
     code: Code,
     [asked, why, fix]: [&str; 3],
 ) {
-    let refused = Refused { protocol: "resp", code, asked, why, fix: Some(fix) };
+    let refused = Refused { protocol: "resp", code, asked, name: None, why, fix: Some(fix) };
     to.refused(node.map(|node| node.access.caller()), refused);
 }
 

@@ -84,7 +84,7 @@ impl Cache {
         let gate = Arc::clone(shared.opening.lock().entry(home.node.clone()).or_default());
         let _gate = gate.lock().await;
         if self.now() >= shared.active.read().until {
-            return Err("this node has no lease at the moment".to_owned());
+            return Err("the cache cannot serve the key at the moment".to_owned());
         }
         if shared.active.read().session(key, self.now()).is_some() {
             return Ok(());

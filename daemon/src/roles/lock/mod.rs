@@ -2,6 +2,7 @@
 
 mod proposer;
 mod reads;
+mod skipped;
 mod state;
 #[cfg(test)]
 mod state_tests;
@@ -16,7 +17,9 @@ use dsync_core::error::Fault;
 use dsync_core::format::Rule;
 use dsync_core::lock::{Batch, Command, Outcome, Request, RequestKey, Settings, check};
 use dsync_core::logs::NodeEvent;
+use dsync_core::work::SkippedLocks;
 use dsync_core::{Code, Effect};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::proposer::Change;
@@ -34,6 +37,7 @@ const BUDGET: Duration = Duration::from_secs(10);
 pub struct LockRole {
     to_leader: LeaderClient<LockState>,
     proposer: Proposer<LockState>,
+    skipped: Arc<Mutex<SkippedLocks>>,
 }
 
 /// Time settings that the leader writes into every entry.
@@ -60,7 +64,7 @@ impl LockRole {
     ) -> Self {
         let (engine, leadership) = (to_leader.engine().clone(), to_leader.leadership());
         let proposer = Proposer::start(engine, leadership, settings(config), metrics);
-        Self { to_leader, proposer }
+        Self { to_leader, proposer, skipped: Arc::default() }
     }
 
     /// The Raft engine.
@@ -109,6 +113,7 @@ impl LockRole {
             | LockRequest::List { .. }
             | LockRequest::Validate { .. }
             | LockRequest::Holders { .. }
+            | LockRequest::Skipped { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
@@ -132,6 +137,7 @@ impl LockRole {
         let mut reply = self.propose(Change::Do(change), until).await.map_err(|f| {
             if f.effect == Effect::Unknown { name_request(f, &request.key) } else { f }
         })?;
+        self.count_if_blocked(&request.command, &reply);
         // Who renews by token watches for no revocation. Not in the machine: its outcomes are a part of its state.
         if let Command::Renew { lock, token, .. } | Command::RenewLevel { lock, token, .. } =
             &request.command

@@ -52,6 +52,10 @@ impl LockRole {
                 self.engine().read(within, |_| ()).await.map_err(read_fault)?;
                 Ok(LockReply::Holding(self.holding((lock, *token), known, slice).await?))
             }
+            LockRequest::Skipped { lock } => {
+                let look = |state: &LockState| self.skipped(&state.machine, now, lock.as_ref());
+                self.engine().read(within, look).await.map(LockReply::Skipped).map_err(read_fault)
+            }
             LockRequest::Get { .. }
             | LockRequest::List { .. }
             | LockRequest::Validate { .. }
@@ -111,7 +115,9 @@ impl LockRole {
                 let first = machine.holders(std::slice::from_ref(&lock.name), 1).aged(age);
                 of_lock(&lock.aged(age), first.first())
             };
-            (machine.oldest_grant(now), awaited.into_iter().filter_map(finding).collect::<Vec<_>>())
+            let skipped = self.skipped(machine, now, None).into_iter().map(|(_, finding)| finding);
+            let findings: Vec<_> = awaited.into_iter().filter_map(finding).chain(skipped).collect();
+            (machine.oldest_grant(now), findings)
         });
         let oldest_ms = tokio::task::spawn_blocking(oldest).await.ok()?.unwrap_or(0);
         Some(LockFigures {
@@ -197,6 +203,7 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
         | LockRequest::Await { .. }
         | LockRequest::Events { .. }
         | LockRequest::Watch { .. }
+        | LockRequest::Skipped { .. }
         | LockRequest::Holding { .. } => None,
     }
 }

@@ -94,6 +94,15 @@ pub fn diagnose_for_people(observed: &Observations, scope: Scope) -> Report {
     Report::of_cluster(observed, checks)
 }
 
+impl Report {
+    /// The report without the checks whose ids begin with one of `prefixes`.
+    #[must_use]
+    pub fn without(mut self, observed: &Observations, prefixes: &[String]) -> Self {
+        self.checks.retain(|check| !prefixes.iter().any(|prefix| check.id.starts_with(prefix)));
+        Self::of_cluster(observed, self.checks)
+    }
+}
+
 /// No node with a log runs, and the nodes that run miss others: these are the ones that were asked about.
 fn without_any_log(observed: &Observations, shown: &[Check]) -> Option<Check> {
     let missed =

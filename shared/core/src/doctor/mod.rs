@@ -37,6 +37,7 @@ mod raft;
 mod redis;
 mod replicas;
 mod reported;
+pub mod restarts;
 mod root;
 mod security;
 mod settings;

@@ -3,6 +3,7 @@
 use super::{Command, REMEMBER_MS};
 use crate::access::Right;
 use crate::format::{Format, Rule};
+use crate::name::Name;
 use crate::spec::{Idempotency, RequestKind, Spec};
 use crate::superseded_lock_command;
 
@@ -58,26 +59,30 @@ impl Command {
     /// The locks that it names. `None`: it affects all locks.
     #[doc(hidden)]
     pub fn locks(&self) -> Option<Vec<&str>> {
+        Some(self.lock_names()?.into_iter().map(Name::as_str).collect())
+    }
+
+    /// The same as names.
+    #[doc(hidden)]
+    pub fn lock_names(&self) -> Option<Vec<&Name>> {
         Some(match self {
             Self::OpenSession { .. }
             | Self::CloseSession
             | Self::CloseLater { .. }
             | Self::Cancel { .. }
             | Self::Acknowledge { .. } => Vec::new(),
-            Self::Lock(request) => request.wants.iter().map(|want| want.lock.as_str()).collect(),
+            Self::Lock(request) => request.wants.iter().map(|want| &want.lock).collect(),
             Self::Acquire { wants, .. }
             | Self::AcquireWith { wants, .. }
             | Self::Take { wants, .. }
             | Self::TakeInSession { wants, .. }
-            | Self::TakeAndKeep { wants, .. } => {
-                wants.iter().map(|want| want.lock.as_str()).collect()
-            }
+            | Self::TakeAndKeep { wants, .. } => wants.iter().map(|want| &want.lock).collect(),
             Self::Release { lock, .. }
             | Self::ReleaseLevel { lock, .. }
             | Self::Renew { lock, .. }
             | Self::RenewLevel { lock, .. }
             | Self::Convert { lock, .. }
-            | Self::ForceRelease { lock, .. } => vec![lock.as_str()],
+            | Self::ForceRelease { lock, .. } => vec![lock],
             Self::RaiseToken { .. } => return None,
         })
     }

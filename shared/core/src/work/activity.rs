@@ -106,6 +106,9 @@ pub struct Activity {
     pub(super) delivered_ms_ago: u64,
     pub(super) drained_ms_ago: u64,
     pub(super) done_ms_ago: u64,
+    /// How many pushes have met the id of a dead letter, and the latest such id.
+    #[record(tag = 1, since = 5)]
+    pub(super) dead_duplicates: Option<Streak>,
 }
 
 impl Activity {
@@ -130,6 +133,7 @@ impl Activity {
         self.delivered_ms_ago = self.delivered_ms_ago.min(other.delivered_ms_ago);
         self.drained_ms_ago = self.drained_ms_ago.min(other.drained_ms_ago);
         self.done_ms_ago = self.done_ms_ago.min(other.done_ms_ago);
+        self.dead_duplicates = self.dead_duplicates.take().max(other.dead_duplicates);
     }
 
     /// For how long a consumer has certainly been silent.
@@ -177,6 +181,7 @@ struct OfQueue {
     drained_ms: u64,
     unnamed_ms: u64,
     done_ms: u64,
+    dead_duplicates: Option<Streak>,
 }
 
 #[derive(Debug)]
@@ -208,6 +213,7 @@ impl ActivityLog {
     pub fn restart(&mut self, now: u64) {
         self.since_ms = now;
         self.running.clear();
+        self.queues.values_mut().for_each(|queue| queue.dead_duplicates = None);
     }
 
     fn advance(&mut self, now: u64) {
@@ -287,6 +293,10 @@ impl ActivityLog {
             }
             (_, Outcome::Settled(all)) => step.settled(command, all),
             (Command::Purge | Command::Delete, _) => step.known.tally = Tally::default(),
+            // If the dead letter is still there, the next push shows that again.
+            (Command::Redrive { .. } | Command::PurgeDead { .. }, _) => {
+                step.known.dead_duplicates = None;
+            }
             _ => {}
         }
     }
@@ -326,6 +336,7 @@ impl ActivityLog {
             delivered_ms_ago: ago(queue.delivered_ms.unwrap_or(0)),
             drained_ms_ago: ago(queue.drained_ms),
             done_ms_ago: ago(queue.done_ms),
+            dead_duplicates: queue.dead_duplicates.clone(),
         }
     }
 }
@@ -341,6 +352,10 @@ struct Step<'a> {
 
 impl Step<'_> {
     fn pushed(&mut self, NewJob { id, delay_ms, .. }: &NewJob, how: &Pushed) {
+        let earlier = self.known.dead_duplicates.take_if(|(_, dead)| dead == id.as_str());
+        if matches!(how, Pushed::Duplicate { state: crate::queue::State::Dead }) {
+            self.known.dead_duplicates = Some((earlier.map_or(0, |it| it.0) + 1, id.to_string()));
+        }
         let Tally { current, duplicates, least_delay_ms, .. } = &mut self.known.tally;
         *least_delay_ms = Some(least_delay_ms.unwrap_or(u64::MAX).min(*delay_ms));
         match how {

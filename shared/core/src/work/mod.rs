@@ -1,16 +1,18 @@
 //! Why work does not get done: the [`Obstacle`]s of a queue, a job or a lock.
 //!
 //! A store tells the [facts](crate::queue::QueueFacts) of a queue, and nodes remember what its consumers did lately
-//! (`activity`). `queues` and `locks` decide from these, and `wording` makes the text last. The verbs, the doctor, the
+//! (`activity`). `queues` and `locks` decide from these, and `wording` and `fixes` make the text last. The verbs, the doctor, the
 //! metrics and the page all show the result.
 //!
 //! Most obstacles are ordinary for a moment. One becomes a *warning* when work has stood still for [`WARN_AFTER_MS`].
 
 mod activity;
 pub mod failure;
+mod fixes;
 mod locks;
 mod queues;
 pub mod refusals;
+mod skipped;
 #[cfg(test)]
 mod tests;
 mod turnover;
@@ -21,6 +23,7 @@ use serde::{Deserialize, Serialize};
 pub use self::activity::{Activity, ActivityLog, ActivityReport, Consumer, Timing};
 pub use self::locks::of_lock;
 pub use self::queues::{explain, of_job, of_schedule};
+pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;
 use crate::name::Name;
 use crate::queue::{QueueMemory, Rate, Stats};
@@ -144,6 +147,19 @@ pub enum Obstacle {
         oldest_ms: u64,
         dropped: u64,
     },
+    /// `count` pushes have added no job, because a dead letter has their id.
+    DeadDuplicates {
+        count: u64,
+        id: String,
+    },
+    /// Requests keep finding a lock held by the same grant, and give up.
+    LockSkipped {
+        owner: Name,
+        token: String,
+        held_ms: u64,
+        tries: u64,
+        last_ms_ago: u64,
+    },
 }
 
 /// A job that has one of the places under a limit.
@@ -229,7 +245,10 @@ impl Survey {
 impl Obstacle {
     /// Whether it was added after format 4.
     const fn is_newer(&self) -> bool {
-        matches!(self, Self::DeadLetterLimit { .. })
+        matches!(
+            self,
+            Self::DeadLetterLimit { .. } | Self::DeadDuplicates { .. } | Self::LockSkipped { .. }
+        )
     }
 
     /// Its name in JSON and in metrics, and the check of the doctor that reports it.
@@ -249,10 +268,12 @@ impl Obstacle {
             Self::SilentConsumer { .. } => ("silent_consumer", "DS-WORK-003"),
             Self::JobsDie { .. } => ("jobs_die", "DS-WORK-004"),
             Self::DeadLetterLimit { .. } => ("dead_letter_limit", "DS-WORK-004"),
+            Self::DeadDuplicates { .. } => ("dead_duplicates", "DS-WORK-004"),
             Self::JobsFail { .. } => ("jobs_fail", "DS-WORK-004"),
             Self::SchedulePaused { .. } => ("schedule_paused", "DS-WORK-005"),
             Self::ScheduleOverdue { .. } => ("schedule_overdue", "DS-WORK-005"),
             Self::ScheduleAhead { .. } => ("schedule_ahead", "DS-WORK-005"),
+            Self::LockSkipped { .. } => ("lock_skipped", "DS-WORK-006"),
             Self::LockHeld { .. } => ("lock_held", "DS-WORK-006"),
         }
     }

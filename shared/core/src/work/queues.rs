@@ -42,7 +42,7 @@ pub fn explain(
         queue.dead_letter_limit(),
         queue.jobs_fail(),
         queue.full(),
-        queue.duplicates(),
+        queue.dead_duplicates().or_else(|| queue.duplicates()),
         facts.next_due.as_ref().filter(|_| facts.stats.ready == 0).map(not_due),
     ];
     let mut findings: Vec<Finding> = found.into_iter().flatten().collect();
@@ -91,6 +91,8 @@ pub fn of_job(job: &JobDetails, of_queue: Vec<Finding>) -> Vec<Finding> {
         | Obstacle::SchedulePaused { .. }
         | Obstacle::ScheduleOverdue { .. }
         | Obstacle::ScheduleAhead { .. }
+        | Obstacle::DeadDuplicates { .. }
+        | Obstacle::LockSkipped { .. }
         | Obstacle::LockHeld { .. } => false,
     };
     let own = is_early.then(|| not_due(job));
@@ -315,6 +317,12 @@ impl Examined<'_> {
         let is_full = self.live() >= if loses_jobs { limit - limit / 10 } else { limit };
         (limit > 0 && is_full)
             .then(|| Obstacle::Full { limit, drops_oldest, refused }.warns_if(loses_jobs))
+    }
+
+    /// A dead letter keeps its id, so no job with that id runs until somebody acts.
+    fn dead_duplicates(&self) -> Option<Finding> {
+        let (count, id) = self.activity.dead_duplicates.clone().filter(|_| self.stats.dead > 0)?;
+        Some(Obstacle::DeadDuplicates { count, id }.warns_if(true))
     }
 
     /// Never a warning: producers use ids for just that.

@@ -31,6 +31,8 @@ pub struct Refused<'a> {
     pub code: Code,
     /// The command or route, without names and values.
     pub asked: &'a str,
+    /// The lock or queue. Cache keys are left out, because they may be secret.
+    pub name: Option<&'a str>,
     pub why: &'a str,
     /// What would let it in, if that is known.
     pub fix: Option<&'a str>,
@@ -43,6 +45,7 @@ struct Series {
     last_ms: u64,
     /// Of the last one: who, why, and the fix.
     texts: [String; 3],
+    name: Option<String>,
 }
 
 impl Series {
@@ -83,7 +86,7 @@ pub struct RefusalLog {
 impl RefusalLog {
     /// Counts a refusal of `who`.
     pub fn note(&mut self, now: u64, who: &str, refused: Refused<'_>) {
-        let Refused { protocol, code, asked, why, fix } = refused;
+        let Refused { protocol, code, asked, name, why, fix } = refused;
         *self.totals.entry((protocol, code.as_str())).or_default() += 1;
         self.series.retain(|_, series| series.last_ms + FORGOTTEN_MS > now);
         // Masked first: half a secret would not be recognised.
@@ -105,6 +108,7 @@ impl RefusalLog {
         (series.count, series.last_ms) = (series.count + 1, now.max(series.last_ms));
         let fix = abridged(&mask_tokens(fix.unwrap_or("correct that client")), TEXT_MAX);
         series.texts = [shown(who), shown(&without_input(why, protocol)), fix];
+        series.name = name.map(shown);
     }
 
     /// What keeps happening, the most frequent first.
@@ -112,10 +116,12 @@ impl RefusalLog {
         let mut lasting: Vec<_> = self.series.iter().filter(|(_, one)| one.goes_on(now)).collect();
         lasting.sort_by_key(|(_, series)| std::cmp::Reverse(series.count));
         let problems = lasting.into_iter().take(REPORTED).map(|((protocol, _, asked), series)| {
-            let Series { count, first_ms, last_ms, texts: [who, why, fix] } = series;
+            let Series { count, first_ms, last_ms, texts: [who, why, fix], name } = series;
+            let name = name.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
             let ago = duration(now.saturating_sub(*last_ms));
-            let what = Explanation::new(format!("{asked} from {who} keeps being refused: {why}"))
-                .detail(&format!("{count} times ({protocol}), last {ago} ago"));
+            let what =
+                Explanation::new(format!("{asked}{name} from {who} keeps being refused: {why}"))
+                    .detail(&format!("{count} times ({protocol}), last {ago} ago"));
             let since_ms = now.saturating_sub(*first_ms);
             Problem { since_ms, ..Problem::warning(REFUSED, what.fix(fix.as_str())) }
         });

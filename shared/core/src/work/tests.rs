@@ -207,7 +207,14 @@ fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
 fn refusals_are_a_finding_while_they_go_on() {
     let (mut log, why) =
         (RefusalLog::default(), "password=hunter2 is wrong, and so is \"card hunter2\"");
-    let refused = Refused { protocol: "http", code: Code::Denied, asked: "GET /", why, fix: None };
+    let refused = Refused {
+        protocol: "http",
+        code: Code::Denied,
+        asked: "GET /",
+        name: None,
+        why,
+        fix: None,
+    };
     for round in 0..5 {
         assert_eq!(log.problems(round * 5_000), []);
         log.note(round * 5_000, "a", refused);

@@ -1,11 +1,11 @@
-//! An obstacle as a sentence, and what removes it. Commands stand between backticks, ready to be pasted.
+//! An obstacle as a sentence.
 
 use std::fmt;
 
 use super::{Holder, Obstacle};
 use crate::name::Name;
 use crate::queue::{DEAD_MAX, DEAD_MS};
-use crate::text::{counted, duration, shell_word};
+use crate::text::{counted, duration};
 
 /// "1 job waits", "2 jobs wait".
 fn wait(count: u64, noun: &str) -> String {
@@ -40,23 +40,6 @@ impl fmt::Display for Holder {
                 write!(f, "job {id} has failed, and is tried again in {left}")
             }
             None => write!(f, "job {id} is next"),
-        }
-    }
-}
-
-impl Holder {
-    /// What frees its place, followed by a word that leads to another fix.
-    fn fix(&self, queue: &str) -> String {
-        let job = format!("{queue} {}", shell_word(&self.id));
-        match &self.consumer {
-            Some(name) => format!(
-                "if {name} is gone or hangs, `dsctl queue job force-release {job} --reason stuck`, after \
-                 `dsctl queue job cancel {job}` if the job would hang again; else "
-            ),
-            None if self.left_ms > 0 => format!(
-                "`dsctl queue job run {job}` tries it now, and `dsctl queue job cancel {job}` gives it up; else "
-            ),
-            None => String::new(),
         }
     }
 }
@@ -150,12 +133,22 @@ impl Obstacle {
                 if *late > 0 {
                     "consumers finish after its end"
                 } else {
-                    "no consumer reported its end"
+                    "no consumer acknowledged the job or reported a failure"
                 }
             ),
             Self::Duplicates { in_a_row, id } => format!(
                 "{} added nothing, because the id was taken; the last id was {id}",
                 counted(*in_a_row, "pushed job")
+            ),
+            Self::DeadDuplicates { count, id } => format!(
+                "dead letter {id} has blocked {} with the same id",
+                counted(*count, "new job")
+            ),
+            Self::LockSkipped { owner, held_ms, tries, last_ms_ago, .. } => format!(
+                "{owner} has held it for {}, and {} did not get it, the last one {} ago",
+                time(held_ms),
+                counted(*tries, "request"),
+                time(last_ms_ago)
             ),
             Self::NotDue { id, due_ms, attempts: 0 } => {
                 format!("job {id} is due in {}", time(due_ms))
@@ -182,88 +175,6 @@ impl Obstacle {
                 after(" for ", held_ms.map(duration)),
                 wait(*waiters, "request"),
                 time(waited_ms)
-            ),
-        }
-    }
-
-    /// What to do about it at the queue or lock of that name.
-    #[expect(clippy::too_many_lines, reason = "a table with a sentence for each obstacle")]
-    pub fn fix(&self, name: &Name) -> String {
-        let name = shell_word(name.as_str());
-        let free =
-            |holders: &[Holder]| holders.first().map(|one| one.fix(&name)).unwrap_or_default();
-        let raise = |flag: &str, limit: u64| {
-            format!(
-                "raise the limit: `dsctl queue limit {name} --{flag} {}`",
-                limit.saturating_mul(2)
-            )
-        };
-        let cron = |verb, schedule: &str| {
-            format!("`dsctl queue cron {verb} {name} {}`", shell_word(schedule))
-        };
-        match self {
-            Self::Paused { .. } => format!("`dsctl queue resume {name}`"),
-            Self::MemoryFull { .. } => format!(
-                "fix its workers, delete dead letters with `dsctl queue dlq purge {name} --all`, or give the nodes more memory"
-            ),
-            Self::NoConsumer { .. } => format!(
-                "start its workers, or check their queue name, address and token; for a script: \
-                 `dsctl queue work {name} -- COMMAND`"
-            ),
-            Self::Busy { holders, is_growing: false, .. } => {
-                format!("{}start more workers", free(holders))
-            }
-            Self::Busy { .. } => "start more workers, or raise their concurrency".to_owned(),
-            Self::InFlightLimit { limit, holders, .. } => {
-                free(holders) + &raise("max-in-flight", (*limit).into())
-            }
-            Self::RateLimit { .. } => {
-                format!("raise the rate, or remove it: `dsctl queue limit {name} --rate 0`")
-            }
-            Self::Group { limit, holders, .. } => format!(
-                "{}wait or, if jobs of a group may run side by side, {}",
-                free(holders),
-                raise("max-per-group", (*limit).into())
-            ),
-            Self::SilentConsumer { holder, .. } => holder.fix(&name) + "wait for it",
-            Self::Full { limit, .. } => format!("work it off, or {}", raise("max-jobs", *limit)),
-            Self::JobsDie { .. } | Self::DeadLetterLimit { .. } => format!(
-                "mend what `dsctl queue dlq list {name}` or the log of the worker shows; then `dsctl queue dlq redrive {name} --all` \
-                 runs them again, and `dsctl queue dlq purge {name} --all` deletes them"
-            ),
-            Self::JobsFail { .. } => format!(
-                "mend the worker, or what it needs; until then, `dsctl queue pause {name}` saves the attempts of its jobs"
-            ),
-            Self::LeasesRunOut { lease_ms, late, .. } => format!(
-                "{}give consumers a lease that outlasts their work (SQS: the visibility timeout); for those \
-                 that name none: `dsctl queue defaults {name} --lease {}s`",
-                if *late > 0 {
-                    ""
-                } else {
-                    "check that consumers acknowledge, and do not crash; else "
-                },
-                lease_ms.saturating_mul(10).div_ceil(1_000).min(86_400)
-            ),
-            Self::Duplicates { .. } => {
-                "if they are different jobs, give each an id of its own, or none".to_owned()
-            }
-            Self::NotDue { id, .. } => {
-                format!("wait, or `dsctl queue job run {name} {}`", shell_word(id))
-            }
-            Self::SchedulePaused { schedule } => cron("resume", schedule),
-            Self::ScheduleOverdue { problem: Some(_), .. } => {
-                "remove that cause, and it goes on by itself".to_owned()
-            }
-            Self::ScheduleOverdue { .. } => {
-                "it goes on once the queue nodes can write; `dsctl doctor` checks them".to_owned()
-            }
-            Self::ScheduleAhead { schedule, .. } => format!(
-                "note its definition (`dsctl queue cron list {name} -o json`); then {}, and add it again",
-                cron("delete", schedule)
-            ),
-            Self::LockHeld { owner, token, .. } => format!(
-                "if {owner} hangs, end it, or `dsctl lock force-release {name} --token {token} --reason stuck`; \
-                 a holder with --note or --max-hold counts as holding on purpose"
             ),
         }
     }

@@ -7,6 +7,7 @@ use dsync_core::doctor::WorkObservation;
 use dsync_core::node::Role;
 use dsync_core::work::Survey;
 
+use crate::lock::holders::skipped;
 use crate::lock::{Holders, List};
 use crate::queue::service::{explain, if_supported};
 use crate::{Backend, Error, Result};
@@ -52,11 +53,13 @@ async fn locks(backend: &dyn Backend) -> Result<Survey> {
     awaited.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
     let holders = Holders::first_of(backend, &awaited).await;
     let mut survey = Survey::default();
-    for lock in awaited {
+    let skipped = skipped(backend, None).await.into_iter().map(|(name, it)| (name, Some(it)));
+    let awaited = awaited.iter().map(|lock| (lock.name.clone(), holders.finding(lock)));
+    for (name, finding) in awaited.chain(skipped) {
         survey.checked += 1;
-        match holders.finding(&lock).filter(|finding| finding.is_warning) {
+        match finding.filter(|finding| finding.is_warning) {
             Some(_) if survey.warnings.len() == LOCKS_MAX => survey.unchecked += 1,
-            found => survey.warnings.extend(found.map(|found| (lock.name, found.obstacle))),
+            found => survey.warnings.extend(found.map(|found| (name, found.obstacle))),
         }
     }
     Ok(survey)

@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::refusal;
-use super::service::execute;
+use super::service::{execute, find};
 use crate::view::View;
-use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, parse};
+use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Take a lock away from whoever holds it
 ///
@@ -51,9 +51,18 @@ impl Operation for ForceRelease {
         let reason = String::from(reason);
         let command =
             Command::ForceRelease { lock: name.clone(), token, actor, reason: reason.clone() };
+        let lock = find(backend, &name).await.ok().flatten();
+        let holder = lock.and_then(|lock| lock.holders.into_iter().find(|it| it.token == token));
         let outcome = execute(backend, command).await?;
         if !matches!(outcome, Outcome::Released { token: taken, .. } if taken == token) {
             return Err(refusal::of(&outcome, name.as_str()).of_request(backend.request_id()));
+        }
+        if let Some(holder) = holder {
+            backend.note(&format!(
+                "{} may believe that it holds {name} for up to {}, until it renews or its lease ends",
+                holder.owner,
+                human::ms(holder.expires_in_ms)
+            ));
         }
         Ok(LockForceRelease { name: name.into(), released: true, token: Long(token.0), reason })
     }

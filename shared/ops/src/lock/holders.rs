@@ -69,3 +69,9 @@ impl NoteFields {
         Self { note: holder.note.clone(), held_ms: holder.held_ms }
     }
 }
+
+/// The findings on locks that requests keep giving up on. They only add to an answer, so errors are ignored.
+pub(crate) async fn skipped(backend: &dyn Backend, lock: Option<Name>) -> Vec<(Name, Finding)> {
+    let read = |reply| if let LockReply::Skipped(all) = reply { Some(all) } else { None };
+    query(backend, LockRequest::Skipped { lock }, read).await.unwrap_or_default()
+}

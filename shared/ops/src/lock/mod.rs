@@ -8,7 +8,7 @@ mod convert;
 mod deadlocks;
 mod events;
 mod force_release;
-mod holders;
+pub(crate) mod holders;
 mod list;
 mod raise_token;
 pub mod refusal;

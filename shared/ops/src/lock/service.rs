@@ -49,7 +49,10 @@ pub async fn execute_as(
 }
 
 /// Sends a request that only reads. `read` picks the reply that belongs to it.
-pub(super) async fn query<T>(
+///
+/// # Errors
+/// Those of the request, or an unexpected reply.
+pub async fn query<T>(
     backend: &dyn Backend,
     request: LockRequest,
     read: fn(LockReply) -> Option<T>,

@@ -7,7 +7,7 @@ use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::holders::{Holders, NoteFields};
+use super::holders::{Holders, NoteFields, skipped};
 use super::service::find;
 use crate::documents::Document;
 use crate::documents::ids::mode;
@@ -111,7 +111,12 @@ pub struct Lock {
 impl Lock {
     /// The document of a lock, with the notes of its holders.
     pub async fn read(backend: &dyn Backend, lock: &LockView) -> Self {
-        Self::of(lock, &Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await)
+        let holders = Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
+        let mut document = Self::of(lock, &holders);
+        for (name, finding) in skipped(backend, Some(lock.name.clone())).await {
+            document.obstacles.extend(Obstacle::all(&name, &[finding]));
+        }
+        document
     }
 
     /// The document of a lock.

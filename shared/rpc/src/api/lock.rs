@@ -85,6 +85,9 @@ pub enum LockRequest {
     /// `Events` with their notes and times of day. Since format 4: earlier nodes get `Events`, and reply to that.
     #[doc(hidden)]
     Watch { from_index: u64, wait_ms: u64 },
+    /// Whether requests keep giving up on this lock, or on any lock. Since format 5.
+    #[doc(hidden)]
+    Skipped { lock: Option<Name> },
 }
 
 /// Replies of the lock service.
@@ -140,6 +143,9 @@ pub enum LockReply {
     /// Reply to `Watch`.
     #[doc(hidden)]
     Watched(EventPage),
+    /// Reply to `Skipped`.
+    #[doc(hidden)]
+    Skipped(Vec<(Name, dsync_core::work::Finding)>),
 }
 
 /// Some events; the fields are those of [`LockReply::Events`].

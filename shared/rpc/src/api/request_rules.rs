@@ -51,6 +51,7 @@ impl ServiceRequest for LockRequest {
             }
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
             Self::Events { .. } => read("lock events", Kind::Events, FIRST),
+            Self::Skipped { .. } => read("lock skipped", Kind::Read, Rule::SkippedLocks.since()),
             Self::Watch { .. } => read("lock events", Kind::Events, Rule::EventDetails.since()),
             Self::Holding { .. } => read("lock holding", Kind::Events, FIRST),
             Self::Get { .. } => read("lock get", Kind::Read, FIRST),
@@ -82,6 +83,7 @@ impl ServiceRequest for LockRequest {
             | Self::List { .. }
             | Self::Validate { .. }
             | Self::Holders { .. }
+            | Self::Skipped { .. }
             | Self::WaitGraph
             | Self::Sessions { .. } => Duration::ZERO,
         }

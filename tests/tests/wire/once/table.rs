@@ -317,6 +317,7 @@ async fn locks(client: &Client) {
             | LockRequest::List { .. }
             | LockRequest::Validate { .. }
             | LockRequest::Holders { .. }
+            | LockRequest::Skipped { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }

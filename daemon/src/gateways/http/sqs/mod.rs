@@ -129,9 +129,10 @@ pub(super) async fn answer(
     id: u128,
 ) -> Reply {
     let note = |asked, why: &str, (code, fix)| {
-        state
-            .authenticator
-            .refused(None, Refused { protocol: "sqs", code, asked, why, fix: Some(fix) });
+        state.authenticator.refused(
+            None,
+            Refused { protocol: "sqs", code, asked, name: None, why, fix: Some(fix) },
+        );
     };
     let reply = if let Some(target) = head.headers.get(TARGET) {
         admit((state, progress), (&head, body), id).await.unwrap_or_else(|error| {

@@ -300,4 +300,12 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node has logged the same warning at least five times over 15 s or more, and still does. \
          The finding has its text; `dsctl logs --level warn` has all of them.",
     ),
+    check(
+        "DS-HOST-007",
+        Host,
+        45,
+        "no node keeps crashing",
+        "A node has restarted three times in a row without a clean shutdown, less than an hour apart. The finding \
+         ends when the node has run twice as long as between those restarts, and at least a minute.",
+    ),
 ];

@@ -49,7 +49,7 @@ pub(super) const CHECKS: &[Entry] = &[
         Work,
         55,
         "locks are released",
-        "A lock has been held for two minutes, and others wait for it. A holder with a note or a max hold is taken to hold \
+        "A lock has been held for two minutes, and others wait for it or keep giving up. A holder with a note or a max hold is taken to hold \
          on purpose, as a leader does.",
     ),
     check(

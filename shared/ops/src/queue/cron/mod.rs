@@ -55,7 +55,10 @@ pub async fn change(
     let is_run = change == ScheduleChange::Run;
     let explained = |error: Error| match error.clone().into_fault() {
         fault if fault.code == Code::NotFound => error
-            .hint(format!("`dsctl queue cron list {queue}` lists the schedules"))
+            .hint(format!(
+                "{} lists the schedules",
+                dsync_core::text::dsctl_command("queue cron list", &[queue.as_str()], "")
+            ))
             .http_hint("cron-list lists the schedules"),
         // A node that has no room itself says what helps.
         fault if is_run && fault.code == Code::LimitReached && fault.hint.is_none() => {

@@ -1,0 +1,54 @@
+//! Counts the requests that find a lock held. [`dsync_core::work::SkippedLocks`] decides what is a finding.
+
+use dsync::api::LockReply;
+use dsync_core::lock::{AdjustAge as _, Command, LockMachine, Outcome};
+use dsync_core::name::Name;
+use dsync_core::work::Finding;
+
+use super::{LockRole, LockState};
+
+/// Maximum number of findings in a reply.
+const FINDINGS_MAX: usize = 100;
+/// Locks with more holders than this get no finding, which bounds the work.
+const HOLDERS_MAX: usize = 32;
+
+impl LockRole {
+    pub(super) fn count_if_blocked(&self, command: &Command, reply: &LockReply) {
+        let LockReply::Outcome(
+            Outcome::WouldBlock { holders, .. }
+            | Outcome::Queued { blockers: holders, .. }
+            | Outcome::Waits { blockers: holders, .. },
+        ) = reply
+        else {
+            return;
+        };
+        // Behind several holders, the lock is stuck only while the newest one stays too.
+        let Some(token) = holders.iter().map(|holder| holder.token).max() else { return };
+        self.engine().peek(|LockState { machine, .. }| {
+            let is_held = |lock: &Name, token| machine.validate(lock.as_str(), token).is_some();
+            for lock in command.lock_names().into_iter().flatten().filter(|it| is_held(it, token)) {
+                self.skipped.lock().count(machine.now_ms(), lock, token, is_held);
+            }
+        });
+    }
+
+    /// The findings for one lock or for all, warnings first. A lock with waiters has another finding.
+    pub(super) fn skipped(
+        &self,
+        machine: &LockMachine,
+        now: u64,
+        only: Option<&Name>,
+    ) -> Vec<(Name, Finding)> {
+        let (skipped, age) = (self.skipped.lock(), now.saturating_sub(machine.now_ms()));
+        let finding = |lock: &Name| {
+            let newest = machine.holders(std::slice::from_ref(lock), HOLDERS_MAX).pop()?.aged(age);
+            let finding = skipped.finding(now, &newest)?;
+            machine.get(lock.as_str())?.waiters.is_empty().then(|| (lock.clone(), finding))
+        };
+        let locks = skipped.locks().filter(|lock| only.is_none_or(|only| only == *lock));
+        let mut findings: Vec<_> = locks.filter_map(finding).collect();
+        findings.sort_by_key(|(_, finding)| !finding.is_warning);
+        findings.truncate(FINDINGS_MAX);
+        findings
+    }
+}

@@ -1,0 +1,42 @@
+//! Decides whether a node keeps crashing. It looks healthy whenever it is up.
+
+use super::{Explanation, Problem};
+use crate::text::duration;
+
+/// This many restarts in a row are a crash loop, unless one run lasted longer than `RUN_MAX_MS`.
+const RESTARTS_MIN: usize = 3;
+const RUN_MAX_MS: u64 = 3_600_000;
+/// The shortest time for which the warning lasts.
+const WARN_MIN_MS: u64 = 60_000;
+
+/// `starts`: when the node has started since its last clean shutdown, including this run.
+pub fn crash_loop(starts: &[u64], uptime_ms: u64) -> Option<Problem> {
+    // The first start followed no crash, and its run may have been long.
+    let restarts = starts.get(1..)?;
+    let runs = restarts.iter().zip(restarts.iter().skip(1)).map(|(a, b)| b.abs_diff(*a));
+    let runs: Vec<u64> = runs.rev().take_while(|run| *run <= RUN_MAX_MS).collect();
+    let longest = runs.get(..RESTARTS_MIN - 1)?.iter().max()?;
+    (uptime_ms < WARN_MIN_MS.max(2 * longest)).then(|| {
+        let (count, span) = (runs.len() + 1, duration(runs.iter().sum()));
+        let what = Explanation::new(format!("it has restarted {count} times within {span} without a clean shutdown"));
+        let fix = "find the cause in its log (journalctl or docker logs), and look for OOM kills in dmesg";
+        Problem::warning("DS-HOST-007", what).fix(fix)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_close_restarts_warn_until_the_node_stays_up() {
+        let warns = |minutes: &[u64], uptime: u64| {
+            let starts: Vec<_> = minutes.iter().map(|at| at * 60_000).collect();
+            crash_loop(&starts, uptime * 60_000).is_some()
+        };
+        assert!(warns(&[0, 900, 910, 920], 19));
+        assert!(!warns(&[0, 900, 910, 920], 20));
+        assert!(!warns(&[0, 1, 2], 0) && !warns(&[], 0));
+        assert!(!warns(&[0, 1, 2, 3, 900], 0));
+    }
+}

@@ -1,0 +1,119 @@
+//! Finds locks that requests keep giving up on, as cron jobs do after somebody has forgotten a lock.
+//!
+//! Such requests leave no waiter in the state, so the leader counts them in memory.
+
+use std::collections::BTreeMap;
+
+use super::{Finding, Obstacle, WARN_AFTER_MS};
+use crate::lock::{HolderDetails, Token};
+use crate::name::Name;
+
+/// Maximum number of locks that are tracked.
+const CAPACITY: usize = 1_024;
+/// Tries are a pattern if there are this many, over at least this time. A cron job on several machines makes
+/// several at once.
+const TRIES_MIN: u64 = 3;
+const SPAN_MIN_MS: u64 = 10_000;
+
+#[derive(Debug)]
+struct Tries {
+    /// The grant that was in the way.
+    token: Token,
+    count: u64,
+    first_ms: u64,
+    last_ms: u64,
+    longest_gap_ms: u64,
+}
+
+/// The requests that have found each lock held, since its current grant.
+#[derive(Debug, Default)]
+pub struct SkippedLocks(BTreeMap<Name, Tries>);
+
+impl SkippedLocks {
+    /// Counts a request that the grant with `token` has blocked. `is_held` tells which grants still exist.
+    pub fn count(
+        &mut self,
+        now: u64,
+        lock: &Name,
+        token: Token,
+        is_held: impl Fn(&Name, Token) -> bool,
+    ) {
+        if let Some(tries) = self.0.get_mut(lock).filter(|tries| tries.token == token) {
+            tries.longest_gap_ms = tries.longest_gap_ms.max(now.saturating_sub(tries.last_ms));
+            (tries.count, tries.last_ms) = (tries.count + 1, now.max(tries.last_ms));
+            return;
+        }
+        if self.0.len() >= CAPACITY {
+            // Free at least half, so that this is rare. The oldest grants are the likeliest to be forgotten.
+            let mut tokens: Vec<_> = self.0.values().map(|tries| tries.token).collect();
+            let median = *tokens.select_nth_unstable(CAPACITY / 2).1;
+            self.0.retain(|lock, tries| tries.token < median && is_held(lock, tries.token));
+        }
+        self.0.insert(
+            lock.clone(),
+            Tries { token, count: 1, first_ms: now, last_ms: now, longest_gap_ms: 0 },
+        );
+    }
+
+    /// The locks that may have a finding.
+    pub fn locks(&self) -> impl Iterator<Item = &Name> {
+        self.0.keys()
+    }
+
+    /// Returns the finding for a lock that has this holder now.
+    pub fn finding(&self, now: u64, details: &HolderDetails) -> Option<Finding> {
+        let HolderDetails { lock, holder, note, held_ms, hold_left_ms } = details;
+        let tries = self.0.get(lock).filter(|tries| tries.token == holder.token)?;
+        let (held_ms, last_ms_ago) = ((*held_ms)?, now.saturating_sub(tries.last_ms));
+        let is_pattern = tries.count >= TRIES_MIN
+            && tries.last_ms - tries.first_ms >= SPAN_MIN_MS
+            && last_ms_ago < WARN_AFTER_MS.max(2 * tries.longest_gap_ms);
+        let is_warning = held_ms.saturating_sub(last_ms_ago) >= WARN_AFTER_MS
+            && note.is_none()
+            && hold_left_ms.is_none();
+        let (owner, token) = (holder.owner.clone(), holder.token.0.to_string());
+        let obstacle =
+            Obstacle::LockSkipped { owner, token, held_ms, tries: tries.count, last_ms_ago };
+        is_pattern.then(|| obstacle.warns_if(is_warning))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lock::{Holder, Mode, SessionId};
+
+    /// Whether a lock that was granted at second 0 has a warning at `now`, after tries at these seconds.
+    fn warns(tries: &[u64], now: u64, note: Option<&str>) -> Option<bool> {
+        let name = |text: &str| Name::parse("lock", text).unwrap();
+        let (lock, token, mut skipped) = (name("nightly"), Token(1), SkippedLocks::default());
+        for at in tries {
+            skipped.count(at * 1_000, &lock, token, |_, _| true);
+            for other in 2..2_000 {
+                skipped.count(at * 1_000, &name(&other.to_string()), Token(other), |_, _| true);
+            }
+        }
+        assert!(skipped.locks().count() <= CAPACITY);
+        let holder = Holder {
+            owner: name("ann"),
+            session: SessionId(1),
+            mode: Mode::Exclusive,
+            token,
+            count: 1,
+            expires_in_ms: 1,
+        };
+        let (note, held_ms) = (note.map(str::to_owned), Some(now * 1_000));
+        let details = HolderDetails { lock, holder, note, held_ms, hold_left_ms: None };
+        skipped.finding(now * 1_000, &details).map(|finding| finding.is_warning)
+    }
+
+    #[test]
+    fn repeated_tries_at_an_old_grant_are_a_warning_while_they_go_on() {
+        assert_eq!(warns(&[60, 120, 180], 200, None), Some(true));
+        assert_eq!(warns(&[3_600, 3_600, 7_200, 7_200], 10_000, None), Some(true));
+        assert_eq!(warns(&[60, 120, 180], 200, Some("the leader")), Some(false));
+        assert_eq!(warns(&[0, 20, 40], 130, None), Some(false));
+        assert_eq!(warns(&[0, 0, 1, 1], 3_000, None), None, "one cron job on five machines");
+        assert_eq!(warns(&[60, 120, 180], 600, None), None);
+    }
+}
