@@ -44,7 +44,7 @@ pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap
         (line, matches)
     };
     let mut best = parsed(raw.to_vec());
-    for rewrite in [command_meant, flags_meant, with_values_apart] {
+    for rewrite in [command_meant, with_default_verb, flags_meant, with_values_apart] {
         let (line, Err(error)) = &best else { break };
         if error.use_stderr()
             && let Some(other) = rewrite(line, error)
@@ -71,6 +71,18 @@ fn command_meant(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>>
             (!parsed.is_err_and(|it| it.kind() == ErrorKind::InvalidSubcommand)).then_some(line)
         },
     )
+}
+
+/// `doctor cluster` means `doctor cluster health`.
+fn with_default_verb(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
+    if error.kind() == ErrorKind::InvalidSubcommand
+        || Words::of(&Cli::command(), raw).path != ["doctor", "cluster"]
+    {
+        return None;
+    }
+    let mut line = raw.to_vec();
+    line.insert(raw.iter().rposition(|word| word == "cluster")? + 1, "health".into());
+    Some(line)
 }
 
 fn flags_meant(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {

@@ -165,7 +165,6 @@ fn what_follows_the_dashes_belongs_to_the_command() {
 const BAD: &[&[&str]] = &[
     &[],
     &["lock"],
-    &["doctor", "cluster"],
     &["-o", "plain", "queue", "dlq"],
     &["lok", "list"],
     &["cache", "decr", "n"],

@@ -71,6 +71,17 @@ fn advice(error: &clap::Error, words: &Words<'_>) -> Option<String> {
                 |verb| format!("did you mean `{} {verb}`?", words.name()),
             ))
         }
+        ErrorKind::UnknownArgument if words.path == ["lock", "acquire"] && words.rest.is_some() => {
+            Some("to run a command under the lock, use `dsctl lock run NAME -- COMMAND`".to_owned())
+        }
+        ErrorKind::MissingRequiredArgument
+            if error.get(ContextKind::InvalidArg)?.to_string() == "--confirm <QUEUE>" =>
+        {
+            Some(format!(
+                "repeat the name, also with --yes: `{} QUEUE --confirm QUEUE`",
+                words.name()
+            ))
+        }
         ErrorKind::UnknownArgument => {
             let typed = error.get(ContextKind::InvalidArg)?.to_string();
             let long = typed.strip_prefix('-')?.trim_start_matches('-');

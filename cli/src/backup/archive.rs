@@ -46,6 +46,8 @@ impl Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) kind: Kind,
+    /// When it was saved, in seconds since 1970.
+    pub(super) saved_at: u64,
     /// Where its bytes begin.
     pub(super) offset: u64,
     pub(super) size: u64,
@@ -147,7 +149,8 @@ pub(super) fn read(file: &File) -> io::Result<Vec<Part>> {
         }
         let mut kinds = Role::ALL.map(Kind::State).into_iter().chain([Kind::Tokens]);
         let kind = kinds.find(|kind| kind.file_name() == name).ok_or_else(|| foreign(&parts))?;
-        let part = Part { kind, offset: entry.raw_file_position(), size: entry.size() };
+        let saved_at = entry.header().mtime().unwrap_or(0);
+        let part = Part { kind, saved_at, offset: entry.raw_file_position(), size: entry.size() };
         contents.push_str(&kind.line(part.size, &hash_of(&mut entry, part)?));
         parts.push(part);
     }

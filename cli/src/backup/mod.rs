@@ -153,8 +153,9 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
     }
     let names: Vec<&str> = parts.iter().map(|part| part.kind.as_str()).collect();
     let question = format!(
-        "Restore {} ({})? It replaces all jobs or cached values of these roles.",
+        "Restore {} from {} ({})? It replaces all jobs or cached values of these roles.",
         file.display(),
+        human::utc(parts.first().map_or(0, |part| part.saved_at.saturating_mul(1_000))),
         names.join(", ")
     );
     output::confirm(&question, ctx.settings.yes)?;
@@ -197,7 +198,7 @@ async fn route_for(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
 /// Returns how many records came back, and the same for people.
 async fn restore_part(
     (from, file): (&mut File, &Path),
-    Part { kind, offset, size }: Part,
+    Part { kind, offset, size, .. }: Part,
     ctx: &Ctx,
 ) -> Result<(Option<u64>, String)> {
     let failed = |error: io::Error| cannot("read", file, &error);

@@ -72,3 +72,31 @@ fn reword(cell: &mut Cell, words: &[(&str, &str)]) {
         (*better).clone_into(text);
     }
 }
+
+/// Breaks a message between words. A command between backticks stays on one line, so that it can be copied.
+pub(super) fn wrap_prose(text: &str, width: usize) -> String {
+    let mut is_in_command = false;
+    let mut words = text.split(|c| {
+        is_in_command ^= c == '`';
+        c == ' ' && !is_in_command
+    });
+    let mut wrapped = words.next().unwrap_or_default().to_owned();
+    let mut column = wrapped.chars().count();
+    for word in words {
+        let length = word.chars().count();
+        let fits = column + 1 + length <= width;
+        wrapped.extend([if fits { " " } else { "\n  " }, word]);
+        column = length + if fits { column + 1 } else { 2 };
+    }
+    wrapped
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_hint_breaks_between_words_and_not_inside_a_command() {
+        let hint = "hint: to see it, run `dsctl lock list` again";
+        assert_eq!(super::wrap_prose(hint, 30), "hint: to see it, run\n  `dsctl lock list` again");
+        assert_eq!(super::wrap_prose(hint, usize::MAX), hint);
+    }
+}

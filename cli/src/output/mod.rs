@@ -86,6 +86,11 @@ impl Output {
         self.color_out
     }
 
+    /// Whether output was discarded because stdout has no reader.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Relaxed)
+    }
+
     /// Checks whether stdout has no reader any more, without printing anything. If so, nothing more
     /// needs to be printed.
     pub(crate) fn reader_gone(&self) -> bool {
@@ -242,7 +247,7 @@ impl Output {
             | Format::Nagios
             | Format::Prometheus => {
                 for line in failure.lines() {
-                    let line = human::printable(&line);
+                    let line = fit::wrap_prose(&human::printable(&line), stderr_width());
                     match (self.color_err, line.strip_prefix("error:")) {
                         (true, Some(rest)) => {
                             line_to_stderr(&format!("\u{1b}[1;31merror:\u{1b}[0m{rest}"));
@@ -277,6 +282,12 @@ impl Output {
             }
         }
     }
+}
+
+/// The width of the terminal that shows stderr. Files and pipes get whole lines.
+fn stderr_width() -> usize {
+    let columns = rustix::termios::tcgetwinsize(io::stderr()).map_or(0, |size| size.ws_col);
+    if columns == 0 { usize::MAX } else { columns.into() }
 }
 
 fn print_unwritten(text: &str) {

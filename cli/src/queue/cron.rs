@@ -50,6 +50,11 @@ pub(crate) struct Add {
     second: Option<String>,
 }
 
+fn looks_like_expression(text: &str) -> bool {
+    text.split_whitespace().count() >= 5
+        && text.trim_start().starts_with(|c: char| c == '*' || c.is_ascii_digit())
+}
+
 impl Execute for Add {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
         let Self { mut verb, first, second } = self;
@@ -59,6 +64,11 @@ impl Execute for Add {
         } else if second.is_some() {
             return Err(Error::usage("give either an expression or --every").into());
         } else {
+            if let Some(text) = first.as_deref().filter(|text| looks_like_expression(text)) {
+                ctx.out.note(&format!(
+                    "with --every, {text:?} is the payload of the jobs, not a cron expression"
+                ));
+            }
             first
         };
         // A deploy script that forgets it would schedule an empty job, and succeed.

@@ -151,7 +151,12 @@ impl Sink {
     fn write(&mut self, ctx: &Ctx, line: &str) -> Result<()> {
         let line = dsync_ops::human::printable_json(line);
         match self {
-            Self::Stdout => ctx.out.raw(&line),
+            Self::Stdout => {
+                ctx.out.raw(&line)?;
+                let cut =
+                    || Failure::new(Code::Internal, "the export is incomplete: stdout was closed");
+                if ctx.out.is_closed() { Err(cut().on_stderr()) } else { Ok(()) }
+            }
             Self::File(open, draft, _) => {
                 open.write_all(line.as_bytes()).map_err(|error| cannot(draft, &error))
             }

@@ -332,11 +332,20 @@ fn split_paths(text: &str) -> Vec<String> {
     text.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect()
 }
 
+/// Adds the default port to a bare host. A bare number is more likely a port, and stays an error.
+fn with_default_port(text: &str) -> String {
+    let host = text.trim();
+    let is_host = host.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        && !host.chars().all(|c| c.is_ascii_digit());
+    if is_host { format!("{host}:{}", dsync_core::config::DEFAULT_PORT) } else { text.to_owned() }
+}
+
 fn parse_endpoints(what: &str, texts: &[String]) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for text in texts {
+        let text = text.split(',').map(with_default_port).collect::<Vec<_>>().join(",");
         let some =
-            parse::endpoints(text).map_err(|why| Failure::usage(format!("{what}: {why}")))?;
+            parse::endpoints(&text).map_err(|why| Failure::usage(format!("{what}: {why}")))?;
         found.extend(some.into_iter().filter(|one| !found.contains(one)).collect::<Vec<_>>());
     }
     if found.is_empty() && !texts.is_empty() {

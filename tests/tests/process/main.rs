@@ -23,10 +23,14 @@ mod input;
 mod shell_doubts;
 #[path = "cli/shell_ends.rs"]
 mod shell_ends;
+#[path = "cli/shell_guardian.rs"]
+mod shell_guardian;
 #[path = "cli/shell_inner.rs"]
 mod shell_inner;
 #[path = "cli/shell_matrix.rs"]
 mod shell_matrix;
+#[path = "cli/shell_notes.rs"]
+mod shell_notes;
 #[path = "cli/shell_owners.rs"]
 mod shell_owners;
 #[path = "cli/shell_terminal.rs"]

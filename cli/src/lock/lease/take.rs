@@ -4,10 +4,11 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting};
 use dsync::wait::drive;
 use dsync_core::lock::wait::{End, Wait, Withdrawal};
-use dsync_core::lock::{Grant, Lease, Outcome, RequestKey, SessionId};
+use dsync_core::lock::{Grant, GrantStatus, Lease, Outcome, Policy, RequestKey, SessionId};
 use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
 
@@ -15,12 +16,12 @@ use dsync_ops::Reason;
 use dsync_ops::lock::Holders;
 use dsync_ops::lock::refusal::id_reused;
 use dsync_ops::lock::repetition;
-use dsync_ops::lock::service::find;
+use dsync_ops::lock::service::{find, query};
 
 use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
-use crate::output::progress;
+use crate::output::{human, progress};
 use crate::signals::{Signals, interrupted};
 
 use super::service::{CommandWaiter, TimedService};
@@ -174,6 +175,10 @@ async fn acquire(
     if let (true, Ok(grants)) = (repeated, &pending.grants) {
         repetition::check(ctx, ask, grants).await?;
     }
+    if let (Policy::WoundWait, Err(waiting)) = (ask.policy, &pending.grants) {
+        // The waiting request is not renewed meanwhile.
+        drop(tokio::time::timeout(ask.waiting / 4, report_preempted(ctx, ask, waiting)).await);
+    }
     let text = pending.grants.err().map(|waiting| waiting_text(&what, &waiting));
     waiting.replace(text.clone());
     let end = match text {
@@ -201,6 +206,31 @@ async fn acquire(
         End::Forgotten => Err(refusal::of(&Outcome::SessionExpired, &what)),
         End::Lapsed | End::PartlyLost => Err(lapsed(&what, repeated)),
         End::KeyReused => Err(id_reused(&what).into()),
+    }
+}
+
+/// Tells the caller which holders lose their locks to its request.
+async fn report_preempted(ctx: &Ctx, ask: &AcquireRequest, waiting: &Waiting) {
+    for holder in &waiting.blockers {
+        for want in &ask.wants {
+            let (lock, token) = (want.lock.clone(), holder.token);
+            let request =
+                LockRequest::Holding { lock, token, known: GrantStatus::Held, wait_ms: 0 };
+            let read =
+                |reply| if let LockReply::Holding(status) = reply { Some(status) } else { None };
+            let when = match query(ctx, request, read).await {
+                Ok(GrantStatus::Revoked { by, grace_ms }) if by == ask.owner => {
+                    format!("loses it within {}", human::ms(grace_ms))
+                }
+                // A holder that watches its grant may give it up before this reply.
+                Ok(GrantStatus::Gone) if ask.wants.len() == 1 => "has given it up".to_owned(),
+                _ => continue,
+            };
+            ctx.out.note(&format!(
+                "wound-wait takes {} from {} (token {}), who {when}",
+                want.lock, holder.owner, token.0
+            ));
+        }
     }
 }
 
