@@ -170,7 +170,8 @@ def postgres(stage: Stage) -> Loads:
     run(programs / "psql", *login, "-c", JOB_TABLE)
 
     def jobs() -> Done:
-        report = run(programs / "pgbench", *login, "-n", "-M", "prepared", "-c", CLIENTS, "-T", stage.seconds, "-f", "-", input=JOB_SQL)
+        options = ("-n", "-M", "prepared", "-c", CLIENTS, "-T", stage.seconds, "-f", "-")
+        report = run(programs / "pgbench", *login, *options, "postgres", input=JOB_SQL)
         # The CPU time of a backend is missed while it exits.
         time.sleep(0.5)
         return Done(number(r"tps = ([\d.]+)", report), number(r"actually processed: (\d+)", report))
