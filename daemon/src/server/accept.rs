@@ -18,6 +18,7 @@ use tracing::Instrument as _;
 use super::connect::connect;
 use super::handler::{Handlers, NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
+use super::placement::CLIENTS_PER_ROLE;
 use super::turns::Turns;
 use crate::gateways::http::{Sampler, UsedKeys};
 use crate::gateways::resp;
@@ -49,6 +50,15 @@ pub struct RoleThread {
     pub identity: Arc<Identity>,
     /// Where it runs.
     pub runtime: Handle,
+    /// Permits for the client connections that run there.
+    pub(super) clients: Semaphore,
+}
+
+impl RoleThread {
+    /// Describes a role that runs on this runtime.
+    pub fn new(identity: Identity, runtime: Handle) -> Self {
+        Self { identity: Arc::new(identity), runtime, clients: Semaphore::new(CLIENTS_PER_ROLE) }
+    }
 }
 
 impl fmt::Debug for Server {

@@ -186,6 +186,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
     }
 
     fn turned_away(&self, refusal: &Refusal) {
+        let _entered = self.placement.node_span().entered();
         note_refusal(&self.counters, &self.log_throttle, self.address, refusal);
     }
 

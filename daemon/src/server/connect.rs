@@ -53,6 +53,7 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     let Some(began) = began else { return };
     // A probe at a full node stays in its handshake slot.
     let slot = matches!(&began, Accepted::Http(http) if http.slot_permit.is_none()).then_some(slot);
+    let names_role = matches!(&began, Accepted::Greeted(rpc) if rpc.hail.role.is_some());
     let placement = Placement::new(shared);
     let (server, placed) = (Arc::clone(shared), placement.clone());
     let serving = match began {
@@ -75,7 +76,7 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     };
     tokio::select! {
         biased;
-        () = placement.run(shared, serving) => {}
+        () = placement.run(shared, serving, names_role) => {}
         Some(()) = OptionFuture::from(slot.as_ref().map(Slot::must_leave)) => {}
     }
 }

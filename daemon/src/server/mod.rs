@@ -26,8 +26,8 @@
 //!   connections wait in handshake slots, where silent ones are evicted first, or are refused.
 //!   Either way nodes can connect.
 //! - S8 In a process with all roles, a connection between nodes names its role, and runs on the
-//!   threads of that role. So another role does not delay its heartbeats. A client connection moves to
-//!   the role that it mostly uses, after its TLS handshake.
+//!   threads of that role. So another role does not delay its heartbeats. A client connection that uses only
+//!   one role moves there too, after its TLS handshake.
 
 mod accept;
 mod access;

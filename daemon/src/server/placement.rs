@@ -1,4 +1,4 @@
-//! Runs each client connection on the thread of the role that it mostly uses.
+//! Runs each client connection on the thread of the role that it uses.
 //!
 //! The proposer of a role lets the other tasks of its thread run before it closes a log entry. With the connections
 //! on that thread, every request that has arrived gets into the entry, and none has to wake another thread.
@@ -18,6 +18,10 @@ use tracing::Span;
 
 use super::accept::Shared;
 use crate::inbound::movable::MovableStream;
+
+/// Maximum number of client connections on the thread of a role. Each can take a turn ahead of a heartbeat, so
+/// the others stay on the main threads.
+pub(super) const CLIENTS_PER_ROLE: usize = 128;
 
 /// The future that serves a connection until it ends.
 type Serving = BoxFuture<'static, ()>;
@@ -73,20 +77,28 @@ impl Placement {
         self.0.as_ref().map_or_else(Span::none, |state| state.node_span.clone())
     }
 
-    /// Serves a connection, and moves it whenever its role changes.
+    /// Serves a connection, and moves it whenever its role changes. One that `names_role`, as nodes do, always gets
+    /// that thread.
     ///
     /// # Cancel safety
     /// Dropping the future ends the connection.
-    pub(super) async fn run<N, P>(self, shared: &Shared<N, P>, serving: Serving) {
+    pub(super) async fn run<N, P>(self, shared: &Shared<N, P>, serving: Serving, names_role: bool) {
         let Some(state) = &self.0 else { return serving.await };
         let mut unfinished = self.clone().run_until_move(serving).await;
         while let Some(serving) = unfinished {
             state.must_move.store(false, Ordering::Relaxed);
             let role = state.affinity.lock().role();
-            let Some(thread) = shared.thread_of(role) else { return serving.await };
+            let thread = shared.thread_of(role);
+            let permit =
+                thread.filter(|_| !names_role).and_then(|it| it.clients.try_acquire().ok());
             state.has_moved.store(true, Ordering::Relaxed);
-            let task = thread.runtime.spawn(self.clone().run_until_move(serving));
-            unfinished = AbortOnDropHandle::new(task).await.ok().flatten();
+            let running = self.clone().run_until_move(serving);
+            unfinished = match thread.filter(|_| names_role || permit.is_some()) {
+                Some(thread) => {
+                    AbortOnDropHandle::new(thread.runtime.spawn(running)).await.ok().flatten()
+                }
+                None => running.await,
+            };
         }
     }
 

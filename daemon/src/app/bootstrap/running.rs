@@ -115,7 +115,7 @@ impl RunningNode {
     fn serve(&self, listener: Box<dyn Listener>, Host { limits, security, .. }: Host) {
         let thread = |role: &StartedRole| {
             let runtime = role.runtime.as_ref()?.handle.clone();
-            Some(RoleThread { identity: Arc::new(role.identity()), runtime })
+            Some(RoleThread::new(role.identity(), runtime))
         };
         let server = Server {
             listener,

@@ -1,34 +1,32 @@
 //! Decides which role's thread serves a client connection, in a process with all roles.
+//!
+//! A connection that mixes roles gets none of their threads, because its other requests would delay that role's heartbeats.
 
 use super::Role;
 
-/// How many more requests other roles must get than the current role before the connection moves.
-const MARGIN: u8 = 64;
+/// After this many requests in a row for one role, a connection no longer counts as mixed.
+const STREAK: u8 = 64;
 
-/// The role that a connection has mostly used.
+/// The recent requests of a connection.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Affinity {
-    role: Option<Role>,
-    lead: u8,
+    last: Option<Role>,
+    /// How many more requests for that role end the mixed use.
+    missing: u8,
 }
 
 impl Affinity {
-    /// Returns the role, or `None` before the first request.
-    pub const fn role(self) -> Option<Role> {
-        self.role
+    /// Returns the only role that the connection has used lately, if there is one.
+    pub fn role(self) -> Option<Role> {
+        self.last.filter(|_| self.missing == 0)
     }
 
-    /// Counts a request, and returns whether it has changed the role.
+    /// Counts a request, and returns whether it has changed [`Self::role`].
     pub fn count(&mut self, role: Role) -> bool {
-        if self.role == Some(role) {
-            self.lead = MARGIN.min(self.lead + 1);
-        } else if self.lead > 0 {
-            self.lead -= 1;
-        } else {
-            *self = Self { role: Some(role), lead: MARGIN };
-            return true;
-        }
-        false
+        let before = self.role();
+        let is_mixed = self.last.replace(role).is_some_and(|last| last != role);
+        self.missing = if is_mixed { STREAK } else { self.missing.saturating_sub(1) };
+        self.role() != before
     }
 }
 
@@ -37,13 +35,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_follows_the_first_request_and_then_only_a_clear_majority() {
+    fn a_connection_has_a_role_only_while_it_uses_no_other() {
         let mut affinity = Affinity::default();
-        let mut run = |pattern: &[Role]| {
-            let moves = pattern.repeat(500).into_iter().filter(|it| affinity.count(*it)).count();
+        let mut run = |requests: &[Role]| {
+            let moves = requests.iter().filter(|role| affinity.count(**role)).count();
             (moves, affinity.role())
         };
-        assert_eq!(run(&[Role::Lock, Role::Queue]), (1, Some(Role::Lock)));
-        assert_eq!(run(&[Role::Queue, Role::Queue, Role::Lock]), (1, Some(Role::Queue)));
+        assert_eq!(run(&[Role::Lock]), (1, Some(Role::Lock)));
+        assert_eq!(run(&[Role::Queue]), (1, None));
+        assert_eq!(run(&[Role::Lock, Role::Queue, Role::Lock].repeat(500)), (0, None));
+        assert_eq!(run(&[Role::Queue; 500]), (1, Some(Role::Queue)));
     }
 }
