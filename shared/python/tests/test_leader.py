@@ -36,4 +36,5 @@ class Following(Case):
                 for _ in range(STREAK + len(NODES) + 2):
                     answer = client.ask("POST", f"/v1/queue/pop/{self.name}")
                 names, leader = list(map(name_of, addresses)), answer.headers["dsync-served-by"]
-                self.assertEqual(client._nodes._first, names.index(leader) if leader in names else 0)
+                self.assertEqual(client._nodes._idle[-1].at, names.index(leader) if leader in names else 0)
+                self.assertEqual(client._nodes._first, 0, "other roles keep their node")
