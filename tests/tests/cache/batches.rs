@@ -149,6 +149,12 @@ async fn readers_after_a_write_do_not_ask_the_store(nodes: &Nodes) {
     }
     let requests = calls(nodes).await[1] - before;
     assert!((90..220).contains(&requests), "{requests} requests for 90 writes");
+    let keeps_its_copy = async || {
+        clients[0].set("shared", "last").await.unwrap();
+        clients[1].get("shared").await.unwrap();
+        (clients[0].got("shared", None).await.unwrap().from == Source::Shared).then_some(())
+    };
+    nodes.cluster.wait_until("a writer that keeps its copy", keeps_its_copy).await;
 }
 
 #[tokio::test]

@@ -155,6 +155,24 @@ async fn an_abandoned_write_spares_a_later_write_at_the_same_node_on_raft() {
     until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
 }
 
+#[tokio::test]
+async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight_on_redis() {
+    let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
+    let keys = fill(&nodes, "k", 12).await;
+    at(&nodes, 0).await.ask(&format!("MGET {}", keys.join(" "))).await;
+    let redis = nodes.redis.as_ref().unwrap();
+    redis.stop();
+    let set_then_delete = async |key| {
+        for command in [format!("SET {key} late"), format!("DEL {key}")] {
+            drop(timeout(SECOND * 7 / 20, swallow(&nodes, &[command])).await);
+        }
+    };
+    join_all(keys.iter().map(set_then_delete)).await;
+    tokio::time::sleep(SECOND * 7 / 20).await;
+    redis.cont();
+    until(&nodes, &format!("EXISTS {}", keys.join(" ")), ":0").await;
+}
+
 /// The lease is so long that the pipeline stalls until the end of the test.
 async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;

@@ -45,6 +45,8 @@ pub(super) struct Abandoned {
     accepted: AtomicU64,
     /// The number of the last unfinished write of each key. Earlier ones need not be finished.
     last_writes: Mutex<HashMap<Key, u64>>,
+    /// The writes of cache lines whose versions abandoned changes wait for, by id.
+    line_writes: Mutex<HashMap<u64, watch::Sender<Option<u64>>>>,
     value_bytes: Semaphore,
     turns: Semaphore,
 }
@@ -57,6 +59,7 @@ impl Default for Abandoned {
             unfinished: 0.into(),
             accepted: 0.into(),
             last_writes: Mutex::default(),
+            line_writes: Mutex::default(),
             value_bytes: Semaphore::new(VALUE_BYTES_MAX),
             turns: Semaphore::new(4 * TOGETHER),
         }
@@ -67,6 +70,13 @@ impl Abandoned {
     /// Records a version that the store has reached.
     pub(super) fn saw(&self, version: u64) {
         self.last_version.fetch_max(version, Ordering::Relaxed);
+    }
+
+    /// Reports the version that the write of a cache line has stored, or 0 if that is unknown.
+    pub(super) fn write_ended(&self, id: u64, version: u64) {
+        if let Some(waiting) = self.line_writes.lock().remove(&id) {
+            waiting.send_replace(Some(version));
+        }
     }
 
     fn add_write(&self, key: &Key, number: u64) {
@@ -142,6 +152,13 @@ impl Cache {
         self.shared.abandoned.next_bound.lock().get_or_insert_with(begin).clone()
     }
 
+    /// The version of the write that the key's cache line has in progress. That write is older than a change which is
+    /// abandoned now, but it may reach the store after the change has read its bound.
+    fn version_in_flight(&self, key: &Key) -> Option<Bound> {
+        let mut writes = self.shared.abandoned.line_writes.lock();
+        Some(writes.entry(self.shared.table.pending_write(key)?).or_default().subscribe())
+    }
+
     /// Retries a request during an outage. Returns `None` if that lasts too long, or if the node stops.
     async fn persist<T, F: Future<Output = Result<T, Fault>>>(
         &self,
@@ -164,8 +181,8 @@ impl Cache {
             (&self.shared.abandoned, bound.unwrap_or_else(|| self.next_bound()));
         // While its caller waited, a delete may have found a value that is newer than its bound.
         let seen = if attempts.is_some() { state.last_version.load(Ordering::Relaxed) } else { 0 };
-        let is_write = op.action.value().is_some();
-        let is_superseded = || is_write && state.last_writes.lock().get(key) != Some(&number);
+        let (in_flight, is_plain) = (self.version_in_flight(key), is_plain_write(&op));
+        let is_superseded = || is_plain && state.last_writes.lock().get(key) != Some(&number);
         let memory = op.action.value().and_then(|value| {
             let bytes = u32::try_from(value.bytes.as_slice().len()).ok()?;
             state.value_bytes.try_acquire_many(bytes).ok()
@@ -173,12 +190,17 @@ impl Cache {
         if memory.is_none() {
             op = removal(&op, u64::MAX);
         }
-        let bound = match Box::pin(self.outcome_at_home(key, attempts)).await {
+        let mut bound = match Box::pin(self.outcome_at_home(key, attempts)).await {
             // The write of this version reached the home before the delete did.
             Some(Outcome::Unmet(Some(earlier))) => earlier,
             Some(_) => return Some(()),
             None => (*bound.wait_for(Option::is_some).await.ok()?)?.max(seen),
         };
+        if let Some(mut version) = in_flight
+            && let Ok(Ok(version)) = timeout(INVALIDATE, version.wait_for(Option::is_some)).await
+        {
+            bound = bound.max(version.unwrap_or(0));
+        }
         let _turn = state.turns.acquire().await;
         let is_replaced = memory.is_some()
             && !is_superseded()
@@ -296,6 +318,11 @@ impl Accepted<'_> {
     }
 }
 
+/// Whether a change makes earlier writes unnecessary. One with a fence does not, because it may be refused.
+fn is_plain_write(op: &Op) -> bool {
+    op.action.value().is_some() && op.action.edit().fence.is_none()
+}
+
 /// Returns the error for a change that the node continues by itself.
 fn continues(fault: Fault, is_write: bool) -> Fault {
     let work = if is_write { "replacing the old value" } else { "deleting the key" };
@@ -314,7 +341,7 @@ impl Drop for Accepted<'_> {
         let (cache, key, op) = (self.cache.clone(), self.key.clone(), self.op.clone());
         let has_room =
             cache.shared.abandoned.unfinished.fetch_add(1, Ordering::Relaxed) < UNFINISHED_MAX;
-        let write = (has_room && op.action.value().is_some()).then_some(rest.number);
+        let write = (has_room && is_plain_write(&op)).then_some(rest.number);
         if let Some(number) = write {
             cache.shared.abandoned.add_write(&key, number);
         }

@@ -292,10 +292,12 @@ impl Cache {
 
     /// Tells a cache line the result of its write.
     pub(super) fn written(&self, key: &Key, id: u64, written: WriteResult<Value, Outcome>) {
+        let version = if let WriteResult::Done { item, .. } = &written { item.version } else { 0 };
         self.with(false, |ctx| {
             let step = self.shared.table.step(key, ctx, |line, env| line.written(env, id, written));
             ((), step)
         });
+        self.shared.abandoned.write_ended(id, version);
     }
 
     /// Returns a cache line to its home.

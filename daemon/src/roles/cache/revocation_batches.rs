@@ -73,7 +73,7 @@ impl Cache {
                 Some(RevokeReply::Dropped) => acknowledged(false),
                 Some(RevokeReply::Kept(None)) => acknowledged(true),
                 Some(RevokeReply::Kept(Some((item, ttl_ms)))) => {
-                    let recent = RecentItem { item, ttl_ms, sent };
+                    let recent = RecentItem { item, ttl_ms, sent, received: self.now() };
                     home.downgraded(epoch, key, from, revocation.id, recent)
                 }
                 Some(RevokeReply::Over) => home.end(from, revocation.session),

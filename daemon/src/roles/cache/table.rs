@@ -307,6 +307,11 @@ impl Table {
         self.shard(key).lock().store.peek(key).is_some_and(|line| line.awaits_write(id))
     }
 
+    /// The id of the write that the key's cache line has in progress.
+    pub(super) fn pending_write(&self, key: &Key) -> Option<u64> {
+        self.shard(key).lock().store.peek(key)?.pending_write()
+    }
+
     /// The stored value of a key, whether it may be read or not.
     pub(super) fn kept(&self, key: &Key) -> Option<(Item<Value>, Session, Option<u64>)> {
         let shard = self.shard(key).lock();

@@ -105,12 +105,13 @@ impl Cache {
                 Errand::Read { epoch },
                 StoreReply::Found(QueryResult::Item { item, ttl_ms, versions }),
             ) => {
-                home.keep_item(*epoch, key, RecentItem { item: item.clone(), ttl_ms, sent });
+                let recent = RecentItem { item: item.clone(), ttl_ms, sent, received: self.now() };
+                home.keep_item(*epoch, key, recent);
                 Some(home.read(*epoch, key, Some((item, ttl_ms, versions))))
             }
             (Errand::Execute { epoch, request, change }, StoreReply::Done(done)) => {
                 if self.shared.backing.format().has(Rule::DerivedWriteIds)
-                    && let Some(recent) = written_item(&change.op.action, &done, sent)
+                    && let Some(recent) = written_item(&change.op.action, &done, sent, self.now())
                 {
                     home.keep_item(*epoch, key, recent);
                 }
@@ -148,7 +149,12 @@ impl Cache {
 }
 
 /// Returns the item that a write has stored, if it follows from the request. Replies in a batch have no values.
-fn written_item(action: &Action, result: &CommandResult, sent: u64) -> Option<RecentItem> {
+fn written_item(
+    action: &Action,
+    result: &CommandResult,
+    sent: u64,
+    received: u64,
+) -> Option<RecentItem> {
     let &CommandResult::Written { ref item, outcome: Some(Outcome::Set), ttl_ms } = result else {
         return None;
     };
@@ -156,5 +162,5 @@ fn written_item(action: &Action, result: &CommandResult, sent: u64) -> Option<Re
     let is_stored =
         overwrites(action) && (ttl_ms.is_some() || action.edit().expiry == Expiry::Never);
     let item = Item { version: item.version, value: action.value().cloned() };
-    is_stored.then_some(RecentItem { item, ttl_ms, sent })
+    is_stored.then_some(RecentItem { item, ttl_ms, sent, received })
 }

@@ -325,8 +325,18 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
             || self.executing().is_some()
     }
 
+    /// Records the version of the value that an owner keeps, before its downgrade is acknowledged. Otherwise a copy
+    /// that it has written would be revoked as stale. Returns false if the acknowledgement is late.
+    pub fn keeps_version(&mut self, node: &N, id: u64, version: u64) -> bool {
+        let is_awaited = self.awaits(node, id);
+        if is_awaited {
+            self.given = Some((version, true));
+        }
+        is_awaited
+    }
+
     /// Whether the current request waits for the acknowledgement of this revocation.
-    pub fn awaits(&self, node: &N, id: u64) -> bool {
+    fn awaits(&self, node: &N, id: u64) -> bool {
         let waiting = self.serving.as_ref().and_then(|serving| serving.waiting.get(node));
         waiting.is_some_and(|(expected, _)| *expected == id)
     }

@@ -303,7 +303,12 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
 
     /// True while the backing store has not replied to this write.
     pub fn awaits_write(&self, id: u64) -> bool {
-        self.writing.as_ref().is_some_and(|writing| writing.id == id)
+        self.pending_write() == Some(id)
+    }
+
+    /// The id of the write to which the backing store has not replied.
+    pub fn pending_write(&self) -> Option<u64> {
+        self.writing.as_ref().map(|writing| writing.id)
     }
 
     /// True if the value is not in the backing store yet.

@@ -11,8 +11,10 @@ use dsync_core::name::Name;
 
 use super::{Home, HomeWork, SHARDS};
 
-/// How long an item is used. This limits how long a home overlooks a key that was edited in Redis directly.
+/// How long an item is used. Readers that follow a write come sooner than this.
 const MAX_AGE_MS: u64 = 2_000;
+/// An item that expires is not kept after a slower reply, because readers would see too short a time to live.
+const ROUND_TRIP_MAX_MS: u64 = 50;
 
 /// An item that the backing store had at a known time.
 #[derive(Debug)]
@@ -21,6 +23,7 @@ pub(in crate::roles::cache) struct RecentItem {
     pub(in crate::roles::cache) ttl_ms: Option<u64>,
     /// When the request was sent. The time to live counts from then, so the item cannot outlive the stored value.
     pub(in crate::roles::cache) sent: u64,
+    pub(in crate::roles::cache) received: u64,
 }
 
 /// The recent items of one shard of the directory.
@@ -37,6 +40,9 @@ impl RecentItems {
 
     fn insert(&mut self, key: &Key, recent: RecentItem) {
         self.remove(key);
+        if recent.ttl_ms.is_some() && recent.received > recent.sent + ROUND_TRIP_MAX_MS {
+            return;
+        }
         // A missing key is not remembered, because its version is that of the whole store.
         let Some(bytes) = recent.item.value.as_ref().map(cost::of_value) else { return };
         if self.0.insert(key.clone(), recent, cost::of_key(key) + bytes).is_ok() {
@@ -50,7 +56,7 @@ impl RecentItems {
 
     /// Returns the item of a key with its remaining time to live.
     fn get(&self, key: &Key, now: u64) -> Option<(Item<Value>, Option<u64>)> {
-        let RecentItem { item, ttl_ms, sent } = self.0.peek(key)?;
+        let RecentItem { item, ttl_ms, sent, .. } = self.0.peek(key)?;
         let age = now.saturating_sub(*sent);
         (age < ttl_ms.unwrap_or(u64::MAX).min(MAX_AGE_MS))
             .then(|| (item.clone(), ttl_ms.map(|ttl| ttl - age)))
@@ -78,7 +84,12 @@ impl Home {
     ) -> Vec<HomeWork> {
         let mut keys = self.shard(key).lock();
         // The item of a late acknowledgement may have been overwritten since.
-        if keys.epoch != epoch || !keys.entries.get(key).is_some_and(|it| it.awaits(node, id)) {
+        if keys.epoch != epoch
+            || !keys
+                .entries
+                .get_mut(key)
+                .is_some_and(|it| it.keeps_version(node, id, recent.item.version))
+        {
             return Vec::new();
         }
         keys.recent.insert(key, recent);

@@ -360,7 +360,8 @@ impl Setup {
                 }
             }
             Message::Acknowledge { node, id, kept, epoch, item } => {
-                if let Some(item) = item.filter(|_| world.home(epoch).entry.awaits(&node, id)) {
+                let entry = &mut world.homes[place(epoch)].entry;
+                if let Some(item) = item.filter(|it| entry.keeps_version(&node, id, it.version)) {
                     self.keep(world, epoch, item);
                 }
                 Self::home(world, epoch, |entry, _, _| entry.acknowledged(&node, id, kept));
