@@ -37,7 +37,6 @@ const BUTTONS = [
  * @param {string} command
  */
 function jobId(command) {
-  if (!command.startsWith("dsctl queue job ")) return undefined;
   /** @type {string[]} */
   const words = command.match(/(?:'[^']*'|\\.|[^\s'\\])+/g) ?? [];
   const [, id = ""] = words.slice(words.includes("--") ? words.indexOf("--") + 1 : 4);
@@ -55,7 +54,8 @@ function linkToButton(fix, { section, name }) {
   for (const { verb, label, needs, state } of BUTTONS) {
     const command = commandsIn(fix).find((text) => text.startsWith(`dsctl ${verb} `));
     if (!command || !me || !hasRole(me, needs)) continue;
-    const job = jobId(command);
+    // Dead letters share their buttons; other jobs each have their own.
+    const job = state && state !== "dead" ? jobId(command) : undefined;
     const place = here();
     const isOpen = place.name === name && place.query.job === job && (job || !state || place.query.state === state);
     return !isOpen && h("p", {}, h("a", { href: href(section, name, job ? { job } : { state }) }, label));

@@ -64,9 +64,8 @@ pub(super) async fn unlock(
 ) -> Result<Stream, HandshakeResult> {
     if protocol_sniff::begins_tls(&head) {
         return acceptor.accept(head, stream).await.map_err(|error| {
-            // A client that rejects the certificate sends an alert. One that only hangs up was not refused.
-            use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-            if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) {
+            // `dsctl` often exits while it still connects to the leader.
+            if Acceptor::is_hang_up(&error) {
                 return HandshakeResult::Gone;
             }
             HandshakeResult::Refused(Refusal::new("tls", TlsError::explain(&error)))

@@ -42,7 +42,10 @@ impl LockRole {
         let (skipped, age) = (self.skipped.lock(), now.saturating_sub(machine.now_ms()));
         let finding = |lock: &Name| {
             let newest = machine.holders(std::slice::from_ref(lock), HOLDERS_MAX).pop()?.aged(age);
-            let finding = skipped.finding(now, &newest)?;
+            // Skipping others is the purpose of `--hold-at-least`.
+            let finding = skipped
+                .finding(now, &newest)
+                .filter(|_| !machine.closes_later(newest.holder.session))?;
             machine.get(lock.as_str())?.waiters.is_empty().then(|| (lock.clone(), finding))
         };
         let locks = skipped.locks().filter(|lock| only.is_none_or(|only| only == *lock));

@@ -98,7 +98,10 @@ impl Report {
     /// The report without the checks whose ids begin with one of `prefixes`.
     #[must_use]
     pub fn without(mut self, observed: &Observations, prefixes: &[String]) -> Self {
-        self.checks.retain(|check| !prefixes.iter().any(|prefix| check.id.starts_with(prefix)));
+        // If no node answers, there is no other check that could fail.
+        self.checks.retain(|check| {
+            observed.nodes.is_empty() || !prefixes.iter().any(|prefix| check.id.starts_with(prefix))
+        });
         Self::of_cluster(observed, self.checks)
     }
 }

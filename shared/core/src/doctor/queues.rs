@@ -27,7 +27,8 @@ fn good(queues: &QueuesObservation) -> Option<Check> {
         (Some(queue), 0) => {
             let text = format!(
                 "no queue was checked: the jobs of {queue} were not counted within a second; check \
-                 it with dsctl queue audit {queue}"
+                 it with {}",
+                crate::text::dsctl_command("queue audit", &[queue.as_str()], "")
             );
             return Some(Check::unknown("DS-QUEUE-001", text));
         }

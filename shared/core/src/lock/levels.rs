@@ -290,7 +290,8 @@ impl LockMachine {
     }
 
     /// True if the time of a session is that of a release, not of a lease.
-    pub(super) fn closes_later(&self, id: SessionId) -> bool {
+    #[doc(hidden)]
+    pub fn closes_later(&self, id: SessionId) -> bool {
         self.state.nesting.get(&id).is_some_and(|nesting| nesting.renewer == Renewer::Cluster)
     }
 

@@ -41,6 +41,9 @@ impl Obstacle {
                 queue("limit", &format!("--{flag} {}", limit.saturating_mul(2)))
             )
         };
+        let force_release = |token: &str| {
+            dsctl_command("lock force-release", &[name], &format!("--token {token} --reason stuck"))
+        };
         match self {
             Self::Paused { .. } => queue("resume", ""),
             Self::MemoryFull { .. } => format!(
@@ -113,14 +116,14 @@ impl Obstacle {
                 queue("cron list", "-o json"),
                 item("cron delete", schedule)
             ),
-            Self::LockHeld { token, .. } | Self::LockSkipped { token, .. } => format!(
-                "if its holder hangs or was forgotten, end it, or {}; a holder with --note or --max-hold counts as \
+            Self::LockSkipped { token, .. } => format!(
+                "if the lock was forgotten or its holder hangs, {}; a holder with --max-hold counts as holding on purpose",
+                force_release(token)
+            ),
+            Self::LockHeld { token, .. } => format!(
+                "if its holder hangs, end it, or {}; a holder with --note or --max-hold counts as \
                  holding on purpose",
-                dsctl_command(
-                    "lock force-release",
-                    &[name],
-                    &format!("--token {token} --reason stuck")
-                )
+                force_release(token)
             ),
         }
     }

@@ -46,6 +46,7 @@ struct Series {
     /// Of the last one: who, why, and the fix.
     texts: [String; 3],
     name: Option<String>,
+    has_other_names: bool,
 }
 
 impl Series {
@@ -108,7 +109,9 @@ impl RefusalLog {
         (series.count, series.last_ms) = (series.count + 1, now.max(series.last_ms));
         let fix = abridged(&mask_tokens(fix.unwrap_or("correct that client")), TEXT_MAX);
         series.texts = [shown(who), shown(&without_input(why, protocol)), fix];
-        series.name = name.map(shown);
+        let name = name.map(shown);
+        series.has_other_names |= series.name.is_some() && series.name != name;
+        series.name = name;
     }
 
     /// What keeps happening, the most frequent first.
@@ -116,8 +119,9 @@ impl RefusalLog {
         let mut lasting: Vec<_> = self.series.iter().filter(|(_, one)| one.goes_on(now)).collect();
         lasting.sort_by_key(|(_, series)| std::cmp::Reverse(series.count));
         let problems = lasting.into_iter().take(REPORTED).map(|((protocol, _, asked), series)| {
-            let Series { count, first_ms, last_ms, texts: [who, why, fix], name } = series;
-            let name = name.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
+            let Series { count, first_ms, last_ms, texts: [who, why, fix], name, .. } = series;
+            let others = if series.has_other_names { " and others" } else { "" };
+            let name = name.as_ref().map(|name| format!(" for {name}{others}")).unwrap_or_default();
             let ago = duration(now.saturating_sub(*last_ms));
             let what =
                 Explanation::new(format!("{asked}{name} from {who} keeps being refused: {why}"))

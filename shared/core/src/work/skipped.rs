@@ -14,6 +14,8 @@ const CAPACITY: usize = 1_024;
 /// several at once.
 const TRIES_MIN: u64 = 3;
 const SPAN_MIN_MS: u64 = 10_000;
+/// How long a holder that renews a short lease may run. It is alive, and skipping beside a slow run is normal.
+const LIVE_HOLDER_MS: u64 = 3_600_000;
 
 #[derive(Debug)]
 struct Tries {
@@ -68,9 +70,11 @@ impl SkippedLocks {
         let is_pattern = tries.count >= TRIES_MIN
             && tries.last_ms - tries.first_ms >= SPAN_MIN_MS
             && last_ms_ago < WARN_AFTER_MS.max(2 * tries.longest_gap_ms);
-        let is_warning = held_ms.saturating_sub(last_ms_ago) >= WARN_AFTER_MS
-            && note.is_none()
-            && hold_left_ms.is_none();
+        let held_at_last_try = held_ms.saturating_sub(last_ms_ago);
+        let is_forgotten =
+            holder.expires_in_ms > WARN_AFTER_MS && held_at_last_try >= WARN_AFTER_MS;
+        let hangs = note.is_none() && held_at_last_try >= LIVE_HOLDER_MS;
+        let is_warning = (is_forgotten || hangs) && hold_left_ms.is_none();
         let (owner, token) = (holder.owner.clone(), holder.token.0.to_string());
         let obstacle =
             Obstacle::LockSkipped { owner, token, held_ms, tries: tries.count, last_ms_ago };
@@ -84,7 +88,7 @@ mod tests {
     use crate::lock::{Holder, Mode, SessionId};
 
     /// Whether a lock that was granted at second 0 has a warning at `now`, after tries at these seconds.
-    fn warns(tries: &[u64], now: u64, note: Option<&str>) -> Option<bool> {
+    fn warns(tries: &[u64], now: u64, lease: u64, note: Option<&str>) -> Option<bool> {
         let name = |text: &str| Name::parse("lock", text).unwrap();
         let (lock, token, mut skipped) = (name("nightly"), Token(1), SkippedLocks::default());
         for at in tries {
@@ -100,7 +104,7 @@ mod tests {
             mode: Mode::Exclusive,
             token,
             count: 1,
-            expires_in_ms: 1,
+            expires_in_ms: lease * 1_000,
         };
         let (note, held_ms) = (note.map(str::to_owned), Some(now * 1_000));
         let details = HolderDetails { lock, holder, note, held_ms, hold_left_ms: None };
@@ -109,11 +113,12 @@ mod tests {
 
     #[test]
     fn repeated_tries_at_an_old_grant_are_a_warning_while_they_go_on() {
-        assert_eq!(warns(&[60, 120, 180], 200, None), Some(true));
-        assert_eq!(warns(&[3_600, 3_600, 7_200, 7_200], 10_000, None), Some(true));
-        assert_eq!(warns(&[60, 120, 180], 200, Some("the leader")), Some(false));
-        assert_eq!(warns(&[0, 20, 40], 130, None), Some(false));
-        assert_eq!(warns(&[0, 0, 1, 1], 3_000, None), None, "one cron job on five machines");
-        assert_eq!(warns(&[60, 120, 180], 600, None), None);
+        assert_eq!(warns(&[60, 120, 180], 200, 86_000, Some("build 17")), Some(true));
+        assert_eq!(warns(&[60, 120, 180], 200, 15, None), Some(false), "a slow run");
+        assert_eq!(warns(&[3_600, 3_600, 7_200], 10_000, 15, None), Some(true));
+        assert_eq!(warns(&[3_600, 3_600, 7_200], 10_000, 15, Some("the leader")), Some(false));
+        assert_eq!(warns(&[0, 20, 40], 130, 86_000, None), Some(false));
+        assert_eq!(warns(&[0, 0, 1, 1], 3_000, 86_000, None), None, "one job on five machines");
+        assert_eq!(warns(&[60, 120, 180], 600, 86_000, None), None);
     }
 }

@@ -281,7 +281,21 @@ impl Acceptor {
             .alpn()
             .is_some_and(|protocols| protocols.into_iter().any(|one| one == PROTOCOL));
         let config = if ours { Arc::clone(self.tls.config()) } else { Arc::clone(web) };
-        Ok(Box::new(begun.into_stream(config).await?))
+        match begun.into_stream(config).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            // Node.js and asyncio send no alert when they reject a certificate.
+            Err(error) if !ours && Self::is_hang_up(&error) => Err(io::Error::other(
+                "the client hung up after it got the certificate, which it may not trust",
+            )),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether an error of [`Self::accept`] only means that the caller has gone.
+    #[doc(hidden)]
+    pub fn is_hang_up(error: &io::Error) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
     }
 }
 
