@@ -44,6 +44,7 @@ pub(crate) fn main() -> ExitCode {
         out.note(&format!("{argument} is empty: is a variable not set?"));
     }
     let ctx = Ctx::new(settings, out);
+    child::inherit_orphans();
     let result = run::run(cli.command, &subject, &ctx);
     let may_lack_access = result.as_ref().map_or_else(
         |failure| failure.fault.code == dsync_core::Code::Denied,

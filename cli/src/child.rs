@@ -5,14 +5,12 @@ mod ending;
 mod guardian;
 mod orphans;
 mod process_tree;
+mod start_errors;
 mod system;
 mod terminal;
 
-use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -28,11 +26,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::settings::process_vars;
 
 use self::guardian::Guardian;
+use self::start_errors::cannot_start;
 
 pub(crate) use guardian::GUARDIAN_NAME;
+pub(crate) use orphans::inherit_orphans;
 pub(crate) use system::exit_by_signal;
 
 /// Maximum time until a change of the command is noticed that no signal reports.
@@ -61,6 +60,8 @@ pub(crate) struct Child {
     /// A command has a guardian if it has its own process group.
     guardian: Option<Guardian>,
     status: Option<ExitStatus>,
+    /// What messages about its leftovers call it.
+    pub(crate) label: String,
     out: Output,
     /// The signal that stopped it.
     stopped: Option<Signal>,
@@ -76,6 +77,7 @@ pub(crate) struct Child {
 struct Warned {
     out_of_reach: bool,
     wants_terminal: bool,
+    stopping_rest: bool,
 }
 
 /// Starts a command without a shell.
@@ -157,6 +159,7 @@ fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>
         pid: guardian.as_ref().map_or(pid, |guardian| guardian.command),
         guardian,
         status: None,
+        label: "the command".to_owned(),
         out: options.out.clone(),
         stopped: None,
         stop_signal: None,
@@ -242,7 +245,8 @@ impl Child {
             self.terminal = terminal::lend(self.pid);
         }
         if self.terminal.is_none() && !std::mem::replace(&mut self.warned.wants_terminal, true) {
-            let text = "the command waits for the terminal: bring dsctl to the foreground (fg)";
+            let text = "the command waits for the terminal: bring dsctl to the foreground (fg), or \
+                        use --foreground if this is inside another `lock run`";
             self.out.note_aside(text.to_owned());
         }
         self.terminal.is_some()
@@ -316,7 +320,7 @@ impl Child {
     fn kill_rest(&self) {
         if let Some(guardian) = &self.guardian {
             self.kill_group();
-            process_tree::kill_descendants(guardian.pid);
+            process_tree::kill_all(|| process_tree::descendants(guardian.pid));
         }
     }
 
@@ -350,56 +354,6 @@ pub(crate) fn exit_of(status: ExitStatus) -> Exit {
         (None, Some(signal)) => Exit::Signal(byte(signal)),
         (None, None) => Exit::RunFailed,
     }
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "every other kind ends the same way")]
-fn cannot_start(program: &OsStr, error: &io::Error) -> Failure {
-    if error.raw_os_error() == Some(system::TOO_LATE) {
-        let text = "the lease was over before the command could start";
-        return Failure::new(Code::SessionExpired, text)
-            .hint("the machine may have been suspended");
-    }
-    let exit = match error.kind() {
-        io::ErrorKind::NotFound => Exit::NoSuchCommand,
-        io::ErrorKind::PermissionDenied | io::ErrorKind::IsADirectory => Exit::NotExecutable,
-        _ if error.raw_os_error() == Some(Errno::NOEXEC.raw_os_error()) => Exit::NotExecutable,
-        _ => Exit::RunFailed,
-    };
-    let message = format!("cannot run {}: {error}", program.to_string_lossy());
-    let failure = Failure::new(Code::InvalidArgument, message).named("run_failed").exit(exit);
-    let missing = (exit == Exit::NoSuchCommand).then(|| file_of(program)).flatten();
-    match missing.and_then(|script| without_interpreter(&script)) {
-        Some(hint) => failure.hint(hint),
-        None => failure,
-    }
-}
-
-/// The file that a command means, found as the system finds it.
-fn file_of(program: &OsStr) -> Option<PathBuf> {
-    let program = Path::new(program);
-    if program.components().count() > 1 {
-        return program.is_file().then(|| program.to_owned());
-    }
-    let folders = process_vars("PATH")?;
-    std::env::split_paths(&folders).map(|folder| folder.join(program)).find(|file| file.is_file())
-}
-
-/// Why a script that exists cannot run: the system says of the program in its first line, too, that
-/// there is no such file.
-fn without_interpreter(script: &Path) -> Option<String> {
-    let mut beginning = Vec::new();
-    File::open(script).ok()?.take(256).read_to_end(&mut beginning).ok()?;
-    let line = beginning.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
-    let script = script.display();
-    if line.ends_with(b"\r") {
-        return Some(format!(
-            "its lines end as on Windows, so the program in its first line is not found: correct \
-             them with `sed -i 's/\\r$//' {script}`"
-        ));
-    }
-    let program = String::from_utf8_lossy(line);
-    let program = program.split_whitespace().next()?;
-    Some(format!("{script} is there, but not {program}, which its first line names"))
 }
 
 #[cfg(test)]
@@ -468,7 +422,7 @@ mod tests {
         let hint = |name: &str, text: &str| {
             let file = folder.path().join(name);
             std::fs::write(&file, text).unwrap();
-            let missing = io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
+            let missing = std::io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
             let failure = cannot_start(file.as_os_str(), &missing);
             assert_eq!(failure.exit.number(), 127);
             failure.fault.hint.unwrap_or_default()

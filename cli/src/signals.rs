@@ -1,10 +1,14 @@
 //! Signals that end a command or are passed on to a child process.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs;
+use std::time::Duration;
 
 use dsync_core::Code;
-use rustix::process::Signal;
+use rustix::process::{Signal, getpid, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -15,6 +19,25 @@ pub(crate) const ENDING: [Signal; 5] =
 
 /// Signals that tell a program something, such as to open its log again.
 const TELLING: [Signal; 3] = [Signal::USR1, Signal::USR2, Signal::WINCH];
+
+thread_local! {
+    /// When each signal was last received. `dsctl` supervises all commands on one thread.
+    static RECEIVED: RefCell<BTreeMap<i32, Instant>> = RefCell::default();
+}
+
+/// Records a signal, and returns when it was received before.
+fn record(signal: Signal) -> Option<Instant> {
+    RECEIVED.with_borrow_mut(|all| all.insert(signal.as_raw(), Instant::now()))
+}
+
+/// Sends `dsctl` a signal that a guardian has received, unless the sender has signalled both. A second TERM would
+/// abort running jobs.
+pub(crate) async fn raise_unless_received(signal: Signal) {
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    if record(signal).is_none_or(|before| before.elapsed() > Duration::from_secs(2)) {
+        kill_process(getpid(), signal).unwrap_or_default();
+    }
+}
 
 /// Receives signals one by one.
 #[derive(Debug)]
@@ -81,6 +104,7 @@ impl Signals {
             std::task::Poll::Pending
         })
         .await;
+        record(one);
         if ENDING.contains(&one) && (one != Signal::HUP || self.ended_by.is_none()) {
             self.ended_by = Some(one);
         }

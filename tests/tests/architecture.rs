@@ -91,6 +91,8 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/store/redis/inspect.rs",
             // Whether the client of an accepted socket has gone, before the runtime knows.
             "daemon/src/gateways/http/slow_client.rs",
+            // A socket pair between two local processes.
+            "cli/src/child/guardian.rs",
             "cli/src/settings/installed.rs",
         ],
     },

@@ -71,7 +71,10 @@ fn advice(error: &clap::Error, words: &Words<'_>) -> Option<String> {
                 |verb| format!("did you mean `{} {verb}`?", words.name()),
             ))
         }
-        ErrorKind::UnknownArgument if words.path == ["lock", "acquire"] && words.rest.is_some() => {
+        ErrorKind::UnknownArgument
+            if words.path == ["lock", "acquire"]
+                && !error.get(ContextKind::InvalidArg)?.to_string().starts_with('-') =>
+        {
             Some("to run a command under the lock, use `dsctl lock run NAME -- COMMAND`".to_owned())
         }
         ErrorKind::MissingRequiredArgument

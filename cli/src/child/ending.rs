@@ -50,10 +50,20 @@ impl Child {
     }
 
     /// Waits briefly for processes that end with the command.
-    pub(crate) async fn let_rest_finish(&self) {
+    async fn let_rest_finish(&self) {
         let begun = Instant::now();
         while self.rest().is_some() && begun.elapsed() < SETTLE_TIME {
             sleep(SOON).await;
+        }
+    }
+
+    /// Sends TERM to the process group of a command that has exited by itself. [`Self::end_rest`] must follow.
+    pub(crate) async fn ask_leftovers_to_stop(&mut self) {
+        self.let_rest_finish().await;
+        if let Some(rest) = self.rest() {
+            self.note_stop("stopping", &rest);
+            self.warned.stopping_rest = true;
+            self.signal(Signal::TERM);
         }
     }
 
@@ -65,7 +75,8 @@ impl Child {
         self.let_rest_finish().await;
         if let Some(rest) = self.rest() {
             self.out.note_aside(format!(
-                "the command failed and left {} running without the {lease}; use --stop-leftovers to stop them",
+                "{} failed and left {} running without the {lease}; use --stop-leftovers to stop them",
+self.label,
                 describe(&rest)
             ));
         }
@@ -73,10 +84,10 @@ impl Child {
 
     fn note_stop(&self, verb: &str, rest: &[Process]) {
         let code = self.status.and_then(|status| signal_of(status).and(status.code()));
-        let why =
-            code.map(|code| format!(", because its exit code {code} means that a signal ended it"));
-        let (what, why) = (describe(rest), why.unwrap_or_default());
-        self.out.note_aside(format!("{verb} {what}, which the command left running{why}"));
+        let why = code.map(|code| format!(" with exit code {code}, which usually means a signal"));
+        let (label, why, rest) = (&self.label, why.unwrap_or_default(), describe(rest));
+        self.out
+            .note_aside(format!("{label} has ended{why}; {verb} its remaining processes: {rest}"));
     }
 
     /// Asks the remaining processes to end, and kills them after `grace`, or when `is_lost` says so.
@@ -98,7 +109,7 @@ impl Child {
                     Some(other) => orphan.ignores(other) || begun.elapsed() >= grace / 4 * 3,
                 };
                 if is_due && asked.insert(orphan.id) {
-                    if asked.len() == 1 {
+                    if asked.len() == 1 && !self.warned.stopping_rest {
                         self.note_stop("stopping", &rest);
                     }
                     orphan.send(Signal::TERM);

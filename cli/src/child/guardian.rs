@@ -26,11 +26,14 @@ use tokio::process::Command;
 
 use super::process_tree::{self, Process};
 use super::system::die_with;
+use crate::signals::raise_unless_received;
 
 /// The guardian's name and command line. They must not contain "dsctl", or `pkill dsctl` would kill it too.
 pub(crate) const GUARDIAN_NAME: &CStr = c"dsync-guardian";
 /// A bit in a reported wait status, set if the guardian still has children. A status has only 16 bits.
 const HAS_CHILDREN: i32 = 1 << 30;
+/// A bit that marks a report as the number of a signal that the guardian has received from outside.
+const SIGNALLED: i32 = 1 << 29;
 /// The pause between two searches for processes to kill.
 const KILL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 
@@ -97,15 +100,21 @@ impl Guardian {
     /// # Cancel safety
     /// Cancel safe, because each report is written and read in one piece.
     pub(super) async fn next_status(&mut self) -> ExitStatus {
-        let mut report = [0; 4];
-        if self.reports.read_exact(&mut report).await.is_err() {
-            // Somebody has killed the guardian, and the command has died with it.
-            kill_process_group(self.command, Signal::KILL).unwrap_or_default();
-            return ExitStatus::from_raw(Signal::KILL.as_raw());
+        let mut bytes = [0; 4];
+        while self.reports.read_exact(&mut bytes).await.is_ok() {
+            let report = i32::from_ne_bytes(bytes);
+            if report & SIGNALLED == 0 {
+                self.has_children = report & HAS_CHILDREN != 0;
+                return ExitStatus::from_raw(report & !HAS_CHILDREN);
+            }
+            if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
+                tokio::spawn(raise_unless_received(signal));
+            }
         }
-        let report = i32::from_ne_bytes(report);
-        self.has_children = report & HAS_CHILDREN != 0;
-        ExitStatus::from_raw(report & !HAS_CHILDREN)
+        // Somebody has killed the guardian, and the command dies with it.
+        kill_process_group(self.command, Signal::KILL).unwrap_or_default();
+        super::orphans::kill_orphans_of(self.pid);
+        ExitStatus::from_raw(Signal::KILL.as_raw())
     }
 }
 
@@ -161,21 +170,23 @@ impl Watch<'_> {
         has_children
     }
 
-    /// A script that signals `$PPID` means `dsctl`. Other senders, such as systemd, signal `dsctl` themselves.
+    /// A script that signals `$PPID` means `dsctl`. Other senders, such as systemd, may have signalled `dsctl` too,
+    /// so it decides about their signals.
     fn forward_signals(&self) {
-        while let Some(signal) = self.next_signal() {
-            let sender = Process::read(signal.ssi_pid.cast_signed());
+        for info in iter::from_fn(|| self.next_signal()).filter(|it| it.ssi_code == libc::SI_USER) {
+            let Some(signal) = Signal::from_named_raw(info.ssi_signo.cast_signed()) else {
+                continue;
+            };
+            // A report to a dead `dsctl` would raise SIGPIPE, which would be reported again.
+            if signal == Signal::PIPE || getppid() != Some(self.dsctl) {
+                continue;
+            }
+            let sender = Process::read(info.ssi_pid.cast_signed());
             let mut lineage = iter::successors(sender, |one| Process::read(one.parent));
-            // A sender that is gone was most likely a short-lived `kill`.
-            let is_from_below =
-                sender.is_none() || lineage.any(|one| one.parent == getpid().as_raw_pid());
-            if signal.ssi_code == libc::SI_USER
-                && signal.ssi_pid != 0
-                && is_from_below
-                && getppid() == Some(self.dsctl)
-                && let Some(signal) = Signal::from_named_raw(signal.ssi_signo.cast_signed())
-            {
+            if lineage.any(|one| one.parent == getpid().as_raw_pid()) {
                 kill_process(self.dsctl, signal).unwrap_or_default();
+            } else {
+                self.report(SIGNALLED | signal.as_raw());
             }
         }
     }

@@ -20,12 +20,14 @@ pub(super) struct Process {
     pub(super) id: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
+    /// In clock ticks since the boot.
+    pub(super) started: u64,
 }
 
 impl Process {
     /// Returns `None` if there is no such process.
     pub(super) fn read(id: i32) -> Option<Self> {
-        let (mut path, mut stat) = ([0; 32], [0; 256]);
+        let (mut path, mut stat) = ([0; 32], [0; 512]);
         write!(path.as_mut_slice(), "/proc/{id}/stat").ok()?;
         let path = std::ffi::CStr::from_bytes_until_nul(&path).ok()?;
         let file = open(path, OFlags::CLOEXEC, Mode::empty()).ok()?;
@@ -35,7 +37,9 @@ impl Process {
 
     fn parse(id: i32, stat: &[u8]) -> Option<Self> {
         let mut fields = fields(stat).skip(1);
-        Some(Self { id, parent: number(fields.next()?)?, group: number(fields.next()?)? })
+        let (parent, group) = (number(fields.next()?)?, number(fields.next()?)?);
+        // Field 22 of proc_pid_stat(5).
+        Some(Self { id, parent, group, started: number(fields.nth(22 - 6)?)? })
     }
 
     /// Returns false if the process has ended, or belongs to another user.
@@ -104,12 +108,12 @@ pub(super) fn descendants(root: Pid) -> Vec<Process> {
     below(&all, BTreeSet::from([root.as_raw_pid()]))
 }
 
-/// Kills all processes below `root`. A killed process starts no more, so this is done when a search finds no new one.
-pub(super) fn kill_descendants(root: Pid) {
+/// Kills the processes that `find` returns. A killed process starts no more, so this is done when a search finds no new one.
+pub(super) fn kill_all(find: impl Fn() -> Vec<Process>) {
     let mut killed = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         let before = killed.len();
-        for one in descendants(root).into_iter().filter(|one| killed.insert(one.id)) {
+        for one in find().into_iter().filter(|one| killed.insert(one.id)) {
             one.send(Signal::KILL);
         }
         if killed.len() == before {
@@ -119,7 +123,7 @@ pub(super) fn kill_descendants(root: Pid) {
 }
 
 /// The descendants of these processes, without themselves.
-fn below(all: &[Process], mut seen: BTreeSet<i32>) -> Vec<Process> {
+pub(super) fn below(all: &[Process], mut seen: BTreeSet<i32>) -> Vec<Process> {
     let mut found = Vec::new();
     loop {
         let before = found.len();
@@ -136,15 +140,18 @@ mod tests {
 
     #[test]
     fn a_process_is_read_whatever_its_name() {
-        let stat = b"71 (a) (b 1 2) S 70 71 9 0 -1 4194304 105";
-        assert_eq!(Process::parse(71, stat), Some(Process { id: 71, parent: 70, group: 71 }));
+        let stat = b"71 (a) (b 1 2) S 70 71 9 0 -1 4194304 105 0 0 0 0 0 0 0 20 0 1 0 777 5";
+        assert_eq!(
+            Process::parse(71, stat),
+            Some(Process { id: 71, parent: 70, group: 71, started: 777 })
+        );
         assert_eq!(Process::parse(71, b"71 (a"), None);
     }
 
     #[test]
     fn descendants_are_found_in_any_order_and_any_group() {
         let all = [(3, 12), (10, 1), (11, 10), (12, 11), (17, 1), (18, 17)];
-        let all = all.map(|(id, parent)| Process { id, parent, group: id });
+        let all = all.map(|(id, parent)| Process { id, parent, group: id, started: 0 });
         let found = below(&all, BTreeSet::from([10]));
         assert_eq!(found.iter().map(|one| one.id).collect::<Vec<_>>(), [11, 12, 3]);
     }

@@ -78,7 +78,7 @@ pub(crate) struct Run {
     /// After a loss of the locks, wait for them again and run the command again
     #[arg(long, conflicts_with_all = ["no_wait", "hold_at_least", "skip_exit_code"])]
     pub(crate) again: bool,
-    /// Time between TERM and KILL when the lease runs out, at most a third of the lease [default: a
+    /// Time between TERM and KILL, also for leftovers; at most a third of the lease [default: a
     /// third, at most 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, allow_hyphen_values = true)]
     pub(crate) grace: Option<Duration>,

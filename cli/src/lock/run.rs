@@ -221,7 +221,7 @@ async fn supervise(
                     if was_stopped(&mut child, status, signals).await {
                         outlast(ctx, &child, held, &renewer, grace).await;
                     } else if args.stop_leftovers {
-                        child.let_rest_finish().await;
+                        child.ask_leftovers_to_stop().await;
                         outlast(ctx, &child, held, &renewer, grace).await;
                     } else {
                         child.warn_of_leftovers(status, "lock").await;

@@ -73,8 +73,8 @@ fn reword(cell: &mut Cell, words: &[(&str, &str)]) {
     }
 }
 
-/// Breaks a message between words. A command between backticks stays on one line, so that it can be copied.
-pub(super) fn wrap_prose(text: &str, width: usize) -> String {
+/// Breaks a message between words. A command stays on one line, so that it can be copied.
+pub(super) fn wrap_prose(text: &str, mut width: usize) -> String {
     let mut is_in_command = false;
     let mut words = text.split(|c| {
         is_in_command ^= c == '`';
@@ -87,6 +87,10 @@ pub(super) fn wrap_prose(text: &str, width: usize) -> String {
         let fits = column + 1 + length <= width;
         wrapped.extend([if fits { " " } else { "\n  " }, word]);
         column = length + if fits { column + 1 } else { 2 };
+        // Without backticks, the end of the command is unknown.
+        if ["dsctl", "dsd", "sudo", "export"].contains(&word) {
+            width = usize::MAX;
+        }
     }
     wrapped
 }

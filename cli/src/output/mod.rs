@@ -185,7 +185,7 @@ impl Output {
     /// Prints a note for people to stderr, unless --quiet is set.
     pub(crate) fn note(&self, text: &str) {
         if self.verbosity != Verbosity::Quiet {
-            line_to_stderr(&human::printable(text));
+            line_to_stderr(&for_stderr(text));
         }
     }
 
@@ -210,7 +210,7 @@ impl Output {
     /// Prints a note without waiting for stderr, because it may have no reader.
     pub(crate) fn note_aside(&self, text: String) {
         if self.verbosity != Verbosity::Quiet {
-            drop(tokio::task::spawn_blocking(move || line_to_stderr(&human::printable(&text))));
+            drop(tokio::task::spawn_blocking(move || line_to_stderr(&for_stderr(&text))));
         }
     }
 
@@ -247,7 +247,7 @@ impl Output {
             | Format::Nagios
             | Format::Prometheus => {
                 for line in failure.lines() {
-                    let line = fit::wrap_prose(&human::printable(&line), stderr_width());
+                    let line = for_stderr(&line);
                     match (self.color_err, line.strip_prefix("error:")) {
                         (true, Some(rest)) => {
                             line_to_stderr(&format!("\u{1b}[1;31merror:\u{1b}[0m{rest}"));
@@ -284,10 +284,10 @@ impl Output {
     }
 }
 
-/// The width of the terminal that shows stderr. Files and pipes get whole lines.
-fn stderr_width() -> usize {
+/// Escapes a message, and wraps it if stderr is a terminal. Files and pipes get whole lines.
+fn for_stderr(text: &str) -> String {
     let columns = rustix::termios::tcgetwinsize(io::stderr()).map_or(0, |size| size.ws_col);
-    if columns == 0 { usize::MAX } else { columns.into() }
+    fit::wrap_prose(&human::printable(text), if columns == 0 { usize::MAX } else { columns.into() })
 }
 
 fn print_unwritten(text: &str) {

@@ -322,7 +322,11 @@ fn find_access(
 /// The endpoints from the flag, or from the variable.
 fn named_endpoints(global: &Global, vars: Vars<'_>) -> Result<Vec<String>> {
     match vars("DSCTL_ENDPOINTS") {
-        _ if !global.endpoints.is_empty() => parse_endpoints("--endpoints", &global.endpoints),
+        _ if !global.endpoints.is_empty() => {
+            // Only the flag has a default port, because the libraries read the variable too.
+            let listed = global.endpoints.iter().flat_map(|text| text.split(','));
+            parse_endpoints("--endpoints", &listed.map(with_default_port).collect::<Vec<_>>())
+        }
         Some(text) => parse_endpoints("DSCTL_ENDPOINTS", &[text]),
         None => Ok(Vec::new()),
     }
@@ -343,9 +347,8 @@ fn with_default_port(text: &str) -> String {
 fn parse_endpoints(what: &str, texts: &[String]) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for text in texts {
-        let text = text.split(',').map(with_default_port).collect::<Vec<_>>().join(",");
         let some =
-            parse::endpoints(&text).map_err(|why| Failure::usage(format!("{what}: {why}")))?;
+            parse::endpoints(text).map_err(|why| Failure::usage(format!("{what}: {why}")))?;
         found.extend(some.into_iter().filter(|one| !found.contains(one)).collect::<Vec<_>>());
     }
     if found.is_empty() && !texts.is_empty() {

@@ -220,7 +220,7 @@ async fn report_preempted(ctx: &Ctx, ask: &AcquireRequest, waiting: &Waiting) {
                 |reply| if let LockReply::Holding(status) = reply { Some(status) } else { None };
             let when = match query(ctx, request, read).await {
                 Ok(GrantStatus::Revoked { by, grace_ms }) if by == ask.owner => {
-                    format!("loses it within {}", human::ms(grace_ms))
+                    format!("loses it in {} if this request is still waiting", human::ms(grace_ms))
                 }
                 // A holder that watches its grant may give it up before this reply.
                 Ok(GrantStatus::Gone) if ask.wants.len() == 1 => "has given it up".to_owned(),

@@ -292,6 +292,7 @@ async fn watch_over(
     child: &mut Child,
     mut stage: watch::Receiver<Stage>,
 ) -> Result<End> {
+    child.label = format!("the command of job {}", job.id());
     let give_back = stage.wait_for(|stage| *stage == Stage::GiveBack);
     let ended = tokio::select! {
         status = child.wait() => End::Itself(status?),
@@ -306,7 +307,7 @@ async fn watch_over(
             if child.was_stopped(status) || failed_at_stop(child, status, &mut stage).await {
                 child.end_rest(args.grace, is_lost).await;
             } else if args.stop_leftovers {
-                child.let_rest_finish().await;
+                child.ask_leftovers_to_stop().await;
                 child.end_rest(args.grace, is_lost).await;
             } else {
                 child.warn_of_leftovers(status, "job's lease").await;

@@ -5,7 +5,7 @@ use std::fs;
 use super::shell_doubts::Shell;
 
 /// Holds a file lock in a daemon that has left its session and its environment, and in a foreground step.
-const JOB: &str = "exec 9> busy; flock 9; (env -i setsid sleep 40 &); touch began; sleep 40; true";
+const JOB: &str = "exec 9> busy; flock 9; (env -i setsid sleep 40 &); echo $PPID > guardian; touch began; sleep 40; true";
 
 #[tokio::test]
 async fn everything_that_a_command_has_started_dies_with_dsctl() {
@@ -14,6 +14,7 @@ async fn everything_that_a_command_has_started_dies_with_dsctl() {
     for (verb, victim) in [
         ("lock run a", "$!"),
         ("lock run b", "-$!"),
+        ("lock run e", "$(cat guardian)"),
         ("lock run c -- dsctl lock run d", "$!"),
         ("queue work q --concurrency 2", "-$!"),
     ] {
@@ -51,4 +52,18 @@ async fn leftovers_are_stopped_on_request_and_reported_after_a_failure() {
             assert!(run.stderr.contains(note.unwrap_or_default()), "{run}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_signal_to_the_guardian_reaches_dsctl_once() {
+    let shell = Shell::start();
+    let start =
+        "-- sh -c 'echo $PPID > guardian; sleep 3' & until [ -s guardian ]; do sleep 0.05; done";
+    let alone = format!("dsctl lock run l {start}; kill $(cat guardian); wait $!; echo $?");
+    assert_eq!(shell.run(&alone).await.stdout, "143\n");
+    let both = format!(
+        "rm guardian; dsctl queue push q x; dsctl queue work q {start}; (kill $! $(cat guardian)); wait"
+    );
+    let run = shell.run(&both).await;
+    assert!(run.stderr.contains("1 job: 1 done"), "{run}");
 }

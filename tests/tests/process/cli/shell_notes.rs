@@ -77,7 +77,7 @@ async fn an_export_fails_if_its_reader_leaves() {
 async fn likely_mistakes_are_explained() {
     let shell = Shell::start();
     says(&shell, "dsctl queue cron add q n '0 3 * * *' --every 1h", "is the payload").await;
-    says(&shell, "dsctl lock acquire b -- echo hi", "dsctl lock run").await;
+    says(&shell, "dsctl lock acquire b echo hi", "dsctl lock run").await;
     says(&shell, "dsctl queue delete q -y", "dsctl queue delete QUEUE --confirm QUEUE").await;
     says(
         &shell,
@@ -106,6 +106,8 @@ async fn a_node_that_keeps_crashing_is_a_warning_while_it_is_up() {
     let run = cluster.dsctl(&doctor).await;
     assert!(run.stdout.contains(&warning), "{run}");
     cluster.stop_all().await;
+    // Skipping checks never makes an unreachable cluster healthy.
+    cluster.dsctl(&["doctor", "cluster", "health", "--skip", "DS-NET"]).await.expect(1);
     cluster.spawn_all().await;
     assert!(!cluster.dsctl(&doctor).await.stdout.contains("has restarted"));
 }
