@@ -25,16 +25,21 @@ thread_local! {
     static RECEIVED: RefCell<BTreeMap<i32, Instant>> = RefCell::default();
 }
 
-/// Records a signal, and returns when it was received before.
-fn record(signal: Signal) -> Option<Instant> {
-    RECEIVED.with_borrow_mut(|all| all.insert(signal.as_raw(), Instant::now()))
+/// How long before or after a guardian `dsctl` may receive the same signal from one sender.
+const SAME_SIGNAL: Duration = Duration::from_millis(300);
+
+fn record(signal: Signal) {
+    RECEIVED.with_borrow_mut(|all| all.insert(signal.as_raw(), Instant::now()));
 }
 
 /// Sends `dsctl` a signal that a guardian has received, unless the sender has signalled both. A second TERM would
 /// abort running jobs.
 pub(crate) async fn raise_unless_received(signal: Signal) {
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    if record(signal).is_none_or(|before| before.elapsed() > Duration::from_secs(2)) {
+    let reported = Instant::now();
+    tokio::time::sleep(SAME_SIGNAL).await;
+    let last = RECEIVED.with_borrow(|all| all.get(&signal.as_raw()).copied());
+    if last.is_none_or(|last| last + SAME_SIGNAL < reported) {
+        record(signal);
         kill_process(getpid(), signal).unwrap_or_default();
     }
 }

@@ -76,7 +76,7 @@ impl Child {
         if let Some(rest) = self.rest() {
             self.out.note_aside(format!(
                 "{} failed and left {} running without the {lease}; use --stop-leftovers to stop them",
-self.label,
+                self.label,
                 describe(&rest)
             ));
         }

@@ -23,6 +23,7 @@ use rustix::process::{
 };
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
+use tokio::task::JoinHandle;
 
 use super::process_tree::{self, Process};
 use super::system::die_with;
@@ -45,6 +46,8 @@ pub(super) struct Guardian {
     /// False once the command is known to have ended without leaving a process.
     pub(super) has_children: bool,
     reports: tokio::net::UnixStream,
+    /// The task that passes on a signal which the guardian has reported.
+    raising: Option<JoinHandle<()>>,
 }
 
 impl Guardian {
@@ -92,7 +95,18 @@ impl Guardian {
         socket.set_nonblocking(true)?;
         socket.read_exact(&mut id)?;
         let command = Pid::from_raw(i32::from_ne_bytes(id)).ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Self { pid, command, has_children: true, reports: socket.try_into()? })
+        Ok(Self { pid, command, has_children: true, reports: socket.try_into()?, raising: None })
+    }
+
+    async fn next_report(&mut self) -> Option<i32> {
+        // A signal must arrive before the end of the command, or a worker would take its next job.
+        if let Some(raising) = &mut self.raising {
+            raising.await.unwrap_or_default();
+            self.raising = None;
+        }
+        let mut bytes = [0; 4];
+        self.reports.read_exact(&mut bytes).await.ok()?;
+        Some(i32::from_ne_bytes(bytes))
     }
 
     /// Waits until the command stops or ends.
@@ -100,15 +114,13 @@ impl Guardian {
     /// # Cancel safety
     /// Cancel safe, because each report is written and read in one piece.
     pub(super) async fn next_status(&mut self) -> ExitStatus {
-        let mut bytes = [0; 4];
-        while self.reports.read_exact(&mut bytes).await.is_ok() {
-            let report = i32::from_ne_bytes(bytes);
+        while let Some(report) = self.next_report().await {
             if report & SIGNALLED == 0 {
                 self.has_children = report & HAS_CHILDREN != 0;
                 return ExitStatus::from_raw(report & !HAS_CHILDREN);
             }
             if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
-                tokio::spawn(raise_unless_received(signal));
+                self.raising = Some(tokio::spawn(raise_unless_received(signal)));
             }
         }
         // Somebody has killed the guardian, and the command dies with it.

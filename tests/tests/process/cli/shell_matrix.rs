@@ -144,8 +144,10 @@ impl Case<'_> {
         let found = async || {
             let job =
                 self.file().exists().then(|| process_tree::with(&variable))?.into_iter().next()?;
-            let tool =
-                process_tree::of(started.0.id()).into_iter().find(|one| one.pid == job.parent)?;
+            let all = process_tree::of(started.0.id());
+            let parent_of = |child: &Process| all.iter().find(|one| one.pid == child.parent);
+            let guardian = parent_of(&job).filter(|one| one.name == "dsync-guardian");
+            let tool = parent_of(guardian.unwrap_or(&job))?.clone();
             (tool.name == "dsctl").then(|| vec![tool, job])
         };
         self.cluster.wait_until("the command to run", found).await
