@@ -109,6 +109,8 @@ pub(super) struct Accepted<'a> {
 
 struct Unfinished {
     number: u64,
+    /// The write that the key's cache line had in progress when the change was accepted.
+    earlier_write: Option<u64>,
     known: u64,
     bound: Option<Bound>,
     attempts: Option<Attempts>,
@@ -130,8 +132,13 @@ impl Cache {
             self.shared.abandoned.last_version.load(Ordering::Relaxed)
         };
         let number = self.shared.abandoned.accepted.fetch_add(1, Ordering::Relaxed);
-        let unfinished =
-            will_finish.then_some(Unfinished { number, known, bound: None, attempts: None });
+        let unfinished = will_finish.then(|| Unfinished {
+            number,
+            earlier_write: self.shared.table.pending_write(&key),
+            known,
+            bound: None,
+            attempts: None,
+        });
         Accepted { cache: self, key, op, unfinished }
     }
 
@@ -152,11 +159,11 @@ impl Cache {
         self.shared.abandoned.next_bound.lock().get_or_insert_with(begin).clone()
     }
 
-    /// The version of the write that the key's cache line has in progress. That write is older than a change which is
-    /// abandoned now, but it may reach the store after the change has read its bound.
-    fn version_in_flight(&self, key: &Key) -> Option<Bound> {
+    /// The version that a write of the key's cache line will store, if it is still in progress. It may reach the
+    /// store after a later change has read its bound.
+    fn version_in_flight(&self, key: &Key, id: u64) -> Option<Bound> {
         let mut writes = self.shared.abandoned.line_writes.lock();
-        Some(writes.entry(self.shared.table.pending_write(key)?).or_default().subscribe())
+        self.shared.table.awaits_write(key, id).then(|| writes.entry(id).or_default().subscribe())
     }
 
     /// Retries a request during an outage. Returns `None` if that lasts too long, or if the node stops.
@@ -176,12 +183,13 @@ impl Cache {
 
     /// Finishes a change without its caller. Returns `None` if the node has given up.
     async fn finish(&self, key: &Key, mut op: Op, unfinished: Unfinished) -> Option<()> {
-        let Unfinished { number, known, bound, attempts } = unfinished;
+        let Unfinished { number, earlier_write, known, bound, attempts } = unfinished;
         let (state, mut bound) =
             (&self.shared.abandoned, bound.unwrap_or_else(|| self.next_bound()));
         // While its caller waited, a delete may have found a value that is newer than its bound.
         let seen = if attempts.is_some() { state.last_version.load(Ordering::Relaxed) } else { 0 };
-        let (in_flight, is_plain) = (self.version_in_flight(key), is_plain_write(&op));
+        let in_flight = earlier_write.and_then(|id| self.version_in_flight(key, id));
+        let is_plain = is_plain_write(&op);
         let is_superseded = || is_plain && state.last_writes.lock().get(key) != Some(&number);
         let memory = op.action.value().and_then(|value| {
             let bytes = u32::try_from(value.bytes.as_slice().len()).ok()?;
@@ -279,7 +287,7 @@ impl Accepted<'_> {
         let (cache, op) = (self.cache, self.op.clone());
         let is_write = op.action.value().is_some();
         let timed_out = (Instant::now() >= until).then(|| cache.unavailable("the time ran out"));
-        let Some(Unfinished { number, known, bound, attempts }) = &mut self.unfinished else {
+        let Some(Unfinished { number, known, bound, attempts, .. }) = &mut self.unfinished else {
             return match timed_out {
                 Some(fault) if is_write => Err(fault),
                 Some(_) | None => cache.change(&self.key, op, until).await,

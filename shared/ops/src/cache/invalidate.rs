@@ -60,7 +60,7 @@ impl Operation for Invalidate {
         let of = self.selector(|name| backend.spell(name))?;
         let read =
             |reply| if let CacheReply::Invalidated(count) = reply { Some(count) } else { None };
-        let mut before = 0;
+        let (mut before, mut has_advanced) = (0, false);
         loop {
             let error =
                 match request(backend, CacheRequest::Invalidate { of: of.clone() }, read).await {
@@ -72,8 +72,10 @@ impl Operation for Invalidate {
                 Some(&Cause::PartlyInvalidated { deleted })
                     if deleted > before && !backend.is_paged() =>
                 {
-                    before = deleted;
+                    (before, has_advanced) = (deleted, true);
                 }
+                // On a busy node, one report of the progress can miss the deadline.
+                Some(_) | None if error.fault.retryable && has_advanced => has_advanced = false,
                 Some(_) | None => return Err(error),
             }
             backend.renew_time();
