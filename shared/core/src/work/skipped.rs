@@ -16,6 +16,8 @@ const TRIES_MIN: u64 = 3;
 const SPAN_MIN_MS: u64 = 10_000;
 /// How long a holder that renews a short lease may run. It is alive, and skipping beside a slow run is normal.
 const LIVE_HOLDER_MS: u64 = 3_600_000;
+/// A lock with at most this much of its lease left is either renewed, or ends soon by itself.
+const SHORT_LEASE_MS: u64 = 600_000;
 
 #[derive(Debug)]
 struct Tries {
@@ -72,7 +74,7 @@ impl SkippedLocks {
             && last_ms_ago < WARN_AFTER_MS.max(2 * tries.longest_gap_ms);
         let held_at_last_try = held_ms.saturating_sub(last_ms_ago);
         let is_forgotten =
-            holder.expires_in_ms > WARN_AFTER_MS && held_at_last_try >= WARN_AFTER_MS;
+            holder.expires_in_ms > SHORT_LEASE_MS && held_at_last_try >= WARN_AFTER_MS;
         let hangs = note.is_none() && held_at_last_try >= LIVE_HOLDER_MS;
         let is_warning = (is_forgotten || hangs) && hold_left_ms.is_none();
         let (owner, token) = (holder.owner.clone(), holder.token.0.to_string());
