@@ -14,6 +14,8 @@ unit_targets=(--lib --bin dsctl "${core_programs[@]/#/--test=}")
 
 # Exhaustive searches, which take longer than all other unit tests together.
 models='package(dsync-core) & test(/^(cache::(model|membership)_tests|ratios|speed)::/)'
+# These have over a million states each, and are for --long alone.
+large_models='test(/::recent_items_with_(a_view_change|an_expired_owner)/)'
 
 # The basic tier, by test program. Its tests must need neither root nor anything in requirements.sh.
 declare -A basic_tests=(

@@ -126,6 +126,7 @@ const OWNERS: [Owner; 9] = [
             // Notes on this machine: where a node had its data, and why it has ended.
             "daemon/src/app/data_dir.rs",
             "daemon/src/app/last_words.rs",
+            "daemon/src/app/starts.rs",
             "daemon/src/app/stored_name.rs",
             "cli/src/output",
             "cli/src/settings/files.rs",
