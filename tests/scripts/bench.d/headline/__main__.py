@@ -68,7 +68,11 @@ def main() -> None:
     parser.add_argument("--only", default="", help="measure the systems whose names contain this")
     args = parser.parse_args()
     builds = {"dsync": args.programs, **{str(folder): folder for folder in args.beside}}
-    ours = {f"{name} on {store}": partial(systems.dsync, builds[name].resolve(), store) for store in ("Raft", "Redis") for name in builds}
+    ours: dict[str, Start] = {
+        f"{name} on {store}": partial(systems.dsync, builds[name].resolve(), store)
+        for store in ("Raft", "Redis")
+        for name in builds
+    }
     chosen = {name: start for name, start in {**ours, **PEERS}.items() if args.only in name}
     results: dict[str, dict[str, list[Figures]]] = defaultdict(lambda: defaultdict(list))
     for turn in range(args.rounds):

@@ -28,7 +28,9 @@ Load = Callable[[], Done]
 
 
 def run(*command: object, **options: Any) -> str:
-    output: str = subprocess.run(list(map(str, command)), text=True, capture_output=True, check=True, timeout=600, **options).stdout
+    output: str = subprocess.run(
+        list(map(str, command)), text=True, capture_output=True, check=True, timeout=600, **options
+    ).stdout
     return output
 
 
@@ -80,7 +82,13 @@ class Stage:
     def start(self, *command: object, stop: int = signal.SIGKILL, **options: Any) -> None:
         with (self.folder / "servers.log").open("a") as log:
             server = subprocess.Popen(
-                list(map(str, command)), cwd=self.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, **options
+                list(map(str, command)),
+                cwd=self.folder,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                **options,
             )
         self.cleanup.callback(server.wait)
         self.cleanup.callback(os.killpg, server.pid, stop)

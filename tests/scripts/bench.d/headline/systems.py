@@ -69,7 +69,9 @@ def dsync(programs: Path, store: str, stage: Stage) -> Loads:
     def bench(*options: object) -> Load:
         def measure() -> Done:
             duration = ("--warmup", "0s", "--duration", f"{stage.seconds}s")
-            result = json.loads(run(*dsctl, "bench", *options, "--clients", CLIENTS, *duration, "--slo", "errors=0", "-o", "json"))
+            result = json.loads(
+                run(*dsctl, "bench", *options, "--clients", CLIENTS, *duration, "--slo", "errors=0", "-o", "json")
+            )
             return Done(result["rate"], result["operations"])
 
         return measure
@@ -159,7 +161,9 @@ def postgres(stage: Stage) -> Loads:
     def start(port: int) -> None:
         # The table starts empty, and a cached plan would keep scanning it.
         settings = ("--synchronous_standby_names=ANY 1 (*)", "--enable_seqscan=off", "--enable_bitmapscan=off")
-        stage.start(programs / "postgres", "-D", port, "-h", "127.0.0.1", "-p", port, "-k", "", *settings, stop=signal.SIGQUIT, **owner)
+        stage.start(
+            programs / "postgres", "-D", port, "-h", "127.0.0.1", "-p", port, "-k", "", *settings, stop=signal.SIGQUIT, **owner
+        )
         until(lambda: run(programs / "pg_isready", "-h", "127.0.0.1", "-p", port))
 
     run(programs / "initdb", "-D", port, "-U", "postgres", "--auth=trust", cwd=stage.folder, **owner)
