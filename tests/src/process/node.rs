@@ -175,6 +175,8 @@ impl Node {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("a child can be killed");
             child.wait().expect("a child can be waited for");
+            // Tests also kill nodes just to restart them quickly, which the doctor would report as a crash loop.
+            drop(fs::remove_file(self.data_dir.join("starts")));
         }
     }
 

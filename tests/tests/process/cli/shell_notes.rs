@@ -97,7 +97,8 @@ async fn likely_mistakes_are_explained() {
 async fn a_node_that_keeps_crashing_is_a_warning_while_it_is_up() {
     let mut cluster = machines::start(1, "").await;
     for _ in 0..3 {
-        cluster.kill_all();
+        cluster.node(0).signal(rustix::process::Signal::KILL);
+        cluster.node(0).exit_code(std::time::Duration::from_secs(30)).await;
         cluster.spawn_all().await;
         cluster.wait_for_leader().await;
     }
