@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::cache::op::Key;
+use dsync_core::format::Rule;
 use tokio::time::Instant;
 
 use super::evictions::Revoked;
@@ -19,7 +21,7 @@ impl Cache {
         let (mut work, mut revoked) = (VecDeque::from(work), Vec::new());
         while let Some(HomeWork { epoch, key, what }) = work.pop_front() {
             match what {
-                WorkKind::Read => match self.shared.home.read_recent(epoch, &key, self.now()) {
+                WorkKind::Read => match self.read_recent(epoch, &key) {
                     Some(more) => work.extend(more),
                     None => self.send_to_store(key, Errand::Read { epoch }),
                 },
@@ -43,6 +45,14 @@ impl Cache {
         if !revoked.is_empty() {
             self.remove_revoked(revoked);
         }
+    }
+
+    /// Until an upgrade is finished, every grant follows a read of the store, as older nodes expect.
+    fn read_recent(&self, epoch: u64, key: &Key) -> Option<Vec<HomeWork>> {
+        if !self.shared.backing.format().has(Rule::RevocationBatches) {
+            return None;
+        }
+        self.shared.home.read_recent(epoch, key, self.now())
     }
 
     /// Whether this node still uses this epoch.
