@@ -167,7 +167,7 @@ impl Watch<'_> {
         let has_children = loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 Ok(Some((pid, status))) if pid == self.command => {
-                    of_command = Some(status.as_raw())
+                    of_command = Some(status.as_raw());
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => break true,
@@ -220,7 +220,7 @@ impl Watch<'_> {
         while mem::take(&mut has_killed) && self.reap() {
             let guardian = getpid().as_raw_pid();
             process_tree::for_each(|one| {
-                has_killed |= one.parent == guardian && one.send(Signal::KILL)
+                has_killed |= one.parent == guardian && one.send(Signal::KILL);
             });
             poll(&mut [], Some(&KILL_INTERVAL)).unwrap_or_default();
         }

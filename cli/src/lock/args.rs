@@ -54,6 +54,7 @@ pub(crate) struct Acquire {
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl lock run deploy/prod --wait 1m -- ./deploy.sh --fast")]
 #[group(skip)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(crate) struct Run {
     /// Names of the locks, at most 64; all are acquired or none
     #[arg(required = true, value_name = "NAME", value_parser = parse::name)]

@@ -296,6 +296,7 @@ async fn clients_go_on_to_an_endpoint_that_reaches_the_role() {
 }
 
 /// The CPU time that the threads with this name have used, in clock ticks.
+#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn cpu_of_threads(node: &Node, name: &str) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid().unwrap())).unwrap();
     let ticks = threads.flatten().filter_map(|thread| {
