@@ -205,6 +205,8 @@ label! {
         Missed = "missed",
         /// Its job was refused, and is tried again.
         Failed = "failed",
+        /// The run was skipped because the previous job was unfinished.
+        Skipped = "skipped",
     }
 }
 

@@ -349,6 +349,8 @@ rules! {
         PushReserve,
         /// A queue counts the dead letters that its limits have deleted.
         CountDroppedDeadLetters,
+        /// A schedule can skip a run while its previous job is unfinished.
+        NoOverlap,
         /// While many lock outcomes are remembered, refusals are remembered without their holders.
         CompactRefusals,
         /// The lock leader reports the locks that requests keep giving up on.

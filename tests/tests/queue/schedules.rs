@@ -254,6 +254,35 @@ async fn an_instant_passes_while_all_nodes_are_down(mut nodes: Nodes) {
     assert_eq!(nodes.user.counts().await, [0, 1, 1, 0]);
 }
 
+async fn no_overlap_skips_runs_until_the_previous_job_has_ended(nodes: Nodes) {
+    let tick = Recurring::every(SECOND, Job::new("p")).no_overlap();
+    nodes.schedules.add("tick", tick.clone().missed(Missed::All)).await.unwrap_err();
+    nodes.schedules.add("tick", tick).await.unwrap();
+    let add =
+        ["queue", "cron", "add", "q", "tick", "--every", "1s", "--no-overlap", "p", "-o", "json"];
+    assert_eq!(nodes.cluster.dsctl(&add).await.ok()["no_overlap"], true);
+    let counts_after_a_skip = async || {
+        let before = nodes.counted("skipped").await;
+        let has_skipped = async || (nodes.counted("skipped").await > before).then_some(());
+        nodes.cluster.wait_until("a skipped run", has_skipped).await;
+        nodes.user.counts().await
+    };
+    assert_eq!(counts_after_a_skip().await, [1, 0, 0, 0], "while the job waits");
+    let first = nodes.next_job().await;
+    assert_eq!(counts_after_a_skip().await, [0, 0, 1, 0], "while the job runs");
+    nodes.user.ack(vec![first.receipt.clone()]).await;
+    let second = nodes.next_job().await;
+    assert!(time_of(&second) > time_of(&first) + 2, "skipped runs are not made up for");
+    nodes.cluster.dsctl(&["queue", "reject", "q", &second.receipt.to_string()]).await.expect(0);
+    nodes.next_job().await;
+    assert_eq!(
+        nodes.user.counts().await,
+        [0, 0, 1, 1],
+        "a dead letter does not block the schedule"
+    );
+    assert_eq!(nodes.counted("missed").await, 0);
+}
+
 /// One test of each scenario for each store.
 macro_rules! on_both {
     ($($scenario:ident)*) => {
@@ -277,6 +306,7 @@ on_both! {
     a_full_queue_holds_a_schedule_back_and_says_so
     a_schedule_is_paused_run_resumed_and_deleted
     many_schedules_are_listed_and_all_fire
+    no_overlap_skips_runs_until_the_previous_job_has_ended
     an_instant_passes_while_all_nodes_are_down
 }
 

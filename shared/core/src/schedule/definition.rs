@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{NAME_MAX, PAYLOAD_MAX, SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
+use super::{NAME_MAX, NO_OVERLAP_HEADER, PAYLOAD_MAX, SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
 use crate::fault::{Code, Fault};
 use crate::lock::DAY_MS;
 use crate::queue::{self, Command, History, IfExists, JobId, SCHEDULE_BYTES_MAX, Submission};
@@ -99,6 +99,18 @@ impl Timing {
 }
 
 impl Schedule {
+    /// Returns whether a run is skipped while the job of the previous run is unfinished.
+    pub fn forbids_overlap(&self) -> bool {
+        self.job.job.headers.iter().any(|(name, _)| name == NO_OVERLAP_HEADER)
+    }
+
+    /// Makes the schedule skip a run while the job of the previous run is unfinished.
+    pub fn forbid_overlap(&mut self) {
+        if !self.forbids_overlap() {
+            self.job.job.headers.push((NO_OVERLAP_HEADER.to_owned(), "true".to_owned()));
+        }
+    }
+
     /// Checks all that needs no calendar.
     ///
     /// # Errors
@@ -106,6 +118,12 @@ impl Schedule {
     #[doc(hidden)]
     pub fn check(&self, name: &JobId) -> Result<(), Fault> {
         self.timing.check()?;
+        if self.forbids_overlap() && self.missed == Missed::All {
+            let text =
+                "a schedule cannot both skip overlapping runs and make up for all missed runs";
+            return Err(Fault::new(Code::InvalidArgument, text)
+                .hint("to run every job, one at a time, use a group with a limit of 1"));
+        }
         let Submission { job, options } = &self.job;
         let is_timed = job.delay_ms > 0 || options.at_ms.is_some();
         let is_single = options.fence.is_some() || options.history.is_some();
@@ -132,6 +150,7 @@ impl Schedule {
     pub fn job(&self, name: &JobId, id: JobId, time: &str) -> Submission {
         let mut one = self.job.clone();
         one.job.id = id;
+        one.job.headers.retain(|(header, _)| header != NO_OVERLAP_HEADER);
         for (header, value) in [(SCHEDULE_HEADER, name.as_str()), (SCHEDULED_AT_HEADER, time)] {
             one.job.headers.retain(|(other, _)| other != header);
             one.job.headers.push((header.to_owned(), value.to_owned()));

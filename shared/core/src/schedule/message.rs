@@ -138,7 +138,7 @@ pub struct ScheduleView {
 impl ScheduleRequest {
     /// The description of the request.
     #[doc(hidden)]
-    pub const fn spec(&self) -> Spec {
+    pub fn spec(&self) -> Spec {
         let Self::Change { change, .. } = self else {
             let (kind, read) = (RequestKind::Look, Idempotency::ReadOnly);
             return Spec::new("queue cron list", Reader, kind, read, Rule::Schedules.since());
@@ -150,7 +150,13 @@ impl ScheduleRequest {
             ScheduleChange::Run => ("queue cron run", Writer, true),
             ScheduleChange::Delete => ("queue cron delete", Admin, false),
         };
-        let spec = Spec::new(name, right, RequestKind::Manage, KNOWN, Rule::Schedules.since());
+        let (name, rule) = if matches!(change, ScheduleChange::Put(new) if new.schedule.forbids_overlap())
+        {
+            ("queue cron add --no-overlap", Rule::NoOverlap)
+        } else {
+            (name, Rule::Schedules)
+        };
+        let spec = Spec::new(name, right, RequestKind::Manage, KNOWN, rule.since());
         if adds_data { spec.adds_data() } else { spec }
     }
 

@@ -7,7 +7,8 @@
 //! # Invariants
 //! - **S1** No time gets two jobs: the step that pushes one moves the record past that time.
 //! - **S2** Every time gets its job if a node attends to it within [`GRACE_MS`]. After that,
-//!   [`Missed`] decides.
+//!   [`Missed`] decides. A schedule that forbids overlap also skips times: see
+//!   [`Record::skip_if_unfinished`].
 //! - **S3** One wrong clock among three or more changes nothing: see [`time_of_day`].
 
 mod change;
@@ -30,6 +31,9 @@ pub use record::{Calendar, Firing, Record, retry_ms};
 pub const SCHEDULE_HEADER: &str = "dsync-schedule";
 /// The header that tells a consumer the time that a job is for.
 pub const SCHEDULED_AT_HEADER: &str = "dsync-scheduled-at";
+/// Marks the job template of a schedule that forbids overlap. This is a header because [`Schedule`]
+/// is released and cannot gain a field. The pushed jobs do not have it.
+pub const NO_OVERLAP_HEADER: &str = "dsync-no-overlap";
 /// Maximum length of the name of a schedule in bytes. It is a part of the ids of its jobs.
 pub const NAME_MAX: usize = 64;
 /// Maximum size of the payload of a schedule.

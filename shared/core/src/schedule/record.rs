@@ -6,7 +6,7 @@ use std::iter::successors;
 use serde::{Deserialize, Serialize};
 
 use super::{CATCH_UP_MAX, GRACE_MS, Missed, Schedule, ScheduleView};
-use crate::queue::JobId;
+use crate::queue::{JobId, JobLookup, State};
 
 /// The first time of a schedule after a given one, if there is any. Both are milliseconds since 1970.
 pub type Calendar<'a> = &'a dyn Fn(u64) -> Option<u64>;
@@ -38,6 +38,8 @@ pub struct Firing {
     pub record: Record,
     /// The time that gets a job.
     pub time_ms: Option<u64>,
+    /// The time that is skipped because the previous job is unfinished.
+    pub skipped_ms: Option<u64>,
     /// The first and the last time that it has dealt with.
     span: (u64, u64),
 }
@@ -47,7 +49,8 @@ impl Firing {
     pub fn missed(&self, calendar: Calendar<'_>) -> usize {
         let (first, last) = self.span;
         let passed = successors(Some(first), |time| (*time < last).then(|| calendar(*time))?);
-        passed.filter(|one| *one <= last && Some(*one) != self.time_ms).take(CATCH_UP_MAX).count()
+        let handled = self.time_ms.or(self.skipped_ms);
+        passed.filter(|one| *one <= last && Some(*one) != handled).take(CATCH_UP_MAX).count()
     }
 
     /// The step after it, if the schedule is catching up with all its times: these need not be searched for again.
@@ -75,7 +78,22 @@ impl Record {
 
     fn step(&self, span: (u64, u64), time_ms: Option<u64>, calendar: Calendar<'_>) -> Firing {
         let (next_ms, last_ms) = (calendar(span.1), time_ms.or(self.last_ms));
-        Firing { record: Self { next_ms, last_ms, problem: None, ..self.clone() }, time_ms, span }
+        let record = Self { next_ms, last_ms, problem: None, ..self.clone() };
+        Firing { record, time_ms, skipped_ms: None, span }
+    }
+
+    /// Returns the time of the job that must have ended before this schedule pushes another one.
+    pub fn blocking_time_ms(&self) -> Option<u64> {
+        self.last_ms.filter(|_| self.schedule.forbids_overlap())
+    }
+
+    /// Removes the job from `firing` if `previous`, the job of [`Self::blocking_time_ms`], is still
+    /// waiting or running. A dead letter counts as finished, so one failure cannot stop a schedule.
+    pub fn skip_if_unfinished(&self, firing: &mut Firing, previous: &JobLookup) {
+        if matches!(previous, JobLookup::Present(job) if job.view.state != State::Dead) {
+            firing.skipped_ms = firing.time_ms.take();
+            firing.record.last_ms = self.last_ms;
+        }
     }
 
     /// The public view.

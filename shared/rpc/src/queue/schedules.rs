@@ -43,6 +43,14 @@ impl Recurring {
         self.0.missed = missed;
         self
     }
+
+    /// Skips a run while the job of the previous run is still waiting or running. This cannot be
+    /// combined with [`Missed::All`].
+    #[must_use]
+    pub fn no_overlap(mut self) -> Self {
+        self.0.forbid_overlap();
+        self
+    }
 }
 
 /// A handle for the schedules of a queue.

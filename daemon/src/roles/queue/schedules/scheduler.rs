@@ -7,7 +7,9 @@ use std::time::Duration;
 use dsync_core::Code;
 use dsync_core::error::Fault;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
+use dsync_core::queue::{
+    JobId, JobLookup, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
+};
 use dsync_core::schedule::{Firing, GRACE_MS, Record, make_late, retry_ms};
 use dsync_ops::human::millis;
 use futures::StreamExt as _;
@@ -99,6 +101,11 @@ fn counted<'a>(times: &'a Times, steps: &'a Cell<usize>) -> impl Fn(u64) -> Opti
     }
 }
 
+/// Returns the id of the job that a schedule pushes for a time.
+fn job_id(schedule: &JobId, time_ms: u64) -> Result<JobId, Fault> {
+    Ok(JobId::parse(&format!("{schedule}@{}", text(time_ms)))?)
+}
+
 impl<H: ScheduleHost> Round<'_, H> {
     async fn step(&self, name: JobId, stored: StoredSchedule) -> Result<(), Fault> {
         let record = match decode(&name, &stored) {
@@ -132,6 +139,9 @@ impl<H: ScheduleHost> Round<'_, H> {
         let (times, Some(mut firing)) = first.await? else {
             return self.swap(name, current.0, encode(&current.1)?).await.map(drop);
         };
+        if let Some(time_ms) = current.1.blocking_time_ms() {
+            current.1.skip_if_unfinished(&mut firing, &self.look_up_job(name, time_ms).await?);
+        }
         for _ in 0..JOBS_TOGETHER {
             let Some(stamp) = self.push(name, current.0, &firing).await? else { break };
             let rest = self.share.spend(|steps| {
@@ -147,14 +157,22 @@ impl<H: ScheduleHost> Round<'_, H> {
         Ok(())
     }
 
+    async fn look_up_job(&self, schedule: &JobId, time_ms: u64) -> Result<JobLookup, Fault> {
+        let id = job_id(schedule, time_ms)?;
+        let query = Query::Lookup { queue: self.queue.clone(), id, whole: false };
+        let QueryResult::Lookup(job) = self.host.query(&query, Instant::now() + ATTEMPT).await?
+        else {
+            return Err(Fault::new(Code::Internal, "the reply belongs to another query"));
+        };
+        Ok(job)
+    }
+
     /// Takes one step. Returns the new stamp; `None`: the record was changed by someone else.
     async fn push(&self, name: &JobId, stamp: u64, firing: &Firing) -> Result<Option<u64>, Fault> {
         let (schedule, mut job) = (&firing.record.schedule, None);
         if let Some(time_ms) = firing.time_ms {
             self.host.check_room(self.queue)?;
-            let time = text(time_ms);
-            let job =
-                job.insert(schedule.job(name, JobId::parse(&format!("{name}@{time}"))?, &time));
+            let job = job.insert(schedule.job(name, job_id(name, time_ms)?, &text(time_ms)));
             make_late(job, self.now_ms + millis(self.begun.elapsed()) - time_ms);
         }
         let whole_ttl_ms = job.as_ref().map_or(0, |_| schedule.job.job.ttl_ms);
@@ -171,6 +189,10 @@ impl<H: ScheduleHost> Round<'_, H> {
             let since = since_ms.map(text);
             tracing::warn!(%queue, schedule = %name, missed, since, "a schedule has missed times");
             metrics.schedule_times(ScheduleEvent::Missed, missed);
+        }
+        if let Some(time) = firing.skipped_ms.map(text) {
+            tracing::info!(%queue, schedule = %name, time, "skipped a scheduled run: the previous job is unfinished");
+            metrics.schedule_times(ScheduleEvent::Skipped, 1);
         }
         if let Some(time) = firing.time_ms.map(text) {
             tracing::info!(%queue, schedule = %name, time, "a schedule has pushed its job");

@@ -38,6 +38,9 @@ pub struct Add {
     /// Which times get a job if the schedule is more than a minute behind [default: run-once]
     #[arg(long, value_enum, value_name = "WHICH")]
     missed: Option<MissedArg>,
+    /// Skip a run while the job of the previous run is still waiting or running
+    #[arg(long)]
+    no_overlap: bool,
     /// The properties of its jobs.
     #[command(flatten)]
     job: JobFlags,
@@ -90,7 +93,11 @@ impl Operation for Add {
             Some(MissedArg::Skip) => Missed::Skip,
             Some(MissedArg::All) => Missed::All,
         };
-        let put = ScheduleChange::Put(Box::new(Schedule { timing, missed, job }.into()));
+        let mut schedule = Schedule { timing, missed, job };
+        if self.no_overlap {
+            schedule.forbid_overlap();
+        }
+        let put = ScheduleChange::Put(Box::new(schedule.into()));
         change(backend, &self.queue, &self.schedule, put).await
     }
 }

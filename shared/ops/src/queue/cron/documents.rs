@@ -2,7 +2,7 @@
 
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, Submission};
-use dsync_core::schedule::{ScheduleStatus, ScheduleView, Timing};
+use dsync_core::schedule::{NO_OVERLAP_HEADER, ScheduleStatus, ScheduleView, Timing};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -22,6 +22,8 @@ pub(super) struct ScheduleFields {
     every_ms: Option<u64>,
     /// Which missed times get a job: `run-once`, `skip` or `all`.
     missed: &'static str,
+    /// Whether a run is skipped while the job of the previous run is unfinished.
+    no_overlap: bool,
     /// It pushes no jobs.
     paused: bool,
     /// The first three times that have no job yet, in UTC; none while it is paused.
@@ -62,11 +64,14 @@ impl ScheduleFields {
             Timing::Every { interval_ms } => (None, None, Some(interval_ms)),
         };
         let Submission { job, options } = &view.schedule.job;
+        let mut headers = headers(&job.headers);
+        headers.shift_remove(NO_OVERLAP_HEADER);
         Self {
             expression,
             tz,
             every_ms,
             missed: view.schedule.missed.as_str(),
+            no_overlap: view.schedule.forbids_overlap(),
             paused: view.is_paused,
             next: view.next_ms.iter().copied().map(time).collect(),
             last: view.last_ms.map(time),
@@ -79,7 +84,7 @@ impl ScheduleFields {
             time_limit_ms: (options.timeout_ms > 0).then_some(options.timeout_ms),
             retention_ms: options.retention_ms,
             group: options.group.as_ref().map(Name::to_string),
-            headers: headers(&job.headers),
+            headers,
         }
     }
 
