@@ -134,7 +134,11 @@ fn jobs_that_are_looked_at() {
     record("queue-peek-none", &QueueJobViewList::of(&mails(), &[], false).view());
     record(
         "queue-dlq-list",
-        &QueueDeadLetterList { jobs: QueueJobViewList::of(&mails(), &jobs[3..], false) }.view(),
+        &QueueDeadLetterList {
+            jobs: QueueJobViewList::of(&mails(), &jobs[3..], false),
+            next: None,
+        }
+        .view(),
     );
     record("queue-job", &QueueJobView::of(&mails(), &jobs[3]).view());
     record("queue-job-delayed", &QueueJobView::of(&mails(), &jobs[1]).view());

@@ -8,6 +8,8 @@ use serde::Deserialize as _;
 
 const KIND_HEADER: &str = "kind";
 const KIND_MAX: usize = 200;
+/// The payload of every Django task begins with these bytes.
+pub(super) const DJANGO_PAYLOAD_PREFIX: &[u8] = b"{\"task\":";
 
 /// The beginning of the payload, if that is a JSON object in base64, as Celery sends its messages by SQS.
 pub(super) fn decoded(payload: &[u8]) -> Option<String> {
@@ -28,7 +30,7 @@ fn task(payload: &[u8]) -> Option<String> {
     let envelope = decoded(payload);
     let rest = match &envelope {
         Some(envelope) => envelope.split_once("\"task\":")?.1.as_bytes(),
-        None => payload.strip_prefix(b"{\"task\":")?,
+        None => payload.strip_prefix(DJANGO_PAYLOAD_PREFIX)?,
     };
     String::deserialize(&mut serde_json::Deserializer::from_slice(rest)).ok()
 }

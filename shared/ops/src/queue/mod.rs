@@ -3,6 +3,7 @@
 mod audit;
 pub mod cron;
 mod defaults;
+mod django_id;
 pub mod dlq;
 mod fence;
 mod job;

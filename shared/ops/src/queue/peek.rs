@@ -20,7 +20,7 @@ use crate::view::{Cell, Look, Table, View};
 use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
 
 /// Jobs in one request, if the caller wants more than one page.
-const PAGE: u32 = 100;
+pub(super) const PAGE: u32 = 100;
 
 /// Show jobs without popping them
 #[derive(Debug, Args, Parameters)]
@@ -135,6 +135,7 @@ impl Peek {
 
 /// One job; an error if it does not exist.
 pub(super) async fn job(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<JobView> {
+    let id = super::django_id::resolve(backend, queue, id).await?;
     let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
     let reply = query(backend, Query::Job { queue: queue.clone(), id: id.clone() }, read).await?;
     reply.found.ok_or_else(|| {

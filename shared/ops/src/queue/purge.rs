@@ -93,6 +93,9 @@ pub struct QueueChange {
     /// If jobs were asked for by id: how many of them were not found.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failed: Option<u64>,
+    /// With `kind` or `error`, if dead letters remain to be examined: the `skip` for the next request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next: Option<u32>,
     /// Names the jobs that were asked for and not found.
     #[serde(skip)]
     pub(super) missing: Option<Error>,
@@ -101,7 +104,7 @@ pub struct QueueChange {
 impl QueueChange {
     /// The document of this many jobs.
     pub fn of(queue: &Name, action: &'static str, jobs: u64) -> Self {
-        Self { queue: queue.to_string(), action, jobs, failed: None, missing: None }
+        Self { queue: queue.to_string(), action, jobs, failed: None, next: None, missing: None }
     }
 }
 

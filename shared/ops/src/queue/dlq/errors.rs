@@ -36,13 +36,8 @@ impl Operation for Errors {
     async fn run(self, backend: &dyn Backend) -> Result<QueueErrorList> {
         let mut groups = BTreeMap::<_, Vec<String>>::new();
         let look = |job: &JobView| {
-            let mut error = failure::of_job(job).or_else(|| job.cause.clone()).unwrap_or_default();
-            // The error of an expired lease names the consumer, which differs from job to job.
-            if let Some(consumer) = &job.consumer {
-                error = error.replace(&format!(" of {consumer} "), " ");
-            }
             groups
-                .entry((kind::of(job), without_numbers(&error)))
+                .entry((kind::of(job), without_numbers(&error_of(job))))
                 .or_default()
                 .push(job.id.to_string());
             true
@@ -57,9 +52,19 @@ impl Operation for Errors {
     }
 }
 
+/// Returns the summary of a dead letter's last error, or its cause if it has no error.
+pub(super) fn error_of(job: &JobView) -> String {
+    let error = failure::of_job(job).or_else(|| job.cause.clone()).unwrap_or_default();
+    // The error of an expired lease names the consumer, which differs from job to job.
+    match &job.consumer {
+        Some(consumer) => error.replace(&format!(" of {consumer} "), " "),
+        None => error,
+    }
+}
+
 /// The error with `#` for each word that has a digit, as these differ from job to job. Statuses such as 404 or 550
 /// stay, and so do names and codes such as S3 or ORA-00942.
-fn without_numbers(error: &str) -> String {
+pub(super) fn without_numbers(error: &str) -> String {
     let is_status =
         |word: &str| word.len() == 3 && word.parse().is_ok_and(|n: u16| (400..600).contains(&n));
     let is_code =

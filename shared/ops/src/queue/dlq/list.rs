@@ -2,11 +2,12 @@
 
 use clap::Args;
 use dsync_core::name::Name;
-use dsync_core::queue::State;
+use dsync_core::queue::{JobView, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::queue::peek::{QueueJobViewList, jobs};
+use super::filter::Filter;
+use crate::queue::peek::{PAGE, QueueJobViewList, jobs};
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
 
@@ -27,6 +28,8 @@ pub struct List {
     #[arg(skip)]
     #[param(default = "0")]
     skip: u32,
+    #[command(flatten)]
+    filter: Filter,
 }
 
 impl Operation for List {
@@ -34,8 +37,22 @@ impl Operation for List {
     type Answer = QueueDeadLetterList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueDeadLetterList> {
-        let jobs = jobs(backend, &self.queue, State::Dead, self.skip, self.max).await?;
-        Ok(QueueDeadLetterList { jobs })
+        if !self.filter.is_set() {
+            let jobs = jobs(backend, &self.queue, State::Dead, self.skip, self.max).await?;
+            return Ok(QueueDeadLetterList { jobs, next: None });
+        }
+        let max = if backend.is_paged() { self.max.clamp(1, PAGE) } else { self.max };
+        let mut matches = Vec::new();
+        let accept = |job: &JobView| {
+            let fits = u32::try_from(matches.len()).is_ok_and(|count| count < max);
+            if fits {
+                matches.push(job.clone());
+            }
+            fits
+        };
+        let next = self.filter.scan(backend, &self.queue, self.skip, accept).await?;
+        let jobs = QueueJobViewList::of(&self.queue, &matches, next.is_some());
+        Ok(QueueDeadLetterList { jobs, next })
     }
 }
 
@@ -45,6 +62,9 @@ pub struct QueueDeadLetterList {
     /// The same fields as those of `queue peek`.
     #[serde(flatten)]
     pub jobs: QueueJobViewList,
+    /// With `kind` or `error`, if dead letters remain to be examined: the `skip` for the next request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<u32>,
 }
 
 impl Answer for QueueDeadLetterList {

@@ -1,6 +1,7 @@
 //! The verbs of dead letters.
 
 mod errors;
+mod filter;
 mod list;
 mod redrive;
 mod show;

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, JobId, Stats};
+use dsync_core::queue::{BATCH_MAX, Command, JobId, JobView, Stats};
 
-use crate::queue::QueueChange;
+use super::filter::Filter;
 use crate::queue::service::{execute_as, get};
+use crate::queue::{QueueChange, django_id};
 use crate::{Backend, Call, Error, Operation, Parameters, Result, Route, parse};
 
 /// Maximum number of dead letters in one request.
@@ -74,6 +75,12 @@ struct DeadLetters {
     #[arg(long, conflicts_with = "ids")]
     #[param(about = "The oldest 1000 dead letters, in place of ids")]
     all: bool,
+    #[command(flatten)]
+    filter: Filter,
+    /// With `kind` or `error`: the `next` of the previous response
+    #[arg(skip)]
+    #[param(default = "0")]
+    skip: u32,
 }
 
 impl DeadLetters {
@@ -84,6 +91,15 @@ impl DeadLetters {
         action: &'static str,
         command: MakeCommand,
     ) -> Result<QueueChange> {
+        if self.filter.is_set() {
+            return self.move_matching(backend, action, command).await;
+        }
+        if self.skip > 0 {
+            return Err(Error::usage("skip requires kind or error"));
+        }
+        for id in &mut self.ids {
+            *id = django_id::resolve(backend, &self.queue, id).await?;
+        }
         let mut seen = BTreeSet::new();
         self.ids.retain(|id| seen.insert(id.clone()));
         if self.ids.is_empty() != self.all {
@@ -121,6 +137,35 @@ impl DeadLetters {
         if failed > 0 {
             answer.missing = Some(self.missing(action, moved, &missed));
         }
+        Ok(answer)
+    }
+
+    /// Moves the dead letters that match the filter. All ids are collected first, so that a
+    /// redriven job that dies again meanwhile is not redriven twice.
+    async fn move_matching(
+        self,
+        backend: &dyn Backend,
+        action: &'static str,
+        command: MakeCommand,
+    ) -> Result<QueueChange> {
+        if !self.ids.is_empty() {
+            let (kind, error) = (backend.spell("kind"), backend.spell("error"));
+            return Err(Error::usage(format!("ids cannot be combined with {kind} or {error}")));
+        }
+        let mut ids = Vec::new();
+        let accept = |job: &JobView| {
+            ids.push(job.id.clone());
+            true
+        };
+        let next = self.filter.scan(backend, &self.queue, self.skip, accept).await?;
+        let mut moved = 0;
+        for batch in ids.chunks(BATCH_MAX) {
+            moved += step(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
+        }
+        let mut answer = QueueChange::of(&self.queue, action, moved);
+        // The matches have left the list, so the remaining dead letters have moved forward.
+        let removed = u32::try_from(ids.len()).unwrap_or(u32::MAX);
+        answer.next = next.map(|position| position.saturating_sub(removed));
         Ok(answer)
     }
 
@@ -197,7 +242,8 @@ mod tests {
             let queue = Name::parse("queue", "q").unwrap();
             let moved = u64::try_from(ids.len() - missed.len()).unwrap();
             let missed: Vec<JobId> = parsed(missed);
-            let letters = DeadLetters { queue, ids: parsed(ids), all: false };
+            let letters =
+                DeadLetters { queue, ids: parsed(ids), all: false, filter: Filter::NONE, skip: 0 };
             letters.missing("redriven", moved, &missed.iter().collect::<Vec<_>>()).into_fault()
         };
         let some = said(&["a", "j1", "zz"], &["j1"]);

@@ -102,7 +102,8 @@ impl Operation for ForceRelease {
         .alias("/v1/queue/job/force-release/{name}");
     type Answer = QueueJobChange;
 
-    async fn run(self, backend: &dyn Backend) -> Result<QueueJobChange> {
+    async fn run(mut self, backend: &dyn Backend) -> Result<QueueJobChange> {
+        self.job = self.job.resolve(backend).await?;
         if let Some(other) = self.receipt.as_ref().filter(|one| one.id != self.job.id) {
             return Err(Error::usage(format!("{other} is not a receipt of job {}", self.job.id)));
         }
@@ -115,7 +116,7 @@ impl Operation for ForceRelease {
 
 impl NamedJob {
     async fn change(self, backend: &dyn Backend, change: JobChange) -> Result<QueueJobChange> {
-        let Self { queue, id } = self;
+        let Self { queue, id } = self.resolve(backend).await?;
         let command = Command::ChangeJob { id: id.clone(), change: change.clone() };
         let reply = execute(backend, &queue, command).await?;
         let Outcome::JobChanged { before, is_changed } = reply.outcome else {

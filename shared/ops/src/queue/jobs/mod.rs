@@ -5,7 +5,7 @@ mod show;
 mod status;
 
 pub use change::{Cancel, ForceRelease, QueueJobChange, Reschedule, Run};
-pub(super) use show::{Generation, until_ended};
+pub(super) use show::{Generation, find, until_ended};
 pub use show::{QueueJobEnd, Show, Wait};
 pub use status::QueueJobStatus;
 
@@ -13,7 +13,8 @@ use clap::Args;
 use dsync_core::name::Name;
 use dsync_core::queue::JobId;
 
-use crate::{Parameters, parse};
+use super::django_id;
+use crate::{Backend, Parameters, Result, parse};
 
 /// One job of a queue.
 #[derive(Debug, Args, Parameters)]
@@ -22,9 +23,17 @@ struct NamedJob {
     #[arg(value_parser = parse::name)]
     #[param(path)]
     queue: Name,
-    /// Id of the job
+    /// Id of the job, or the `result.id` of a Django task
+    #[param(about = "Id of the job")]
     #[arg(value_parser = parse::job_id)]
     id: JobId,
+}
+
+impl NamedJob {
+    /// Replaces the result id of a Django task by its job id.
+    async fn resolve(self, backend: &dyn Backend) -> Result<Self> {
+        Ok(Self { id: django_id::resolve(backend, &self.queue, &self.id).await?, ..self })
+    }
 }
 
 /// The verbs of `queue job`, in the order of `--help`: see the [crate's documentation](crate).

@@ -40,7 +40,7 @@ impl Operation for Show {
     type Answer = QueueJobStatus;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobStatus> {
-        let (NamedJob { queue, id }, whole) = (&self.job, self.whole);
+        let (NamedJob { queue, id }, whole) = (&self.job.resolve(backend).await?, self.whole);
         let found =
             find(backend, Query::Lookup { queue: queue.clone(), id: id.clone(), whole }).await?;
         let mut obstacles = None;
@@ -107,8 +107,8 @@ impl Operation for Wait {
     type Answer = QueueJobEnd;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobEnd> {
-        let job = until_ended(backend, &self.job.queue, (&self.job.id, self.generation), self.wait)
-            .await?;
+        let NamedJob { queue, id } = self.job.resolve(backend).await?;
+        let job = until_ended(backend, &queue, (&id, self.generation), self.wait).await?;
         Ok(QueueJobEnd { job })
     }
 }
@@ -156,7 +156,7 @@ async fn look_up(
     document((queue, id), find(backend, lookup).await?)
 }
 
-async fn find(backend: &dyn Backend, lookup: Query) -> Result<JobLookup> {
+pub(in crate::queue) async fn find(backend: &dyn Backend, lookup: Query) -> Result<JobLookup> {
     let read = |result| if let QueryResult::Lookup(job) = result { Some(job) } else { None };
     Ok(query(backend, lookup, read).await?.found)
 }

@@ -1,0 +1,73 @@
+//! Selects dead letters by the kind and the error by which [`Errors`](super::Errors) groups them.
+
+use clap::Args;
+use dsync_core::name::Name;
+use dsync_core::queue::{JobView, State};
+use dsync_core::work::failure;
+
+use super::errors::{error_of, without_numbers};
+use crate::queue::kind;
+use crate::queue::search::look_through;
+use crate::{Backend, Error, Parameters, Result};
+
+/// Conditions that a dead letter must all meet.
+#[derive(Debug, Args, Parameters)]
+pub(super) struct Filter {
+    /// Only dead letters of this kind: their header `kind`, or the name of their Django or Celery task
+    #[arg(long)]
+    kind: Option<String>,
+    /// Only dead letters whose last error has this text in its summary line
+    #[arg(long, value_name = "TEXT")]
+    error: Option<String>,
+}
+
+impl Filter {
+    #[cfg(test)]
+    pub(super) const NONE: Self = Self { kind: None, error: None };
+
+    pub(super) const fn is_set(&self) -> bool {
+        self.kind.is_some() || self.error.is_some()
+    }
+
+    fn matches(&self, job: &JobView) -> bool {
+        // Users copy the text from `dlq list`, or from the web page, which shows `#` for numbers.
+        let has_error = |text: &String| {
+            let error = error_of(job);
+            error.contains(text)
+                || without_numbers(&error).contains(text)
+                || failure::of_job(job).is_some_and(|summary| summary.contains(text))
+        };
+        (self.kind.is_none() || self.kind == kind::of(job))
+            && self.error.as_ref().is_none_or(has_error)
+    }
+
+    /// Passes the matching dead letters from position `skip` on to `accept`, until it returns
+    /// false. Returns the position at which to continue, or `None` at the end. Over HTTP, one call
+    /// examines at most 1 000 dead letters.
+    pub(super) async fn scan(
+        &self,
+        backend: &dyn Backend,
+        queue: &Name,
+        mut skip: u32,
+        mut accept: impl FnMut(&JobView) -> bool + Send,
+    ) -> Result<Option<u32>> {
+        // An unset shell variable must not select all dead letters.
+        for (name, value) in [("kind", &self.kind), ("error", &self.error)] {
+            if value.as_ref().is_some_and(|text| text.trim().is_empty()) {
+                return Err(Error::usage(format!("{} cannot be empty", backend.spell(name))));
+            }
+        }
+        loop {
+            backend.renew_time();
+            let mut wants_more = true;
+            let visit = |job: &JobView| {
+                wants_more = !self.matches(job) || accept(job);
+                wants_more
+            };
+            match look_through(backend, (queue, State::Dead), skip, visit).await? {
+                Some(next) if wants_more && !backend.is_paged() => skip = next,
+                next => return Ok(next),
+            }
+        }
+    }
+}
