@@ -41,6 +41,8 @@ pub(super) struct JobLease {
     /// Locked while the lease is being extended.
     pub(super) extending: tokio::sync::Mutex<()>,
     stop: OnceLock<StopReason>,
+    /// The stop reason that the application has seen, after which it may have left work undone.
+    pub(super) observed_stop: OnceLock<StopReason>,
     /// Set when the guard is dropped.
     pub(super) is_dropped: AtomicBool,
     /// Notified when one of these two is set.
@@ -75,7 +77,7 @@ impl fmt::Debug for Delivered {
             .field("queue", &self.0.queue)
             .field("receipt", &self.0.delivery.receipt)
             .field("attempt", &self.0.delivery.attempt)
-            .field("valid", &self.is_valid())
+            .field("valid", &self.0.stop_reason().is_none())
             .finish_non_exhaustive()
     }
 }
@@ -127,6 +129,17 @@ impl JobLease {
         }
         let limit = self.limit.map_or(Duration::MAX, |limit| limit.end);
         self.lease().deadline().min(limit).saturating_sub(self.now())
+    }
+
+    /// Waits until the work must stop, without recording that the application has seen it.
+    pub(super) async fn stopped(&self) -> StopReason {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(reason) = self.stop_reason() {
+                return reason;
+            }
+            drop(tokio::time::timeout(self.time_left().min(CLOCK_CHECK_INTERVAL), changed).await);
+        }
     }
 
     /// Sends a command that only a consumer may send who may go on; if it is stale, stops the job.
@@ -245,7 +258,11 @@ impl Delivered {
     /// The report may have arrived.
     pub async fn progress(&self, text: impl Into<String>) -> Result<(), QueueError> {
         let command = Command::Progress { receipt: self.receipt().clone(), text: text.into() };
-        self.0.go_on(command, CommandOptions::default()).await
+        let result = self.0.go_on(command, CommandOptions::default()).await;
+        if let (Err(QueueError::Stale { .. }), Some(reason)) = (&result, self.0.stop_reason()) {
+            self.0.observed_stop.get_or_init(|| reason);
+        }
+        result
     }
 
     /// Sets the result, which is stored for the producer when the job is acknowledged. A cluster
@@ -262,7 +279,9 @@ impl Delivered {
 
     /// Why the work must stop; `None`: it may go on.
     pub fn stop_reason(&self) -> Option<StopReason> {
-        self.0.stop_reason()
+        self.0.stop_reason().inspect(|reason| {
+            self.0.observed_stop.get_or_init(|| *reason);
+        })
     }
 
     /// True while the lease is valid and the work may go on, as far as this side knows.
@@ -271,7 +290,7 @@ impl Delivered {
     /// Counted from the time the last acknowledged extension was sent; before the first one, from
     /// the arrival of the job. The clock continues while the machine is suspended.
     pub fn is_valid(&self) -> bool {
-        !self.0.time_left().is_zero()
+        self.stop_reason().is_none()
     }
 
     /// The time, on the network's boot clock, after which another consumer may get the job. Every
@@ -284,20 +303,14 @@ impl Delivered {
     /// Waits until the work must stop: the lease is lost, so that another consumer may have the
     /// job, or the job was cancelled or is past its time limit. See [`Self::stop_reason`].
     ///
-    /// A handler that stops for this must return an error: `Ok` says that the job is done, and the
-    /// nodes may still accept that.
+    /// Once a handler of [`Consumer::run`](super::Consumer::run) has learned that it must stop, its
+    /// job is not acknowledged even if it returns `Ok`.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) {
-        loop {
-            let changed = self.0.changed.notified();
-            let left = self.0.time_left();
-            if left.is_zero() {
-                return;
-            }
-            drop(tokio::time::timeout(left.min(CLOCK_CHECK_INTERVAL), changed).await);
-        }
+        let reason = self.0.stopped().await;
+        self.0.observed_stop.get_or_init(|| reason);
     }
 }
 
@@ -324,6 +337,7 @@ impl JobGuard {
                 lease: Mutex::new(Lease { confirmed, ttl: lease }),
                 extending: tokio::sync::Mutex::new(()),
                 stop: OnceLock::new(),
+                observed_stop: OnceLock::new(),
                 is_dropped: AtomicBool::new(false),
                 changed: Notify::new(),
                 result: Mutex::new(None),

@@ -97,7 +97,7 @@ impl Intake {
     /// The next job, if it may start now.
     pub fn start(&mut self) -> Option<(JobGuard, Place)> {
         // This program was paused, or the job was cancelled while it waited.
-        if self.waiting.front()?.stop_reason().is_some() {
+        if self.waiting.front()?.0.stop_reason().is_some() {
             self.give_back();
             return None;
         }

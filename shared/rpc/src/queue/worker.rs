@@ -140,7 +140,8 @@ impl Consumer {
     /// [`Failure::Reject`] moves it to the dead letters. The lease is renewed meanwhile; if it is
     /// lost, the handler is stopped at its next `.await`, because another consumer may have the
     /// job. So is that of a job that is cancelled, or past its time limit, which counts as a
-    /// failure. If the cluster does not answer, this waits for it.
+    /// failure. A handler that learns of this itself, as from [`Delivered::lost`], is treated as
+    /// stopped even if it then returns `Ok`. If the cluster does not answer, this waits for it.
     ///
     /// # Errors
     /// A permanent `Fault` (another cluster, an invalid lease), after the current jobs are
@@ -286,8 +287,7 @@ async fn see_through(
     let said = tokio::select! {
         biased;
         said = &mut handling => said,
-        () = job.lost() => {
-            let reason = job.stop_reason().unwrap_or(StopReason::LeaseLost);
+        reason = job.0.stopped() => {
             note(&receipt, &format!("{reason}; stopping the handler"));
             if reason == StopReason::LeaseLost {
                 return;
@@ -306,6 +306,11 @@ async fn see_through(
                 Err(_) => note(&receipt, "the return of a job was not confirmed in time"),
             };
         }
+    };
+    // A handler that saw the stop may have returned early, and the nodes may still accept an ack.
+    let said = match (said, job.0.observed_stop.get()) {
+        (Ok(Ok(())), Some(reason)) => Ok(Err(Failure::retry(reason))),
+        (result, _) => result,
     };
     if matches!(said, Ok(Ok(()))) {
         place.done();
