@@ -49,6 +49,7 @@ mod acks;
 mod batch;
 mod call;
 mod consumer;
+mod dead_letters;
 mod error;
 mod follow_up;
 mod gather;
@@ -70,8 +71,8 @@ pub use crate::api::Durability;
 pub use batch::{Batcher, SubmissionBatcher};
 pub use consumer::{Consumer, ConsumerOptions};
 pub use dsync_core::public_api::queue::{
-    Backoff, IfExists, JobDetails, JobEnd, JobId, JobLookup, JobResult, NewJob, Rate, Receipt,
-    Settings, SqsSettings, State, Submission,
+    Backoff, IfExists, JobDetails, JobEnd, JobId, JobLookup, JobResult, JobView, NewJob, Rate,
+    Receipt, Settings, SqsSettings, State, Stats, Submission, Totals,
 };
 pub use dsync_core::public_api::queue::{Missed, ScheduleStatus, ScheduleView};
 pub use error::{PushAllError, QueueError};

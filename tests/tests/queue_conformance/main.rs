@@ -13,6 +13,7 @@
 mod by_id;
 mod cluster;
 mod control;
+mod dead_letters;
 mod failures;
 mod groups;
 mod ids;
@@ -80,5 +81,8 @@ suite! {
     workers: pushes_of_many_tasks_keep_their_own_answers acks_of_many_tasks_keep_their_own_answers
         each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone
         an_ack_that_travels_with_a_pop_counts_whatever_becomes_of_that
-        jobs_that_were_fetched_ahead_go_back_in_order;
+        jobs_that_were_fetched_ahead_go_back_in_order
+        a_handler_that_returns_after_seeing_a_stop_is_not_acknowledged;
+    dead_letters: the_library_manages_dead_letters_and_pauses dead_letters_are_filtered_by_kind_and_error
+        dsctl_accepts_the_result_id_of_a_django_task;
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::queue::{ConsumerOptions, Job, JobGuard, QueueError, State, Status};
+use dsync::queue::{ConsumerOptions, Finished, Job, JobGuard, QueueError, State, Status};
 use dsync_core::Code;
 use futures::future::join_all;
 use tokio::sync::{Notify, mpsc};
@@ -118,4 +118,25 @@ pub(crate) async fn jobs_that_were_fetched_ahead_go_back_in_order(place: &Deploy
     assert_eq!(rest, (41..60).map(|n| (n.to_string(), 1)).collect::<Vec<_>>());
     let stats = place.at(0).stats().await;
     assert!(stats.totals.delivered > 60, "some were fetched ahead: {stats:?}");
+}
+
+pub(crate) async fn a_handler_that_returns_after_seeing_a_stop_is_not_acknowledged(
+    place: &Deployment,
+) {
+    let it = Library::of(place);
+    it.producer.push_many(&[job("gives-up", ""), job("finishes", "")]).await.unwrap();
+    let queue = it.queue.clone();
+    let drained = it.consumer.drain(move |job| {
+        let queue = queue.clone();
+        async move {
+            queue.cancel(job.id().as_str()).await.unwrap();
+            if job.id().as_str() == "gives-up" {
+                job.progress("half done").await.unwrap_err();
+            }
+            Ok(())
+        }
+    });
+    drained.await.unwrap();
+    assert_eq!(it.queue.wait("gives-up", SOON).await, Ok(Some(Finished::Cancelled)));
+    assert_eq!(it.queue.wait("finishes", SOON).await, Ok(Some(Finished::Done(None))));
 }

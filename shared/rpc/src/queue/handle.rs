@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 use dsync_core::name::Name;
 use dsync_core::queue::{
     Command, JobChange, JobEnd, JobId, JobLookup, Outcome, Query, QueryResult, Settings,
-    SettingsChange, State,
+    SettingsChange, State, Stats,
 };
 use tokio::time::Instant;
 
-use super::call::{CommandOptions, ask, find, lookup, read, unexpected};
+use super::call::{CommandOptions, ask, find, lookup, read, stats, unexpected};
 use super::error::QueueError;
 use super::guard::is_too_new;
 use super::job::instant_ms;
@@ -21,7 +21,16 @@ const LOOK_MIN: Duration = Duration::from_millis(10);
 /// The longest one.
 const LOOK_MAX: Duration = Duration::from_millis(500);
 
-/// A handle for the settings of a queue, and for its jobs by their ids.
+/// A handle for managing a queue: its counts, settings, single jobs and dead letters.
+///
+/// ```no_run
+/// # async fn example(client: dsync::Client) -> Result<(), dsync::queue::QueueError> {
+/// let mails = dsync::queue::Queue::new(&client, "mails")?;
+/// if mails.stats().await?.is_some_and(|stats| stats.dead > 100) {
+///     mails.pause("the mail server rejects our mails").await?;
+/// }
+/// # Ok(()) }
+/// ```
 ///
 /// # Errors
 /// Every call can fail with a `Fault`: `InvalidArgument`, `Unavailable`, or `Incompatible` until an
@@ -32,7 +41,7 @@ const LOOK_MAX: Duration = Duration::from_millis(500);
 /// If a future is dropped, its change may or may not have been made.
 #[derive(Debug, Clone)]
 pub struct Queue {
-    client: Client,
+    pub(super) client: Client,
     name: Name,
 }
 
@@ -64,6 +73,30 @@ impl Queue {
     /// Its name.
     pub fn name(&self) -> &Name {
         &self.name
+    }
+
+    /// Returns the number of jobs in each state, or `None` if the queue does not exist.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn stats(&self) -> Result<Option<Stats>, QueueError> {
+        stats(&self.client, &self.name).await
+    }
+
+    /// Stops deliveries until [`resume`](Self::resume) is called. Pushes and running jobs continue.
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn pause(&self, reason: &str) -> Result<(), QueueError> {
+        self.apply_setting(Command::Pause { reason: reason.to_owned() }).await
+    }
+
+    /// Resumes deliveries after a [`pause`](Self::pause).
+    ///
+    /// # Errors
+    /// See [`Queue`].
+    pub async fn resume(&self) -> Result<(), QueueError> {
+        self.apply_setting(Command::Resume).await
     }
 
     /// Its defaults, and its limits for groups and rates. They are empty if it does not exist.
@@ -98,7 +131,11 @@ impl Queue {
     /// # Errors
     /// See [`Queue`].
     pub async fn configure(&self, settings: Settings) -> Result<(), QueueError> {
-        let outcome = self.ask(Command::Configure { settings }).await?;
+        self.apply_setting(Command::Configure { settings }).await
+    }
+
+    async fn apply_setting(&self, command: Command) -> Result<(), QueueError> {
+        let outcome = self.ask(command).await?;
         if outcome == Outcome::Set { Ok(()) } else { Err(QueueError::of(outcome)) }
     }
 
@@ -227,7 +264,7 @@ impl Queue {
         }
     }
 
-    async fn ask(&self, command: Command) -> Result<Outcome, QueueError> {
+    pub(super) async fn ask(&self, command: Command) -> Result<Outcome, QueueError> {
         Ok(ask(&self.client, &self.name, command, CommandOptions::default()).await?.0)
     }
 }
