@@ -54,6 +54,14 @@ def handle(job: Job) -> object:
         with Client.from_env().lock(job.id, ttl=600):
             # It keeps the output of the worker open.
             subprocess.run(["sh", "-c", "echo program $$; exec sleep 600"], check=True)
+    if job.text == "signal":
+        signal.signal(signal.SIGALRM, signal.SIG_DFL)
+    if job.text == "alarm":
+        signal.signal(signal.SIGALRM, lambda *_: 1 / 0)
+        signal.alarm(1)
+    if job.text == "term-and-fail":
+        os.kill(os.getpid(), signal.SIGTERM)
+        raise RuntimeError
     if job.text == "await":
         return _clean_up()
     if job.text == "spin":

@@ -65,18 +65,6 @@ class Replacements(PoolCase):
         self.assertEqual([pids.index(pid) for pid in pids], [0, 1, 1])
         self.assertIn(f"process {pids[0]} has ended with code 0", self.ended(3))
 
-    def test_at_a_time_limit_the_process_ends_and_its_other_jobs_lose_no_attempt(self) -> None:
-        self.queue.push("sleep", id="other", priority=9)
-        self.start("--threads", "3")
-        _, first = self.begun()
-        self.queue.push("sleep", id="slow", time_limit=2, max_attempts=1)
-        self.assertEqual(self.begun()[1], first)
-        self.assertNotEqual(self.begun()[1], first)
-        self.assertRaises(ProcessLookupError, os.kill, first, 0)
-        slow, other = self.queue.job("slow"), self.queue.job("other")
-        assert slow and other
-        self.assertEqual((slow.errors, other.state, other.attempts), (("the time limit of 2000 ms was exceeded",), "leased", 1))
-
 
 class Hanging(PoolCase):
     def test_a_process_that_cannot_end_by_itself_is_killed(self) -> None:

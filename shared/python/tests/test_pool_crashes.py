@@ -52,21 +52,41 @@ class Trials(PoolCase):
         self.begun()
         self.accuse(bad)
 
-    def test_a_suspect_lets_the_other_jobs_of_its_process_end(self) -> None:
-        self.meet(LEASE)
-        self.until(lambda: self.counts() == {"leased": 2})
-        (self.folder / "go").touch()
-        self.assertNotIn("is to run alone", self.ended(3))
-        self.assertEqual(self.counts(), {"acked": 1, "dead": 1, "failed": 1})
-
-    def test_if_they_take_long_it_runs_beside_them_and_a_crash_is_its_own(self) -> None:
+    def test_a_suspect_that_crashes_again_does_not_restart_a_running_job(self) -> None:
         self.meet(20)
         self.logs("is a dead letter")
+        self.assertEqual([job["errors"] for job in self.jobs("leased")], [[]])
         (self.folder / "go").touch()
         self.ended(3)
         self.assertEqual(self.counts(), {"acked": 1, "dead": 1, "failed": 1})
 
-    def test_a_job_that_always_outlasts_its_trial_fails_at_its_fourth_crash(self) -> None:
+    def test_other_jobs_run_while_suspects_run_or_wait(self) -> None:
+        self.queue.push_many(["sleep"] * 3)
+        for job in self.queue.pop(3):
+            self.accuse(job, _notes.Run(0, 0).line(LEASE))
+        self.start("--threads", "2")
+        _, isolated = self.begun()
+        self.queue.push("text")
+        text, pid = self.begun()
+        self.assertEqual(text, "text")
+        self.assertNotEqual(pid, isolated)
+
+    def test_a_suspect_keeps_its_lease_when_the_process_that_popped_it_dies(self) -> None:
+        self.queue.push(str(self.folder / "go"), id="suspect")
+        self.accuse(self.queue.pop()[0])
+        self.start("--threads", "2")
+        self.begun()
+        [before] = self.jobs("leased")
+        os.kill(int(before["consumer"].rpartition(":")[2]), signal.SIGKILL)
+        self.logs("has ended with signal 9")
+        self.queue.push("text")
+        self.assertEqual(self.begun()[0], "text")
+        (self.folder / "go").touch()
+        self.until(lambda: self.counts() == {"acked": 2})
+        self.pool.terminate()
+        self.assertNotIn("was lost", self.ended())
+
+    def test_a_suspect_that_outlasts_its_trial_lets_the_next_one_start_and_still_fails_alone(self) -> None:
         self.queue.push(str(self.folder / "go"), max_attempts=1, time_limit=40)
         [innocent] = self.queue.pop(lease=LEASE)
         self.queue.push(str(self.folder / "kill"), id="bad", headers={"then": "kill"}, max_attempts=1)
