@@ -5,11 +5,11 @@ import sys
 import time
 from pathlib import Path
 
-from celery import Celery
+from manual import celery_app
 
-app = Celery("shop", broker=f"sqs://any:any@{os.environ['SQS_ADDRESS']}")
-app.conf.broker_transport_options = {"is_secure": False, "region": "us-east-1", "visibility_timeout": 5}
-app.conf.task_acks_late = True
+app = celery_app(f"http://{os.environ['SQS_ADDRESS']}")
+# The test cannot wait for the manual's lease to end after it has killed a whole worker.
+app.conf.broker_transport_options["visibility_timeout"] = 5
 
 
 @app.task(name="work")

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from celery import Celery
+from manual import celery_app, create_queue
 
 
 class Shop:
@@ -19,20 +19,28 @@ class Shop:
 
     def __init__(self, node: str, queue: str, steps: Path) -> None:
         self.node, self.queue, self.steps = node, queue, steps
-        self.broker = node.replace("http://", "sqs://any:any@")
-        self.app = Celery(broker=self.broker, set_as_current=False)
-        self.app.conf.broker_transport_options = {"is_secure": False, "region": "us-east-1", "wait_time_seconds": 1}
+        self.app = celery_app(node)
         self.worker: subprocess.Popen[bytes] | None = None
         (steps / "notes").touch()
 
     def configure(self, options: dict[str, object]) -> None:
         self.app.conf.broker_transport_options.update(options)
 
-    def start_worker(self) -> None:
-        options = json.dumps(self.app.conf.broker_transport_options)
-        variables = {**os.environ, "BROKER": self.broker, "OPTIONS": options, "STEPS": str(self.steps), "C_FORCE_ROOT": "1"}
-        command = [sys.executable, "-m", "celery", "-A", "workshop", "worker", "--queues", self.queue]
+    def start_worker(self, as_printed: bool = False) -> None:
+        options = json.dumps({} if as_printed else {**self.app.conf.broker_transport_options, "wait_time_seconds": 1})
+        variables = {**os.environ, "NODE": self.node, "OPTIONS": options, "STEPS": str(self.steps), "C_FORCE_ROOT": "1"}
+        command = [sys.executable, "-m", "celery", "-A", "workshop", "worker", "--queues", self.queue, "--concurrency", "1"]
+        if not as_printed:
+            # So that the worker does not poll while its one task runs.
+            command += ["--prefetch-multiplier", "1"]
         self.worker = subprocess.Popen(command, cwd=Path(__file__).parent, env=variables)
+
+    def close(self) -> None:
+        self.app.close()
+        if self.worker:
+            # Its child ends with it.
+            self.worker.kill()
+            self.worker.wait()
 
     def send(self, task: str, *arguments: str, **options: object) -> None:
         self.app.send_task(task, arguments, **{"queue": self.queue, **options})
@@ -71,11 +79,7 @@ class Shop:
 def shop(nodes: list[str], name: str, tmp_path: Path) -> Iterator[Shop]:
     shop = Shop(nodes[0], name, tmp_path)
     yield shop
-    shop.app.close()
-    if shop.worker:
-        # Its child ends with it.
-        shop.worker.kill()
-        shop.worker.wait()
+    shop.close()
 
 
 def count(sqs: Any, url: str, ending: str = "") -> int:
@@ -140,10 +144,7 @@ def test_a_retry_in_a_full_queue_is_kept_by_a_redrive_policy(shop: Shop) -> None
 
 
 def test_a_refused_retry_is_kept_by_the_queue_of_the_manual(shop: Shop) -> None:
-    manual = (Path(__file__).parents[3] / "docs/clients/sqs.md").read_text()
-    (line,) = (line for line in manual.splitlines() if line.startswith("dsctl queue create celery"))
-    arguments = line.replace("celery", shop.queue).split()[1:]
-    subprocess.run([os.environ["DSCTL"], "-e", shop.node.removeprefix("http://"), *arguments], check=True)
+    create_queue(shop.node, shop.queue)
     shop.by_http("defaults", "lease=2s", b"")
     shop.start_worker()
     shop.begin("slow", "retried")
@@ -151,6 +152,24 @@ def test_a_refused_retry_is_kept_by_the_queue_of_the_manual(shop: Shop) -> None:
     shop.end("slow")
     shop.wait_for("slow again")
     assert shop.by_http("stats")["totals"]["refused"] == 1
+
+
+def test_the_recipe_survives_a_killed_process_and_hours_of_failures(shop: Shop) -> None:
+    create_queue(shop.node, shop.queue)
+    shop.start_worker(as_printed=True)
+    shop.begin("crash", "killed")
+    shop.end("crash")
+    shop.wait_for("crash again")
+
+    shop.begin("outage", "failed")
+    shop.end("outage")
+    shop.still_works("after")
+    shop.wait_until(lambda: shop.by_http("stats")["totals"]["acked"] >= 2)
+    (job,) = shop.by_http("peek", "state=leased")["items"]
+    assert job["max_attempts"] * shop.by_http("show")["defaults"]["lease_ms"] >= 10 * 3_600_000
+    # Instead of waiting for the lease to end.
+    shop.by_http("job-force-release", f"id={job['id']}&reason=test", b"")
+    shop.wait_for("outage again")
 
 
 def test_a_producer_is_told_what_is_refused(shop: Shop) -> None:

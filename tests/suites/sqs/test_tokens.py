@@ -2,7 +2,12 @@
 
 import os
 from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
 from typing import Any
+
+import pytest
+from test_celery import Shop
 
 
 def test_the_access_key_is_a_token(connect: Callable[..., Any], code: Callable[..., str], nodes: list[str]) -> None:
@@ -28,3 +33,16 @@ def test_the_access_key_is_a_token(connect: Callable[..., Any], code: Callable[.
     ]
     assert denied == ["AccessDenied"] * len(denied)
     assert writer.receive_message(QueueUrl=pay)["Messages"][0]["Body"] == "x"
+
+
+def test_the_celery_recipe_works_with_a_writer_token(
+    connect: Callable[..., Any], nodes: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin = connect(key=os.environ["WEB_ADMIN"])
+    url = admin.create_queue(QueueName="web-celery")["QueueUrl"]
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", os.environ["WRITER"])
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "any")
+    with closing(Shop(nodes[0], "web-celery", tmp_path)) as shop:
+        shop.start_worker(as_printed=True)
+        shop.still_works("over TLS")
+    admin.delete_queue(QueueUrl=url)

@@ -1,4 +1,4 @@
-"""A Celery application whose tasks test_celery.py steers by files in the folder STEPS. OPTIONS has those of its transport."""
+"""The manual's Celery application, with tasks that tests steer by files in the folder STEPS. OPTIONS adds transport options."""
 
 import json
 import os
@@ -7,18 +7,14 @@ import time
 from pathlib import Path
 from typing import Any
 
-from celery import Celery
 from celery.exceptions import Reject
+from manual import celery_app
 
-app = Celery("workshop", broker=os.environ["BROKER"])
-app.conf.broker_transport_options = json.loads(os.environ["OPTIONS"])
+app = celery_app(os.environ["NODE"])
+app.conf.broker_transport_options.update(json.loads(os.environ["OPTIONS"]))
 for queue in app.conf.broker_transport_options.get("predefined_queues", {}).values():
     # JSON has made texts of its keys.
     queue["backoff_policy"] = {int(attempt): delay for attempt, delay in queue.get("backoff_policy", {}).items()}
-app.conf.task_acks_late = app.conf.task_reject_on_worker_lost = True
-app.conf.task_acks_on_failure_or_timeout = False
-# So that it does not poll while its one task runs.
-app.conf.worker_concurrency = app.conf.worker_prefetch_multiplier = 1
 STEPS = Path(os.environ["STEPS"])
 
 
