@@ -42,7 +42,9 @@ def fill(kind: str, address: str, tasks: int) -> list[str]:
         # Its default worker forks for each task, and is far slower than this one.
         return ["rq.cli", "worker-pool", "-n", "2", "-u", f"redis://{address}", "-w", "rq.worker.SimpleWorker", "--quiet"]
     name = f"python-{os.getpid()}"
-    if kind.endswith("django"):
+    # Celery's default is to take four tasks ahead for each process.
+    prefetch = "4" if kind.endswith("prefetch") else "0"
+    if "django" in kind:
         os.environ.update(DJANGO_SETTINGS_MODULE="django_app.settings", BENCH_NODES=address)
         import django
 
@@ -51,12 +53,10 @@ def fill(kind: str, address: str, tasks: int) -> list[str]:
 
         for _ in range(tasks):
             django_work.using(queue_name=name).enqueue(BODY)
-        return ["django", "dsync_worker", "-q", name, "--processes", "2"]
+        return ["django", "dsync_worker", "-q", name, "--processes", "2", "--prefetch", prefetch]
     from dsync_client import Client
 
     Client(address).queue(name).push_many([BODY] * tasks)
-    # Celery's default is to take four tasks ahead for each process.
-    prefetch = "4" if kind.endswith("prefetch") else "0"
     return ["dsync_client", "work", "python_workers:work", "-e", address, "-q", name, "--processes", "2", "--prefetch", prefetch]
 
 

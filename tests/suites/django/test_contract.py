@@ -85,3 +85,9 @@ def test_no_signal_waits_for_a_later_task(queue: str, start: Start, until: Until
     task("sleeps", queue).enqueue(600)
     start("--prefetch", "8", "--stop-timeout", "0")
     until(lambda: len(signals()) == 9)
+
+
+def test_tasks_are_prefetched_if_no_receiver_would_be_delayed(queue: str, drain: Drain) -> None:
+    results = [task("counts_leased", queue).enqueue(queue) for _ in range(20)]
+    drain("--prefetch", "4")
+    assert max(fresh(result).return_value for result in results) > 1

@@ -1,5 +1,6 @@
 """The schedules in the settings, and who may set them."""
 
+import io
 import json
 import os
 import socket
@@ -9,10 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from django.core.management import CommandError, call_command
 from django.tasks import default_task_backend
 from django.test import override_settings
 from dsync_client import Client
-from helpers import LONG, Drain, Until
+from helpers import LONG, Drain, Until, dsctl
 
 ENTRY = {"task": "probe.tasks.echo", "cron": "0 3 1 1 *", "args": [1]}
 
@@ -39,11 +41,32 @@ def test_the_result_of_a_scheduled_task_has_a_short_id(drain: Drain, until: Unti
     jobs.cron.run(f"django/default/{name}")
     jobs.cron.pause(f"django/default/{name}")
     ids = [line for line in drain("-q", "default", schedules=schedules).splitlines() if "@" in line and " " not in line]
+    shown = dsctl("queue", "job", "show", "default", ids[0])
     jobs.cron.delete(f"django/default/{name}")
+    assert shown["state"] == "done"
     assert len(set(ids)) == len(ids) > 1 and max(map(len, ids)) < 64
     options = {**default_task_backend.options, "schedules": schedules}
     with override_settings(TASKS={"default": {"BACKEND": "dsync_client.django.TaskBackend", "QUEUES": [], "OPTIONS": options}}):
         assert [(one.id, one.status) for one in map(default_task_backend.get_result, ids)] == [(id, "SUCCESSFUL") for id in ids]
+
+
+def test_schedules_take_task_options_and_no_overlap(dsync: Client) -> None:
+    def apply(**entry: object) -> str:
+        options = {**default_task_backend.options, "backoff": 7, "schedules": {"one": {**ENTRY, **entry}} if entry else {}}
+        with override_settings(TASKS={"default": {"BACKEND": "dsync_client.django.TaskBackend", "OPTIONS": options}}):
+            call_command("dsync_schedules", stdout=(output := io.StringIO()))
+        return output.getvalue()
+
+    entry = {"task": "probe.with_options.syncs", "max_attempts": 9}
+    assert apply(**entry).startswith("add")
+    assert apply(**entry, no_overlap=True).startswith("replace")
+    assert "as the settings say" in apply(**entry, no_overlap=True)
+    (schedule,) = dsync.queue("default").cron.list()
+    assert [schedule.document[name] for name in ("no_overlap", "group", "backoff_ms", "max_attempts")] == [True, "1", 7000, 9]
+    assert apply(**entry).startswith("replace")
+    with pytest.raises(CommandError, match="no_overlap must be True or False"):
+        apply(no_overlap="no")
+    assert apply().startswith("delete")
 
 
 @pytest.fixture

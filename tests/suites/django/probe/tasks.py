@@ -2,13 +2,14 @@ import asyncio
 import json
 import os
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
 from typing import Any
 
 from django.dispatch import receiver
-from django.tasks import TaskContext, TaskResult, task
+from django.tasks import TaskContext, TaskResult, default_task_backend, task
 from django.tasks.signals import task_finished
 from dsync_client import Retry
 
@@ -127,3 +128,32 @@ def note(task_result: TaskResult, **_: object) -> None:
 def send_mail(html: str, follow_up_queue: str | None = None) -> None:
     if follow_up_queue:
         send_mail.using(queue_name=follow_up_queue).enqueue(html)
+
+
+@task
+def runs_a_program(file: str) -> None:
+    if not Path(file).exists():
+        subprocess.run(["sh", "-c", 'echo $$ > "$0"; exec sleep 600', file], check=True)
+
+
+@task
+def stops_its_worker() -> None:
+    signal.raise_signal(signal.SIGTERM)
+    raise KeyError("every time")
+
+
+@task
+def sets_an_alarm() -> None:
+    def ring(*_: object) -> None:
+        raise TimeoutError
+
+    signal.signal(signal.SIGALRM, ring)
+    signal.setitimer(signal.ITIMER_REAL, 0.01)
+    time.sleep(600)
+
+
+@task
+def counts_leased(queue: str) -> int:
+    # A receiver turns prefetching off.
+    task_finished.disconnect(note)
+    return int(default_task_backend.client.queue(queue).stats()["leased"])

@@ -1,0 +1,40 @@
+import time
+from pathlib import Path
+
+from django.tasks import TaskContext, task
+from dsync_client import Reject
+from dsync_client.django import Postpone, task_options
+
+
+@task
+@task_options(retry_on=[OSError, TypeError, Reject], max_attempts=3, backoff=0)
+def flaky(error: str) -> object:
+    if error == "bad return value":
+        return object()
+    raise {"listed": ConnectionError, "unlisted": KeyError, "reject": Reject}[error]("as ordered")
+
+
+@task
+@task_options(time_limit=0.5, max_attempts=1)
+def hangs() -> None:
+    time.sleep(600)
+
+
+@task(takes_context=True)
+@task_options(unique=True)
+def divides(context: TaskContext, number: int, by: int = 1) -> float:
+    return number / by
+
+
+@task
+@task_options(unique=lambda customer, note="": note or None, group=lambda customer, note="": customer, max_attempts=2)
+def syncs(customer: int, note: str = "") -> int:
+    return customer
+
+
+@task(takes_context=True)
+@task_options(max_attempts=1)
+async def waits_for(context: TaskContext, file: str) -> int:
+    if not Path(file).exists():
+        raise Postpone(3600)
+    return int(context.attempt)
