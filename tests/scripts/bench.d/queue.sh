@@ -175,14 +175,14 @@ section_python() {
       keep "$kind" "$(measure_python "$kind" "127.0.0.1:$queue_peer")"
     done
     for store in redis raft; do
-      for kind in "$store"{,-prefetch,-django}; do keep "$kind" "$(measure_python "$kind" "${queue_nodes[$store]}")"; done
+      for kind in "$store"{,-django}{,-prefetch}; do keep "$kind" "$(measure_python "$kind" "${queue_nodes[$store]}")"; done
     done
   done
   for kind in {redis,raft}{,-prefetch}; do
     awk -v kind="$kind" -v o="$(kept "$kind" 1)" -v c="$(kept celery 1)" -v r="$(kept rq 1)" \
       'BEGIN { printf "ratio    %s %.0f tasks/s: %.2fx Celery (%.0f), %.2fx RQ (%.0f)\n", kind, o, o / c, c, o / r, r }'
   done
-  for kind in {redis,raft}-django; do
+  for kind in {redis,raft}-django{,-prefetch}; do
     awk -v kind="$kind" -v o="$(kept "$kind" 1)" -v c="$(kept celery-results 1)" \
       'BEGIN { printf "ratio    %s %.0f tasks/s: %.2fx Celery with results (%.0f)\n", kind, o, o / c, c }'
   done

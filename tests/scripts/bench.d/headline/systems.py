@@ -90,6 +90,7 @@ def dsync(programs: Path, store: str, stage: Stage) -> Loads:
     loads = {**cache_loads(stage, ports), "jobs": bench("queue", "--size", 100, "--connections", CLIENTS)}
     if store == "Raft":
         loads["SET"] = with_entries(loads["SET"], "cache", 1)
+        loads["INCR"] = with_entries(loads["INCR"], "cache", 1)
         loads["jobs"] = with_entries(loads["jobs"], "queue", 3)
         loads["locks"] = with_entries(bench("lock", "--connections", CLIENTS), "lock", 2)
         loads["locks, shared"] = with_entries(bench("lock"), "lock", 2)
