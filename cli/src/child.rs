@@ -1,5 +1,6 @@
-//! The command that `lock run`, `queue work` and `cache get --or-load` start: it has its own process group, gets the
-//! terminal when it wants it, and is killed with its descendants when dsctl dies.
+//! Supervises the command that `lock run`, `queue work` and `cache get --or-load` start. The
+//! command has its own process group, gets the terminal when it needs it, and is killed with its
+//! descendants when dsctl dies.
 
 mod ending;
 mod guardian;
@@ -53,19 +54,20 @@ pub(crate) struct SpawnOptions<'a> {
 /// A running command.
 #[derive(Debug)]
 pub(crate) struct Child {
-    /// The guardian, or the command if it has none.
+    /// The direct child of dsctl: the guardian process, or the command itself if it has no
+    /// guardian.
     process: Process,
-    /// The id of the command.
+    /// The process id of the command.
     pid: Pid,
     /// A command has a guardian if it has its own process group.
     guardian: Option<Guardian>,
     status: Option<ExitStatus>,
-    /// What messages about its leftovers call it.
+    /// The name of the command in messages about its leftover processes.
     pub(crate) label: String,
     out: Output,
     /// The signal that stopped it.
     stopped: Option<Signal>,
-    /// The last signal that it was sent in order to end; TERM, if that was among them.
+    /// The last termination signal sent to the command. Later signals do not overwrite TERM.
     stop_signal: Option<Signal>,
     /// The terminal, while the command has it.
     terminal: Option<terminal::TerminalGuard>,
@@ -77,7 +79,7 @@ pub(crate) struct Child {
 struct Warned {
     out_of_reach: bool,
     wants_terminal: bool,
-    stopping_rest: bool,
+    stopping_leftovers: bool,
 }
 
 /// Starts a command without a shell.
@@ -144,7 +146,8 @@ fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>
         system::ignore_terminal_stops(&mut starting);
     }
     system::before_exec(&mut starting, options.group, options.deadline);
-    // With SIGCHLD ignored, as a parent may have left it, exit codes would be discarded.
+    // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
+    // otherwise discard the exit statuses of its children.
     drop(signal(SignalKind::child()).map_err(no_guardian)?);
     let process = starting.spawn().map_err(|error| cannot_start(program, &error))?;
     let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
@@ -153,7 +156,7 @@ fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>
     };
     let guardian =
         socket.map(|socket| Guardian::connect(pid, socket)).transpose().map_err(no_guardian)?;
-    orphans::adopt(pid);
+    orphans::register_child(pid);
     Ok(Child {
         process,
         pid: guardian.as_ref().map_or(pid, |guardian| guardian.command),
@@ -175,9 +178,11 @@ fn run_failed(message: String) -> Failure {
 impl Drop for Child {
     fn drop(&mut self) {
         let child = self.guardian.as_ref().map_or(self.pid, |guardian| guardian.pid);
-        // After the command has ended, its leftovers may stay. Before that, the guardian kills them all.
+        // Once the command has exited, its leftover processes may keep running, so only the
+        // guardian is killed. If the command is still running, the guardian kills it and its
+        // descendants.
         if self.guardian.is_some() && self.status.is_some() && self.process.start_kill().is_ok() {
-            // Reap it here, because the first process of a container may never do so.
+            // Reap the guardian here, because PID 1 of a container may never do so.
             let until_exit =
                 || waitid(WaitId::Pid(child), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
             rustix::io::retry_on_intr(until_exit).unwrap_or_default();
@@ -208,10 +213,11 @@ impl Child {
         };
         let ended =
             ended.map_err(|error| run_failed(format!("cannot wait for the command: {error}")))?;
-        if self.terminal.take().is_some() && ending::signal_of(ended) == Some(Signal::INT) {
+        if self.terminal.take().is_some() && ending::termination_signal(ended) == Some(Signal::INT)
+        {
             // Ctrl-C reached only the group of the command.
             self.stop_signal.get_or_insert(Signal::INT);
-            // Unless the command has handled it, it is meant for dsctl as well.
+            // If the command did not handle the interrupt, dsctl must be interrupted too.
             if ended.signal().is_some() {
                 kill_process(getpid(), Signal::INT).unwrap_or_default();
             }
@@ -308,7 +314,9 @@ impl Child {
         if by_terminal && self.test() == Err(Errno::PERM) && terminal::is_own() {
             self.terminal = terminal::lend(self.pid);
             if signal != Signal::WINCH {
-                self.out.note_aside("the command has the terminal now: press it again".to_owned());
+                self.out.note_aside(
+                    "the command has the terminal now: press the key again to signal it".to_owned(),
+                );
             }
             return;
         }
@@ -317,7 +325,7 @@ impl Child {
 
     /// Kills all that the command has started, however deep: it may have ended before them. Without
     /// a group of its own nothing is killed, as `--foreground` promises.
-    fn kill_rest(&self) {
+    fn kill_leftovers(&self) {
         if let Some(guardian) = &self.guardian {
             self.kill_group();
             process_tree::kill_all(|| process_tree::descendants(guardian.pid));
@@ -328,8 +336,8 @@ impl Child {
         if self.send(Signal::KILL) == Err(Errno::PERM) {
             let group = self.pid.as_raw_pid();
             self.out.note_aside(format!(
-                "processes of another user run on without the lease: stop them with `sudo kill \
-                 -KILL -- -{group}`"
+                "processes of another user are still running without the lease: stop them with \
+                 `sudo kill -KILL -- -{group}`"
             ));
         }
     }
@@ -342,7 +350,7 @@ impl Child {
     /// Kills the command and all that it has started, and says so if somebody there cannot be killed.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::KILL);
-        self.kill_rest();
+        self.kill_leftovers();
     }
 }
 
@@ -402,7 +410,7 @@ mod tests {
         child.wait().await.unwrap();
         // A group is there as long as anyone is in it.
         assert!(child.test().is_ok());
-        child.kill_rest();
+        child.kill_leftovers();
         while child.test().is_ok() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -427,8 +435,8 @@ mod tests {
             assert_eq!(failure.exit.number(), 127);
             failure.fault.hint.unwrap_or_default()
         };
-        assert!(hint("windows.sh", "#!/bin/sh\r\necho\r\n").contains("end as on Windows"));
-        assert!(hint("gone.sh", "#!/no/such -e\n").contains("not /no/such,"));
+        assert!(hint("windows.sh", "#!/bin/sh\r\necho\r\n").contains("Windows line endings"));
+        assert!(hint("gone.sh", "#!/no/such -e\n").contains("interpreter /no/such was not found"));
         assert_eq!(hint("text", "echo\r\n"), "");
     }
 

@@ -1,10 +1,13 @@
-//! The process between `dsctl` and a command, which kills the command and all its descendants if `dsctl` dies.
+//! The guardian: a process between `dsctl` and a command, which kills the command and all its
+//! descendants if `dsctl` dies.
 //!
-//! The guardian has its own process group, so a signal to the group of `dsctl` misses it. It is a subreaper, so
-//! every descendant stays below it. It reports the command's state over a socket, and treats the end of that socket as
-//! the death of `dsctl`. To leave the descendants running, `dsctl` kills the guardian.
+//! The guardian has its own process group, so signals to the group of `dsctl` do not reach it. It
+//! is a subreaper, so orphaned descendants are reparented to it. It reports the command's status
+//! over a socket, and treats EOF on that socket as the death of `dsctl`. To leave the descendants
+//! running, `dsctl` kills the guardian.
 //!
-//! It is a fork without an exec, which keeps short jobs cheap. So it must not allocate memory or take a lock.
+//! The guardian is forked without an exec, which keeps short jobs cheap. It must therefore not
+//! allocate memory or take a lock.
 #![expect(unsafe_code, reason = "forks between dsctl and the command that it starts")]
 
 use std::ffi::CStr;
@@ -26,33 +29,36 @@ use tokio::process::Command;
 use tokio::task::JoinHandle;
 
 use super::process_tree::{self, Process};
-use super::system::die_with;
+use super::system::die_with_parent;
 use crate::signals::raise_unless_received;
 
-/// The guardian's name and command line. They must not contain "dsctl", or `pkill dsctl` would kill it too.
+/// The guardian's process name and command line. They must not contain "dsctl". Otherwise `pkill
+/// dsctl` would kill the guardian too.
 pub(crate) const GUARDIAN_NAME: &CStr = c"dsync-guardian";
-/// A bit in a reported wait status, set if the guardian still has children. A status has only 16 bits.
+/// Flag that is set in a reported wait status if the guardian still has children. The status itself
+/// uses only the low 16 bits.
 const HAS_CHILDREN: i32 = 1 << 30;
-/// A bit that marks a report as the number of a signal that the guardian has received from outside.
+/// Flag that marks a report as a signal number instead of a wait status. The guardian reports the
+/// signals that it receives from outside the command's process tree.
 const SIGNALLED: i32 = 1 << 29;
 /// The pause between two searches for processes to kill.
 const KILL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 
-/// The side of `dsctl`.
+/// The handle through which `dsctl` receives reports from a guardian process.
 #[derive(Debug)]
 pub(super) struct Guardian {
     pub(super) pid: Pid,
     pub(super) command: Pid,
-    /// False once the command is known to have ended without leaving a process.
+    /// False once the command is known to have exited without leaving any process running.
     pub(super) has_children: bool,
     reports: tokio::net::UnixStream,
-    /// The task that passes on a signal which the guardian has reported.
-    raising: Option<JoinHandle<()>>,
+    /// The task that raises a signal in `dsctl` after the guardian has reported it.
+    raise_task: Option<JoinHandle<()>>,
 }
 
 impl Guardian {
-    /// Makes `command` start below a guardian, each in its own process group. Returns the socket for
-    /// [`Self::connect`].
+    /// Configures `command` to run as the child of a guardian, each in its own process group.
+    /// Returns the socket to pass to [`Self::connect`].
     pub(super) fn prepare(command: &mut Command) -> io::Result<UnixStream> {
         static COMMAND_LINE: LazyLock<Option<(usize, usize)>> =
             LazyLock::new(process_tree::own_command_line);
@@ -67,42 +73,45 @@ impl Guardian {
                 libc::sigfillset(&raw mut all);
                 libc::sigprocmask(libc::SIG_BLOCK, &raw const all, &raw mut inherited);
                 let guardian = getpid();
-                // Some emulators do not support this. The command's process group is still killed there.
+                // Some emulators do not support subreapers. The guardian can still kill the
+                // command's process group there.
                 set_child_subreaper(Some(guardian)).unwrap_or_default();
-                let signals = checked(libc::signalfd(
+                let signals = check_syscall(libc::signalfd(
                     -1,
                     &raw const all,
                     libc::SFD_CLOEXEC | libc::SFD_NONBLOCK,
                 ))?;
-                if let Some(command) = Pid::from_raw(checked(libc::fork())?) {
+                if let Some(command) = Pid::from_raw(check_syscall(libc::fork())?) {
                     let [socket, signals] =
                         [theirs.as_raw_fd(), signals].map(|fd| BorrowedFd::borrow_raw(fd));
-                    rename(command_line);
-                    Watch { dsctl, command, socket, signals }.run();
+                    set_process_title(command_line);
+                    GuardianProcess { dsctl, command, socket, signals }.run();
                     libc::_exit(0);
                 }
                 setpgid(None, None)?;
                 libc::sigprocmask(libc::SIG_SETMASK, &raw const inherited, ptr::null_mut());
-                die_with(guardian)
+                die_with_parent(guardian)
             });
         }
         Ok(ours)
     }
 
-    /// Connects to the guardian that was spawned as `pid`. It has already sent the id of the command.
+    /// Connects to the guardian that was spawned as `pid`, and reads the command's process id,
+    /// which the guardian has already sent.
     pub(super) fn connect(pid: Pid, mut socket: UnixStream) -> io::Result<Self> {
         let mut id = [0; 4];
         socket.set_nonblocking(true)?;
         socket.read_exact(&mut id)?;
         let command = Pid::from_raw(i32::from_ne_bytes(id)).ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Self { pid, command, has_children: true, reports: socket.try_into()?, raising: None })
+        Ok(Self { pid, command, has_children: true, reports: socket.try_into()?, raise_task: None })
     }
 
     async fn next_report(&mut self) -> Option<i32> {
-        // A signal must arrive before the end of the command, or a worker would take its next job.
-        if let Some(raising) = &mut self.raising {
-            raising.await.unwrap_or_default();
-            self.raising = None;
+        // Deliver a pending signal before reporting the command's exit. Otherwise a worker that was
+        // told to stop would take its next job.
+        if let Some(raise_task) = &mut self.raise_task {
+            raise_task.await.unwrap_or_default();
+            self.raise_task = None;
         }
         let mut bytes = [0; 4];
         self.reports.read_exact(&mut bytes).await.ok()?;
@@ -120,28 +129,28 @@ impl Guardian {
                 return ExitStatus::from_raw(report & !HAS_CHILDREN);
             }
             if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
-                self.raising = Some(tokio::spawn(raise_unless_received(signal)));
+                self.raise_task = Some(tokio::spawn(raise_unless_received(signal)));
             }
         }
-        // Somebody has killed the guardian, and the command dies with it.
+        // The socket is closed, so the guardian was killed. The command must not outlive it.
         kill_process_group(self.command, Signal::KILL).unwrap_or_default();
         super::orphans::kill_orphans_of(self.pid);
         ExitStatus::from_raw(Signal::KILL.as_raw())
     }
 }
 
-/// The side of the guardian.
-struct Watch<'a> {
+/// The state of the forked guardian process.
+struct GuardianProcess<'a> {
     dsctl: Pid,
     command: Pid,
     socket: BorrowedFd<'a>,
     signals: BorrowedFd<'a>,
 }
 
-impl Watch<'_> {
-    /// Returns when no descendant is left that the guardian could kill.
+impl GuardianProcess<'_> {
+    /// Supervises the command until no descendant is left that the guardian could kill.
     fn run(&self) {
-        self.report(self.command.as_raw_pid());
+        self.send_report(self.command.as_raw_pid());
         close_all_except([self.socket.as_raw_fd(), self.signals.as_raw_fd()]);
         loop {
             let mut events = [&self.socket, &self.signals].map(|fd| PollFd::new(fd, PollFlags::IN));
@@ -156,34 +165,39 @@ impl Watch<'_> {
         }
     }
 
-    fn report(&self, number: i32) {
-        // If `dsctl` has died, the next poll shows that.
+    fn send_report(&self, number: i32) {
+        // Write errors can be ignored: if `dsctl` has died, the next poll detects the closed
+        // socket.
         rustix::io::write(self.socket, &number.to_ne_bytes()).unwrap_or_default();
     }
 
-    /// Reaps the children that have ended, and reports a change of the command. Returns whether any are left.
+    /// Reaps exited children, and reports any change of the command's status to `dsctl`. Returns
+    /// whether any children are left.
     fn reap(&self) -> bool {
-        let mut of_command = None;
+        let mut command_status = None;
         let has_children = loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 Ok(Some((pid, status))) if pid == self.command => {
-                    of_command = Some(status.as_raw());
+                    command_status = Some(status.as_raw());
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => break true,
                 Err(_) => break false,
             }
         };
-        if let Some(status) = of_command {
+        if let Some(status) = command_status {
             // The command may have signalled its parent just before it ended.
             self.forward_signals();
-            self.report(status | if has_children { HAS_CHILDREN } else { 0 });
+            self.send_report(status | if has_children { HAS_CHILDREN } else { 0 });
         }
         has_children
     }
 
-    /// A script that signals `$PPID` means `dsctl`. Other senders, such as systemd, may have signalled `dsctl` too,
-    /// so it decides about their signals.
+    /// Forwards the signals that the guardian has received to `dsctl`.
+    ///
+    /// A script that signals `$PPID` intends to reach `dsctl`, so signals from descendants are sent
+    /// on directly. Other senders, such as systemd, may have signalled `dsctl` too, so their
+    /// signals are only reported, and `dsctl` decides whether to raise them.
     fn forward_signals(&self) {
         for info in iter::from_fn(|| self.next_signal()).filter(|it| it.ssi_code == libc::SI_USER) {
             let Some(signal) = Signal::from_named_raw(info.ssi_signo.cast_signed()) else {
@@ -198,7 +212,7 @@ impl Watch<'_> {
             if lineage.any(|one| one.parent == getpid().as_raw_pid()) {
                 kill_process(self.dsctl, signal).unwrap_or_default();
             } else {
-                self.report(SIGNALLED | signal.as_raw());
+                self.send_report(SIGNALLED | signal.as_raw());
             }
         }
     }
@@ -213,7 +227,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Kills one generation at a time: the children of a killed process become children of the guardian.
+    /// Kills all descendants, one generation at a time: the children of a killed process are
+    /// reparented to the guardian.
     fn kill_descendants(&self) {
         kill_process_group(self.command, Signal::KILL).unwrap_or_default();
         let mut has_killed = true;
@@ -227,12 +242,13 @@ impl Watch<'_> {
     }
 }
 
-fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
+fn check_syscall(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Sets the name of this process, and overwrites its command line, which has that address and length.
-fn rename(command_line: Option<(usize, usize)>) {
+/// Sets the name of this process, and overwrites its command line. `command_line` is the address
+/// and length of the arguments in memory.
+fn set_process_title(command_line: Option<(usize, usize)>) {
     // SAFETY: the name ends with a zero byte. The kernel has reported the range, which is on the initial stack, and
     // the guardian never reads its arguments.
     unsafe {
@@ -245,7 +261,8 @@ fn rename(command_line: Option<(usize, usize)>) {
     }
 }
 
-/// Closes the files of `dsctl`. Otherwise its pipes and connections, and the sockets of other guardians, would stay open.
+/// Closes the file descriptors inherited from `dsctl`, except for `kept`. Otherwise its pipes and
+/// connections, and the sockets of other guardians, would stay open.
 fn close_all_except(mut kept: [RawFd; 2]) {
     kept.sort_unstable();
     let [low, high] = kept;
@@ -253,11 +270,12 @@ fn close_all_except(mut kept: [RawFd; 2]) {
     for range in [0..low, low + 1..high, high + 1..RawFd::MAX] {
         // SAFETY: the guardian never returns to the code that owns these descriptors.
         unsafe {
-            // Linux has close_range since 5.9.
+            // close_range requires Linux 5.9, so fall back to closing descriptors one by one.
             if !range.is_empty()
                 && libc::syscall(libc::SYS_close_range, range.start, range.end - 1, 0) != 0
             {
-                // Descriptors are assigned from zero upwards, and the limit can be a billion.
+                // Cap the loop, because the limit can be a billion. Descriptors are assigned from
+                // zero upwards, so the open ones have low numbers.
                 for fd in range.start..range.end.min(limit.unwrap_or(RawFd::MAX)).min(high + 4096) {
                     libc::close(fd);
                 }

@@ -20,12 +20,12 @@ pub(super) struct Process {
     pub(super) id: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
-    /// In clock ticks since the boot.
+    /// The start time of the process, in clock ticks since boot.
     pub(super) started: u64,
 }
 
 impl Process {
-    /// Returns `None` if there is no such process.
+    /// Reads `/proc/PID/stat`. Returns `None` if there is no such process.
     pub(super) fn read(id: i32) -> Option<Self> {
         let (mut path, mut stat) = ([0; 32], [0; 512]);
         write!(path.as_mut_slice(), "/proc/{id}/stat").ok()?;
@@ -36,79 +36,83 @@ impl Process {
     }
 
     fn parse(id: i32, stat: &[u8]) -> Option<Self> {
-        let mut fields = fields(stat).skip(1);
-        let (parent, group) = (number(fields.next()?)?, number(fields.next()?)?);
-        // Field 22 of proc_pid_stat(5).
-        Some(Self { id, parent, group, started: number(fields.nth(22 - 6)?)? })
+        let mut fields = stat_fields(stat).skip(1);
+        let (parent, group) = (parse_number(fields.next()?)?, parse_number(fields.next()?)?);
+        // The start time is field 22 in proc_pid_stat(5).
+        Some(Self { id, parent, group, started: parse_number(fields.nth(22 - 6)?)? })
     }
 
-    /// Returns false if the process has ended, or belongs to another user.
+    /// Sends `signal` to the process. Returns false if it has exited, or belongs to another user.
     pub(super) fn send(self, signal: Signal) -> bool {
         Pid::from_raw(self.id).is_some_and(|pid| kill_process(pid, signal).is_ok())
     }
 
-    /// Whether it ignores a signal, as processes in the background of a script ignore INT.
+    /// Returns whether the process ignores `signal`. For example, the background processes of a
+    /// script ignore INT.
     pub(super) fn ignores(self, signal: Signal) -> bool {
-        is_ignored(&self.file("status"), signal)
+        is_ignored(&self.read_proc_file("status"), signal)
     }
 
-    /// Its name and id, for a message.
+    /// Returns the name and id of the process, for use in messages.
     pub(super) fn label(self) -> String {
-        format!("{} (pid {})", self.file("comm").trim_end(), self.id)
+        format!("{} (pid {})", self.read_proc_file("comm").trim_end(), self.id)
     }
 
-    fn file(self, name: &str) -> String {
+    fn read_proc_file(self, name: &str) -> String {
         String::from_utf8_lossy(&fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default())
             .into()
     }
 }
 
-fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
+fn parse_number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// The fields of `/proc/PID/stat` from the third one on. The second is a name in brackets, which may contain anything.
-fn fields(stat: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Returns the fields of `/proc/PID/stat`, starting with the third. The second field is the program
+/// name in parentheses, which may contain any character.
+fn stat_fields(stat: &[u8]) -> impl Iterator<Item = &[u8]> {
     let rest = stat.rsplit(|byte| *byte == b')').next().unwrap_or_default();
     rest.split(|byte| *byte == b' ').skip(1)
 }
 
-/// The address and length of this process's command line.
+/// Returns the address and length of this process's command line in memory.
 pub(super) fn own_command_line() -> Option<(usize, usize)> {
     let stat = fs::read("/proc/self/stat").ok()?;
-    // The fields 48 and 49 of proc_pid_stat(5).
-    let mut range = fields(&stat).skip(48 - 3).map(number::<usize>);
+    // arg_start and arg_end are fields 48 and 49 in proc_pid_stat(5).
+    let mut range = stat_fields(&stat).skip(48 - 3).map(parse_number::<usize>);
     let (start, end) = (range.next()??, range.next()??);
     let length: usize = std::env::args_os().map(|argument| argument.len() + 1).sum();
-    // An emulator may report its own command line.
+    // Check the length, because an emulator may report its own command line instead of ours.
     (end.checked_sub(start) == Some(length)).then_some((start, length))
 }
 
-/// Visits all processes. There are none if `/proc` belongs to another namespace, whose ids mean others here.
+/// Calls `visit` for every process. Does nothing if `/proc` belongs to another PID namespace,
+/// because its ids would refer to different processes here.
 pub(super) fn for_each(mut visit: impl FnMut(Process)) {
     let mut link = [0; 16];
     let length = readlinkat_raw(CWD, c"/proc/self", &mut link).unwrap_or(0);
-    if link.get(..length).and_then(number) != Some(getpid().as_raw_pid()) {
+    if link.get(..length).and_then(parse_number) != Some(getpid().as_raw_pid()) {
         return;
     }
     let Ok(folder) = open(c"/proc", OFlags::CLOEXEC, Mode::empty()) else { return };
     let mut buffer = [MaybeUninit::uninit(); 4096];
     let mut entries = RawDir::new(folder, &mut buffer);
     while let Some(Ok(entry)) = entries.next() {
-        if let Some(process) = number(entry.file_name().to_bytes()).and_then(Process::read) {
+        if let Some(process) = parse_number(entry.file_name().to_bytes()).and_then(Process::read) {
             visit(process);
         }
     }
 }
 
-/// All processes below `root`, parents first.
+/// Returns all descendants of `root`, parents before their children.
 pub(super) fn descendants(root: Pid) -> Vec<Process> {
     let mut all = Vec::new();
     for_each(|one| all.push(one));
-    below(&all, BTreeSet::from([root.as_raw_pid()]))
+    descendants_in(&all, BTreeSet::from([root.as_raw_pid()]))
 }
 
-/// Kills the processes that `find` returns. A killed process starts no more, so this is done when a search finds no new one.
+/// Kills the processes that `find` returns, and repeats until it returns no new ones. That is
+/// sufficient because a killed process cannot fork.
 pub(super) fn kill_all(find: impl Fn() -> Vec<Process>) {
     let mut killed = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
@@ -123,7 +127,7 @@ pub(super) fn kill_all(find: impl Fn() -> Vec<Process>) {
 }
 
 /// The descendants of these processes, without themselves.
-pub(super) fn below(all: &[Process], mut seen: BTreeSet<i32>) -> Vec<Process> {
+pub(super) fn descendants_in(all: &[Process], mut seen: BTreeSet<i32>) -> Vec<Process> {
     let mut found = Vec::new();
     loop {
         let before = found.len();
@@ -152,7 +156,7 @@ mod tests {
     fn descendants_are_found_in_any_order_and_any_group() {
         let all = [(3, 12), (10, 1), (11, 10), (12, 11), (17, 1), (18, 17)];
         let all = all.map(|(id, parent)| Process { id, parent, group: id, started: 0 });
-        let found = below(&all, BTreeSet::from([10]));
+        let found = descendants_in(&all, BTreeSet::from([10]));
         assert_eq!(found.iter().map(|one| one.id).collect::<Vec<_>>(), [11, 12, 3]);
     }
 }

@@ -15,15 +15,17 @@ use tokio::process::Command;
 /// The error of a command whose lease was over before it could start.
 pub(super) const TOO_LATE: i32 = libc::ETIME;
 
-/// Has this process killed when `parent` dies, because nobody would enforce its deadline any more.
-pub(super) fn die_with(parent: Pid) -> io::Result<()> {
+/// Asks the kernel to kill this process when `parent` dies, because nothing would enforce the lease
+/// deadline after that.
+pub(super) fn die_with_parent(parent: Pid) -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     // The parent may have died before the signal was set.
     if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
 }
 
-/// Prepares the child between fork and exec. Without a guardian, it dies with dsctl. If the machine
-/// slept, and it is past `deadline` on the boot clock, the command does not start.
+/// Installs a hook that runs between fork and exec. A child without a guardian is set to die with
+/// dsctl. The command does not start if the boot clock has passed `deadline`, which can happen
+/// after a suspend.
 pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: Option<Duration>) {
     let parent = getpid();
     // SAFETY: between fork and exec only async-signal-safe calls are allowed. This closure makes
@@ -31,7 +33,7 @@ pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: O
     unsafe {
         command.pre_exec(move || {
             if !has_guardian {
-                die_with(parent)?;
+                die_with_parent(parent)?;
             }
             let now = clock_gettime(ClockId::Boottime);
             let now = Duration::try_from(now).unwrap_or(Duration::MAX);
@@ -43,9 +45,10 @@ pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: O
     }
 }
 
-/// Keeps the terminal from stopping dsctl, as timeout(1) does. It stops a whole pipeline if one part
-/// uses it from the background, and a command in another group would run on without renewals. The
-/// command gets these signals as dsctl has inherited them.
+/// Ignores SIGTTIN and SIGTTOU in dsctl, as timeout(1) does. The terminal stops a whole pipeline if
+/// one of its processes uses it from the background. The command is in another process group, so it
+/// would keep running without lease renewals. The command gets the signal dispositions that dsctl
+/// inherited.
 pub(super) fn ignore_terminal_stops(command: &mut Command) {
     static INHERITED: OnceLock<[(libc::c_int, libc::sighandler_t); 2]> = OnceLock::new();
     // SAFETY: signal takes plain numbers, and is async-signal-safe. dsctl has no handlers for these two.

@@ -31,7 +31,7 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     let meta = if args.keepalive {
         BY_KEEPALIVE.to_owned()
     } else {
-        caller::description(args.common.id.is_some())
+        caller::session_description(args.common.id.is_some())
     };
     let mut ask = args.verb.options.request(ctx, vec![args.verb.name], meta)?;
     ctx.extend(ask.wait);
@@ -63,19 +63,15 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
 fn print(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {
     let now = ctx.net().boot_time();
     if held.lease.left(now).is_zero() {
-        let why = "the lease was over before the token could be printed";
+        let why = "the lease expired before the token could be printed";
         return Err(
             Failure::new(Code::SessionExpired, why).hint("the machine may have been suspended")
         );
     }
     let left = (held.lease.confirmed + held.lease.ttl).saturating_sub(now);
     for grant in &held.grants {
-        let grant = LockGrant::of(
-            grant,
-            (&ask.owner, held.session),
-            (held.lease.ttl, left),
-            &held.served_by,
-        );
+        let grant =
+            LockGrant::of(grant, &ask.owner, held.session, held.lease.ttl, left, &held.served_by);
         ctx.out.deliver(&grant.view())?;
     }
     Ok(())
@@ -122,7 +118,8 @@ async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit>
         }
         if let Some(revoked) = kept.revoked {
             let why = format!("{} goes to an older request from {}", revoked.lock, revoked.by);
-            break Err(Failure::new(Code::Wounded, why).hint("it was released in time"));
+            break Err(Failure::new(Code::Wounded, why)
+                .hint("the lock was released within the grace period"));
         }
         tokio::select! {
             _ = signals.next_ending() => break Ok(Exit::Done),

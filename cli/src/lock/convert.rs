@@ -41,14 +41,15 @@ impl Execute for Convert {
     }
 }
 
-/// Waits for the decision and keeps the grant's session alive. A signal or a failure withdraws the request.
+/// Waits for the outcome of the conversion while keeping the grant's session alive. A signal or a
+/// failure withdraws the request.
 async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcome> {
     let mut signals = Signals::ending()?;
     let waiter = CommandWaiter::new(ctx);
     let own = args.lease(ctx, waiter.now()).await?;
     let mut wait = Wait::new(key, waiter.limits(own.map_or(Duration::ZERO, |(_, own)| own.ttl)));
     if let Some((session, lease)) = own {
-        wait.keep(session, lease);
+        wait.keep_renewing(session, lease);
     }
     let spinner = progress::spinner(
         &ctx.out,
@@ -63,7 +64,7 @@ async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcom
         && !withdraw(ctx, withdrawal, CLEANUP_TIMEOUT).await
     {
         ctx.out.note("the cancellation was not confirmed");
-        // The request may still wait, and convert the lock when the cluster is back.
+        // The request may still be queued, and convert the lock once the cluster recovers.
         if let Err(failure) = &mut end {
             failure.fault.effect = Effect::Unknown;
         }

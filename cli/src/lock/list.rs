@@ -28,11 +28,11 @@ impl Execute for List {
 }
 
 impl Watched for lock::List {
-    async fn list(&mut self, ctx: &Ctx) -> Result<()> {
+    async fn print_state(&mut self, ctx: &Ctx) -> Result<()> {
         ctx.out.show_next(&self.clone().run(ctx).await?.view())
     }
 
-    /// Also those that concern no single lock.
+    /// Selects events of locks that match the prefix, and events that are not about a single lock.
     fn wants(&mut self, event: &Event) -> bool {
         lock_of(event).is_none_or(|lock| lock.starts_with(&self.prefix))
     }

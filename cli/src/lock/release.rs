@@ -9,7 +9,7 @@ use dsync_ops::lock::{self, refusal};
 use dsync_ops::parse;
 
 use super::BY_HOLD;
-use super::caller::{self, Other};
+use super::caller::{self, OtherHolder};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -19,8 +19,8 @@ use crate::verbs::{Execute, print};
 /// Release a lock
 ///
 /// Without --token, releases what this owner holds; if that is more than one grant, lists their
-/// tokens. What a `dsctl` process holds, such as `lock run`, needs --token. What another script
-/// that still runs on this machine has acquired, or another program, needs --token or --owner.
+/// tokens. A lock held by a `dsctl` process, such as `lock run`, needs --token. A lock acquired by
+/// another running script on this machine, or by another program, needs --token or --owner.
 ///
 /// Commands with one --id, or inside `lock run`, share a token, and each has a level of the lock.
 /// --session names one; otherwise the level that ends first is released. If its lease has ended,
@@ -71,9 +71,9 @@ impl Release {
         if !entered
             && self.owner.is_none()
             && let Some(other) =
-                session(ctx, grant.session).await?.and_then(|it| caller::other(&it.meta))
+                session(ctx, grant.session).await?.and_then(|it| caller::other_holder(&it.meta))
         {
-            return Err(of_another(name, grant, other));
+            return Err(held_by_other_error(name, grant, other));
         }
         Ok(grant.token)
     }
@@ -86,20 +86,22 @@ fn kept(name: &Name, grant: &Holder, by: &str) -> Failure {
     let other_way = if by == BY_HOLD {
         format!("its command has ended: wait for {}", human::ms(grant.expires_in_ms))
     } else {
-        "end that command".to_owned()
+        "stop that command".to_owned()
     };
     Failure::new(Code::NotOwner, format!("{name} is held by `{by}` (token {token})"))
         .hint(format!("{other_way}, or release its grant with --token {token}"))
 }
 
-fn of_another(name: &Name, grant: &Holder, other: Other) -> Failure {
+fn held_by_other_error(name: &Name, grant: &Holder, other: OtherHolder) -> Failure {
     let token = grant.token.0;
     let who = match other {
-        Other::Script(process) => format!("another script, which still runs as process {process}"),
-        Other::Program => "a program other than dsctl".to_owned(),
+        OtherHolder::Script(process) => {
+            format!("another script, which is still running as process {process}")
+        }
+        OtherHolder::Program => "a program other than dsctl".to_owned(),
     };
     Failure::new(Code::NotOwner, format!("{name} is held by {who} (token {token})"))
-        .hint(format!("if you mean that grant, release it with --token {token}"))
+        .hint(format!("to release the lock anyway, pass --token {token}"))
 }
 
 /// This owner's grant, if it has exactly one.
@@ -123,7 +125,7 @@ fn only_grant<'a>(name: &Name, owner: &Name, holders: &'a [Holder]) -> Result<&'
                     tokens.join(", ")
                 ),
             )
-            .hint("say which one with --token"))
+            .hint("select the grant to release with --token"))
         }
     }
 }

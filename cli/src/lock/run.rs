@@ -31,7 +31,7 @@ const SHORT_GRACE: Duration = Duration::from_millis(500);
 const REVOKED_MARGIN: Duration = Duration::from_millis(300);
 /// Time between two checks of the clock, which continues while the machine is suspended.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for the runtime to report a signal that has arrived.
+/// How long to wait for tokio to deliver a signal that the process has already received.
 const SIGNAL_LAG: Duration = Duration::from_millis(1);
 /// Minimum time for the release at the end.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ impl Execute for Run {
 async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
     let mut signals = Signals::forwarded(args.foreground)?;
     if ctx.settings.request_id.is_some() {
-        ctx.out.note("`lock run` does not use the request id: each time it runs its command");
+        ctx.out.note("`lock run` does not use the request id: every invocation runs the command");
     }
     loop {
         let ended = once(&args, ctx, &mut signals).await;
@@ -126,7 +126,7 @@ fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
         .collect();
     if wants.len() > GROUP_MAX {
         return Err(Failure::usage(format!(
-            "{} locks are given, the limit is {GROUP_MAX}",
+            "too many locks: {} were given, the limit is {GROUP_MAX}",
             wants.len()
         )));
     }
@@ -219,32 +219,32 @@ async fn supervise(
                 let status = status?;
                 if ending == ChildEnd::No {
                     if was_stopped(&mut child, status, signals).await {
-                        outlast(ctx, &child, held, &renewer, grace).await;
+                        stop_leftovers_under_lock(ctx, &child, held, &renewer, grace).await;
                     } else if args.stop_leftovers {
                         child.ask_leftovers_to_stop().await;
-                        outlast(ctx, &child, held, &renewer, grace).await;
+                        stop_leftovers_under_lock(ctx, &child, held, &renewer, grace).await;
                     } else {
                         child.warn_of_leftovers(status, "lock").await;
                     }
                     return Ok(child::exit_of(status));
                 }
                 // Processes that the command started may have ignored TERM, or not received it.
-                child.end_rest(Duration::ZERO, || true).await;
+                child.stop_leftovers(Duration::ZERO, || true).await;
                 // Stdout belongs to the command.
                 let lost = lost(&lease_state).on_stderr();
                 return Err(if child.is_out_of_reach() {
-                    lost.hint("the command ran on without the lock, because dsctl may not stop it")
+                    lost.hint("the command kept running without the lock: dsctl has no permission to stop it")
                 } else if slept {
                     lost.hint(
-                        "dsctl was suspended beyond the end of the lease: the command may have run on \
-                         while somebody else had the lock",
+                        "dsctl was suspended beyond the end of the lease: the command may have kept running \
+                         while another client held the lock",
                     )
                 } else {
                     lost
                 });
             }
             signal = signals.next() => {
-                // An alarm is a time limit, and many programs ignore it.
+                // SIGALRM marks a time limit. Many programs ignore it, so kill the command.
                 if signal == Signal::ALARM { child.kill() } else { child.pass_on(signal) }
             }
             () = renewer.changed() => {}
@@ -253,7 +253,8 @@ async fn supervise(
     }
 }
 
-/// Systemd signals dsctl and the command together, and the end of the command may be noticed first.
+/// Returns whether the command was stopped by a signal. Checks for a pending signal first, because
+/// systemd signals dsctl and the command together, and the command's exit may be noticed earlier.
 async fn was_stopped(child: &mut Child, status: ExitStatus, signals: &mut Signals) -> bool {
     if let Ok(signal) = timeout(SIGNAL_LAG, signals.next_ending()).await {
         child.pass_on(signal);
@@ -261,8 +262,9 @@ async fn was_stopped(child: &mut Child, status: ExitStatus, signals: &mut Signal
     child.was_stopped(status)
 }
 
-/// Keeps the locks until all that the command has started has ended: a script ends at once, while its workers may need time.
-async fn outlast(
+/// Stops the command's leftover processes while the locks are still held. A script exits
+/// immediately on a signal, but its workers may need more time.
+async fn stop_leftovers_under_lock(
     ctx: &Ctx,
     child: &Child,
     held: &Acquired,
@@ -274,7 +276,7 @@ async fn outlast(
         let state = renewer.now().until(held, grace, now);
         state.lost.is_some() || state.revoked.is_some() || now >= state.lease.deadline()
     };
-    child.end_rest(deadline::grace(renewer.now().lease, grace), is_lost).await;
+    child.stop_leftovers(deadline::grace(renewer.now().lease, grace), is_lost).await;
 }
 
 /// The next step at `now`, and when to check again. Pure.
@@ -329,7 +331,7 @@ fn act(ctx: &Ctx, child: &mut Child, next: ChildEnd, lease_state: &LeaseState) {
         ChildEnd::Killed => {
             let is_taken = lease_state.lost.is_some() || lease_state.revoked.is_some();
             let is_taken = is_taken || lease_state.is_at_max_hold;
-            let why = if is_taken { "the time to stop is over" } else { "the lease has expired" };
+            let why = if is_taken { "the grace period has ended" } else { "the lease has expired" };
             ctx.out.note_aside(format!("{why}; killing the command"));
             child.kill();
         }

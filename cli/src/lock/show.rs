@@ -55,9 +55,10 @@ impl LockWithSessions {
 }
 
 impl Watched for LockWithSessions {
-    async fn list(&mut self, ctx: &Ctx) -> Result<()> {
+    async fn print_state(&mut self, ctx: &Ctx) -> Result<()> {
         let found = find(ctx, &self.name).await?;
-        // After missed events, silence would mean that the last holder still has it.
+        // When listing again after missed events, show a free lock explicitly. Printing nothing
+        // would suggest that the previous holder still has it.
         let free = std::mem::replace(&mut self.has_listed, true).then(|| LockView {
             name: self.name.clone(),
             mode: None,

@@ -24,8 +24,9 @@ pub(crate) fn grace(lease: Lease, asked: Option<Duration>) -> Duration {
     asked.unwrap_or(GRACE).min(lease.ttl / 3)
 }
 
-/// When the next renewal is due. The last third of the lease is reserved for stopping the command, so
-/// renewing after the usual third would leave too little time for a failover on slow disks.
+/// Returns when the next renewal is due. The last third of the lease is reserved for stopping the
+/// command, so renewing only after the usual first third would leave too little time for a failover
+/// on slow disks.
 pub(crate) fn renew_at(lease: Lease) -> Duration {
     lease.renew_at().min(lease.confirmed + (lease.ttl / 15).max(Duration::from_secs(1)))
 }

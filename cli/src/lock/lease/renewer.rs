@@ -41,7 +41,7 @@ pub(crate) struct LeaseState {
 }
 
 /// The reason of such a loss.
-pub(crate) const MAX_HOLD_IS_OVER: &str = "the time of --max-hold is over";
+pub(crate) const MAX_HOLD_IS_OVER: &str = "the --max-hold limit was reached";
 
 impl LeaseState {
     /// The state at `now`, with regard to the maximum hold time of these grants.

@@ -15,10 +15,10 @@ use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
 
-/// Minimum time without an answer after which a wait ends.
+/// Minimum time that polls must keep failing before dsctl gives up waiting for a lock.
 const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for the answer of the last poll.
-const LAST_ANSWER: Duration = Duration::from_millis(200);
+/// Time reserved before the command's deadline for the reply to the last poll.
+const LAST_POLL_MARGIN: Duration = Duration::from_millis(200);
 
 impl Service for Ctx {
     type Failure = Failure;
@@ -42,7 +42,7 @@ impl Service for Ctx {
     }
 }
 
-/// The lock service for a command that waits.
+/// Sends the requests of a `dsctl` command that is waiting for a lock.
 #[derive(Debug)]
 pub(crate) struct CommandWaiter<'a> {
     ctx: &'a Ctx,
@@ -55,11 +55,17 @@ impl<'a> CommandWaiter<'a> {
         Self { ctx, served_by: RefCell::default() }
     }
 
-    /// The rest of the command's time. No outage ends the wait that its `lease` may outlast.
+    /// Returns wait limits that cover the command's remaining time. Within that time, an outage
+    /// shorter than `lease` does not end the wait, because the session may survive it.
     pub(crate) fn limits(&self, lease: Duration) -> Limits {
         let deadline = self.now() + self.ctx.left();
         let patience = self.ctx.settings.timeout.max(lease).max(NO_ANSWER_TIMEOUT);
-        Limits { until: deadline.saturating_sub(LAST_ANSWER), parks: false, deadline, patience }
+        Limits {
+            until: deadline.saturating_sub(LAST_POLL_MARGIN),
+            parks: false,
+            deadline,
+            patience,
+        }
     }
 }
 
@@ -88,7 +94,7 @@ impl Waiter for CommandWaiter<'_> {
     }
 }
 
-/// The lock service with a timeout of its own, which also holds when the time for the command is over.
+/// A lock service with its own timeout, so that it still works after the command's deadline.
 #[derive(Debug)]
 pub(super) struct TimedService<'a> {
     pub(super) ctx: &'a Ctx,

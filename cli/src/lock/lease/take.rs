@@ -31,8 +31,8 @@ pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum time for a release after a signal.
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The clock of the cluster may be a little behind.
-const AFTER_PAUSE: Duration = Duration::from_millis(100);
+/// Extra time to wait after a lock delay, because the cluster's clock may be slightly behind.
+const LOCK_DELAY_MARGIN: Duration = Duration::from_millis(100);
 
 /// What a command wants.
 #[derive(Debug, Clone)]
@@ -42,7 +42,7 @@ pub(crate) struct AcquireOptions {
     pub(crate) id: u128,
     /// Nobody can repeat the request, so nothing may remain of it after a failure.
     pub(crate) once: bool,
-    /// If others hold the lock, the command is skipped without a word.
+    /// Whether the command is silently skipped if another client holds the lock.
     pub(crate) skips: bool,
 }
 
@@ -63,24 +63,27 @@ pub(crate) async fn take(
     options: &AcquireOptions,
     signals: &mut Signals,
 ) -> Result<Acquired> {
-    let first = attempt(ctx, options, signals).await;
-    // A chosen id would get the same answer again.
+    let first = acquire_once(ctx, options, signals).await;
+    // Do not retry with a user-supplied request id, which would only replay the same reply.
     let is_skipped = first.as_ref().is_err_and(|failure| failure.busy)
         && options.skips
         && ctx.settings.request_id != Some(options.id);
-    if is_skipped && let Some(pause) = pause_of(ctx, &options.ask).await {
+    if is_skipped && let Some(pause) = remaining_lock_delay(ctx, &options.ask).await {
         tokio::select! {
             signal = signals.next_ending() => return Err(interrupted(signal)),
-            () = tokio::time::sleep(pause + AFTER_PAUSE) => ctx.renew_time(),
+            () = tokio::time::sleep(pause + LOCK_DELAY_MARGIN) => ctx.renew_time(),
         }
         ctx.extend(options.ask.wait);
-        return attempt(ctx, &AcquireOptions { id: random_id(), ..options.clone() }, signals).await;
+        return acquire_once(ctx, &AcquireOptions { id: random_id(), ..options.clone() }, signals)
+            .await;
     }
     first
 }
 
-/// How long the locks are not granted after a loss, if nobody holds them. Without a second try, all would skip their turn.
-async fn pause_of(ctx: &Ctx, ask: &AcquireRequest) -> Option<Duration> {
+/// Returns the longest remaining lock delay of the requested locks, or `None` if one is held or
+/// none is delayed. The caller retries after the delay. Otherwise every client would skip its
+/// command, although nobody holds the locks.
+async fn remaining_lock_delay(ctx: &Ctx, ask: &AcquireRequest) -> Option<Duration> {
     let mut longest = None;
     for want in &ask.wants {
         let Some(lock) = find(ctx, &want.lock).await.ok()? else { continue };
@@ -92,7 +95,11 @@ async fn pause_of(ctx: &Ctx, ask: &AcquireRequest) -> Option<Duration> {
     longest.map(Duration::from_millis)
 }
 
-async fn attempt(ctx: &Ctx, options: &AcquireOptions, signals: &mut Signals) -> Result<Acquired> {
+async fn acquire_once(
+    ctx: &Ctx,
+    options: &AcquireOptions,
+    signals: &mut Signals,
+) -> Result<Acquired> {
     let waiting = RefCell::new(None);
     let waiter = CommandWaiter::new(ctx);
     let mut wait = Wait::new(RequestKey::Detached(options.id), waiter.limits(options.ask.waiting));
@@ -139,7 +146,8 @@ pub(crate) async fn give_back(
     tokio::time::timeout(SIGNAL_CLEANUP_TIMEOUT, closing).await.unwrap_or(false)
 }
 
-/// Returns whether the cluster has confirmed it within `limit`. If not, the lease or the wait ends the request.
+/// Withdraws a lock request, and returns whether the cluster confirmed that within `limit`. If not,
+/// the request ends when its lease or its maximum wait expires.
 pub(crate) async fn withdraw(ctx: &Ctx, withdrawal: Withdrawal, limit: Duration) -> bool {
     let last = TimedService { ctx, within: limit };
     let closing = async {
@@ -176,7 +184,7 @@ async fn acquire(
         repetition::check(ctx, ask, grants).await?;
     }
     if let (Policy::WoundWait, Err(waiting)) = (ask.policy, &pending.grants) {
-        // The waiting request is not renewed meanwhile.
+        // Limit the time for the report, because the queued request is not renewed during it.
         drop(tokio::time::timeout(ask.waiting / 4, report_preempted(ctx, ask, waiting)).await);
     }
     let text = pending.grants.err().map(|waiting| waiting_text(&what, &waiting));
@@ -204,12 +212,12 @@ async fn acquire(
         End::Decided(outcome) => Err(ctx.not_granted(&outcome, ask).await),
         End::Parked { .. } => Err(refusal::of(&Outcome::Timeout, &what)),
         End::Forgotten => Err(refusal::of(&Outcome::SessionExpired, &what)),
-        End::Lapsed | End::PartlyLost => Err(lapsed(&what, repeated)),
+        End::Lapsed | End::PartlyLost => Err(expired_grant_error(&what, repeated)),
         End::KeyReused => Err(id_reused(&what).into()),
     }
 }
 
-/// Tells the caller which holders lose their locks to its request.
+/// Prints which holders lose their locks to this wound-wait request.
 async fn report_preempted(ctx: &Ctx, ask: &AcquireRequest, waiting: &Waiting) {
     for holder in &waiting.blockers {
         for want in &ask.wants {
@@ -222,8 +230,8 @@ async fn report_preempted(ctx: &Ctx, ask: &AcquireRequest, waiting: &Waiting) {
                 Ok(GrantStatus::Revoked { by, grace_ms }) if by == ask.owner => {
                     format!("loses it in {} if this request is still waiting", human::ms(grace_ms))
                 }
-                // A holder that watches its grant may give it up before this reply.
-                Ok(GrantStatus::Gone) if ask.wants.len() == 1 => "has given it up".to_owned(),
+                // A holder that watches its grant may have released the lock before this query.
+                Ok(GrantStatus::Gone) if ask.wants.len() == 1 => "has released it".to_owned(),
                 _ => continue,
             };
             ctx.out.note(&format!(
@@ -247,11 +255,14 @@ async fn end_of_hold(ctx: &Ctx, ask: &AcquireRequest, grants: &[Grant]) -> Optio
     left.chain(ask.max_hold).min().map(|left| asked + left)
 }
 
-fn lapsed(what: &str, repeated: bool) -> Failure {
+fn expired_grant_error(what: &str, repeated: bool) -> Failure {
     let (when, hint) = if repeated {
-        ("under this request id, but its lease has expired since", "try again with a new one")
+        (
+            "under this request id, but its lease has since expired",
+            "try again with a new request id",
+        )
     } else {
-        ("too late: its lease has expired meanwhile", "the machine may have been suspended")
+        ("too late: its lease has already expired", "the machine may have been suspended")
     };
     Failure::new(Code::SessionExpired, format!("{what} was granted {when}")).hint(hint)
 }
