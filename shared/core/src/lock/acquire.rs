@@ -10,7 +10,7 @@ use super::{
 use crate::format::Rule;
 use crate::name::Name;
 
-/// A request whose session is known.
+/// An acquire request together with its resolved session and owner.
 #[derive(Debug)]
 pub(super) struct AcquireRequest<'a> {
     pub(super) ask: &'a Acquire,

@@ -1,4 +1,4 @@
-//! The one request for locks.
+//! The [`Acquire`] command, which represents every kind of request for locks.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,63 +12,67 @@ use crate::record::{OptionalFields, Record};
 pub struct Acquire {
     /// The locks, 1 to [`GROUP_MAX`](super::GROUP_MAX), each listed once.
     pub wants: Vec<LockSpec>,
-    /// Who asks.
+    /// The owner and session that request the locks.
     pub requester: Requester,
     /// Maximum wait; with 0, the answer is `WouldBlock` instead of waiting.
     pub wait_ms: u64,
     /// What to do if the request would have to wait.
     pub policy: Policy,
-    /// The grant ends after this time, however often it is renewed; 0: no limit.
+    /// Maximum time that the grant can be held, regardless of renewals. 0 means no limit.
     pub max_hold_ms: u64,
-    /// The lease while the request waits, until a keep-alive has followed its grant: a free lock waits
-    /// this long for a dead client. Only [`Requester::Owner`] may have 0, for the lease of its session.
+    /// The lease that applies while the request is queued, and until the first keep-alive after the
+    /// grant. It bounds how long a dead waiter can block the lock. 0 selects the session's lease,
+    /// and is only allowed for [`Requester::Owner`].
     pub waiting_ttl_ms: u64,
-    /// Any text that others can read with the grant, at most [`NOTE_MAX`](super::NOTE_MAX) bytes.
+    /// Free-form text shown with the grant, at most [`NOTE_MAX`](super::NOTE_MAX) bytes.
     #[record(tag = 1, since = 3)]
     pub note: String,
-    /// It wounds only sessions with the description of its own, and waits for the others: a wound ends all waits
-    /// of its victim, also those for locks that the caller has no right to.
+    /// Restricts wound-wait to holders whose session has the same description as the requester's.
+    /// The request waits for all other holders, because wounding a holder ends all its waiting
+    /// requests, including those for locks that the caller may not access.
     #[record(tag = 2, since = 4)]
     pub spares_others: bool,
 }
 
-/// Who requests locks, and in which session.
+/// The owner and session on whose behalf locks are requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Requester {
-    /// An owner in the session of the request's key.
+    /// An owner within the existing session that the request key names.
     Owner {
         /// The holder is identified by its session and this label.
         owner: Name,
-        /// Age for wound-wait and wait-die, which is kept over retries; 0: that of the session.
+        /// The request's age for wound-wait and wait-die, which is preserved across retries. 0
+        /// selects the session's age.
         age: u64,
     },
-    /// A take: a session with this single request, which ends with its last grant.
+    /// A request with a dedicated session (a "take"). The session ends with its last grant.
     Take {
-        /// The session to open (detached key). `None`: the ephemeral session of the request's key, so
-        /// that whoever knows the session can find the request.
+        /// The session to open, which requires a detached key. `None` uses the ephemeral session in
+        /// the request key, so that the request can be looked up by its session.
         session: Option<NewSession>,
-        /// Ids of the commands around this one, the outermost first, and its own last; at most
-        /// [`LINE_MAX`](super::LINE_MAX). It can enter their locks, and while it waits, they wait too.
+        /// The ids of the enclosing commands, outermost first, followed by this command's id; at
+        /// most [`LINE_MAX`](super::LINE_MAX). The request can re-enter the locks of the enclosing
+        /// commands, and they count as waiting while it waits.
         line: Vec<u128>,
-        /// Its client renews the session and closes it. If it shares a grant with others, no request
-        /// with only the token releases or renews its level.
+        /// Whether the client renews and closes the session itself. If so, and the grant is shared
+        /// with other commands, a request with only the token cannot release or renew this level.
         self_renewing: bool,
     },
 }
 
-/// The session that a take opens.
+/// The parameters of the session that [`Requester::Take`] opens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSession {
     /// Name of the owner.
     pub owner: Name,
-    /// Any description, at most [`META_MAX`](super::META_MAX) bytes.
+    /// A free-form description of the session, at most [`META_MAX`](super::META_MAX) bytes.
     pub meta: String,
-    /// The lease from the grant on.
+    /// The lease duration once the locks are granted.
     pub ttl_ms: u64,
 }
 
 impl Acquire {
-    /// A request that does not wait, and has no options.
+    /// Creates a request that does not wait and has default options.
     pub fn new(wants: Vec<LockSpec>, requester: Requester) -> Self {
         Self {
             wants,
@@ -82,7 +86,7 @@ impl Acquire {
         }
     }
 
-    /// The session that it opens, if any.
+    /// Returns the session that this request opens, if any.
     pub const fn new_session(&self) -> Option<&NewSession> {
         match &self.requester {
             Requester::Take { session, .. } => session.as_ref(),
@@ -90,7 +94,7 @@ impl Acquire {
         }
     }
 
-    /// The first format that has a command with this meaning.
+    /// Returns the oldest format that can represent this request.
     pub(super) fn first_format(&self) -> Format {
         let has_options = self.max_hold_ms > 0 || !self.note.is_empty();
         self.since().max(match &self.requester {
@@ -104,7 +108,7 @@ impl Acquire {
         })
     }
 
-    /// Approximate size of the parts that vary.
+    /// Returns the approximate size of the variable-length fields in bytes.
     pub(super) fn size(&self) -> usize {
         let wants: usize = self.wants.iter().map(|want| want.lock.as_str().len() + 12).sum();
         let session = self.new_session().map_or(0, |new| new.owner.as_str().len() + new.meta.len());

@@ -46,8 +46,8 @@ impl Snapshot {
         if self.version > running.latest_version() {
             return Err(Fault::new(
                 Code::Incompatible,
-                "the backup comes from a later version, and the upgrade to that version is not \
-                 finished here",
+                "the backup comes from a later version, and this cluster has not finished \
+                 upgrading to that version",
             )
             .hint("see `dsctl cluster upgrade`"));
         }

@@ -25,7 +25,8 @@ pub fn check(request: &Request) -> Result<(), Fault> {
     check_command(&command)
 }
 
-/// Checks that the key is valid, and of the kind that its command needs, which is given in today's form.
+/// Checks that the request key is valid, and is the kind of key that `command` requires. `command`
+/// must already be translated by [`Command::current`].
 pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Fault> {
     let first = request.first_outstanding;
     let opens_session = matches!(command, Command::Lock(ask) if ask.new_session().is_some());

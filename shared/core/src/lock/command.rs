@@ -101,7 +101,7 @@ pub enum Policy {
 /// A requested lock.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LockSpec {
-    /// Its name.
+    /// The name of the lock.
     pub lock: Name,
     /// Requested mode.
     pub mode: Mode,
@@ -128,7 +128,7 @@ pub enum Command {
         ttl_ms: u64,
         /// Name of the owner, for display.
         owner: Name,
-        /// Any description, at most [`META_MAX`] bytes.
+        /// Free-form description, at most [`META_MAX`] bytes.
         meta: String,
         /// The session ends when its last grant or waiting request is gone (for single use from a
         /// shell).
@@ -146,7 +146,7 @@ pub enum Command {
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Age for wound-wait and wait-die, which is kept over retries; 0: that of the session.
+        /// Age for wound-wait and wait-die, preserved across retries. 0 selects the session's age.
         age: u64,
         /// The grant ends after this time even if the session is alive; 0: no limit.
         max_hold_ms: u64,
@@ -156,9 +156,10 @@ pub enum Command {
         /// The request.
         target: RequestKey,
     },
-    /// Releases a grant (one level of a re-entrant one, unless `all`). Needs the token, or a
-    /// session key and the owner label. Of the levels of several commands, a detached key releases the
-    /// one that ends first; if that has expired, the outcome is `NotHolder`.
+    /// Releases a grant, or one level of a re-entrant grant unless `all` is set. Needs the token,
+    /// or a session key and the owner label. If several commands hold levels, a detached key
+    /// releases the level whose lease ends first; if that level has expired, the outcome is
+    /// `NotHolder`.
     Release {
         /// The lock.
         lock: Name,
@@ -195,58 +196,59 @@ pub enum Command {
         lock: Name,
         /// The token of the grant, so that a later holder keeps the lock.
         token: Token,
-        /// Who requested it.
+        /// The user who forced the release.
         actor: Name,
         /// The reason.
         reason: String,
     },
-    /// The client has all answers to requests of its session with smaller numbers than this one,
-    /// except for those listed, so the machine can forget them (session key). Since
+    /// Confirms that the client has received the replies to all earlier requests of its session,
+    /// except for those in `awaited`, so that the cluster can discard them (session key). Since
     /// [`Rule::Acknowledge`].
     Acknowledge {
         /// Numbers of the requests that the client still waits for, at most [`AWAITED_MAX`].
         awaited: Vec<u64>,
     },
-    /// Makes the tokens of all later grants larger than this one, in a cluster that replaces a lost
-    /// one. Since [`Rule::RaiseToken`].
+    /// Makes the tokens of all later grants larger than `to`. Used when a new cluster replaces a
+    /// lost one. Since [`Rule::RaiseToken`].
     RaiseToken {
         /// At most [`TOKEN_MAX`]; no effect if a larger token was already issued.
         to: Token,
     },
-    /// Opens a session for a single request, and makes it: one lock, or a group of which all or none
-    /// are granted (detached key). The session ends with its last grant. Since [`Rule::Take`].
+    /// Opens a dedicated session and requests one lock in it, or a group of which all or none are
+    /// granted (detached key). The session ends with its last grant. Since [`Rule::Take`].
     Take {
         /// The locks, 1 to [`GROUP_MAX`], each listed once.
         wants: Vec<LockSpec>,
         /// Name of the owner.
         owner: Name,
-        /// Any description of the session, at most [`META_MAX`] bytes.
+        /// Free-form description of the session, at most [`META_MAX`] bytes.
         meta: String,
-        /// Lease from the grant on. After a wait it begins with the first keep-alive, which must come
-        /// before the token is used.
+        /// Lease duration once the locks are granted. If the request had to wait, this lease starts
+        /// with the first keep-alive, which the client must send before it uses the token.
         ttl_ms: u64,
-        /// Lease while the request waits: if its client is dead, a free lock waits for it this
-        /// long.
+        /// Lease duration while the request waits, which bounds how long a dead waiter can block
+        /// the lock.
         waiting_ttl_ms: u64,
         /// Maximum wait; with 0, the answer is `WouldBlock` instead of waiting.
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Ids of the commands around this one, the outermost first, and its own last; at most
-        /// [`LINE_MAX`]. It can enter the locks that these hold, and while it waits, they wait too.
+        /// Ids of the enclosing commands, outermost first, followed by this command's id; at most
+        /// [`LINE_MAX`]. The request can re-enter the locks of the enclosing commands, and they
+        /// count as waiting while it waits.
         line: Vec<u128>,
     },
-    /// A `Take` whose client stays: it renews the session with keep-alives, and closes it. If it shares
-    /// a grant with others, no request with only the token releases or renews its level. Since
-    /// [`Rule::SelfRenewingTake`].
+    /// A `Take` whose client renews the session with keep-alives and closes it. If the grant is
+    /// shared with other commands, a request with only the token cannot release or renew this
+    /// level. Since [`Rule::SelfRenewingTake`].
     TakeAndKeep {
         /// The locks.
         wants: Vec<LockSpec>,
         /// Name of the owner.
         owner: Name,
-        /// Any description of the session.
+        /// Free-form description of the session.
         meta: String,
-        /// Lease from the grant on.
+        /// Lease duration once the locks are granted.
         ttl_ms: u64,
         /// Lease while the request waits.
         waiting_ttl_ms: u64,
@@ -254,10 +256,10 @@ pub enum Command {
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Ids of the commands around this one, and its own.
+        /// Ids of the enclosing commands, followed by this command's id.
         line: Vec<u128>,
     },
-    /// Releases the level that one session has of a grant. Since [`Rule::Levels`].
+    /// Releases one session's level of a re-entered grant. Since [`Rule::Levels`].
     ReleaseLevel {
         /// The lock.
         lock: Name,
@@ -266,7 +268,7 @@ pub enum Command {
         /// The session that was granted the lock, or has entered it.
         session: SessionId,
     },
-    /// Renews the level that one session has of a grant. Since [`Rule::Levels`].
+    /// Renews one session's level of a re-entered grant. Since [`Rule::Levels`].
     RenewLevel {
         /// The lock.
         lock: Name,
@@ -277,10 +279,10 @@ pub enum Command {
         /// New length of the lease; `None`: unchanged.
         ttl_ms: Option<u64>,
     },
-    /// Closes the session of the key after a time, however long its lease is: its locks stay held
-    /// although its client has left. The outcome is `Renewed`. Since [`Rule::CloseLater`].
+    /// Closes the request's session after a delay, regardless of its lease, so that its locks stay
+    /// held after the client has exited. The outcome is `Renewed`. Since [`Rule::CloseLater`].
     CloseLater {
-        /// The time, at most [`DAY_MS`].
+        /// The delay, at most [`DAY_MS`].
         after_ms: u64,
         /// The description of the session from now on, at most [`META_MAX`] bytes.
         meta: String,
@@ -296,36 +298,38 @@ pub enum Command {
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Age for wound-wait and wait-die; 0: that of the session.
+        /// Age for wound-wait and wait-die. 0 selects the session's age.
         age: u64,
         /// The grant ends after this time even if the session is alive; 0: no limit.
         max_hold_ms: u64,
-        /// Any text that others can read with the grant, at most [`NOTE_MAX`] bytes.
+        /// Free-form text shown with the grant, at most [`NOTE_MAX`] bytes.
         note: String,
-        /// If the request waits, it is cancelled after this time without a keep-alive, until one has
-        /// followed its grant. Such a grant is `Taken`, not `Granted`. 0, or in an ephemeral session:
-        /// the session's lease counts.
+        /// A waiting request is cancelled after this long without a keep-alive. The limit applies
+        /// until the first keep-alive after the grant, which is reported as `Taken`, not `Granted`.
+        /// With 0, or in an ephemeral session, the session's lease applies instead.
         waiting_ttl_ms: u64,
     },
-    /// A `Take` in an ephemeral session that was opened for it, so that whoever knows the session can
-    /// find the request (session key). The owner is that of the session, and the session's lease begins
-    /// anew with the grant. Since [`Rule::AcquireOptions`].
+    /// A `Take` in an ephemeral session that was opened beforehand, so that the request can be
+    /// looked up by its session (session key). It uses the session's owner, and the session's lease
+    /// restarts when the locks are granted. Since [`Rule::AcquireOptions`].
     TakeInSession {
         /// The locks.
         wants: Vec<LockSpec>,
-        /// Lease while the request waits; it replaces a longer one of the session.
+        /// Lease duration while the request waits. It replaces the session's lease if that is
+        /// longer.
         waiting_ttl_ms: u64,
         /// Maximum wait.
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Ids of the commands around this one, and its own.
+        /// Ids of the enclosing commands, followed by this command's id.
         line: Vec<u128>,
-        /// Its client stays, as that of a `TakeAndKeep`.
+        /// Whether the client renews and closes the session itself, as with `TakeAndKeep`.
         self_renewing: bool,
-        /// The grant ends after this time, and no renewal promises more; 0: no limit.
+        /// Maximum time that the grant can be held; renewals never extend beyond it. 0 means no
+        /// limit.
         max_hold_ms: u64,
-        /// Any text that others can read with the grant, at most [`NOTE_MAX`] bytes.
+        /// Free-form text shown with the grant, at most [`NOTE_MAX`] bytes.
         note: String,
     },
     /// Requests locks. It supersedes `Acquire`, `AcquireWith`, `Take`, `TakeAndKeep` and
@@ -372,23 +376,23 @@ pub struct Applied {
     pub settled: Vec<(RequestKey, Outcome)>,
     /// Events for watchers.
     pub events: Vec<Event>,
-    /// The notes of the grants among them, sorted by token.
+    /// The notes of the grants announced in `events`, sorted by token.
     pub notes: Vec<(Token, String)>,
-    /// For the metrics: how long the grants that ended were held.
+    /// How long each grant that ended in this entry was held, for the metrics.
     pub held_ms: Vec<u64>,
-    /// The same for how long the requests that were decided have waited.
+    /// How long each queued request that was decided in this entry had waited, for the metrics.
     pub waited_ms: Vec<u64>,
 }
 
 /// The state of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lookup {
-    /// It waits.
+    /// The request is still queued.
     Pending {
         /// Position in the first queue where it is not at the head, from 1.
         position: u32,
     },
-    /// It has an outcome.
+    /// The request has completed with this outcome.
     Done(Outcome),
     /// The request is unknown (not received yet, or forgotten).
     Unknown,

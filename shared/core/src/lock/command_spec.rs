@@ -62,7 +62,7 @@ impl Command {
         Some(self.lock_names()?.into_iter().map(Name::as_str).collect())
     }
 
-    /// The same as names.
+    /// Like [`Self::locks`], but returns each lock as a [`Name`].
     #[doc(hidden)]
     pub fn lock_names(&self) -> Option<Vec<&Name>> {
         Some(match self {

@@ -14,7 +14,8 @@ impl LockMachine {
         &mut self,
         step: &mut Step,
         key: RequestKey,
-        (lock, token): (&Name, Token),
+        lock: &Name,
+        token: Token,
         to: Mode,
         wait_ms: u64,
     ) -> Outcome {
@@ -100,7 +101,7 @@ impl LockMachine {
         let (session, owner, count) = (held.session, held.owner.clone(), held.count);
         step.touched.insert(name.clone());
         self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
-        self.end_dependents(step, (session, &owner), name, Some(Mode::Shared));
+        self.end_dependents(step, session, &owner, name, Some(Mode::Shared));
         Outcome::Converted(Grant { lock: name.clone(), mode: Mode::Shared, token, count })
     }
 }

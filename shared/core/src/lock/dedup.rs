@@ -7,11 +7,11 @@ use super::{HOLDERS_SHOWN_MAX, Holder, Lookup, Outcome, Request, RequestKey};
 use crate::format::Rule;
 use crate::name::Name;
 
-/// Beyond this many remembered outcomes, refusals lose their holders. Otherwise a client that polls a
-/// semaphore would fill the memory with lists of them.
+/// Once this many outcomes are stored, refusals are stored without their list of holders. Otherwise
+/// a client that polls a semaphore would fill the memory with these lists.
 const WHOLE_REFUSALS_MAX: usize = 1_000;
 
-const fn holders_of(outcome: &mut Outcome) -> Option<&mut Vec<Holder>> {
+const fn refusal_holders_mut(outcome: &mut Outcome) -> Option<&mut Vec<Holder>> {
     if let Outcome::WouldBlock { holders, delay: None } | Outcome::NotHolder { current: holders } =
         outcome
     {
@@ -57,10 +57,12 @@ impl LockMachine {
             return Some(self.queued(*ticket));
         }
         let RequestKey::Session { session, seq } = key else {
-            return Some(self.with_holders(request, self.state.remembered.get(&key)?.clone()));
+            return Some(
+                self.with_current_holders(request, self.state.remembered.get(&key)?.clone()),
+            );
         };
         let Some(live) = self.state.sessions.get(&session) else {
-            return Some(self.with_holders(request, self.of_ended_session(&key)));
+            return Some(self.with_current_holders(request, self.of_ended_session(&key)));
         };
         match live.saved.get(seq) {
             None => live.saved.is_stale(seq).then_some(Outcome::StaleSeq),
@@ -88,20 +90,22 @@ impl LockMachine {
         self.format.has(Rule::CompactRefusals) && self.state.remembered.len() >= WHOLE_REFUSALS_MAX
     }
 
-    /// Saves an outcome that no live session keeps.
+    /// Stores the outcome of a request that has no live session, so that a retry gets the same
+    /// reply.
     pub(super) fn remember(&mut self, now_ms: u64, key: RequestKey, mut outcome: Outcome) {
         if self.compacts_refusals()
-            && let Some(holders) = holders_of(&mut outcome)
+            && let Some(holders) = refusal_holders_mut(&mut outcome)
         {
             *holders = Vec::new();
         }
         self.state.remembered.keep(now_ms, key, outcome);
     }
 
-    /// Adds the current holders to a refusal that may have lost its own.
-    fn with_holders(&self, request: &Request, mut outcome: Outcome) -> Outcome {
+    /// Fills in the current holders if a refusal may have been stored without its list of holders.
+    fn with_current_holders(&self, request: &Request, mut outcome: Outcome) -> Outcome {
         if self.compacts_refusals()
-            && let Some(holders) = holders_of(&mut outcome).filter(|holders| holders.is_empty())
+            && let Some(holders) =
+                refusal_holders_mut(&mut outcome).filter(|holders| holders.is_empty())
         {
             let names = request.command.locks().unwrap_or_default().into_iter();
             let names = names.filter_map(|name| Name::parse("lock", name).ok());

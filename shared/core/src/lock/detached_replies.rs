@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::memory::of_outcome;
+use super::memory::outcome_bytes;
 use super::{Outcome, RequestKey};
 use crate::tree::Tree;
 use crate::tunable_limit::TunableLimit;
@@ -21,7 +21,7 @@ pub(super) struct DetachedReplies {
     by_key: Tree<RequestKey, (u64, Outcome)>,
     #[serde(skip)]
     by_age: BTreeSet<(u64, RequestKey)>,
-    /// Of the outcomes in that index.
+    /// The estimated memory use of the outcomes indexed by `by_age`, in bytes.
     #[serde(skip)]
     memory: u64,
 }
@@ -29,9 +29,9 @@ pub(super) struct DetachedReplies {
 impl DetachedReplies {
     /// Saves an outcome; replaces an earlier one of the same key.
     pub(super) fn keep(&mut self, now_ms: u64, key: RequestKey, outcome: Outcome) {
-        self.memory += of_outcome(&outcome);
+        self.memory += outcome_bytes(&outcome);
         if let Some((since, earlier)) = self.by_key.insert(key, (now_ms, outcome)) {
-            self.memory = self.memory.saturating_sub(of_outcome(&earlier));
+            self.memory = self.memory.saturating_sub(outcome_bytes(&earlier));
             self.by_age.remove(&(since, key));
         }
         self.by_age.insert((now_ms, key));
@@ -51,12 +51,12 @@ impl DetachedReplies {
             }
             self.by_age.pop_first();
             if let Some((_, outcome)) = self.by_key.remove(&key) {
-                self.memory = self.memory.saturating_sub(of_outcome(&outcome));
+                self.memory = self.memory.saturating_sub(outcome_bytes(&outcome));
             }
         }
     }
 
-    /// The memory of all outcomes.
+    /// Returns the estimated memory use of all stored outcomes, in bytes.
     pub(super) const fn memory(&self) -> u64 {
         self.memory
     }
@@ -102,7 +102,7 @@ impl DetachedReplies {
     /// Rebuilds the index by age.
     pub(super) fn reindex(&mut self) {
         self.by_age = self.by_key.iter().map(|(key, (since, _))| (*since, *key)).collect();
-        self.memory = self.by_key.values().map(|(_, outcome)| of_outcome(outcome)).sum();
+        self.memory = self.by_key.values().map(|(_, outcome)| outcome_bytes(outcome)).sum();
     }
 }
 

@@ -56,8 +56,8 @@ impl LockMachine {
                 expired: Expired::default(),
                 note: GrantNote::new(to.note, step.now_ms, self.format),
             };
-            self.counted += held.memory(&want.lock);
-            held.note.announce(step, token);
+            self.tracked_bytes += held.memory(&want.lock);
+            held.note.publish_to_watchers(step, token);
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);
             lock.count_user(want.mode);
@@ -129,7 +129,7 @@ impl LockMachine {
         }
         self.grants = self.grants.saturating_sub(1);
         step.applied.held_ms.extend(held.note.age_ms(step.now_ms));
-        self.counted = self.counted.saturating_sub(held.memory(name));
+        self.tracked_bytes = self.tracked_bytes.saturating_sub(held.memory(name));
         if let Some(until) = held.hold_until_ms {
             self.deadlines.remove(until, Deadline::Hold(name.clone(), token));
         }
@@ -151,7 +151,7 @@ impl LockMachine {
                 step.maybe_idle.insert(held.session);
             }
         }
-        self.end_dependents(step, (held.session, &held.owner), name, None);
+        self.end_dependents(step, held.session, &held.owner, name, None);
     }
 
     /// Ends the pending request of an owner that depends on its grant of `lock`, because that grant
@@ -159,7 +159,8 @@ impl LockMachine {
     pub(super) fn end_dependents(
         &mut self,
         step: &mut Step,
-        (session, owner): (SessionId, &Name),
+        session: SessionId,
+        owner: &Name,
         lock: &Name,
         now: Option<Mode>,
     ) {

@@ -9,7 +9,7 @@ use crate::name::Name;
 /// The state of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantStatus {
-    /// It is held.
+    /// The grant is still held.
     Held,
     /// An older request wants the lock: the grant ends after the grace period, unless it is
     /// released before.

@@ -160,7 +160,8 @@ impl LockMachine {
     pub(super) fn release_level(
         &mut self,
         step: &mut Step,
-        (lock, token): (&Name, Token),
+        lock: &Name,
+        token: Token,
         session: SessionId,
     ) -> Outcome {
         let token = self.token_of_level(lock, token, session);
@@ -206,7 +207,8 @@ impl LockMachine {
     pub(super) fn renew_all(
         &mut self,
         step: &Step,
-        (lock, token): (&Name, Token),
+        lock: &Name,
+        token: Token,
         ttl_ms: Option<u64>,
     ) -> Outcome {
         let mut levels = self.kept_by_token(lock, token);
@@ -234,7 +236,8 @@ impl LockMachine {
     pub(super) fn renew_level(
         &mut self,
         step: &Step,
-        (lock, token): (&Name, Token),
+        lock: &Name,
+        token: Token,
         session: SessionId,
         ttl_ms: Option<u64>,
     ) -> Outcome {
@@ -280,9 +283,9 @@ impl LockMachine {
         // A time of 0 would be a deadline that has passed.
         session.ttl_ms = after_ms.max(1);
         session.expires_at_ms = step.now_ms.saturating_add(session.ttl_ms);
-        self.counted = self.counted.saturating_sub(session.memory());
+        self.tracked_bytes = self.tracked_bytes.saturating_sub(session.memory());
         meta.clone_into(&mut session.meta);
-        self.counted += session.memory();
+        self.tracked_bytes += session.memory();
         self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
         let expires_in_ms = session.ttl_ms;
         self.state.nesting.change(id, Nesting::leave_to_cluster);

@@ -94,7 +94,8 @@ impl LockMachine {
     pub(super) fn renew_with_guests(
         &mut self,
         step: &Step,
-        (lock, token): (&Name, Token),
+        lock: &Name,
+        token: Token,
         session: SessionId,
         ttl_ms: Option<u64>,
     ) -> Outcome {

@@ -33,8 +33,8 @@ pub struct LockMachine {
     pub(super) awaited: BTreeSet<Name>,
     /// Total number of grants.
     pub(super) grants: usize,
-    /// The memory of all sessions, grants and tickets.
-    pub(super) counted: u64,
+    /// The estimated memory use of all sessions, grants and tickets, in bytes.
+    pub(super) tracked_bytes: u64,
     /// The active format.
     pub(super) format: Format,
 }
@@ -206,23 +206,21 @@ impl LockMachine {
             superseded_lock_command!() => self.execute(step, key, &command.current()),
             Command::Cancel { target } => self.cancel(step, key, *target),
             Command::Release { lock, token, owner, all } => {
-                self.release(step, key, lock, (*token, owner.as_ref()), *all)
+                self.release(step, key, lock, *token, owner.as_ref(), *all)
             }
-            Command::Renew { lock, token, ttl_ms } => {
-                self.renew(step, key, (lock, *token), *ttl_ms)
-            }
+            Command::Renew { lock, token, ttl_ms } => self.renew(step, key, lock, *token, *ttl_ms),
             Command::Convert { lock, token, to, wait_ms } => {
-                self.convert(step, key, (lock, *token), *to, *wait_ms)
+                self.convert(step, key, lock, *token, *to, *wait_ms)
             }
             Command::ForceRelease { lock, token, actor, reason } => {
-                self.force_release(step, (lock, *token), actor, reason)
+                self.force_release(step, lock, *token, actor, reason)
             }
             Command::Acknowledge { awaited } => self.acknowledge(key, awaited),
             Command::ReleaseLevel { lock, token, session } => {
-                self.release_level(step, (lock, *token), *session)
+                self.release_level(step, lock, *token, *session)
             }
             Command::RenewLevel { lock, token, session, ttl_ms } => {
-                self.renew_level(step, (lock, *token), *session, *ttl_ms)
+                self.renew_level(step, lock, *token, *session, *ttl_ms)
             }
             Command::CloseLater { after_ms, meta } => self.close_later(step, key, *after_ms, meta),
             Command::RaiseToken { to } => {

@@ -1,4 +1,5 @@
-//! The memory that the state of locks takes. `tests/suites/rigs/memory.py` compares it with the resident size.
+//! Estimates the memory use of the lock state. `tests/suites/rigs/memory.py` compares the estimate
+//! with the resident set size.
 
 use super::machine::LockMachine;
 use super::state::{HeldGrant, Session, Ticket};
@@ -6,62 +7,65 @@ use super::{CycleStep, Outcome};
 use crate::memory::{LargestUse, SHARED, allocated, mib, of_records};
 use crate::name::Name;
 
-fn of_name(name: &Name) -> u64 {
+fn name_bytes(name: &Name) -> u64 {
     allocated(SHARED + name.as_str().len())
 }
 
 impl Session {
-    /// Its memory, with one saved outcome.
+    /// Estimates the session's memory use in bytes, including one stored outcome.
     pub(super) fn memory(&self) -> u64 {
-        1_800 + of_name(&self.owner) + allocated(self.meta.len())
+        1_800 + name_bytes(&self.owner) + allocated(self.meta.len())
     }
 }
 
 impl HeldGrant {
-    /// Its memory, with the copy of its note while a snapshot is written or read.
+    /// Estimates the grant's memory use in bytes. The note counts twice, because it is copied while
+    /// a snapshot is written or read.
     pub(super) fn memory(&self, lock: &Name) -> u64 {
-        480 + of_name(lock) + of_name(&self.owner) + 2 * allocated(self.note.bytes())
+        480 + name_bytes(lock) + name_bytes(&self.owner) + 2 * allocated(self.note.bytes())
     }
 }
 
 impl Ticket {
     pub(super) fn memory(&self) -> u64 {
-        let wants: u64 = self.wants.iter().map(|one| 320 + of_name(&one.want.lock)).sum();
-        600 + wants + of_name(&self.owner) + allocated(self.options.note.len())
+        let wants: u64 = self.wants.iter().map(|one| 320 + name_bytes(&one.want.lock)).sum();
+        600 + wants + name_bytes(&self.owner) + allocated(self.options.note.len())
     }
 }
 
-/// The memory of a list whose items have names. A state that was read from a snapshot shares none of them.
-fn of_list<T>(items: &[T], names: impl Fn(&T) -> u64) -> u64 {
+/// Estimates the memory use of a list and the names in its items. Each name counts in full, because
+/// names are not shared after the state is loaded from a snapshot.
+fn list_bytes<T>(items: &[T], names: impl Fn(&T) -> u64) -> u64 {
     allocated(size_of_val(items)) + items.iter().map(names).sum::<u64>()
 }
 
-/// The memory of a remembered outcome.
-pub(super) fn of_outcome(outcome: &Outcome) -> u64 {
-    let of_step = |it: &CycleStep| of_name(&it.waiter) + of_name(&it.lock) + of_name(&it.holder);
+/// Estimates the memory use of a stored outcome in bytes.
+pub(super) fn outcome_bytes(outcome: &Outcome) -> u64 {
+    let step_bytes =
+        |it: &CycleStep| name_bytes(&it.waiter) + name_bytes(&it.lock) + name_bytes(&it.holder);
     let list = if let Outcome::Granted(grants) | Outcome::Taken { grants, .. } = outcome {
-        of_list(grants, |grant| of_name(&grant.lock))
+        list_bytes(grants, |grant| name_bytes(&grant.lock))
     } else if let Outcome::WouldBlock { holders, .. } | Outcome::NotHolder { current: holders } =
         outcome
     {
-        of_list(holders, |holder| of_name(&holder.owner))
+        list_bytes(holders, |holder| name_bytes(&holder.owner))
     } else if let Outcome::Deadlock(steps) = outcome {
-        of_list(steps, of_step)
+        list_bytes(steps, step_bytes)
     } else {
         0
     };
-    // The least is enough for a text, or for one item with a short name.
+    // The minimum of 120 bytes covers an error message, or one item with a short name.
     240 + list.max(120)
 }
 
 impl LockMachine {
-    /// The memory that it takes.
+    /// Returns the estimated memory use of the lock state in bytes.
     pub fn memory(&self) -> u64 {
         let state = &self.state;
-        self.counted + of_records(state.locks.len(), 260) + state.remembered.memory()
+        self.tracked_bytes + of_records(state.locks.len(), 260) + state.remembered.memory()
     }
 
-    /// What takes most of that memory.
+    /// Returns the part of the lock state that uses the most memory, with advice on reducing it.
     pub fn largest_use(&self) -> LargestUse {
         let replies = self.state.remembered.memory();
         let locks = self.memory() - replies;

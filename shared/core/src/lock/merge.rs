@@ -117,7 +117,7 @@ impl State {
             lose(outcome, &is_gone);
             wanted
         });
-        state.note_brought(&restored_from, (self.history.name, self.index));
+        state.note_brought(&restored_from, self.history.name, self.index);
         state.note_taken_in(self.history.taken_in.into_iter().chain([(source, self.last_session)]));
         state
     }
@@ -200,7 +200,7 @@ impl State {
     }
 
     /// Remembers the sessions that a backup of this cluster, at this log index, has brought.
-    fn note_brought(&mut self, restored_from: &RestoredSessions, (cluster, index): (u64, u64)) {
+    fn note_brought(&mut self, restored_from: &RestoredSessions, cluster: u64, index: u64) {
         for (session, now) in restored_from {
             let one = RestoredFrom { cluster, session: *session, index, mark: 0 };
             self.history.restored_from.insert(*now, one);

@@ -1,6 +1,6 @@
 //! Owners that span several sessions: commands that run inside others.
 //!
-//! Every [take](super::Requester::Take) names the ids of the commands around it, and its own.
+//! Every [take](super::Requester::Take) carries its own id and the ids of its enclosing commands.
 //! - It can enter a lock that one of those holds: under the same token, one level deeper. Commands
 //!   beside each other exclude each other as always.
 //! - While it waits, those around it cannot continue. So a cycle over several commands is found.
@@ -34,7 +34,7 @@ pub(super) struct Nesting {
     #[serde(skip)]
     #[record(tag = 1, since = 3)]
     pub(super) renewer: Renewer,
-    /// Its grants have a maximum hold time.
+    /// Whether the session's grants have a maximum hold time.
     #[serde(skip)]
     #[record(tag = 2, since = 3)]
     pub(super) has_max_hold: bool,
@@ -304,7 +304,7 @@ impl LockMachine {
         if passed && let Some(session) = self.state.sessions.get_mut(&holder) {
             session.forget_grant(&owner, lock);
             step.maybe_idle.insert(holder);
-            self.end_dependents(step, (holder, &owner), lock, None);
+            self.end_dependents(step, holder, &owner, lock, None);
             self.level_changed(step, holder, lock);
         }
         passed

@@ -36,8 +36,8 @@ impl GrantNote {
         Some(u64::try_from(now_ms.cast_signed().saturating_sub(self.since_ms?)).unwrap_or(0))
     }
 
-    /// Lets watchers know it with the event of its grant.
-    pub(super) fn announce(&self, step: &mut Step, token: Token) {
+    /// Records a non-empty note, so that watchers receive it with the `Granted` event for `token`.
+    pub(super) fn publish_to_watchers(&self, step: &mut Step, token: Token) {
         if !self.text.is_empty() {
             step.applied.notes.push((token, self.text.to_string()));
         }
@@ -55,13 +55,13 @@ impl GrantNote {
 pub struct HolderDetails {
     /// The lock.
     pub lock: Name,
-    /// Who holds it.
+    /// The holder of the lock.
     pub holder: Holder,
-    /// The note that it was acquired with.
+    /// The note that the lock was acquired with.
     pub note: Option<String>,
     /// Time since the grant; `None`: it was granted before the upgrade to format 3 was finished.
     pub held_ms: Option<u64>,
-    /// Time until its maximum hold time is over, if it has one.
+    /// Time until the grant reaches its maximum hold time, if it has one.
     pub hold_left_ms: Option<u64>,
 }
 
@@ -79,15 +79,15 @@ impl AdjustAge for HolderDetails {
     }
 }
 
-/// An event, with what earlier versions do not tell.
+/// A lock event with its note and wall-clock time, which earlier versions do not report.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct EventDetails {
     /// The event.
     pub event: Event,
-    /// Of a grant: its note.
+    /// The note of the grant, if this is a `Granted` event.
     pub note: Option<String>,
-    /// When it happened, in milliseconds since 1970.
+    /// When the event happened, in milliseconds since the Unix epoch.
     pub time_ms: Option<u64>,
 }
 
@@ -104,8 +104,9 @@ impl Weight for EventDetails {
 }
 
 impl LockMachine {
-    /// Finds the age of the oldest grant. That looks at every lock, so it is done later, on the state as it is now.
-    pub fn oldest_grant(&self, now_ms: u64) -> impl FnOnce() -> Option<u64> + use<> {
+    /// Returns a closure that computes the age of the oldest grant in milliseconds. The computation
+    /// scans every lock, so the caller runs it later, on a copy of the current state.
+    pub fn deferred_oldest_grant_age(&self, now_ms: u64) -> impl FnOnce() -> Option<u64> + use<> {
         let locks = self.state.locks.clone();
         move || {
             locks

@@ -14,13 +14,13 @@ pub const MAX_HOLD: &str = "max hold reached";
 /// A granted lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Its name.
+    /// The name of the lock.
     pub lock: Name,
-    /// Its mode.
+    /// The mode in which the lock is held.
     pub mode: Mode,
     /// The fencing token.
     pub token: Token,
-    /// How often this owner has entered it; 1 for a new grant.
+    /// How many times this owner has entered the lock; 1 for a new grant.
     pub count: u32,
 }
 
@@ -35,15 +35,17 @@ pub struct Holder {
     pub mode: Mode,
     /// Fencing token.
     pub token: Token,
-    /// How often it has entered the lock.
+    /// How many times the holder has entered the lock.
     pub count: u32,
-    /// Time until its lease expires without a keep-alive; of several levels, the last one.
+    /// Time until the holder's lease expires without a keep-alive. With several levels, this is the
+    /// latest expiry.
     pub expires_in_ms: u64,
 }
 
 impl Holder {
-    /// The lease by which its session is to be renewed while it waits for a conversion. Of several
-    /// levels only the last end is shown, and the others may have the shortest lease that there is.
+    /// Returns the lease duration to assume when renewing this holder's session while a conversion
+    /// waits. With several levels only the latest expiry is known, so the others are assumed to
+    /// have the minimum lease.
     #[doc(hidden)]
     pub fn shortest_lease_ms(&self) -> u64 {
         if self.count > 1 { self.expires_in_ms.min(MIN_TTL_MS) } else { self.expires_in_ms }
@@ -69,7 +71,7 @@ pub struct Waiter {
     pub upgrade: bool,
 }
 
-/// A step of a cycle: `waiter` waits for `lock`, which `holder` holds or is ahead for.
+/// A step of a cycle: `waiter` waits for `lock`, which `holder` holds or is queued ahead for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CycleStep {
     /// Owner of the waiting request.
@@ -87,21 +89,22 @@ pub struct CycleStep {
 pub struct Delay {
     /// Remaining time.
     pub remaining_ms: u64,
-    /// "lease of ci@build7 expired", "force-released by root@ops: …".
+    /// The cause of the delay, such as "lease of ci@build7 expired" or "force-released by root@ops:
+    /// …".
     pub reason: String,
 }
 
 /// The outcome of a request.
 ///
-/// A session remembers its outcomes, so their texts are a part of the state: nodes of two versions must
-/// write the same.
+/// Sessions store their outcomes, so the messages in them are part of the replicated state, and
+/// must be identical across versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// A session was opened.
     SessionOpened {
-        /// Its id.
+        /// The id of the session.
         session: SessionId,
-        /// Its lease.
+        /// The lease duration of the session.
         ttl_ms: u64,
     },
     /// The session was closed.
@@ -112,7 +115,7 @@ pub enum Outcome {
     Queued {
         /// Position in the first queue where it is not at the head, from 1.
         position: u32,
-        /// The holders it waits for.
+        /// The holders that block the request.
         blockers: Vec<Holder>,
     },
     /// The lock is not available, and the request does not allow waiting.
@@ -158,11 +161,11 @@ pub enum Outcome {
         /// The current holders.
         current: Vec<Holder>,
     },
-    /// A limit was reached; the text has it.
+    /// A limit was reached; the message names the limit.
     LimitReached(String),
     /// The request is older than those that the client still waits for.
     StaleSeq,
-    /// The request is invalid; the text has the value and the rule.
+    /// The request is invalid; the message names the value and the rule.
     Invalid(String),
     /// Result of `Acknowledge`.
     Acknowledged,
@@ -171,25 +174,26 @@ pub enum Outcome {
         /// All later tokens are larger than this one.
         last: Token,
     },
-    /// The locks of a `Take` were granted, in the requested order; or those of an `AcquireWith` that has
-    /// waited under a short lease, and needs a keep-alive now.
+    /// The locks of a `Take` were granted, in the requested order. Also returned for an
+    /// `AcquireWith` that waited under a short lease and now needs a keep-alive.
     Taken {
-        /// Its session.
+        /// The session of the holder.
         session: SessionId,
-        /// The lease; after a wait that of the waiting request, until the first keep-alive.
+        /// The lease duration. If the request had to wait, this is the waiting lease, which applies
+        /// until the first keep-alive.
         ttl_ms: u64,
         /// The grants.
         grants: Vec<Grant>,
     },
     /// A `Take` is waiting; use its key to wait for the outcome.
     Waits {
-        /// Its session, which needs keep-alives.
+        /// The session of the request, which needs keep-alives.
         session: SessionId,
-        /// The lease while it waits.
+        /// The lease duration while the request waits.
         ttl_ms: u64,
         /// Position in the first queue where it is not at the head, from 1.
         position: u32,
-        /// The holders it waits for.
+        /// The holders that block the request.
         blockers: Vec<Holder>,
     },
 }
@@ -214,7 +218,7 @@ pub enum EventKind {
         grant: Grant,
         /// Owner label.
         owner: Name,
-        /// Its session.
+        /// The session of the holder.
         session: SessionId,
     },
     /// A lock was released.
@@ -246,7 +250,7 @@ pub enum EventKind {
     SessionExpired {
         /// The session.
         session: SessionId,
-        /// Its owner.
+        /// The owner of the session.
         owner: Name,
     },
     /// A request was refused because it would have closed this cycle.
@@ -256,15 +260,15 @@ pub enum EventKind {
 /// A lock as shown to others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockView {
-    /// Its name.
+    /// The name of the lock.
     pub name: Name,
-    /// Its mode; `None` if it is free (but waited for or delayed).
+    /// The mode in which the lock is held; `None` if it is free (but waited for or delayed).
     pub mode: Option<Mode>,
     /// The holders.
     pub holders: Vec<Holder>,
     /// The waiters, in order.
     pub waiters: Vec<Waiter>,
-    /// Why it is not granted although it is free.
+    /// Why the lock is not granted although it is free.
     pub delay: Option<Delay>,
     /// Number of holders that are not listed.
     pub more_holders: u32,
@@ -275,11 +279,11 @@ pub struct LockView {
 /// A session as shown to others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionView {
-    /// Its id.
+    /// The id of the session.
     pub session: SessionId,
-    /// Its owner.
+    /// The owner of the session.
     pub owner: Name,
-    /// Its description.
+    /// The description of the session.
     pub meta: String,
     /// The length of its lease.
     pub ttl_ms: u64,

@@ -117,7 +117,8 @@ impl LockMachine {
         &mut self,
         step: &mut Step,
         victims: BTreeSet<(Name, Token)>,
-        (of, by): (TicketId, &Name),
+        of: TicketId,
+        by: &Name,
     ) {
         let grace_ms = step.settings.wound_grace_ms;
         let until_ms = step.now_ms.saturating_add(grace_ms);

@@ -48,7 +48,7 @@ impl LockMachine {
         if no_wait && let Some(ticket) = self.remove_ticket(step, id) {
             return self.would_block(ticket.session, &ticket.owner, &ticket.wants);
         }
-        self.wound(step, victims, (id, &by));
+        self.wound(step, victims, id, &by);
         self.queued(id)
     }
 
@@ -107,7 +107,7 @@ impl LockMachine {
             session.tickets.insert(ticket.owner.clone(), id);
             session.positions += positions;
         }
-        self.counted += ticket.memory();
+        self.tracked_bytes += ticket.memory();
         self.pending.insert(ticket.key, id);
         self.deadlines.add(ticket.until_ms, Deadline::Wait(id));
     }
@@ -115,7 +115,7 @@ impl LockMachine {
     /// Removes a ticket from all queues and indexes (L6); its locks are served later.
     pub(super) fn remove_ticket(&mut self, step: &mut Step, id: TicketId) -> Option<Ticket> {
         let ticket = self.state.tickets.remove(&id)?;
-        self.counted = self.counted.saturating_sub(ticket.memory());
+        self.tracked_bytes = self.tracked_bytes.saturating_sub(ticket.memory());
         let mut positions = 0;
         for (name, mode, position) in ticket.positions(id) {
             if let Some(lock) = self.state.locks.get_mut(name) {
@@ -291,7 +291,7 @@ impl LockMachine {
             owner: held.owner.clone(),
             session: held.session,
         });
-        held.note.announce(step, token);
+        held.note.publish_to_watchers(step, token);
         lock.holders.insert(token, held);
         lock.refresh_run();
         self.renumber(name, old, token);

@@ -13,7 +13,8 @@ impl LockMachine {
         step: &mut Step,
         key: RequestKey,
         lock: &Name,
-        (token, owner): (Option<Token>, Option<&Name>),
+        token: Option<Token>,
+        owner: Option<&Name>,
         all: bool,
     ) -> Outcome {
         let token = match token {
@@ -61,7 +62,8 @@ impl LockMachine {
         &mut self,
         step: &Step,
         key: RequestKey,
-        (lock, token): (&Name, Token),
+        lock: &Name,
+        token: Token,
         ttl_ms: Option<u64>,
     ) -> Outcome {
         let token = self.own_grant(key, lock, token, None);
@@ -70,11 +72,11 @@ impl LockMachine {
             return self.not_holder(lock);
         };
         if !self.format.has(Rule::Levels) {
-            return self.renew_with_guests(step, (lock, token), held.session, ttl_ms);
+            return self.renew_with_guests(step, lock, token, held.session, ttl_ms);
         }
         match session_of(key) {
-            Some(own) => self.renew_level(step, (lock, token), own, ttl_ms),
-            None => self.renew_all(step, (lock, token), ttl_ms),
+            Some(own) => self.renew_level(step, lock, token, own, ttl_ms),
+            None => self.renew_all(step, lock, token, ttl_ms),
         }
     }
 
@@ -82,7 +84,8 @@ impl LockMachine {
     pub(super) fn force_release(
         &mut self,
         step: &mut Step,
-        (lock, token): (&Name, Token),
+        lock: &Name,
+        token: Token,
         actor: &Name,
         reason: &str,
     ) -> Outcome {

@@ -47,7 +47,7 @@ impl LockMachine {
                 positions: 0,
             },
         );
-        self.counted += self.state.sessions.get(&session).map_or(0, Session::memory);
+        self.tracked_bytes += self.state.sessions.get(&session).map_or(0, Session::memory);
         Outcome::SessionOpened { session, ttl_ms }
     }
 
@@ -159,7 +159,7 @@ impl LockMachine {
         outcome: &Outcome,
     ) -> Option<Session> {
         let session = self.state.sessions.remove(&id)?;
-        self.counted = self.counted.saturating_sub(session.memory());
+        self.tracked_bytes = self.tracked_bytes.saturating_sub(session.memory());
         self.state.history.restored_from.remove(&id);
         self.remove_waiting_lease(id);
         self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));

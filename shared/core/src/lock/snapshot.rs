@@ -40,8 +40,8 @@ impl Serialize for Frozen {
     }
 }
 
-/// The version, the state, and the additions to the state: two since version 2, one more since
-/// version 3, and the optional fields of the records since version 4.
+/// Serializes a tuple of the version, the state, and the parts that later versions added: two since
+/// version 2, one more since version 3, and the optional fields of the records since version 4.
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let State { history, nesting, .. } = &self.state;
@@ -63,7 +63,8 @@ impl Serialize for Snapshot {
         if self.version == 4 {
             parts.serialize_element(&Format3::of(&self.state))?;
         } else if self.version > 4 {
-            parts.serialize_element(&appendices(&self.state).map_err(ser::Error::custom)?)?;
+            parts
+                .serialize_element(&collect_appendices(&self.state).map_err(ser::Error::custom)?)?;
         }
         parts.end()
     }
@@ -109,7 +110,7 @@ impl<'de> Visitor<'de> for Parts {
     }
 }
 
-fn appendices(state: &State) -> record::Result<[Appendix; 5]> {
+fn collect_appendices(state: &State) -> record::Result<[Appendix; 5]> {
     Ok([
         Appendix::of([state])?,
         Appendix::of(state.sessions.values())?,
@@ -128,7 +129,7 @@ fn add_appendices(state: &mut State, appendices: [Appendix; 5]) -> record::Resul
     tickets.add_to(state.tickets.values_mut())
 }
 
-/// The highest version of snapshots in a format.
+/// Returns the highest snapshot version that `format` supports.
 fn latest_version(format: Format) -> u16 {
     let versions = [(Rule::Records, 5), (Rule::Levels, 4), (Rule::LockHistory, 3)];
     versions.into_iter().find(|(rule, _)| format.has(*rule)).map_or(1, |(_, version)| version)
@@ -194,7 +195,7 @@ impl LockMachine {
     pub(super) fn reindex(&mut self) {
         let mut deadlines = Deadlines::default();
         self.awaited.clear();
-        self.counted = self.state.sessions.values().map(Session::memory).sum();
+        self.tracked_bytes = self.state.sessions.values().map(Session::memory).sum();
         self.state.remembered.reindex();
         for (id, session) in &self.state.sessions {
             deadlines.add(session.expires_at_ms, Deadline::Session(*id));
@@ -204,7 +205,7 @@ impl LockMachine {
         }
         for (name, lock) in self.state.locks.iter_mut() {
             for (token, held) in &lock.holders {
-                self.counted += held.memory(name);
+                self.tracked_bytes += held.memory(name);
                 lock.occupancy.add(held.mode);
                 if let Some(until) = held.hold_until_ms {
                     deadlines.add(until, Deadline::Hold(name.clone(), *token));
@@ -267,7 +268,7 @@ fn consistent(state: &State) -> Result<(), Fault> {
             return Err(wrong(format!("ticket {} has no session", id.0)));
         }
         if waiting.insert((ticket.session, &ticket.owner), id).is_some() {
-            return Err(wrong(format!("{} waits twice", ticket.owner)));
+            return Err(wrong(format!("{} has two waiting requests", ticket.owner)));
         }
         let leans = |w: &super::state::TicketLock| {
             w.status.is_ordinary()

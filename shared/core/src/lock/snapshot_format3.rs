@@ -1,4 +1,5 @@
-//! The optional fields of stored records as a snapshot of format 3 has them. Later formats have appendices.
+//! The encoding of optional record fields in snapshots of format 3. Later formats store these
+//! fields in appendices.
 
 use serde::{Deserialize, Serialize};
 

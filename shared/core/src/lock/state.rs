@@ -1,5 +1,5 @@
-//! The data of the lock machine. Fields marked `skip` are stored apart (`snapshot.rs`), or derived from the
-//! others and rebuilt.
+//! The data of the lock machine. Fields marked `skip` are either serialized separately (see
+//! `snapshot.rs`), or rebuilt from the other fields.
 
 use std::collections::BTreeMap;
 

@@ -1,14 +1,15 @@
 //! The five commands that acquire locks in formats 1 to 3, translated to and from [`Acquire`].
 //!
-//! Nodes translate a command when it arrives and when they apply the log, so no rule sees these five.
-//! They are translated back for a node or a log of an earlier format. Neither direction loses anything.
+//! Nodes translate a command when it arrives and when they apply the log, so the locking rules only
+//! handle [`Acquire`]. Commands are translated back for a node or a log of an earlier format. Both
+//! directions are lossless.
 
 use std::borrow::Cow;
 
 use super::{Acquire, Command, NewSession, Requester};
 use crate::format::{Format, Rule};
 
-/// The pattern of all commands that [`Command::into_current`] replaces.
+/// Expands to a pattern that matches every command that [`Command::into_current`] translates.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! superseded_lock_command {
@@ -22,9 +23,9 @@ macro_rules! superseded_lock_command {
 }
 
 impl Command {
-    /// The same command in today's form.
+    /// Translates a superseded acquire command to [`Command::Lock`]. Other commands are unchanged.
     #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is in today's form")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "new commands need no translation")]
     #[doc(hidden)]
     pub fn into_current(self) -> Self {
         let is_kept = matches!(self, Self::TakeAndKeep { .. });
@@ -79,7 +80,7 @@ impl Command {
         })
     }
 
-    /// The same, with a copy only if the form changes.
+    /// Like [`Self::into_current`], but borrows the command, and clones it only to translate it.
     #[doc(hidden)]
     pub fn current(&self) -> Cow<'_, Self> {
         if matches!(self, superseded_lock_command!()) {
@@ -89,8 +90,8 @@ impl Command {
         }
     }
 
-    /// The same command in the form that a node or a log of this format has. The caller has checked that
-    /// the format has one: `spec().since`.
+    /// Translates the command to the variant that a node or a log of `format` understands. The
+    /// caller must have checked with `spec().since` that the format supports the command.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have only one form")]
     #[doc(hidden)]
@@ -99,14 +100,14 @@ impl Command {
             Self::Lock(request)
                 if !format.has(Rule::Records) && request.first_format() < Rule::Records.since() =>
             {
-                superseded(*request)
+                to_superseded_command(*request)
             }
             other => other,
         }
     }
 }
 
-fn superseded(request: Acquire) -> Command {
+fn to_superseded_command(request: Acquire) -> Command {
     let Acquire { wants, requester, wait_ms, policy, max_hold_ms, waiting_ttl_ms, .. } = request;
     let note = request.note;
     match requester {

@@ -11,8 +11,8 @@ use crate::format::Rule;
 use crate::name::Name;
 
 impl LockMachine {
-    /// Makes the only request of a session, which it opens unless the key names one. After a refusal,
-    /// the session has ended.
+    /// Requests locks in a dedicated session, which is opened here unless `key` names one. The
+    /// session is closed if the locks are refused.
     pub(super) fn take(
         &mut self,
         step: &mut Step,
@@ -21,7 +21,7 @@ impl LockMachine {
         line: &[u128],
         self_renewing: bool,
     ) -> Outcome {
-        let (session, owner, ttl_ms) = match self.session_of_take(step, key, ask) {
+        let (session, owner, ttl_ms) = match self.prepare_take_session(step, key, ask) {
             Ok(found) => found,
             Err(refusal) => return refusal,
         };
@@ -33,7 +33,7 @@ impl LockMachine {
             nesting.renewer = Renewer::Client;
         }
         let age = self.nest(session, nesting);
-        // A ticket with a detached key is a take anyway.
+        // A ticket with a detached key already counts as a take, so it needs no `Take` marker.
         let lease =
             if ask.new_session().is_some() { TicketLease::Session } else { TicketLease::Take };
         let outcome =
@@ -48,9 +48,9 @@ impl LockMachine {
         outcome
     }
 
-    /// Opens or finds the session of a take, and gives it the short lease. Returns it with its owner
-    /// and its lease from the grant on.
-    fn session_of_take(
+    /// Opens or finds the request's dedicated session, and gives it the short lease for waiting.
+    /// Returns the session, its owner, and the lease duration that applies after the grant.
+    fn prepare_take_session(
         &mut self,
         step: &Step,
         key: RequestKey,

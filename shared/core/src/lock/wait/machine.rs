@@ -1,4 +1,4 @@
-//! The transitions of a wait.
+//! The state transitions of [`Wait`].
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use crate::lock::{
     Command, Grant, Lease, LockSpec, Lookup, Outcome, Request, RequestKey, SessionId,
 };
 
-/// Maximum wait of one poll. A node that has frozen is noticed only after it.
+/// Maximum duration of one long poll. A frozen node is only detected after this time.
 const POLL_MAX: Duration = Duration::from_secs(3);
-/// Pause after a failed poll, and minimum time between the beginnings of two polls.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failed poll, and the minimum interval between the starts of two polls.
+const POLL_DELAY: Duration = Duration::from_millis(100);
 
-/// One request, from its first attempt to its end.
+/// The client-side state of one lock request, from the first attempt to the final outcome.
 #[derive(Debug, Clone)]
 pub struct Wait {
     key: RequestKey,
@@ -23,17 +23,17 @@ pub struct Wait {
     sent: Option<Duration>,
     /// No call is made before this time.
     not_before: Duration,
-    /// When the first poll was sent of those that have failed in a row.
+    /// When the first poll in the current run of consecutive failures was sent.
     failing_since: Option<Duration>,
-    /// The request, if it may be sent again (W3).
+    /// The original request, if it is safe to resend (rule W3 in the module documentation).
     request: Option<Request>,
     session: SessionId,
     /// The lease to renew; `None` if there is none, or it has ended.
     lease: Option<Lease>,
     renewal: Renewal,
-    /// See [`Take`].
+    /// See [`Take::wants`].
     wants: Vec<LockSpec>,
-    /// See [`Take`].
+    /// See [`Take::ttl`].
     ttl: Option<Duration>,
     withdrawal: Option<Withdrawal>,
 }
@@ -41,42 +41,46 @@ pub struct Wait {
 #[derive(Debug, Clone)]
 enum Stage {
     Ask,
-    /// The cluster has known the request, and no longer does.
+    /// The request must be resent, because the cluster no longer knows it.
     AskAgain,
     Poll,
-    /// The last renewal before the caller leaves this place in the queue.
+    /// Renewing the lease a last time before returning [`End::Parked`] with this queue position.
     Park(u32),
-    Confirm(Vec<Grant>, Check),
-    Over(End),
+    Confirm(Vec<Grant>, ConfirmStep),
+    Finished(End),
 }
 
-/// The steps of a confirmation.
+/// The steps that confirm that granted locks are still held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Check {
-    /// A session outlasts all but the last of its grants, so its renewal says nothing about the others.
+enum ConfirmStep {
+    /// Validates every grant of a group. A session lives until its last grant ends, so a successful
+    /// renewal does not prove that all grants are still held.
     Group,
-    /// A command, because keep-alives are batched, which would delay each handover of a lock.
+    /// Renews the grant with a `RenewLevel` command. Keep-alives are batched, so using one would
+    /// delay every handover of a lock.
     Level,
-    /// For a cluster that has no levels yet.
+    /// Renews with `Renew` or a keep-alive, if the cluster does not support `RenewLevel` yet.
     Legacy,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Renewal {
-    /// Not until a poll has shown that the request waits.
+    /// No renewal is sent until a poll shows that the request is still queued.
     Suspended,
     NotBefore(Duration),
     Sent(Duration),
 }
 
 impl Wait {
-    /// A request of a session that outlasts it. `lease`: the short one that it waits under, if it has one.
+    /// Creates a wait that sends `request` in a session that outlives it. `lease` is the short
+    /// lease to renew while the request is queued, if there is one.
     pub fn ask(request: Request, session: SessionId, lease: Option<Lease>, limits: Limits) -> Self {
         let wait = Self::new(request.key, limits);
         Self { stage: Stage::Ask, request: Some(request), session, lease, ..wait }
     }
 
-    /// A request that the caller sends itself, or has sent earlier. It is driven once it is queued or granted.
+    /// Creates a wait for a request that the caller sends itself, or has already sent. The caller
+    /// starts driving the wait once the request is queued or granted.
     pub fn new(key: RequestKey, limits: Limits) -> Self {
         Self {
             key,
@@ -95,47 +99,48 @@ impl Wait {
         }
     }
 
-    /// A session was opened for the request.
-    pub fn opened(&mut self, session: SessionId) {
+    /// Records that a session was opened for the request, so that a withdrawal closes the session.
+    pub fn on_session_opened(&mut self, session: SessionId) {
         self.withdrawal = Some(Withdrawal::Close(session));
     }
 
-    /// The request has failed with this effect, before it was known to wait.
-    pub fn ask_failed(&mut self, effect: Effect) {
+    /// Records that the request failed before it was known to be queued. If it had no effect, there
+    /// is nothing to cancel.
+    pub fn on_request_failed(&mut self, effect: Effect) {
         if effect == Effect::None {
-            self.leaves_nothing();
+            self.clear_cancellation();
         }
     }
 
     /// Renews this lease while the request waits.
-    pub fn keep(&mut self, session: SessionId, lease: Lease) {
+    pub fn keep_renewing(&mut self, session: SessionId, lease: Lease) {
         (self.session, self.lease) = (session, Some(lease));
     }
 
-    /// Goes on with a request that has a session of its own.
+    /// Resumes waiting for a request that has a dedicated session.
     pub fn resume(&mut self, take: Take, now: Duration) {
         let Take { key, session, lease, wants, ttl, status } = take;
         (self.key, self.wants, self.ttl) = (key, wants, ttl);
-        self.opened(session);
-        self.keep(session, lease);
+        self.on_session_opened(session);
+        self.keep_renewing(session, lease);
         match status {
             Status::Queued => {}
             Status::Decided => self.renewal = Renewal::Suspended,
             Status::Granted { grants, asked, may_be_repeated } => {
                 let is_fresh = !may_be_repeated && lease.ttl >= asked && !lease.left(now).is_zero();
-                self.granted(grants, is_fresh.then_some(lease));
+                self.on_granted(grants, is_fresh.then_some(lease));
             }
         }
     }
 
-    /// What to do now.
+    /// Returns the next action for the driver to perform.
     pub fn next(&mut self, now: Duration) -> Next {
-        if let Stage::Over(end) = &self.stage {
+        if let Stage::Finished(end) = &self.stage {
             return Next::End(end.clone());
         }
         let call_at = self.sent.is_none().then_some(self.not_before);
         if call_at.is_some_and(|at| at <= now)
-            && let Some(call) = self.call(now)
+            && let Some(call) = self.next_call(now)
         {
             self.sent = Some(now);
             return Next::Call(call);
@@ -154,7 +159,7 @@ impl Wait {
         Next::Idle(call_at.into_iter().chain(renew_at).min())
     }
 
-    fn call(&self, now: Duration) -> Option<Call> {
+    fn next_call(&self, now: Duration) -> Option<Call> {
         Some(match &self.stage {
             Stage::Ask | Stage::AskAgain => Call::Ask(self.request.clone()?),
             Stage::Poll => {
@@ -163,109 +168,114 @@ impl Wait {
             }
             Stage::Park(_) => Call::KeepAlive(self.session),
             Stage::Confirm(grants, check) => {
-                // A grant that was entered is held either way, so a new one is asked for.
+                // Prefer to confirm a new grant, because a re-entered one is held in any case.
                 let Grant { lock, token, .. } = grants.iter().min_by_key(|g| g.count)?.clone();
                 let ttl_ms = self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
                 let session = self.session;
                 match check {
-                    Check::Group => Call::Validate(grants.clone()),
-                    Check::Level => {
+                    ConfirmStep::Group => Call::Validate(grants.clone()),
+                    ConfirmStep::Level => {
                         Call::Confirm(Command::RenewLevel { lock, token, session, ttl_ms })
                     }
-                    Check::Legacy if ttl_ms.is_none() => Call::KeepAlive(session),
-                    Check::Legacy => Call::Confirm(Command::Renew { lock, token, ttl_ms }),
+                    ConfirmStep::Legacy if ttl_ms.is_none() => Call::KeepAlive(session),
+                    ConfirmStep::Legacy => Call::Confirm(Command::Renew { lock, token, ttl_ms }),
                 }
             }
-            Stage::Over(_) => return None,
+            Stage::Finished(_) => return None,
         })
     }
 
-    /// The call was answered.
-    pub fn answered(&mut self, reply: Reply, now: Duration) {
+    /// Handles the reply to the call in flight.
+    pub fn on_reply(&mut self, reply: Reply, now: Duration) {
         let Some(sent) = self.sent.take() else { return };
         self.failing_since = None;
         match (self.stage.clone(), reply) {
             (Stage::Ask | Stage::AskAgain, Reply::Outcome(outcome))
-            | (Stage::Poll, Reply::Lookup(Lookup::Done(outcome))) => self.decided(outcome),
+            | (Stage::Poll, Reply::Lookup(Lookup::Done(outcome))) => self.on_outcome(outcome),
             (Stage::Poll, Reply::Lookup(Lookup::Pending { position })) => {
-                self.pending(position, sent, now);
+                self.on_still_queued(position, sent, now);
             }
-            (Stage::Poll, Reply::Lookup(Lookup::Unknown)) => self.unknown(sent, now),
+            (Stage::Poll, Reply::Lookup(Lookup::Unknown)) => self.on_unknown_request(sent, now),
             (Stage::Park(position), Reply::KeptAlive(left)) => {
-                self.acknowledge(sent, left);
-                // A session ends with its only request, so that may have been decided.
-                let parked = |lease| Stage::Over(End::Parked { position, lease });
+                self.update_lease(sent, left);
+                // A dedicated session ends with its request. If the session has ended, the request
+                // may have been decided, so poll again.
+                let parked = |lease| Stage::Finished(End::Parked { position, lease });
                 self.stage = self.lease.map_or(Stage::Poll, parked);
             }
             (Stage::Confirm(grants, _), Reply::Valid(true)) => {
-                self.stage = Stage::Confirm(grants, Check::Level);
+                self.stage = Stage::Confirm(grants, ConfirmStep::Level);
             }
             (Stage::Confirm(..), Reply::Valid(false)) => self.end(End::PartlyLost),
             (Stage::Confirm(grants, _), Reply::Outcome(Outcome::Renewed { expires_in_ms, .. })) => {
                 let ttl = Duration::from_millis(expires_in_ms);
-                self.confirmed(grants, Lease { confirmed: sent, ttl }, now);
+                self.on_confirmed(grants, Lease { confirmed: sent, ttl }, now);
             }
             (Stage::Confirm(grants, _), Reply::KeptAlive(Some(ttl))) => {
-                self.confirmed(grants, Lease { confirmed: sent, ttl }, now);
+                self.on_confirmed(grants, Lease { confirmed: sent, ttl }, now);
             }
             (Stage::Confirm(..), _) => self.end(End::Lapsed),
-            // It answers no call of this stage, which is made again.
-            _ => self.not_before = now + PAUSE,
+            // The reply does not match the current stage, so retry the call after a delay.
+            _ => self.not_before = now + POLL_DELAY,
         }
     }
 
-    /// The call has failed. Returns whether the wait goes on; if not, this failure is its result.
+    /// Handles a failure of the call in flight. Returns whether the wait continues. If not, `fault`
+    /// is the result of the wait.
     #[must_use]
-    pub fn failed(&mut self, fault: &Fault, now: Duration) -> bool {
+    pub fn on_call_failed(&mut self, fault: &Fault, now: Duration) -> bool {
         let sent = self.sent.take().unwrap_or(now);
         match &mut self.stage {
             Stage::Poll => {
-                // One failure ends no patience: the machine may have been suspended during the poll.
+                // The first failure never exceeds `patience`, however long it took, because the
+                // machine may have been suspended during the poll.
                 let silence = self.failing_since.map(|since| now.saturating_sub(since));
                 self.failing_since.get_or_insert(sent);
-                self.not_before = now + PAUSE;
+                self.not_before = now + POLL_DELAY;
                 (fault.retryable || fault.effect == Effect::Unknown)
                     && self.not_before < self.limits.deadline
                     && silence.is_none_or(|silence| silence < self.limits.patience)
             }
-            Stage::Confirm(_, check @ Check::Level) if fault.code == Code::Incompatible => {
-                *check = Check::Legacy;
+            Stage::Confirm(_, check @ ConfirmStep::Level) if fault.code == Code::Incompatible => {
+                *check = ConfirmStep::Legacy;
                 true
             }
             Stage::Ask => {
-                self.ask_failed(fault.effect);
+                self.on_request_failed(fault.effect);
                 false
             }
-            Stage::AskAgain | Stage::Park(_) | Stage::Confirm(..) | Stage::Over(_) => false,
+            Stage::AskAgain | Stage::Park(_) | Stage::Confirm(..) | Stage::Finished(_) => false,
         }
     }
 
-    /// The result of a [`Next::Renew`]: what is left of the lease, or `None` if the session has ended.
-    pub fn renewed(&mut self, left: Result<Option<Duration>, &Fault>, now: Duration) {
+    /// Handles the result of a [`Next::Renew`]. `left` is the remaining lease, or `None` if the
+    /// session has ended.
+    pub fn on_renewal_result(&mut self, left: Result<Option<Duration>, &Fault>, now: Duration) {
         let (Renewal::Sent(sent), Some(lease)) = (self.renewal, self.lease) else { return };
         self.renewal = Renewal::NotBefore(now + lease.retry_after());
         if let Ok(left) = left {
-            self.acknowledge(sent, left);
+            self.update_lease(sent, left);
         }
     }
 
-    /// What undoes the request now; `None`: there is nothing to undo, or what was granted is the caller's to
-    /// release. A session of its own can be closed even after the grant.
+    /// Returns the action that undoes the request. Returns `None` if there is nothing to undo, or
+    /// if the caller must release the grants itself. A dedicated session can be closed even after
+    /// the grant.
     pub const fn withdrawal(&self) -> Option<Withdrawal> {
         self.withdrawal
     }
 
-    /// How long the caller waits.
+    /// Returns the time limits of this wait.
     pub const fn limits(&self) -> Limits {
         self.limits
     }
 
-    /// True while the request is polled.
+    /// Returns whether the request is being polled.
     pub const fn is_polling(&self) -> bool {
         matches!(self.stage, Stage::Poll)
     }
 
-    /// True while its grants are confirmed.
+    /// Returns whether the locks were granted and are being confirmed.
     pub const fn is_confirming(&self) -> bool {
         matches!(self.stage, Stage::Confirm(..))
     }
@@ -274,74 +284,75 @@ impl Wait {
         matches!(self.stage, Stage::Ask | Stage::AskAgain | Stage::Poll)
     }
 
-    fn acknowledge(&mut self, sent: Duration, left: Option<Duration>) {
+    fn update_lease(&mut self, sent: Duration, left: Option<Duration>) {
         match (&mut self.lease, left) {
             (Some(lease), Some(left)) => lease.acknowledge(sent, left),
             _ => self.lease = None,
         }
     }
 
-    fn pending(&mut self, position: u32, sent: Duration, now: Duration) {
+    fn on_still_queued(&mut self, position: u32, sent: Duration, now: Duration) {
         if let Renewal::Suspended = self.renewal {
             self.renewal = Renewal::NotBefore(now);
         }
         if now < self.limits.until {
-            self.not_before = (sent + PAUSE).min(self.limits.until);
+            self.not_before = (sent + POLL_DELAY).min(self.limits.until);
             return;
         }
         match self.lease {
             _ if !self.limits.parks => self.end(End::Decided(Outcome::Timeout)),
-            // Keep-alives are batched: one that is not needed would delay a grant that comes now.
+            // The lease is still fresh, so skip the keep-alive. Keep-alives are batched, and
+            // waiting for one would delay a grant that arrives now.
             Some(lease) if now < lease.confirmed + lease.ttl / 10 => {
                 self.end(End::Parked { position, lease });
             }
             Some(_) => self.stage = Stage::Park(position),
-            // This answer is older than the end of the session.
-            None if now < self.limits.deadline => self.not_before = sent + PAUSE,
+            // The session has ended since this reply was produced, so poll again for the outcome.
+            None if now < self.limits.deadline => self.not_before = sent + POLL_DELAY,
             None => self.end(End::Lapsed),
         }
     }
 
-    fn unknown(&mut self, sent: Duration, now: Duration) {
+    fn on_unknown_request(&mut self, sent: Duration, now: Duration) {
         if self.request.is_none() {
             self.end(End::Forgotten);
         } else if now < self.limits.until {
-            (self.stage, self.not_before) = (Stage::AskAgain, sent + PAUSE);
+            (self.stage, self.not_before) = (Stage::AskAgain, sent + POLL_DELAY);
         } else {
             self.end(End::Decided(Outcome::Timeout));
         }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the caller reads all other outcomes")]
-    fn decided(&mut self, outcome: Outcome) {
+    fn on_outcome(&mut self, outcome: Outcome) {
         let has_own_session = matches!(self.withdrawal, Some(Withdrawal::Close(_)));
         match outcome {
             Outcome::Queued { .. } | Outcome::Waits { .. } => self.stage = Stage::Poll,
-            Outcome::Granted(grants) if has_own_session => self.granted(grants, None),
-            Outcome::Taken { grants, .. } => self.granted(grants, None),
+            Outcome::Granted(grants) if has_own_session => self.on_granted(grants, None),
+            Outcome::Taken { grants, .. } => self.on_granted(grants, None),
             outcome => {
-                self.leaves_nothing();
+                self.clear_cancellation();
                 self.end(End::Decided(outcome));
             }
         }
     }
 
-    /// `fresh`: the lease, if it needs no confirmation.
-    fn granted(&mut self, grants: Vec<Grant>, fresh: Option<Lease>) {
-        if !self.is_answered_by(&grants) {
-            // The session belongs to the other request.
+    /// Handles granted locks. `fresh` is their lease if it needs no confirmation.
+    fn on_granted(&mut self, grants: Vec<Grant>, fresh: Option<Lease>) {
+        if !self.matches_requested_locks(&grants) {
+            // The key was reused, so the session belongs to another request and must stay open.
             self.withdrawal = None;
             self.end(End::KeyReused);
         } else if let Some(lease) = fresh {
             self.end(End::Held { grants, lease });
         } else {
-            let first = if grants.len() > 1 { Check::Group } else { Check::Level };
+            let first = if grants.len() > 1 { ConfirmStep::Group } else { ConfirmStep::Level };
             self.stage = Stage::Confirm(grants, first);
         }
     }
 
-    fn is_answered_by(&self, grants: &[Grant]) -> bool {
-        // A grant that is entered keeps its own mode.
+    fn matches_requested_locks(&self, grants: &[Grant]) -> bool {
+        // A re-entered grant keeps its original mode, which may be stronger than requested.
         let fits = |(grant, want): (&Grant, &LockSpec)| {
             grant.lock == want.lock
                 && (grant.mode == want.mode || grant.count > 1 && grant.mode.covers(want.mode))
@@ -350,20 +361,21 @@ impl Wait {
         !grants.is_empty() && (self.wants.is_empty() || are_same)
     }
 
-    fn confirmed(&mut self, grants: Vec<Grant>, lease: Lease, now: Duration) {
+    fn on_confirmed(&mut self, grants: Vec<Grant>, lease: Lease, now: Duration) {
         if lease.left(now).is_zero() {
             return self.end(End::Lapsed);
         }
-        self.leaves_nothing();
+        self.clear_cancellation();
         self.end(End::Held { grants, lease });
     }
 
-    /// There is nothing to cancel. A session that was opened for the request may still be open.
-    fn leaves_nothing(&mut self) {
+    /// Records that the request no longer needs to be cancelled. A session that was opened for it
+    /// may still need to be closed.
+    fn clear_cancellation(&mut self) {
         self.withdrawal.take_if(|withdrawal| matches!(withdrawal, Withdrawal::Cancel(_)));
     }
 
     fn end(&mut self, end: End) {
-        self.stage = Stage::Over(end);
+        self.stage = Stage::Finished(end);
     }
 }

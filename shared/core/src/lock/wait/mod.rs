@@ -1,24 +1,30 @@
-//! The client's side of a request that may have to wait: a pure state machine, which the library, `dsctl` and
-//! the HTTP gateway drive. [`Wait::next`] says what to send, and the driver reports each answer. Times are
-//! readings of one clock, which should continue while the machine is suspended.
+//! The client side of a lock request that may have to wait. This is a pure state machine, driven by
+//! the library, `dsctl` and the HTTP gateway. [`Wait::next`] returns what to send, and the driver
+//! reports each reply. All times come from one clock, which should keep running while the machine
+//! is suspended.
 //!
 //! # Rules
-//! - **W1 Poll.** A queued request is polled until it is decided, or until [`Limits::until`]. A poll that
-//!   fails is repeated if that may help, until [`Limits::deadline`] or the end of [`Limits::patience`].
-//! - **W2 Renew.** Its lease is renewed beside the polls, so that a frozen node holds up no renewal. A
-//!   renewal never ends a wait: the end of a session decides its requests, and the next poll tells how.
-//! - **W3 Unknown.** Polls are linearizable, so a request that the cluster does not know will not turn up
-//!   later. One that began with [`Wait::ask`] is sent again: a live session forgets no answer that its client
-//!   awaits. Any other may have been executed and forgotten, and ends as [`End::Forgotten`].
-//! - **W4 Confirm.** An answer may be old: it has waited, or was remembered. So a grant with a lease of its
-//!   own counts only once it is renewed, which also begins the lease that was asked for. The exception is a new
-//!   request that is granted its whole lease at once. No grant is reported whose lease is over.
-//! - **W5 Park.** A caller that comes back with a ticket leaves with a fresh lease.
+//! - **W1 Poll.** A queued request is polled until it is decided, or until [`Limits::until`]. A
+//!   failed poll is retried if that may help, until [`Limits::deadline`] or until polls have failed
+//!   for [`Limits::patience`].
+//! - **W2 Renew.** The lease is renewed concurrently with the polls, so that a frozen node does not
+//!   block renewals. A renewal never ends a wait: when a session ends, its requests are decided,
+//!   and the next poll returns the outcome.
+//! - **W3 Unknown.** Polls are linearizable, so a request that the cluster does not know will not
+//!   appear later. A request created with [`Wait::ask`] is resent, because a live session keeps
+//!   every reply that its client still awaits. Any other request may have been executed and
+//!   forgotten, and ends as [`End::Forgotten`].
+//! - **W4 Confirm.** A reply may be stale, because it was delayed or replayed. A grant with its own
+//!   lease therefore counts only after a renewal, which also starts the requested lease. The
+//!   exception is a new request that is immediately granted its full lease. A grant whose lease has
+//!   expired is never reported.
+//! - **W5 Park.** If the caller will resume the wait later with a ticket, the wait ends with a
+//!   fresh lease.
 //! - **W6 Withdraw.** At any moment [`Wait::withdrawal`] undoes whatever the request may have done, or may
 //!   still do.
 //!
-//! `tests/lock/wait` checks them: with transcripts, and against the [`LockMachine`](super::LockMachine) over a
-//! network that loses, delays and repeats messages.
+//! `tests/lock/wait` checks these rules with transcripts, and against the
+//! [`LockMachine`](super::LockMachine) over a network that drops, delays and duplicates messages.
 
 mod machine;
 
@@ -28,88 +34,92 @@ pub use machine::Wait;
 
 use super::{Command, Grant, Lease, LockSpec, Lookup, Outcome, Request, RequestKey, SessionId};
 
-/// How long a caller waits.
+/// The time limits of a [`Wait`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// A request that is still queued at this time ends the wait.
+    /// The time at which the wait ends if the request is still queued.
     pub until: Duration,
-    /// It then keeps its place ([`End::Parked`]), and does not time out.
+    /// Whether the request keeps its queue position at `until` ([`End::Parked`]) instead of timing
+    /// out.
     pub parks: bool,
-    /// No failed poll is repeated after this time.
+    /// Failed polls are not retried after this time.
     pub deadline: Duration,
-    /// Nor after polls have failed for this long.
+    /// How long polls may fail continuously before the wait gives up.
     pub patience: Duration,
 }
 
-/// A request that has a session of its own, whatever commands have made it.
+/// A lock request with a dedicated session, regardless of which commands created it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Take {
-    /// Its key.
+    /// The key that identifies the request.
     pub key: RequestKey,
-    /// Its session.
+    /// The session that was opened for the request.
     pub session: SessionId,
-    /// The current lease of that session.
+    /// The current lease of the session.
     pub lease: Lease,
-    /// The locks; empty if the caller does not know them.
+    /// The requested locks, or empty if the caller does not know them.
     pub wants: Vec<LockSpec>,
-    /// The lease that its grants are renewed with; `None`: the cluster knows it.
+    /// The lease duration to renew the grants with, or `None` if the cluster already knows it.
     pub ttl: Option<Duration>,
-    /// What the caller knows of it.
+    /// The last known status of the request.
     pub status: Status,
 }
 
-/// What is known of a [`Take`].
+/// The last known status of a [`Take`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Status {
-    /// It waits.
+    /// The request is waiting in the queue.
     Queued,
-    /// It waits no more. Its lease is not renewed before the outcome is known: after a grant, that would
-    /// begin the whole lease.
+    /// The request has left the queue, but its outcome is not known yet. Renewals are suspended,
+    /// because a renewal after a grant would start the full lease.
     Decided,
-    /// It was granted.
+    /// The locks were granted.
     Granted {
         /// The grants.
         grants: Vec<Grant>,
-        /// The lease that was asked for.
+        /// The requested lease duration.
         asked: Duration,
-        /// The caller has chosen the id, so the answer may be that of an earlier attempt.
+        /// Whether the caller chose the request id, so that the reply may be from an earlier
+        /// attempt.
         may_be_repeated: bool,
     },
 }
 
-/// What the driver does next.
+/// The next action for the code that drives a [`Wait`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// Makes this call, and reports to [`Wait::answered`] or [`Wait::failed`]. One is in flight at a time.
+    /// Make this call, and pass the result to [`Wait::on_reply`] or [`Wait::on_call_failed`]. At
+    /// most one call is in flight.
     Call(Call),
-    /// Sends a keep-alive beside the calls, and reports to [`Wait::renewed`]. One is in flight at a time.
+    /// Send a keep-alive concurrently with any call, and pass the result to
+    /// [`Wait::on_renewal_result`]. At most one renewal is in flight.
     Renew {
         /// The session.
         session: SessionId,
-        /// Time for the answer.
+        /// How long to wait for the reply.
         timeout: Duration,
     },
-    /// Waits for an answer, at most until this time.
+    /// Wait for a reply, but no longer than until this time, if one is given.
     Idle(Option<Duration>),
-    /// The wait is over.
+    /// The wait has ended with this result.
     End(End),
 }
 
 /// A request to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// The request itself; the reply is [`Reply::Outcome`].
+    /// Sends the lock request. The reply is [`Reply::Outcome`].
     Ask(Request),
     /// A long poll; the reply is [`Reply::Lookup`].
     Poll {
-        /// The request.
+        /// The key of the request to poll.
         key: RequestKey,
         /// How long the node may wait for the decision.
         wait: Duration,
     },
-    /// Whether all of these are held; the reply is [`Reply::Valid`].
+    /// Checks that all these grants are still held. The reply is [`Reply::Valid`].
     Validate(Vec<Grant>),
-    /// A command under a new key; the reply is [`Reply::Outcome`].
+    /// Confirms a grant by sending this renewal with a new key. The reply is [`Reply::Outcome`].
     Confirm(Command),
     /// A keep-alive; the reply is [`Reply::KeptAlive`].
     KeepAlive(SessionId),
@@ -124,7 +134,7 @@ pub enum Reply {
     Lookup(Lookup),
     /// Whether all grants are held.
     Valid(bool),
-    /// What is left of the lease; `None`: the session has ended.
+    /// The remaining lease, or `None` if the session has ended.
     KeptAlive(Option<Duration>),
 }
 
@@ -135,34 +145,36 @@ pub enum End {
     Held {
         /// The grants.
         grants: Vec<Grant>,
-        /// Their lease.
+        /// The lease that covers the grants.
         lease: Lease,
     },
-    /// An outcome that needs no confirmation: a refusal, a conversion, or a grant under the lease of a session
-    /// that its client renews anyway. `Timeout` also if the cluster has not decided in time.
+    /// An outcome that needs no confirmation: a refusal, a conversion, or a grant in a session that
+    /// the client already renews. The outcome is also `Timeout` if the cluster did not decide in
+    /// time.
     Decided(Outcome),
-    /// The request still waits.
+    /// The request is still queued, and the caller can resume waiting later.
     Parked {
-        /// Its place in the queue.
+        /// The position of the request in the queue.
         position: u32,
-        /// How long it keeps that.
+        /// The request keeps its position until this lease expires.
         lease: Lease,
     },
     /// The cluster does not know the request.
     Forgotten,
     /// The locks were granted, but their lease has ended.
     Lapsed,
-    /// Of several locks that were granted, not all are still held.
+    /// Several locks were granted, but at least one is no longer held.
     PartlyLost,
     /// The key belongs to a request for other locks.
     KeyReused,
 }
 
-/// What undoes a request.
+/// The action that undoes a lock request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Withdrawal {
-    /// Cancelling this key, which also releases its grants, and stops a request that has not arrived yet.
+    /// Cancel the request with this key. This also releases its grants, and stops the request if it
+    /// has not arrived yet.
     Cancel(RequestKey),
-    /// Closing the session that was opened for it.
+    /// Close the session that was opened for the request.
     Close(SessionId),
 }

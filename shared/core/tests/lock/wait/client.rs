@@ -98,7 +98,7 @@ impl Client {
             Kind::ShortLease => (Wait::ask(request, session, Some(short), limits), Phase::Waits),
         };
         if kind == Kind::Ticket {
-            wait.opened(session);
+            wait.on_session_opened(session);
         }
         let (call, renewal, asleep_until, confirming_since) = (None, None, 0, None);
         Self {
@@ -200,7 +200,7 @@ impl Client {
             }
             Some(Ok(_)) => return self.give_up(world, "Failed"),
             Some(Err(fault)) if world.below(3) == 0 => {
-                self.wait.ask_failed(fault.effect);
+                self.wait.on_request_failed(fault.effect);
                 return self.give_up(world, "Failed");
             }
             // It asks again, or goes on waiting for the answer.
@@ -218,13 +218,13 @@ impl Client {
     fn drive(&mut self, world: &mut World) {
         let now = ms(world.now);
         match Self::receive(world, &mut self.renewal) {
-            Some(Ok(Reply::KeptAlive(left))) => self.wait.renewed(Ok(left), now),
-            Some(other) => self.wait.renewed(Err(&other.unwrap_err()), now),
+            Some(Ok(Reply::KeptAlive(left))) => self.wait.on_renewal_result(Ok(left), now),
+            Some(other) => self.wait.on_renewal_result(Err(&other.unwrap_err()), now),
             None => {}
         }
         match Self::receive(world, &mut self.call) {
-            Some(Ok(reply)) => self.wait.answered(reply, now),
-            Some(Err(fault)) if !self.wait.failed(&fault, now) => {
+            Some(Ok(reply)) => self.wait.on_reply(reply, now),
+            Some(Err(fault)) if !self.wait.on_call_failed(&fault, now) => {
                 return self.give_up(world, "Failed");
             }
             Some(Err(_)) | None => {}

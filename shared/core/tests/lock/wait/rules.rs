@@ -71,14 +71,14 @@ fn renewed(expires_in_ms: u64) -> Reply {
 #[track_caller]
 fn exchange(wait: &mut Wait, (sent, call): (u64, Call), (at, reply): (u64, Reply)) {
     assert_eq!(wait.next(ms(sent)), Next::Call(call));
-    wait.answered(reply, ms(at));
+    wait.on_reply(reply, ms(at));
 }
 
 /// Whether the wait goes on after a call that fails.
 #[track_caller]
 fn survives(wait: &mut Wait, sent: u64, at: u64, fault: &Fault) -> bool {
     assert!(matches!(wait.next(ms(sent)), Next::Call(_)));
-    wait.failed(fault, ms(at))
+    wait.on_call_failed(fault, ms(at))
 }
 
 #[track_caller]
@@ -121,11 +121,11 @@ fn renewals_go_on_beside_a_poll_that_hangs() {
     assert_eq!(wait.next(ms(0)), Next::Call(poll(ID, 3_000)));
     assert_eq!(wait.next(ms(0)), Next::Idle(Some(ms(3_000))));
     assert_eq!([wait.next(ms(3_000)), wait.next(ms(4_000))], [RENEW, Next::Idle(None)]);
-    wait.renewed(Err(&Fault::unknown("no answer")), ms(4_125));
+    wait.on_renewal_result(Err(&Fault::unknown("no answer")), ms(4_125));
     assert_eq!(wait.next(ms(4_125)), Next::Idle(Some(ms(4_425))));
     assert_eq!(wait.next(ms(4_425)), RENEW);
     // The lease of a session that is long, or of another level, does not slow them down.
-    wait.renewed(Ok(Some(HOUR)), ms(4_500));
+    wait.on_renewal_result(Ok(Some(HOUR)), ms(4_500));
     assert_eq!(wait.next(ms(4_500)), Next::Idle(Some(ms(7_425))));
 }
 
@@ -133,9 +133,9 @@ fn renewals_go_on_beside_a_poll_that_hangs() {
 fn the_poll_tells_why_a_session_has_ended() {
     let wait = &mut resumed(take(&["a"], Status::Queued), LIMITS, 0);
     assert_eq!([wait.next(ms(3_000)), wait.next(ms(3_000))], [Next::Call(poll(ID, 3_000)), RENEW]);
-    wait.renewed(Ok(None), ms(3_050));
+    wait.on_renewal_result(Ok(None), ms(3_050));
     assert_eq!(wait.next(ms(9_000)), Next::Idle(None));
-    wait.answered(done(Outcome::Deadlock(Vec::new())), ms(9_000));
+    wait.on_reply(done(Outcome::Deadlock(Vec::new())), ms(9_000));
     ends(wait, End::Decided(Outcome::Deadlock(Vec::new())), CLOSE);
 }
 
@@ -182,7 +182,7 @@ fn a_confirmed_lease_counts_from_its_request_and_must_not_be_over() {
         exchange(wait, (0, poll(ID, 3_000)), (2_000, taken(grants(&["a"]))));
         assert_eq!(wait.next(ms(2_000)), Next::Call(renew_level("a")));
         assert_eq!(wait.next(ms(5_000)), Next::Idle(None), "no keep-alive begins another lease");
-        wait.answered(answer.1, ms(answer.0));
+        wait.on_reply(answer.1, ms(answer.0));
         ends(wait, end, CLOSE);
     }
 }
@@ -253,7 +253,7 @@ fn a_ticket_that_was_decided_is_not_renewed_before_its_outcome_is_known() {
     let wait = &mut resumed(take(&[], Status::Decided), LIMITS, 5_000);
     assert_eq!(wait.next(ms(5_000)), Next::Call(poll(ID, 3_000)));
     assert_eq!(wait.next(ms(5_000)), Next::Idle(None));
-    wait.answered(PENDING, ms(5_010));
+    wait.on_reply(PENDING, ms(5_010));
     assert_eq!(wait.next(ms(5_010)), RENEW);
 }
 
@@ -271,7 +271,7 @@ fn a_request_is_withdrawn_unless_it_has_left_nothing_or_is_the_callers() {
         ends(wait, End::Decided(outcome), None);
     }
     let mut wait = Wait::new(ID, LIMITS);
-    wait.opened(SESSION);
-    wait.ask_failed(Effect::None);
+    wait.on_session_opened(SESSION);
+    wait.on_request_failed(Effect::None);
     assert_eq!(wait.withdrawal(), CLOSE);
 }
