@@ -105,12 +105,12 @@ impl AcquireOptions {
         meta: String,
     ) -> Result<AcquireRequest> {
         if self.mode.shared && self.mode.permits.is_some() {
-            return Err(Error::usage("shared and permits exclude each other"));
+            return Err(Error::usage("shared and permits cannot be used together"));
         }
         if locks.len() > GROUP_MAX {
             let count = locks.len();
             return Err(Error::usage(format!(
-                "at most {GROUP_MAX} locks go together, not {count}"
+                "at most {GROUP_MAX} locks can be acquired together, not {count}"
             )));
         }
         let (mode, wait) = (self.mode.mode(), self.wait.unwrap_or_default());
@@ -208,8 +208,10 @@ impl LockGrant {
     /// The document of a grant, with the length of its lease and what is left of that.
     pub fn of(
         grant: &Grant,
-        (owner, session): (&Name, SessionId),
-        (ttl, left): (Duration, Duration),
+        owner: &Name,
+        session: SessionId,
+        ttl: Duration,
+        left: Duration,
         served_by: &str,
     ) -> Self {
         Self {

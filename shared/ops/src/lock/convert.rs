@@ -61,8 +61,9 @@ impl Convert {
         Command::Convert { lock, token: self.token, to, wait_ms }
     }
 
-    /// The session to renew while the conversion waits, and its lease as of `now`. `None`: it was decided
-    /// meanwhile, and an upgrade has a new token.
+    /// Returns the session to renew while the conversion waits, and its lease as of `now`. Returns
+    /// `None` if the token no longer holds the lock: the conversion has been decided in the
+    /// meantime, and an upgrade issues a new token.
     pub async fn lease(
         &self,
         backend: &dyn Backend,

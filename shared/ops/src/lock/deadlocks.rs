@@ -74,7 +74,7 @@ impl Answer for LockWaitGraph {
         let note = match self.items.len() {
             0 => "there are no waiters",
             _ => {
-                "a request that would cause a deadlock is refused (exit 81), so none of these is one"
+                "these waiters are not deadlocked: a request that would cause a deadlock is refused (exit 81)"
             }
         };
         let view = View::from(self.document())

@@ -42,10 +42,10 @@ pub struct LockEvent {
     index: Long,
     /// When it happened, by the cluster's clock.
     at_ms: u64,
-    /// When it happened, in UTC. Nodes of earlier versions do not say.
+    /// When the event happened, in UTC. Omitted by nodes of earlier versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
-    /// Of a grant: the note that it was acquired with, if any.
+    /// For a `granted` event, the note that the lock was acquired with, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
     #[serde(flatten)]
@@ -139,7 +139,7 @@ impl Answer for LockEvent {
             Details::Deadlock { text, .. } => text.clone(),
         };
         let mut cells = vec![Cell::text(format!("{:<15}", self.event)), Cell::text(line)];
-        // Last, so that the fields of `-o plain` keep their places.
+        // The time and note come last, so that the other fields of `-o plain` keep their positions.
         cells.extend(self.time.iter().chain(&self.note).map(Cell::text));
         View::from(self.document()).line(cells).named("name")
     }

@@ -53,12 +53,12 @@ impl Holders {
         self.0.get(found.ok()?)
     }
 
-    /// The note and the age of one grant.
+    /// Returns the note and the age of one grant.
     pub(super) fn note(&self, lock: &Name, token: Token) -> NoteFields {
         self.find(lock, token).map(NoteFields::of).unwrap_or_default()
     }
 
-    /// What the waiters of a lock wait for.
+    /// Returns the finding that explains why the waiters of `lock` are blocked, if any.
     pub(crate) fn finding(&self, lock: &LockView) -> Option<Finding> {
         of_lock(lock, self.find(&lock.name, lock.holders.first()?.token))
     }
@@ -70,8 +70,12 @@ impl NoteFields {
     }
 }
 
-/// The findings on locks that requests keep giving up on. They only add to an answer, so errors are ignored.
-pub(crate) async fn skipped(backend: &dyn Backend, lock: Option<Name>) -> Vec<(Name, Finding)> {
+/// Fetches the findings about locks that clients repeatedly fail to acquire. The findings only
+/// supplement a reply, so errors are ignored.
+pub(crate) async fn skipped_lock_findings(
+    backend: &dyn Backend,
+    lock: Option<Name>,
+) -> Vec<(Name, Finding)> {
     let read = |reply| if let LockReply::Skipped(all) = reply { Some(all) } else { None };
     query(backend, LockRequest::Skipped { lock }, read).await.unwrap_or_default()
 }

@@ -18,8 +18,8 @@ use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
 /// Locks in one request, if the caller wants all.
 const PAGE: u32 = 1_000;
-/// Pages that are read to sort them: there is no index.
-const SORTED_PAGES: usize = 10;
+/// Maximum number of pages to fetch for a sorted list. The cluster has no index to sort by.
+const PAGES_MAX: usize = 10;
 
 /// List the locks that are held or waited for
 #[derive(Debug, Clone, Default, Args, Parameters)]
@@ -38,12 +38,12 @@ pub struct List {
     #[arg(skip)]
     #[param(default = "100")]
     pub limit: Option<u32>,
-    /// The worst of up to 10 000 locks first [default: by name]
+    /// Sort up to 10 000 locks by this value, highest first [default: by name]
     #[arg(skip)]
     pub sort: Option<LockOrder>,
 }
 
-/// What comes first in a list of locks.
+/// The sort order of a list of locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LockOrder {
     /// The most waiters
@@ -55,11 +55,14 @@ pub enum LockOrder {
 word_parameters!(LockOrder);
 
 impl List {
-    /// Several pages, and whether more follow.
-    pub(crate) async fn many(mut self, backend: &dyn Backend) -> Result<(Vec<LockView>, bool)> {
+    /// Fetches up to `PAGES_MAX` pages. Returns the locks, and whether more exist.
+    pub(crate) async fn fetch_pages(
+        mut self,
+        backend: &dyn Backend,
+    ) -> Result<(Vec<LockView>, bool)> {
         let mut all = Vec::new();
         self.limit = None;
-        for _ in 0..SORTED_PAGES {
+        for _ in 0..PAGES_MAX {
             let (items, more) = self.page(backend).await?;
             self.after = items.last().map(|lock| lock.name.clone());
             all.extend(items);
@@ -70,9 +73,9 @@ impl List {
         Ok((all, true))
     }
 
-    async fn sorted(self, backend: &dyn Backend, order: LockOrder) -> Result<LockList> {
+    async fn fetch_sorted(self, backend: &dyn Backend, order: LockOrder) -> Result<LockList> {
         let limit = usize::try_from(self.limit.unwrap_or(PAGE).clamp(1, PAGE)).unwrap_or(1);
-        let (mut all, more) = self.many(backend).await?;
+        let (mut all, more) = self.fetch_pages(backend).await?;
         let more = more || all.len() > limit;
         if order == LockOrder::Waiters {
             all.sort_by_key(|lock| Reverse(waiter_count(lock)));
@@ -103,7 +106,7 @@ impl Operation for List {
 
     async fn run(mut self, backend: &dyn Backend) -> Result<LockList> {
         if let Some(order) = self.sort {
-            return self.sorted(backend, order).await;
+            return self.fetch_sorted(backend, order).await;
         }
         let mut all = Vec::new();
         loop {

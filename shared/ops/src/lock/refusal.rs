@@ -121,9 +121,9 @@ pub(super) fn of_token(
     .with("holders", holder_fields(current))
     .hint(
         "each command that acquires the lock has a lease of its own: give it a longer --ttl, or \
-             renew it; --session names the level that is meant",
+             renew it; use --session to select a level",
     )
-    .http_hint("each level has a lease of its own; session names the level that is meant")
+    .http_hint("each level has its own lease; use the session parameter to select a level")
 }
 
 /// The grant of a token, if a request with it was refused although it holds the lock.

@@ -24,7 +24,7 @@ pub struct Release {
     pub token: Option<Token>,
     /// Release the level of this session, as `lock acquire -o json` has printed it
     #[arg(long, value_parser = parse::session, requires = "token")]
-    #[param(about = "Release only the level of this session, which the answer to acquire has")]
+    #[param(about = "Release only the level of this session, as returned by acquire")]
     session: Option<SessionId>,
 }
 
@@ -77,9 +77,9 @@ impl Release {
         {
             let count = grant.count;
             error.fault.message =
-                format!("{name} is held by {count} commands of dsctl, until they end");
+                format!("{name} is held by {count} dsctl commands until they exit");
             return Err(
-                error.hint("end these commands; a level whose lease has ended needs no release")
+                error.hint("stop these commands; an expired level does not need to be released")
             );
         }
         Err(error)

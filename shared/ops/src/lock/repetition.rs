@@ -1,6 +1,7 @@
-//! Tells the repetition of a request for locks from another request with its id.
+//! Distinguishes a retry of a lock request from a different request that reuses its id.
 //!
-//! The cluster answers both with the first outcome. The wait compares the locks and their modes; this compares the rest.
+//! The cluster replies to both with the original outcome. `Wait` compares the locks and their
+//! modes, and this module compares the owner, the note and the maximum hold time.
 
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::AcquireRequest;
@@ -10,13 +11,14 @@ use dsync_core::lock::{Grant, HolderDetails};
 use super::refusal::id_reused;
 use crate::{Backend, Result, Served, human};
 
-/// Refuses a request whose id has got grants with another owner, note or maximum hold time.
+/// Fails if the request id was already used to acquire the locks with a different owner, note or
+/// maximum hold time.
 pub async fn check(
     backend: &dyn Backend,
     request: &AcquireRequest,
     grants: &[Grant],
 ) -> Result<()> {
-    // A grant that was entered has the options of the command around this one.
+    // Skip re-entered grants, because they have the options of the enclosing command.
     let Some(grant) = grants.iter().find(|grant| grant.count == 1) else { return Ok(()) };
     let read = LockRequest::Holders { locks: vec![grant.lock.clone()], each: u32::MAX };
     let holders = match backend.lock(read).await {
@@ -29,18 +31,18 @@ pub async fn check(
         Ok(_) | Err(_) => return Ok(()),
     };
     match holders.iter().find(|one| one.holder.token == grant.token) {
-        Some(held) if !is_as_asked(held, request) => Err(id_reused(&request.what())),
+        Some(held) if !matches_request(held, request) => Err(id_reused(&request.what())),
         Some(_) | None => Ok(()),
     }
 }
 
-fn is_as_asked(held: &HolderDetails, request: &AcquireRequest) -> bool {
+fn matches_request(held: &HolderDetails, request: &AcquireRequest) -> bool {
     let asked = request.max_hold.map(human::millis);
-    let has_hold = match (held.held_ms, held.hold_left_ms) {
+    let max_hold_matches = match (held.held_ms, held.hold_left_ms) {
         (Some(held), Some(left @ 1..)) => asked == Some(held + left),
         (_, left) => left.is_some() == asked.is_some(),
     };
-    has_hold
+    max_hold_matches
         && held.holder.owner == request.owner
         && held.note.as_deref().unwrap_or_default() == request.note
 }

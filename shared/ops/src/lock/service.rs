@@ -51,7 +51,7 @@ pub async fn execute_as(
 /// Sends a request that only reads. `read` picks the reply that belongs to it.
 ///
 /// # Errors
-/// Those of the request, or an unexpected reply.
+/// Fails if the request fails, or if `read` does not accept the reply.
 pub async fn query<T>(
     backend: &dyn Backend,
     request: LockRequest,

@@ -7,7 +7,7 @@ use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::holders::{Holders, NoteFields, skipped};
+use super::holders::{Holders, NoteFields, skipped_lock_findings};
 use super::service::find;
 use crate::documents::Document;
 use crate::documents::ids::mode;
@@ -31,7 +31,10 @@ impl Operation for Show {
 
     async fn run(self, backend: &dyn Backend) -> Result<Lock> {
         let lock = find(backend, &self.name).await?.ok_or_else(|| {
-            Error::new(Code::NotFound, format!("{} is free: nobody holds it or waits", self.name))
+            Error::new(
+                Code::NotFound,
+                format!("{} is free: nobody holds it or waits for it", self.name),
+            )
         })?;
         Ok(Lock::read(backend, &lock).await)
     }
@@ -104,7 +107,7 @@ pub struct Lock {
     more_holders: u32,
     /// Number of waiters that are not listed.
     more_waiters: u32,
-    /// What its waiters wait for.
+    /// The reasons why requests for this lock are blocked.
     obstacles: Vec<Obstacle>,
 }
 
@@ -113,7 +116,7 @@ impl Lock {
     pub async fn read(backend: &dyn Backend, lock: &LockView) -> Self {
         let holders = Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
         let mut document = Self::of(lock, &holders);
-        for (name, finding) in skipped(backend, Some(lock.name.clone())).await {
+        for (name, finding) in skipped_lock_findings(backend, Some(lock.name.clone())).await {
             document.obstacles.extend(Obstacle::all(&name, &[finding]));
         }
         document

@@ -45,8 +45,8 @@ impl Operation for Validate {
                 Code::Conflict,
                 format!("token {} does not hold {}", self.token.0, self.name),
             )
-            .hint("`dsctl lock show NAME` shows who does")
-            .http_hint("GET /v1/lock/show/NAME shows who does")
+            .hint("`dsctl lock show NAME` shows the current holders")
+            .http_hint("GET /v1/lock/show/NAME shows the current holders")
         })?;
         Ok(LockValidation::of(&self.name, &holder))
     }
