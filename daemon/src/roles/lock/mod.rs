@@ -177,7 +177,7 @@ fn not_yet(command: &Command) -> Result<LockReply, Fault> {
         // Nothing is lost: the answers are only stored longer.
         return Ok(LockReply::Outcome(Outcome::Acknowledged));
     }
-    let text = "this needs the latest format: finish the upgrade of the lock nodes first";
+    let text = "this request needs the latest format: finish the upgrade of the lock nodes first";
     Err(Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"))
 }
 

@@ -46,7 +46,7 @@ impl Batched for LockState {
 
     fn place(change: &Change) -> (Priority, OrderKey) {
         let Change::Do(request) = change else { return (Priority::Renewal, OrderKey::NONE) };
-        // A withdrawal must find its request.
+        // A cancellation uses the order key of its target, so that it cannot overtake that request.
         let key =
             if let Command::Cancel { target } = request.command { target } else { request.key };
         let key = match key {

@@ -44,7 +44,7 @@ impl LockRole {
             }
             LockRequest::Watch { from_index, wait_ms } => {
                 let mut page = self.events(*from_index, *wait_ms, within).await?;
-                self.correct_times(&mut page);
+                self.correct_event_times(&mut page);
                 Ok(LockReply::Watched(page))
             }
             LockRequest::Holding { lock, token, known, wait_ms } => {
@@ -53,7 +53,9 @@ impl LockRole {
                 Ok(LockReply::Holding(self.holding((lock, *token), known, slice).await?))
             }
             LockRequest::Skipped { lock } => {
-                let look = |state: &LockState| self.skipped(&state.machine, now, lock.as_ref());
+                let look = |state: &LockState| {
+                    self.skipped_lock_findings(&state.machine, now, lock.as_ref())
+                };
                 self.engine().read(within, look).await.map(LockReply::Skipped).map_err(read_fault)
             }
             LockRequest::Get { .. }
@@ -93,9 +95,10 @@ impl LockRole {
         }))
     }
 
-    /// An event has the time at which this node applied it, which is much later if it replayed its log. Cluster time
-    /// then tells better, though it stands still during an outage.
-    fn correct_times(&self, page: &mut EventPage) {
+    /// Corrects the wall-clock times of events that this node applied late, as when it replays its
+    /// log. Such events get a time derived from cluster time, which is more accurate, although
+    /// cluster time does not advance during an outage.
+    fn correct_event_times(&self, page: &mut EventPage) {
         const SLACK_MS: u64 = 1_000;
         let (wall, now) = (wall_ms(), self.engine().leader_time().map_or(0, |(_, t)| t));
         for one in &mut page.items {
@@ -105,8 +108,10 @@ impl LockRole {
         }
     }
 
-    /// The figures that take a look at all locks. Only the leader has the time for their ages.
-    pub async fn figures(&self) -> Option<LockFigures> {
+    /// Computes the metrics that require a scan of all locks. Returns `None` unless this node is
+    /// the leader, because only the leader knows the current cluster time, which the ages depend
+    /// on.
+    pub async fn collect_gauges(&self) -> Option<LockFigures> {
         let (_, now) = self.engine().leader_time()?;
         let (oldest, findings) = self.engine().peek(|LockState { machine, .. }| {
             let age = now.saturating_sub(machine.now_ms());
@@ -115,9 +120,12 @@ impl LockRole {
                 let first = machine.holders(std::slice::from_ref(&lock.name), 1).aged(age);
                 of_lock(&lock.aged(age), first.first())
             };
-            let skipped = self.skipped(machine, now, None).into_iter().map(|(_, finding)| finding);
+            let skipped = self
+                .skipped_lock_findings(machine, now, None)
+                .into_iter()
+                .map(|(_, finding)| finding);
             let findings: Vec<_> = awaited.into_iter().filter_map(finding).chain(skipped).collect();
-            (machine.oldest_grant(now), findings)
+            (machine.deferred_oldest_grant_age(now), findings)
         });
         let oldest_ms = tokio::task::spawn_blocking(oldest).await.ok()?.unwrap_or(0);
         Some(LockFigures {

@@ -1,4 +1,5 @@
-//! Counts the requests that find a lock held. [`dsync_core::work::SkippedLocks`] decides what is a finding.
+//! Counts the requests that are blocked by a held lock. [`dsync_core::work::SkippedLocks`] decides
+//! when the count is reported as a finding.
 
 use dsync::api::LockReply;
 use dsync_core::lock::{AdjustAge as _, Command, LockMachine, Outcome};
@@ -22,7 +23,8 @@ impl LockRole {
         else {
             return;
         };
-        // Behind several holders, the lock is stuck only while the newest one stays too.
+        // Track the newest holder: a lock with several holders is only stuck while that one stays
+        // too.
         let Some(token) = holders.iter().map(|holder| holder.token).max() else { return };
         self.engine().peek(|LockState { machine, .. }| {
             let is_held = |lock: &Name, token| machine.validate(lock.as_str(), token).is_some();
@@ -32,8 +34,10 @@ impl LockRole {
         });
     }
 
-    /// The findings for one lock or for all, warnings first. A lock with waiters has another finding.
-    pub(super) fn skipped(
+    /// Returns the findings about locks that clients repeatedly fail to acquire, warnings first.
+    /// `only` selects a single lock. Locks with waiters are excluded, because they get a different
+    /// finding.
+    pub(super) fn skipped_lock_findings(
         &self,
         machine: &LockMachine,
         now: u64,
@@ -42,7 +46,8 @@ impl LockRole {
         let (skipped, age) = (self.skipped.lock(), now.saturating_sub(machine.now_ms()));
         let finding = |lock: &Name| {
             let newest = machine.holders(std::slice::from_ref(lock), HOLDERS_MAX).pop()?.aged(age);
-            // Skipping others is the purpose of `--hold-at-least`.
+            // Do not report `--hold-at-least`, whose purpose is to make other clients skip their
+            // run.
             let finding = skipped
                 .finding(now, &newest)
                 .filter(|_| !machine.closes_later(newest.holder.session))?;

@@ -299,7 +299,8 @@ impl Machine for LockState {
         self.machine.set_format(format);
     }
 
-    /// The ids of events keep their base, so that watches continue across a failover.
+    /// Raises the machine's counters but leaves the base of event ids unchanged, so that watches
+    /// continue across a failover.
     fn raise_counters(&mut self, origin: Origin) {
         self.machine.begin(origin);
     }
