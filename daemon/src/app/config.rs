@@ -101,11 +101,11 @@ pub fn check_address(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loa
     check_inputs(inputs)
 }
 
-/// The same of these inputs alone.
+/// Validates `inputs` like [`check`], without reading the environment or any `.env` file.
 pub(super) fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
     let mut resolved = config::resolve(inputs)?;
     check_secrets(&resolved)?;
-    stored_name::apply(&mut resolved);
+    stored_name::restore_name_and_data_dir(&mut resolved);
     if resolved.needs_name()
         && let Some(name) = kept_name(&resolved.config.data_dir)?
     {
@@ -122,8 +122,8 @@ pub(super) fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
 pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
     let mut resolved = config::resolve(gather(files, flags))?;
     check_secrets(&resolved)?;
-    stored_name::apply(&mut resolved);
-    stored_name::record(&resolved);
+    stored_name::restore_name_and_data_dir(&mut resolved);
+    stored_name::record_default_data_dir(&resolved);
     anchor_data_dir(&mut resolved);
     stored_name::refuse_empty_start(&resolved)?;
     if resolved.needs_name() {
@@ -157,13 +157,13 @@ fn loaded(resolved: Resolved) -> Loaded {
     let modes = [Key::ClusterSecretFile, Key::TokensFile].map(|key| mode_of_file(&resolved, key));
     let mut warnings = resolved.warnings.clone();
     for (key, file) in config::secret_files(&resolved.settings) {
-        if security::mode_of(file).is_some_and(config::is_exposed) {
+        if security::file_mode(file).is_some_and(config::is_exposed) {
             let why = format!("all users of this machine can read {file}: {}", to_owner(file));
             warnings.push(Warning::new(key, why));
         }
     }
     if let Some(file) = &resolved.config.security.tokens_file
-        && security::mode_of(file).is_some_and(config::is_writable)
+        && security::file_mode(file).is_some_and(config::is_writable)
     {
         let why =
             format!("other users can write {file} and add their own tokens: chmod go-w {file}");
@@ -205,12 +205,13 @@ fn to_owner(file: &str) -> String {
 fn mode_of_file(resolved: &Resolved, key: Key) -> Option<Setting> {
     let key = key.name();
     let file = resolved.settings.iter().find(|setting| setting.key == key)?;
-    let mode = security::mode_of(&file.value)?;
+    let mode = security::file_mode(&file.value)?;
     let source = "file system".to_owned();
     Some(Setting { key: format!("{key} mode"), value: format!("{mode:o}"), source })
 }
 
-/// The `LOG_LEVEL` of the environment, for a cluster in one process, which takes no other key from there.
+/// Returns `LOG_LEVEL` from the environment. It is the only setting that `dsd dev` reads from
+/// there.
 pub(super) fn log_level() -> Option<String> {
     std::env::var(Key::LogLevel.name()).ok().filter(|level| !level.trim().is_empty())
 }
@@ -224,7 +225,7 @@ fn gather(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
             Err(std::env::VarError::NotPresent) => {}
             Err(std::env::VarError::NotUnicode(_)) => {
                 let message = format!("{name} is not UTF-8");
-                inputs.problems.push(Problem::new("environment", message, "set it anew"));
+                inputs.problems.push(Problem::new("environment", message, "set it to valid UTF-8"));
             }
         }
     }

@@ -30,14 +30,14 @@ pub(super) fn remember(config: &NodeConfig) {
 }
 
 /// Returns the DATA_DIR that this node had at its last start.
-pub(super) fn previous(config: &NodeConfig) -> Option<String> {
+pub(super) fn previous_data_dir(config: &NodeConfig) -> Option<String> {
     fs::read_to_string(note(config)?).ok()
 }
 
 /// A warning if the node begins without data, although what it had at its last start is still there. A whole cluster
 /// that is started in another working directory is healthy, and empty.
 pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
-    let (before, now) = (previous(config)?, &config.data_dir);
+    let (before, now) = (previous_data_dir(config)?, &config.data_dir);
     let first = |dir: &str| {
         let roles = NodeConfig { data_dir: dir.to_owned(), ..config.clone() }.roles();
         roles.into_iter().next().map(|role| PathBuf::from(role.data_dir))
@@ -45,18 +45,19 @@ pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
     let cluster = Owner::of(&RealFs, &first(&before)?).ok()?.cluster?;
     (!first(now)?.join("identity").exists()).then(|| {
         Explanation::new(format!(
-            "it began with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}"
+            "this node started with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}"
         ))
         .of(Condition::DataLeftBehind { cluster })
         .advise(format!(
-            "stop all nodes that say so, then start this one with DATA_DIR={before} (otherwise, \
-             the next start goes on without that data)"
+            "stop all nodes with this warning, then start this one with DATA_DIR={before} (otherwise, \
+             the next start continues without that data)"
         ))
     })
 }
 
-/// The refusal of a folder that a node with another `NODE_TYPE` has used: this one would not see its data.
-pub(super) fn of_another_type(config: &NodeConfig) -> Option<Explanation> {
+/// Returns an error if DATA_DIR was written by a node with one role and this node has all roles, or
+/// vice versa. The layouts differ, so this node would not find the data.
+pub(super) fn node_type_mismatch(config: &NodeConfig) -> Option<Explanation> {
     let (dir, fs) = (Path::new(&config.data_dir), &RealFs);
     let found = if config.has_all_roles {
         Owner::of(fs, dir).map(|owner| owner.role.as_str())
@@ -67,7 +68,7 @@ pub(super) fn of_another_type(config: &NodeConfig) -> Option<Explanation> {
     let what =
         format!("DATA_DIR {dir} has the data of NODE_TYPE={found}, not of NODE_TYPE={wanted}");
     Some(Explanation::new(what).advise(Fix::start(format!(
-        "set NODE_TYPE={found}, or another DATA_DIR; `dsctl backup` and `dsctl restore` move data"
+        "set NODE_TYPE={found}, or use another DATA_DIR; to migrate the data, use `dsctl backup` and `dsctl restore`"
     ))))
 }
 
@@ -83,7 +84,7 @@ pub(super) fn with_advice(config: &NodeConfig, why: Explanation) -> Explanation 
             let how = match dir.try_exists() {
                 Ok(true) => format!("chown -R {me} {dir_name}"),
                 Ok(false) => format!("mkdir -p {dir_name} && chown -R {me} {dir_name}"),
-                // A folder above it is closed, as after a start by another user.
+                // A parent directory is inaccessible, for example after another user ran dsd.
                 Err(_) => format!("chown -R {me} {above}, if only dsync uses that folder"),
             };
             Explanation::new(format!("{}: {} belongs to user {owner}", why.summary, path.display()))

@@ -52,8 +52,8 @@ impl Ports {
     }
 }
 
-/// The file of the `number`-th node of a role with these ports on this host.
-fn inputs(role: Role, number: usize, ports: &Ports) -> Inputs {
+/// Builds an in-memory `.env` file for the `number`-th node of `role` in a local cluster.
+fn config_inputs(role: Role, number: usize, ports: &Ports) -> Inputs {
     let own = ports.of(role);
     let port = own.get(number).copied().unwrap_or_default();
     let peers: Vec<u16> = own.iter().copied().filter(|other| *other != port).collect();
@@ -77,9 +77,10 @@ fn inputs(role: Role, number: usize, ports: &Ports) -> Inputs {
     Inputs { files: vec![EnvFile { name: "dsd dev".to_owned(), lines }], ..Inputs::default() }
 }
 
-/// Configuration of that node. Its folder is not in the file, which could not have every path.
+/// Returns the configuration of the `number`-th node of `role`. The data directory is set
+/// separately, because a `.env` file cannot represent every path.
 pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeConfig {
-    let config = config::salvage(&inputs(role, number, ports));
+    let config = config::salvage(&config_inputs(role, number, ports));
     NodeConfig { data_dir: data_dir.join(&config.node_id).display().to_string(), ..config }
 }
 
@@ -89,12 +90,14 @@ pub fn lock_node(number: usize, ports: &[u16], data_dir: &Path) -> NodeConfig {
     node(Role::Lock, number, &ports, data_dir)
 }
 
-/// The same with the checks and the settings of any other node.
+/// Like [`node`], but also validates the configuration and lists its settings, as for a standalone
+/// node.
 ///
 /// # Errors
-/// The ports make no valid file.
+/// Fails if the ports result in an invalid configuration.
 pub fn load(role: Role, number: usize, ports: &Ports, dir: &Path) -> Result<Loaded, CannotStart> {
-    let mut loaded = check_inputs(inputs(role, number, ports)).map_err(CannotStart::invalid)?;
+    let mut loaded =
+        check_inputs(config_inputs(role, number, ports)).map_err(CannotStart::invalid)?;
     loaded.config = node(role, number, ports, dir);
     for setting in loaded.settings.iter_mut().filter(|one| one.key == Key::DataDir.name()) {
         setting.value.clone_from(&loaded.config.data_dir);
@@ -185,7 +188,7 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
             signal,
             "stopping; signal again to stop immediately"
         ),
-        why = until_one_fails(&mut nodes) => {
+        why = wait_for_failure(&mut nodes) => {
             report::failure(why);
             return exit::INTERNAL.into();
         }
@@ -199,8 +202,9 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
     }
 }
 
-/// Stops the nodes that are removed from their groups, as a process of their own would.
-async fn until_one_fails(nodes: &mut Vec<RunningNode>) -> String {
+/// Waits until a node fails or no node is left, and returns the reason. Meanwhile, stops each node
+/// that is removed from its group, just as a standalone node would exit.
+async fn wait_for_failure(nodes: &mut Vec<RunningNode>) -> String {
     let end = async |node: &RunningNode| {
         tokio::select! {
             why = node.failed() => Some(format!("{} has failed: {why}", node.config().node_id)),
@@ -216,7 +220,7 @@ async fn until_one_fails(nodes: &mut Vec<RunningNode>) -> String {
         }
         let node = nodes.remove(at);
         report::failure(format_args!(
-            "{} was removed from its group, and stops",
+            "{} was removed from its group and is stopping",
             node.config().node_id
         ));
         node.stop().await;

@@ -14,7 +14,7 @@ use dsync_core::doctor::{Condition, DialClass, ExitReport, Explanation, UNNAMED}
 use dsync_core::logs::MASKED;
 use dsync_ops::doctor::notes;
 
-use crate::app::bootstrap::net_of;
+use crate::app::bootstrap::network_for_role;
 use crate::app::shutdown_notice::ShutdownNotice;
 use crate::cluster::directory::OwnGreeting;
 use crate::security::Security;
@@ -70,7 +70,7 @@ async fn tell(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let notices = config
         .roles()
         .into_iter()
-        .filter_map(|role| ShutdownNotice::of(&role, &net_of(&role, &net)));
+        .filter_map(|role| ShutdownNotice::of(&role, &network_for_role(&role, &net)));
     join_few(notices.map(async |notice| notice.tell(why.clone()).await)).await;
     Some(())
 }

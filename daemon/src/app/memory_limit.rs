@@ -1,10 +1,11 @@
-//! How much memory the system allows this process.
+//! Determines how much memory the system allows this process to use.
 
 use std::path::{Path, PathBuf};
 
 use dsync_core::memory::default_budget;
 
-/// Returns and logs the budget of the process: `MAX_MEMORY_BYTES`, or its share of what the system allows.
+/// Returns and logs the memory budget of the process: `MAX_MEMORY_BYTES` if set, otherwise a
+/// fraction of the system's limit.
 pub(super) fn budget(configured: Option<u64>) -> u64 {
     let system = rustix::system::sysinfo();
     let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
@@ -20,21 +21,22 @@ pub(super) fn budget(configured: Option<u64>) -> u64 {
     tracing::info!("the memory budget is {budget_mib} MiB, {origin}");
     if budget > allowed {
         tracing::warn!(
-            "MAX_MEMORY_BYTES is more than the {allowed_mib} MiB that the system allows ({source}), so a backlog can kill this node: lower it"
+            "MAX_MEMORY_BYTES is more than the {allowed_mib} MiB that the system allows ({source}), so a backlog can make this node run out of memory: lower the setting"
         );
     }
     budget
 }
 
-/// Returns the lowest memory limit that applies to this process, and the file that has it.
+/// Returns the lowest memory limit that applies to this process, and the file it was read from.
 fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, String)> {
     let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    // In a container with lxcfs, only this file shows the limit.
-    let files = files(&cgroups).into_iter().chain([PathBuf::from("/proc/meminfo")]);
+    // In a container with lxcfs, only /proc/meminfo shows the limit.
+    let files = cgroup_limit_files(&cgroups).into_iter().chain([PathBuf::from("/proc/meminfo")]);
     files.filter_map(|file| Some((parse_limit(&read(&file)?)?, file.display().to_string()))).min()
 }
 
-/// Finds the limit in the text of one of those files. Without a limit, it has "max" or a huge number.
+/// Parses the limit in bytes from a cgroup file or `/proc/meminfo`. A cgroup without a limit
+/// reports "max" or a huge number.
 fn parse_limit(text: &str) -> Option<u64> {
     text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [bytes] | ["hierarchical_memory_limit", bytes] => bytes.parse().ok(),
@@ -43,8 +45,9 @@ fn parse_limit(text: &str) -> Option<u64> {
     })
 }
 
-/// The files with limits, for the text of `/proc/self/cgroup`. A container may see its own cgroup as the root.
-fn files(cgroups: &str) -> Vec<PathBuf> {
+/// Returns the files that may hold a memory limit, given the contents of `/proc/self/cgroup`.
+/// Includes all ancestors up to the root, because a container may see its own cgroup as the root.
+fn cgroup_limit_files(cgroups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in cgroups.lines() {
         let [_, controllers, path] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };

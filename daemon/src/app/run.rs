@@ -50,13 +50,14 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
     Ok(code)
 }
 
-/// Starts one of so many nodes in this process, and its server for metrics.
+/// Starts a node and its metrics server, if configured. `nodes` is the number of nodes that share
+/// the memory and file descriptors of this process.
 pub(super) async fn start(
     Loaded { mut config, settings, .. }: Loaded,
     recent: &Recent,
     nodes: usize,
 ) -> Result<(RunningNode, Option<HttpServer>), CannotStart> {
-    if let Some(why) = data_dir::of_another_type(&config) {
+    if let Some(why) = data_dir::node_type_mismatch(&config) {
         return Err(CannotStart::config(why));
     }
     let security = Security::open(&config).map_err(CannotStart::config)?;
@@ -150,8 +151,8 @@ async fn end_of(node: &RunningNode, signals: &mut Signals) -> StopReason {
     }
 }
 
-/// The last words of a node that was removed.
-fn removal(node: &RunningNode) -> Explanation {
+/// Builds the exit reason of a removed node, including how to add the node again.
+fn removal_explanation(node: &RunningNode) -> Explanation {
     let config = node.config();
     let mut again =
         format!("move DATA_DIR {} away, start it, and run `dsctl cluster add`", config.data_dir);
@@ -159,7 +160,8 @@ fn removal(node: &RunningNode) -> Explanation {
         let members = node.service().peers_in_force().filter(|all| !all.is_empty());
         let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
         let set = if config.has_all_roles { "set" } else { "replace PEER_ADDRESSES by" };
-        again = format!("{set} JOIN={members}, or it may found a second cluster. Then {again}");
+        again =
+            format!("{set} JOIN={members} so that it cannot create a second cluster. Then {again}");
     }
     let what = Explanation::new("this node was removed from its cluster").of(Condition::Removed);
     what.detail(&format!("To add it again, {again}"))
@@ -181,7 +183,7 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
             Err(CannotStart::internal(why.leading_to("this node has failed")))
         }
         StopReason::Removed => {
-            let what = removal(&node);
+            let what = removal_explanation(&node);
             tracing::info!(event = %NodeEvent::NodeStopping, "stopping: this node was removed");
             stop(node, signals).await;
             Err(CannotStart::new(exit::REMOVED, what))

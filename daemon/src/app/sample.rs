@@ -59,7 +59,7 @@ fn again<'a>(part: impl Fn() -> BoxFuture<'a, Done> + Send + 'a) -> BoxFuture<'a
     Box::pin(async move {
         loop {
             if let Err(error) = part().await {
-                tracing::debug!(%error, "a part of the sample begins again");
+                tracing::debug!(%error, "a sample workload failed; restarting it");
             }
             sleep(SECOND).await;
         }

@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use crate::app::args::{Args, BackupArgs, Command, NodeArgs};
 use crate::app::bootstrap::CannotStart;
 use crate::app::config::{self, Loaded};
-use crate::app::threads::runtime;
+use crate::app::threads::runtime_builder;
 use crate::app::{data_dir, demo, dev, exit, last_words, report, run};
 use crate::raft::fs::{RealFs, write_new};
 use crate::raft::identity::Owner;
@@ -108,11 +108,11 @@ fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
         recent.add_mistake(why);
     }
     let cannot = |error| CannotStart::internal(format!("cannot start the runtime: {error}"));
-    let runtime = runtime().build().map_err(cannot)?;
+    let runtime = runtime_builder().build().map_err(cannot)?;
     let work = AssertUnwindSafe(run::run(loaded, &recent)).catch_unwind();
     let crashed = |_| {
         Err(CannotStart::internal(
-            Explanation::new("it has crashed")
+            Explanation::new("the node has crashed")
                 .advise("start it again, and report this bug with its log"),
         ))
     };
@@ -141,8 +141,8 @@ fn in_short(config: &NodeConfig) -> String {
     format!("valid: {role} node {node_id} at {advertise}, {others}")
 }
 
-/// Runs something that needs a whole cluster in this process, with this log level. Unless another is `asked` for,
-/// only warnings and errors are written.
+/// Sets up logging and runs `work`, which starts a whole cluster in this process. If the user
+/// `asked` for no log level, `level` is used, and only warnings and errors are printed.
 fn cluster(
     level: &str,
     asked: Option<String>,
@@ -160,11 +160,11 @@ fn cluster(
 /// Creates a backup, and prints its owner for `dsctl`.
 fn backup(args: &BackupArgs) -> ExitCode {
     if Owner::of(&RealFs, &args.from.join(Role::Lock.as_str())).is_ok() {
-        let why =
-            "is that of a node with all roles: save each of its folders lock, queue and cache";
+        let why = "belongs to a node with all roles: back up each of its folders (lock, queue \
+                   and cache) separately";
         return fail(exit::INTERNAL, format_args!("{} {why}", args.from.display()));
     }
-    let (owner, whole) = match offline::backup(&RealFs, &args.from, machine_of) {
+    let (owner, whole) = match offline::backup(&RealFs, &args.from, empty_state_machine) {
         Ok(done) => done,
         Err(why) => return fail(exit::INTERNAL, why),
     };
@@ -175,7 +175,7 @@ fn backup(args: &BackupArgs) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn machine_of(role: Role) -> EmptyMachine {
+fn empty_state_machine(role: Role) -> EmptyMachine {
     match role {
         Role::Lock => EmptyMachine::new(LockState::new(Metrics::new())),
         Role::Queue => EmptyMachine::new(QueueState::new()),
@@ -184,7 +184,7 @@ fn machine_of(role: Role) -> EmptyMachine {
 }
 
 fn in_runtime(work: impl Future<Output = ExitCode>) -> ExitCode {
-    match runtime().build() {
+    match runtime_builder().build() {
         Ok(runtime) => runtime.block_on(work),
         Err(error) => fail(exit::INTERNAL, format_args!("cannot start the runtime: {error}")),
     }

@@ -9,25 +9,26 @@ use dsync_core::config::NodeConfig;
 
 use crate::telemetry::wall_ms;
 
-/// How many starts are kept.
-const KEPT: usize = 1_000;
+/// Maximum number of start times to keep.
+const STARTS_MAX: usize = 1_000;
 
-fn file(config: &NodeConfig) -> PathBuf {
+fn starts_file(config: &NodeConfig) -> PathBuf {
     Path::new(&config.data_dir).join("starts")
 }
 
-/// Adds this start, and returns the times of all.
+/// Records the current time as a start, and returns all recorded start times.
 pub(super) fn record(config: &NodeConfig) -> Vec<u64> {
-    let earlier = fs::read_to_string(file(config)).unwrap_or_default();
+    let earlier = fs::read_to_string(starts_file(config)).unwrap_or_default();
     let mut starts: Vec<u64> = earlier.lines().flat_map(str::parse).chain([wall_ms()]).collect();
-    starts.drain(..starts.len().saturating_sub(KEPT));
+    starts.drain(..starts.len().saturating_sub(STARTS_MAX));
     let lines: Vec<_> = starts.iter().map(u64::to_string).collect();
-    drop(fs::write(file(config), lines.join("\n")));
+    drop(fs::write(starts_file(config), lines.join("\n")));
     starts
 }
 
-/// Forgets them at a clean shutdown, on another thread because the disk may hang.
+/// Deletes the recorded starts at a clean shutdown. Uses a separate thread because the disk may
+/// hang.
 pub(super) fn clear(config: &NodeConfig) {
-    let file = file(config);
+    let file = starts_file(config);
     std::thread::spawn(|| fs::remove_file(file));
 }

@@ -1,4 +1,5 @@
-//! Keeps a node with all roles on its data when its defaults change: the host name, or the working directory.
+//! Prevents a node with all roles from losing track of its data when the host name or the working
+//! directory changes. The default `NODE_ID` and DATA_DIR depend on them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,14 +11,15 @@ use super::data_dir;
 use crate::raft::fs::RealFs;
 use crate::raft::identity::Owner;
 
-/// Returns the name under which the node of this folder has joined a cluster.
-fn member_in(dir: &Path) -> Option<String> {
+/// Returns the name of the node that owns `dir`, if that node has joined a cluster.
+fn stored_member_name(dir: &Path) -> Option<String> {
     let owners =
         Role::ALL.iter().filter_map(|role| Owner::of(&RealFs, &dir.join(role.as_str())).ok());
     owners.filter(|owner| owner.cluster.is_some()).map(|owner| owner.node).next()
 }
 
-/// The default DATA_DIR contains the host name. This file beside it records which folder that was.
+/// Returns the path of the file that records the default DATA_DIR, whose name contains the host
+/// name. Returns `None` unless the node has all roles and uses the default name and directory.
 fn pointer_file(resolved: &Resolved) -> Option<PathBuf> {
     let config = &resolved.config;
     (config.has_all_roles && resolved.is_default(Key::NodeId) && resolved.is_default(Key::DataDir))
@@ -28,7 +30,8 @@ fn address_file(config: &NodeConfig) -> PathBuf {
     Path::new(&config.data_dir).join("last-address")
 }
 
-/// Records the address of a node that has started. Without the file, a renamed host needs `NODE_ID`.
+/// Records the address of a node that has started. If this fails, `NODE_ID` must be set explicitly
+/// after the host is renamed.
 pub(super) fn record_address(config: &NodeConfig) {
     if config.has_all_roles && !has_same_address(config) {
         drop(fs::write(address_file(config), &config.advertise));
@@ -39,11 +42,12 @@ fn has_same_address(config: &NodeConfig) -> bool {
     fs::read_to_string(address_file(config)).is_ok_and(|last| last == config.advertise)
 }
 
-/// Replaces a default name by the one in the data of a member, unless the address has changed too. Then the
-/// machine may be a clone, which must not act as the original.
-pub(super) fn apply(resolved: &mut Resolved) {
+/// Replaces the default DATA_DIR and node name with those stored by an existing cluster member. The
+/// name is not restored if the address has changed, because the machine may then be a clone, which
+/// must not act as the original.
+pub(super) fn restore_name_and_data_dir(resolved: &mut Resolved) {
     let recorded = pointer_file(resolved).and_then(|file| fs::read_to_string(file).ok());
-    let has_member = |dir: &String| member_in(Path::new(dir)).is_some();
+    let has_member = |dir: &String| stored_member_name(Path::new(dir)).is_some();
     if let Some(dir) =
         recorded.filter(|dir| has_member(dir) && !has_member(&resolved.config.data_dir))
     {
@@ -51,18 +55,19 @@ pub(super) fn apply(resolved: &mut Resolved) {
     }
     if resolved.config.has_all_roles
         && resolved.is_default(Key::NodeId)
-        // A clone has a copy of an explicit address.
+        // A clone would have the same explicit address, so only a default address can reveal one.
         && resolved.is_default(Key::NodeAdvertise)
         && has_same_address(&resolved.config)
-        && let Some(name) = member_in(Path::new(&resolved.config.data_dir))
+        && let Some(name) = stored_member_name(Path::new(&resolved.config.data_dir))
     {
-        // Opening the folder reports a name that does not match.
+        // Ignore errors: a mismatched name is reported when the data directory is opened.
         drop(resolved.name_node(&name));
     }
 }
 
-/// Records the default DATA_DIR for [`apply`]. Opening the folder reports it if it cannot be written.
-pub(super) fn record(resolved: &Resolved) {
+/// Records the default DATA_DIR for [`restore_name_and_data_dir`]. Errors are ignored, because an
+/// unwritable directory is reported when it is opened.
+pub(super) fn record_default_data_dir(resolved: &Resolved) {
     let dir = &resolved.config.data_dir;
     if let Some(file) = pointer_file(resolved)
         && fs::read_to_string(&file).ok().as_ref() != Some(dir)
@@ -78,7 +83,8 @@ pub(super) fn refuse_empty_start(resolved: &Resolved) -> Result<(), Refused> {
     if !config.has_all_roles || !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
         return Ok(());
     }
-    let Some(before) = data_dir::previous(config).filter(|dir| member_in(Path::new(dir)).is_some())
+    let Some(before) = data_dir::previous_data_dir(config)
+        .filter(|dir| stored_member_name(Path::new(dir)).is_some())
     else {
         return Ok(());
     };

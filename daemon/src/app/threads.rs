@@ -1,4 +1,4 @@
-//! The threads of a process.
+//! Creates the tokio runtimes of the process and of its roles.
 
 use std::io;
 
@@ -9,16 +9,17 @@ use tracing::Span;
 
 use crate::task::set_thread_span;
 
-/// Maximum number of threads of a runtime, because most of its work is a single Raft log.
+/// Maximum number of worker threads per runtime. It is low because most work goes through a single
+/// Raft log.
 const WORKERS_MAX: usize = 4;
 
-/// Creates a runtime. On up to two cores, a single thread serves everything, because passing
+/// Configures a runtime. On up to two cores, a single thread serves everything, because passing
 /// requests between threads costs more than it gains. Otherwise half of the cores are left for the
 /// log writer and the kernel's network stack.
 ///
 /// A slow step of a state machine then delays heartbeats, so the work in a single log entry is
 /// limited.
-pub(super) fn runtime() -> Builder {
+pub(super) fn runtime_builder() -> Builder {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut builder = if cores <= 2 {
         Builder::new_current_thread()
@@ -31,8 +32,8 @@ pub(super) fn runtime() -> Builder {
     builder
 }
 
-/// The runtime of one role in a process with all. The kernel shares the processors between the roles, as it does
-/// between processes. It ends when this is dropped.
+/// A dedicated runtime for one role in a process with all roles. Separate threads let the kernel
+/// share the CPUs between roles as it does between processes. Dropping this stops the runtime.
 #[derive(Debug)]
 pub(super) struct RoleRuntime {
     pub(super) handle: Handle,
@@ -45,7 +46,7 @@ impl RoleRuntime {
         Self { handle: Handle::current(), _end: oneshot::channel().0 }
     }
 
-    /// All that its threads log is in `span`.
+    /// Starts a runtime for `role` on a new thread. All threads of the runtime log within `span`.
     pub(super) async fn start(role: Role, span: Span) -> io::Result<Self> {
         let ((started, handle), (end, ended)) = (oneshot::channel(), oneshot::channel::<()>());
         std::thread::Builder::new().name(role.to_string()).spawn(move || {
@@ -54,7 +55,7 @@ impl RoleRuntime {
             // Locks and jobs pass through one log, and are batched best if their clients share its thread.
             // Cache hits are independent of each other, so they can use more threads.
             let mut builder =
-                if role == Role::Cache { runtime() } else { Builder::new_current_thread() };
+                if role == Role::Cache { runtime_builder() } else { Builder::new_current_thread() };
             builder
                 .enable_all()
                 .thread_name(role.as_str())

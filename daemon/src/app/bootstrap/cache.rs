@@ -64,12 +64,12 @@ fn locked(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, C
     })
 }
 
-/// The settings of the cache, within the memory of the process.
-fn fitted(config: &NodeConfig) -> CacheConfig {
+/// Returns the cache settings, reduced if necessary to fit into the memory budget of the process.
+fn cache_config_within_budget(config: &NodeConfig) -> CacheConfig {
     let cache = Share::of(config).cache;
     if cache != config.cache {
         tracing::info!(
-            "the cache runs with CACHE_BYTES={} and CACHE_MEMORY_BYTES={}: more does not fit into MAX_MEMORY_BYTES",
+            "reduced the cache limits to CACHE_BYTES={} and CACHE_MEMORY_BYTES={} to fit into MAX_MEMORY_BYTES",
             cache.bytes,
             cache.memory_bytes
         );
@@ -86,7 +86,7 @@ pub(super) async fn on_raft(
 ) -> Result<(Common, Started), CannotStart> {
     let ground = RaftBase::open(config, telemetry, host)?;
     let config = &ground.config;
-    let cache = fitted(config);
+    let cache = cache_config_within_budget(config);
     let me = member(config, ground.identity.lock().incarnation())?;
     let replicated = Replicated {
         machine: BackingState::new(),
@@ -135,7 +135,7 @@ pub(super) async fn on_redis(
     let mismatch = Arc::clone(&store_mismatch);
     let (seed, notes) = (host.seed, notes(config));
     let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
-    let role = CacheRole::start(parts, fitted(config));
+    let role = CacheRole::start(parts, cache_config_within_budget(config));
     let watched = role.clone();
     let problems: Problems = Box::new(move || {
         // Held while the node is running.

@@ -48,7 +48,7 @@ mod other_store;
 mod running;
 
 pub use self::running::RunningNode;
-pub(super) use self::running::net_of;
+pub(super) use self::running::network_for_role;
 
 /// The environment of a node.
 #[derive(Debug, Clone)]
@@ -99,13 +99,13 @@ impl CannotStart {
         Self::new(exit::CONFIG, what)
     }
 
-    /// An error of the configuration that has no fix of its own.
+    /// Creates a configuration error that has no suggested fix.
     pub(super) fn invalid(error: impl fmt::Display) -> Self {
         Self::config(error.to_string())
     }
 
-    /// The data directory cannot be used.
-    fn data(error: impl Into<io::Error>) -> Self {
+    /// Creates the error for a data directory that cannot be used.
+    fn from_data_dir_error(error: impl Into<io::Error>) -> Self {
         let error = error.into();
         Self::new(exit::of_data(error.kind()), crate::raft::explain(&error))
     }
@@ -129,9 +129,9 @@ impl RaftBase {
         let (fs, node) = (Arc::clone(&host.fs), &config.node_id);
 
         let identity = Identity::open(fs, dir, node, config.role, host.seed, host.started_ms)
-            .map_err(CannotStart::data)?;
+            .map_err(CannotStart::from_data_dir_error)?;
         // This must happen before the log is opened, because that would create a new one.
-        identity.check_log().map_err(CannotStart::data)?;
+        identity.check_log().map_err(CannotStart::from_data_dir_error)?;
         let raft_id = identity.raft_id();
         let cluster = identity.cluster();
         if cluster.is_none() {
@@ -145,12 +145,12 @@ impl RaftBase {
         let identity = Arc::new(Mutex::new(identity));
         let keeper: Arc<dyn LogEndFile> = Arc::<Mutex<Identity>>::clone(&identity);
         let (fs, folder) = (Arc::clone(&host.fs), dir.join("log"));
-        let log =
-            LogStore::open_kept(fs, &folder, host.log, Some(keeper)).map_err(CannotStart::data)?;
+        let log = LogStore::open_kept(fs, &folder, host.log, Some(keeper))
+            .map_err(CannotStart::from_data_dir_error)?;
         let metrics = Arc::clone(&telemetry.metrics);
         log.watch().observe(move |took| metrics.fsync(took));
         let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots"))
-            .map_err(CannotStart::data)?;
+            .map_err(CannotStart::from_data_dir_error)?;
         let nodes = Nodes::new();
         let own_greeting = OwnGreeting::new(&config.node_id);
         let transport = Transport::new(
@@ -187,7 +187,7 @@ struct Started {
 }
 
 impl Started {
-    /// Such a node never has a leader.
+    /// Wraps a role that stores its state in Redis. It has no Raft group, and so never a leader.
     fn on_redis(role: RunningRole, store: RedisStore) -> Self {
         let (_, leadership) = watch::channel(Leadership::default());
         Self { role, storage: Storage::Redis(Box::new(store)), leadership }
@@ -211,7 +211,7 @@ impl RaftBase {
         let raft_id = transport.raft_id();
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await
-            .map_err(CannotStart::data)?;
+            .map_err(CannotStart::from_data_dir_error)?;
         let leadership = look_after(&engine, &config, host, stop);
         let group = (leadership.clone(), config.role);
         let raft = RaftGroup::new(&engine, &identity, group, host.seed, &noop);
@@ -260,7 +260,8 @@ async fn build(
     settings: Vec<Setting>,
     telemetry: &Telemetry,
     host: &Host,
-    (stop, counters): (&CancellationToken, Arc<Counters>),
+    stop: &CancellationToken,
+    counters: Arc<Counters>,
 ) -> Result<(NodeService, watch::Receiver<Leadership>), CannotStart> {
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?;
     other_store::warn(&config, &*host.fs, &telemetry.recent);

@@ -91,7 +91,8 @@ pub(super) async fn queues(
     .map_err(CannotStart::config)?;
     let watched = queues.clone();
     let problems: Problems = Box::new(move || watched.problems());
-    // One edited file can send such a node to Redis, so it waits for its first round of greetings.
+    // A node with all roles and `JOIN` can be switched to Redis by editing its file alone, so
+    // assume a store mismatch until its first round of greetings.
     queues
         .store_mismatch
         .store(config.has_all_roles && config.joins(), std::sync::atomic::Ordering::Relaxed);
@@ -101,7 +102,8 @@ pub(super) async fn queues(
     Ok((common, Started::on_redis(role, store)))
 }
 
-/// A member of a Raft group that restarts on Redis waits for a peer that has moved too.
+/// Returns what the node assumes about its peers' store at startup. A node with all roles that was
+/// a Raft member and restarts on Redis waits for a peer that has also switched to Redis.
 pub(super) fn initial_agreement(config: &NodeConfig) -> Agreement {
     let has_raft_data = || {
         Owner::of(&RealFs, Path::new(&config.data_dir)).is_ok_and(|owner| owner.cluster.is_some())

@@ -32,12 +32,12 @@ fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation> {
     let dir = dir.display();
     match config.store {
         Store::Redis if has_log => Some(Explanation::new(format!(
-            "this node keeps its {what} in Redis, but DATA_DIR {dir} has those of a time with \
-             STORE=raft")).advise(Fix::restart("set STORE=raft to use them, or remove `identity`, `log` and `snapshots` there"))),
+            "this node keeps its {what} in Redis, but DATA_DIR {dir} still has {what} from an \
+             earlier run with STORE=raft")).advise(Fix::restart("set STORE=raft to use them, or remove `identity`, `log` and `snapshots` there"))),
         // Only at the first start, which creates the log.
         Store::Raft if !has_log && used_redis(config, fs) => Some(Explanation::new(format!(
             "this node keeps its {what} in Raft from now on, but it has used Redis before (DATA_DIR \
-             {dir}): the {what} there are not copied")).advise(Fix::restart("set STORE=redis to use them"))),
+             {dir}): the {what} in Redis are not copied")).advise(Fix::restart("set STORE=redis to use them"))),
         Store::Redis | Store::Raft => None,
     }
 }

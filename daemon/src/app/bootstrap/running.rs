@@ -30,9 +30,9 @@ use crate::task::{join_few, spawn};
 use crate::telemetry::{ADMIN, Recent, Telemetry};
 
 /// Timeout for transferring leadership during a stop.
-const HAND_OVER: Duration = Duration::from_secs(1);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for writing the cache's dirty keys during a stop. All steps of a stop together have 10 s.
-const WRITE_BACK: Duration = Duration::from_secs(3);
+const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running node.
 #[derive(Debug)]
@@ -45,13 +45,13 @@ pub struct RunningNode {
     span: tracing::Span,
 }
 
-/// What the roles of a process share.
+/// State shared by all roles of a process.
 #[derive(Debug, Clone, Default)]
 struct Shared {
     counters: Arc<Counters>,
-    /// Ends the server.
+    /// Cancelled to stop the server.
     stop: CancellationToken,
-    /// Ends the tasks that outlive it.
+    /// Cancelled to stop the background tasks, after the server has stopped.
     background: CancellationToken,
 }
 
@@ -60,12 +60,14 @@ struct Shared {
 struct StartedRole {
     service: NodeService,
     leadership: watch::Receiver<Leadership>,
-    /// `None`: it is the only role, and runs where it was started.
+    /// The role's dedicated runtime. `None` if the process has only one role, which then runs on
+    /// the runtime that started the node.
     runtime: Option<RoleRuntime>,
 }
 
-/// The network as a role with this configuration uses it.
-pub(in crate::app) fn net_of(config: &NodeConfig, net: &Net) -> Net {
+/// Wraps `net` so that it uses the configured absolute host names and, in a process with all roles,
+/// identifies the role in outgoing connections.
+pub(in crate::app) fn network_for_role(config: &NodeConfig, net: &Net) -> Net {
     let net = with_absolute_names(Arc::clone(net), &config.absolute_names);
     if config.has_all_roles { of_role(net, config.role) } else { net }
 }
@@ -74,21 +76,22 @@ impl RunningNode {
     /// Starts a node. It answers immediately, and serves requests once the cluster has a leader.
     ///
     /// # Errors
-    /// The port is in use, or the data directory cannot be used; the text has the fix.
+    /// Fails if the port is in use or the data directory cannot be used. The error includes a fix.
     pub fn start(
         config: NodeConfig,
         settings: Vec<Setting>,
         telemetry: Telemetry,
         host: Host,
     ) -> BoxFuture<'static, Result<Self, CannotStart>> {
-        // Active at every level, because it assigns lines to nodes, including those that are always
-        // logged.
+        // The span has level ERROR so that no log filter disables it: it attributes log lines to
+        // nodes, including the lines that are always logged.
         let span = tracing::error_span!(target: ADMIN, "node", id = %config.node_id);
-        // Boxed here, the whole node is compiled here alone, and not again where it is awaited.
-        Self::start_here(config, settings, telemetry, host).instrument(span).boxed()
+        // Box the future so that the node's code is compiled once here, instead of again wherever
+        // it is awaited.
+        Self::start_inner(config, settings, telemetry, host).instrument(span).boxed()
     }
 
-    async fn start_here(
+    async fn start_inner(
         config: NodeConfig,
         settings: Vec<Setting>,
         telemetry: Telemetry,
@@ -131,7 +134,7 @@ impl RunningNode {
         self.server.spawn(server.run(handlers, self.shared.stop.clone()).in_current_span());
         self.server.close();
         for role in self.roles() {
-            role.keep_going(&self.shared.background);
+            role.spawn_background_tasks(&self.shared.background);
         }
         if let Some(security) = security {
             spawn(security.run(self.shared.background.clone()));
@@ -142,28 +145,28 @@ impl RunningNode {
         std::iter::once(&self.first).chain(&self.others)
     }
 
-    /// The configuration of the process.
+    /// Returns the configuration of the process.
     pub fn config(&self) -> &NodeConfig {
         &self.config
     }
 
-    /// The service of its first role.
+    /// Returns the service of the node's first role.
     pub fn service(&self) -> &NodeService {
         &self.first.service
     }
 
-    /// The Raft engine of each role that has one.
+    /// Returns the Raft engine of each role that has one.
     #[cfg(feature = "testing")]
     pub fn engines(&self) -> Vec<crate::raft::Core> {
         self.roles().filter_map(|role| Some(role.raft()?.engine().clone())).collect()
     }
 
-    /// The current leader of that role, as the node knows it.
+    /// Returns a receiver for the current leader of the node's first role.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.first.leadership.clone()
     }
 
-    /// Returns when a role has failed, with the reason.
+    /// Waits until any role fails, and returns the reason.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -171,7 +174,8 @@ impl RunningNode {
         select_all(self.roles().map(|role| role.failed().boxed())).await.0
     }
 
-    /// Returns when the node learns that it was removed from its Raft groups. It should then be stopped.
+    /// Waits until the node learns that it was removed from its Raft groups. The caller should then
+    /// stop the node.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -181,7 +185,8 @@ impl RunningNode {
             return std::future::pending().await;
         }
         select_all(groups.iter().map(|raft| raft.removal().cancelled_owned().boxed())).await;
-        // The others may need its vote to remove it, unless it has never joined them.
+        // Wait for removal from every group that this node has joined, because the remaining groups
+        // may need its vote to remove it.
         for raft in groups {
             if raft.initialized().await {
                 raft.removal().cancelled().await;
@@ -189,7 +194,8 @@ impl RunningNode {
         }
     }
 
-    /// Returns when the others use another address for this node than the one that it has guessed.
+    /// Waits until the peers turn out to know this node by a different address than the one it
+    /// guessed, and returns that address.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -200,15 +206,15 @@ impl RunningNode {
     /// Transfers leadership, finishes requests in flight, and stops.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         let span = self.span.clone();
-        self.stop_here().instrument(span).boxed()
+        self.stop_inner().instrument(span).boxed()
     }
 
-    async fn stop_here(self) {
-        join_few(self.roles().map(|role| role.hand_over().instrument(role.span()))).await;
+    async fn stop_inner(self) {
+        join_few(self.roles().map(|role| role.prepare_shutdown().instrument(role.span()))).await;
         self.shared.stop.cancel();
         self.server.wait().await;
         self.shared.background.cancel();
-        join_few(self.roles().map(|role| role.end().instrument(role.span()))).await;
+        join_few(self.roles().map(|role| role.finish_shutdown().instrument(role.span()))).await;
         tracing::info!("stopped");
     }
 }
@@ -219,7 +225,7 @@ async fn listen(
     recent: &Recent,
 ) -> Result<Box<dyn Listener>, CannotStart> {
     let listen = config.listen();
-    let listener = net_of(config, net).listen(&listen).await.map_err(|error| {
+    let listener = network_for_role(config, net).listen(&listen).await.map_err(|error| {
         let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
         let what = Explanation::new(format!("{CANNOT_LISTEN} {listen}: {error}"));
         CannotStart::unavailable(what.of(Condition::CannotListen { is_in_use }).advise(Fix::start(
@@ -227,7 +233,7 @@ async fn listen(
              that listens there (ss -ltnp)",
         )))
     })?;
-    // Debian's /etc/hosts gives the machine's own name such an address.
+    // On Debian, /etc/hosts maps the machine's own host name to a loopback address.
     let local = listener.local_addr().ok().filter(|local| local.ip().is_loopback());
     if let Some(local) = local.filter(|_| config.has_all_roles && !is_loopback(&listen))
         && config.seeds().next().is_some()
@@ -241,8 +247,8 @@ async fn listen(
     Ok(listener)
 }
 
-/// The span of a role: that of the node, which names the role if there are several.
-fn span_of(config: &NodeConfig) -> tracing::Span {
+/// Returns the tracing span for a role. It includes the role's name if the process has all roles.
+fn role_span(config: &NodeConfig) -> tracing::Span {
     if !config.has_all_roles {
         return tracing::Span::current();
     }
@@ -257,20 +263,20 @@ impl StartedRole {
         host: Host,
         shared: Shared,
     ) -> Result<Self, CannotStart> {
-        let (role, has_all_roles, span) = (config.role, config.has_all_roles, span_of(&config));
+        let (role, has_all_roles, span) = (config.role, config.has_all_roles, role_span(&config));
         for setting in settings.iter_mut().filter(|one| one.key == Key::Store.name()) {
             config.store.as_str().clone_into(&mut setting.value);
         }
-        // The ids of members and of clusters are made from it.
+        // Member ids and cluster ids are derived from the seed, so each role needs its own.
         let seed = if has_all_roles {
             xxh3_64_with_seed(role.as_str().as_bytes(), host.seed)
         } else {
             host.seed
         };
         let is_simulated = host.log.writer != WriterKind::Thread;
-        let host = Host { net: net_of(&config, &host.net), seed, ..host };
+        let host = Host { net: network_for_role(&config, &host.net), seed, ..host };
         let building = async move {
-            build(config, settings, &telemetry, &host, (&shared.stop, shared.counters)).await
+            build(config, settings, &telemetry, &host, &shared.stop, shared.counters).await
         };
         let building = building.instrument(span.clone()).boxed();
         if !has_all_roles {
@@ -290,7 +296,7 @@ impl StartedRole {
     }
 
     fn span(&self) -> tracing::Span {
-        span_of(&self.service.parts().me.config)
+        role_span(&self.service.parts().me.config)
     }
 
     fn raft(&self) -> Option<&RaftGroup> {
@@ -310,8 +316,8 @@ impl StartedRole {
         }
     }
 
-    /// Starts its greetings and its gauges.
-    fn keep_going(&self, until: &CancellationToken) {
+    /// Spawns the tasks that send greetings and update metrics until `until` is cancelled.
+    fn spawn_background_tasks(&self, until: &CancellationToken) {
         let _runtime = self.runtime.as_ref().map(|runtime| runtime.handle.enter());
         let _span = self.span().entered();
         spawn(greet::keep_greeting(self.service.clone(), until.clone()));
@@ -328,30 +334,31 @@ impl StartedRole {
         stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".into())
     }
 
-    /// What a role does while the server still runs.
-    async fn hand_over(&self) {
+    /// Runs the shutdown steps that need the server to be running, such as writing back dirty keys
+    /// and transferring leadership.
+    async fn prepare_shutdown(&self) {
         self.service.parts().telemetry.readiness.set_stopping();
-        // First, because the other nodes may be stopping too.
+        // Log the cluster time first, because the other nodes may be stopping too.
         self.service.note_time().await;
-        // If there is not enough time, the other nodes find out by themselves.
+        // If leaving times out, the other nodes detect the departure on their own.
         match &self.service.parts().role {
             RunningRole::Lock(_) => {}
             RunningRole::Queue(role) => {
-                drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
+                drop(tokio::time::timeout(HANDOVER_TIMEOUT, role.leave()).await);
             }
             RunningRole::Cache(role) => {
-                drop(tokio::time::timeout(WRITE_BACK, role.write_back()).await);
-                drop(tokio::time::timeout(HAND_OVER, role.leave()).await);
+                drop(tokio::time::timeout(WRITE_BACK_TIMEOUT, role.write_back()).await);
+                drop(tokio::time::timeout(HANDOVER_TIMEOUT, role.leave()).await);
             }
         }
         if let Some(raft) = self.raft() {
-            raft.hand_over(HAND_OVER).await;
+            raft.hand_over(HANDOVER_TIMEOUT).await;
         }
     }
 
-    async fn end(&self) {
+    async fn finish_shutdown(&self) {
         let (parts, raft) = (self.service.parts(), self.raft());
-        // A member of a Raft group is missed until it is back.
+        // A Raft member sends no leave notice, because it must count as down until it returns.
         let is_missed = raft.is_some_and(|raft| !raft.removal().is_cancelled());
         if let Some(notice) =
             ShutdownNotice::of(&parts.me.config, &parts.net).filter(|_| !is_missed)

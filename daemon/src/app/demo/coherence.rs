@@ -43,12 +43,12 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         );
         if text(&again) != "blue" || !is_local(again.source) {
             return Err(StepError::new(format!(
-                "another value, or not from its own memory: {again:?}"
+                "the read returned a wrong value, or was not a local hit: {again:?}"
             )));
         }
     }
     let seen = first.inspect(KEY).await?;
-    narrator.fact("nodes with a copy, as its home knows them", lines(&seen));
+    narrator.fact("nodes with a copy, according to the key's home", lines(&seen));
     let green = third.set(KEY, "green").await?;
     narrator.fact(
         format_args!("set {KEY}=green at {}: the copies are revoked first", green.served_by),

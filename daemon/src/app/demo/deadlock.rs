@@ -48,7 +48,10 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         format_args!("tokens {} and {}", of_alice.token().0, granted.token().0),
     );
     if granted.token() <= of_alice.token() {
-        return Err(StepError::new(format!("{} came after it", token(of_alice.token().0))));
+        return Err(StepError::new(format!(
+            "expected a token above {}",
+            token(of_alice.token().0)
+        )));
     }
     alice.close().await?;
     bob.close().await?;

@@ -55,7 +55,7 @@ pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(
         format_args!("receipt {}", job.receipt()),
     );
     if job.payload() != b"invoice 1" || job.attempt() != 2 {
-        return Err(StepError::new(format!("bob got something else: {job:?}")));
+        return Err(StepError::new(format!("bob got an unexpected job: {job:?}")));
     }
     let queue = Name::parse("queue", QUEUE)?;
     let late = Command::ack(vec![old]);
@@ -123,5 +123,5 @@ pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Stats, StepEr
     if let QueryResult::Stats(Some(stats)) = seen {
         return Ok(stats);
     }
-    Err(StepError::new(format!("no counts: {seen:?}")))
+    Err(StepError::new(format!("expected queue statistics, got {seen:?}")))
 }

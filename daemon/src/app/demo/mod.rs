@@ -112,9 +112,9 @@ pub async fn run(recent: Recent) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(broken) => {
-            report::failure(format_args!("{} did not hold: {broken}", narrator.place()));
+            report::failure(format_args!("{} failed: {broken}", narrator.place()));
             for line in recent.list().iter().rev().take(5).rev() {
-                report::failure(format_args!("logged before: {line}"));
+                report::failure(format_args!("recent log line: {line}"));
             }
             exit::UNHEALTHY.into()
         }

@@ -23,7 +23,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         format_args!("{} holders", view.holders.len()),
     );
     if view.holders.len() != 2 {
-        return Err(StepError::new("the two readers do not share it"));
+        return Err(StepError::new("the two readers do not share the lock"));
     }
 
     let writer = wait_for(stage.session("writer", TTL).await?, Acquire::exclusive());
