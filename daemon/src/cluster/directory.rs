@@ -12,7 +12,7 @@ use dsync_core::raft::roster::Roster;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A node that has missed two rounds of greetings has stopped.
+/// How long a node must be silent to count as stopped: it has then missed two rounds of greetings.
 const GONE_MS: u64 = 5_000;
 
 /// The directory with the clock of this process.
@@ -23,7 +23,8 @@ pub struct Nodes {
     clusters: Mutex<Clusters>,
     /// The Raft cluster of this node.
     own: OnceLock<ClusterId>,
-    /// Who was removed, who is a member still, and the role in which only members are expected.
+    /// The roster that records removed nodes, the names of the current members, and the role whose
+    /// non-members are hidden once they fall silent.
     removed: Mutex<(Arc<Roster>, BTreeSet<String>, Option<Role>)>,
 }
 
@@ -43,14 +44,14 @@ impl Nodes {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Uses what nodes have said of their clusters, with the time.
+    /// Calls `work` with the cluster information from other nodes' greetings, and the current time.
     pub fn clusters<T>(&self, work: impl FnOnce(&mut Clusters, u64) -> T) -> T {
         work(&mut self.clusters.lock(), self.now_ms())
     }
 
-    /// The nodes of a role that run, each with the time since which it is known.
+    /// Returns the running nodes of `role`, each with the time at which it became known.
     pub fn running(&self, role: Role) -> Vec<(Greeted, Instant)> {
-        // Rounded up, so that nothing earlier counts as later.
+        // Round up, so that an earlier event in the same millisecond does not compare as later.
         let since = |one: &Greeted| self.started + Duration::from_millis(one.since_ms + 1);
         self.clusters(|all, now| {
             all.running(now, role).map(|one| (one.clone(), since(one))).collect()
@@ -58,11 +59,11 @@ impl Nodes {
     }
 
     /// Sets the Raft cluster of this node, which never changes.
-    pub fn belong_to(&self, cluster: ClusterId) {
+    pub fn set_own_cluster(&self, cluster: ClusterId) {
         self.own.get_or_init(|| cluster);
     }
 
-    /// That cluster.
+    /// Returns the Raft cluster of this node, if it has one.
     pub fn own_cluster(&self) -> Option<ClusterId> {
         self.own.get().copied()
     }
@@ -113,8 +114,9 @@ impl Nodes {
         all
     }
 
-    /// The same for requests by name, which a node from a copied file must not get in place of a voter.
-    pub fn list_meant(&self) -> Vec<DirectoryEntry> {
+    /// Like [`Self::list`], but with the addresses to use for requests by node name. A node started
+    /// from a copied configuration file must not receive requests meant for the voter of that name.
+    pub fn list_preferring_voters(&self) -> Vec<DirectoryEntry> {
         let meant = |one: DirectoryEntry| DirectoryEntry {
             address: self.clusters(|all, now| all.meant(now, &one)),
             ..one
@@ -122,8 +124,13 @@ impl Nodes {
         self.list().into_iter().map(meant).collect()
     }
 
-    /// From now on, nodes of this role that are not members are listed only while they run.
-    pub fn hide(&self, roster: Arc<Roster>, members: BTreeSet<String>, role: Role) {
+    /// Makes [`Self::list`] omit removed nodes, and non-members of `role`, once they stop running.
+    pub fn hide_stopped_non_members(
+        &self,
+        roster: Arc<Roster>,
+        members: BTreeSet<String>,
+        role: Role,
+    ) {
         // A node that has not joined yet does not know the members.
         let role = (!members.is_empty()).then_some(role);
         *self.removed.lock() = (roster, members, role);
@@ -143,7 +150,7 @@ impl Nodes {
     pub fn find(&self, target: &str) -> Option<DirectoryEntry> {
         let at_address = self.list().into_iter().filter(|e| e.address == target);
         let (exact, others): (Vec<_>, Vec<_>) = self
-            .list_meant()
+            .list_preferring_voters()
             .into_iter()
             .partition(|e| e.node.as_str() == target || e.address == target);
         let mut alike = others.into_iter().filter(|e| same_node(e.node.as_str(), target));

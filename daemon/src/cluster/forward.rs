@@ -28,13 +28,13 @@ const DIAL: Duration = Duration::from_secs(1);
 /// If a node had less time than this to answer, a missing answer says nothing about the connection.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// The kinds of requests that have connections of their own.
+/// The kind of a forwarded request. Each kind uses a separate connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Calls,
-    /// They wait for an event.
+    /// Requests that wait for an event (long polls).
     Waits,
-    /// Renewals and releases, while so many calls are in flight that they might have to wait for room.
+    /// Renewals and releases, when the usual connection is so busy that they might be delayed.
     Urgent,
 }
 
@@ -98,8 +98,9 @@ impl Forwarder {
         self.nodes.address_of(&member.node).unwrap_or_else(|| member.address.clone())
     }
 
-    /// Forwards a request, unless the node at that address is not of the cluster that this node has or serves in
-    /// its role: any process can come by a name or an address.
+    /// Forwards a request to `address`. If this node belongs to or serves a cluster for the
+    /// target's role, the target must be in that cluster, because any process can take over a name
+    /// or address.
     ///
     /// # Errors
     /// `Unavailable`, with effect `None` if it was not sent, and `Unknown` if the answer was lost.
@@ -110,28 +111,29 @@ impl Forwarder {
         request: R,
         until: Instant,
     ) -> Result<NodeAnswer<R::Reply>, Fault> {
-        let way = self.way_of(address, &request);
-        let mut ready = self.prepare(address, &way, head, until).await?;
-        if let Some(wanted) = self.cluster_of(ready.0.greeting().role) {
-            // The connection may be older than its membership.
+        let route = self.route_for_request(address, &request);
+        let mut ready = self.prepare(address, &route, head, until).await?;
+        if let Some(wanted) = self.expected_cluster(ready.0.greeting().role) {
+            // The node may have joined its cluster after this connection was opened, so reconnect.
             if ready.0.greeting().cluster.is_none() {
-                way.connection.discard(&ready.0);
-                ready = self.prepare(address, &way, head, until).await?;
+                route.connection.discard(&ready.0);
+                ready = self.prepare(address, &route, head, until).await?;
             }
             let Greeting { id, role, cluster, .. } = ready.0.greeting();
             if *cluster != Some(wanted) {
                 return Err(Fault::unavailable(format!(
-                    "{id} at {address} is no member of the {role} cluster {wanted}"
+                    "{id} at {address} is not a member of the {role} cluster {wanted}"
                 )));
             }
         }
-        self.send(address, &way, ready, request).await
+        let (client, head, left) = ready;
+        self.send(address, &route, client, head, left, request).await
     }
 
-    /// Sends a request about one node to that node, whatever its cluster is.
+    /// Sends a request about a specific node to that node, regardless of its cluster.
     ///
     /// # Errors
-    /// As of [`Self::forward_request`].
+    /// See [`Self::forward_request`].
     pub async fn ask_node<R: ServiceRequest>(
         &self,
         address: &str,
@@ -139,12 +141,12 @@ impl Forwarder {
         request: R,
         until: Instant,
     ) -> Result<NodeAnswer<R::Reply>, Fault> {
-        let way = self.way_of(address, &request);
-        let ready = self.prepare(address, &way, head, until).await?;
-        self.send(address, &way, ready, request).await
+        let route = self.route_for_request(address, &request);
+        let (client, head, left) = self.prepare(address, &route, head, until).await?;
+        self.send(address, &route, client, head, left, request).await
     }
 
-    fn cluster_of(&self, role: Role) -> Option<ClusterId> {
+    fn expected_cluster(&self, role: Role) -> Option<ClusterId> {
         if role == self.role {
             self.nodes.own_cluster()
         } else {
@@ -155,13 +157,15 @@ impl Forwarder {
     async fn send<R: ServiceRequest>(
         &self,
         address: &str,
-        way: &Route,
-        (client, head, left): (NodeConnection, RequestHeader, Duration),
+        route: &Route,
+        client: NodeConnection,
+        head: RequestHeader,
+        left: Duration,
         request: R,
     ) -> Result<NodeAnswer<R::Reply>, Fault> {
         let sent = client.send(head, request, left).await;
         if sent.is_ok() {
-            way.answered.store(true, Ordering::Relaxed);
+            route.answered.store(true, Ordering::Relaxed);
         }
         let broken = match &sent {
             Err(CallError::NotSent | CallError::Lost(_)) => true,
@@ -170,7 +174,7 @@ impl Forwarder {
         };
         if broken {
             // Do not reuse a connection on which an answer was lost.
-            way.connection.discard(&client);
+            route.connection.discard(&client);
         }
         self.finish(address, sent)
     }
@@ -206,10 +210,10 @@ impl Forwarder {
     }
 
     async fn answers(&self, address: &str, node: &str, kind: Kind, until: Instant) -> bool {
-        let way = self.way(address, kind);
+        let route = self.way(address, kind);
         let was_used =
-            way.answered.swap(false, Ordering::Relaxed) && way.connection.usable().is_some();
-        let ready = self.prepare(address, &way, &RequestHeader::default(), until).await;
+            route.answered.swap(false, Ordering::Relaxed) && route.connection.usable().is_some();
+        let ready = self.prepare(address, &route, &RequestHeader::default(), until).await;
         let Ok((client, head, left)) = ready else { return false };
         if client.greeting().id != node {
             return false;
@@ -218,10 +222,10 @@ impl Forwarder {
             return true;
         }
         if client.send(head, AdminRequest::Ping, left).await.is_ok() {
-            way.answered.store(true, Ordering::Relaxed);
+            route.answered.store(true, Ordering::Relaxed);
         }
         // On a busy connection, other answers may arrive while the ping waits for its turn.
-        way.answered.load(Ordering::Relaxed)
+        route.answered.load(Ordering::Relaxed)
     }
 
     /// Makes the next requests to this address open new connections. Running ones go on.
@@ -231,10 +235,10 @@ impl Forwarder {
         }
     }
 
-    fn way_of(&self, address: &str, request: &impl ServiceRequest) -> Arc<Route> {
+    fn route_for_request(&self, address: &str, request: &impl ServiceRequest) -> Arc<Route> {
         let kind = if request.wait().is_zero() { Kind::Calls } else { Kind::Waits };
         let usual = self.way(address, kind);
-        // Each request in flight has a reference.
+        // Each request in flight holds a reference to the route, so the count measures its load.
         let is_crowded = Arc::strong_count(&usual) > IN_FLIGHT_PEER / 2;
         if is_crowded && request.spec().priority < Priority::Work {
             return self.way(address, Kind::Urgent);
@@ -256,7 +260,7 @@ impl Forwarder {
     async fn prepare(
         &self,
         address: &str,
-        way: &Route,
+        route: &Route,
         head: &RequestHeader,
         until: Instant,
     ) -> Result<(NodeConnection, RequestHeader, Duration), Fault> {
@@ -266,10 +270,10 @@ impl Forwarder {
                  serves it"
             )));
         }
-        let client = match way.connection.usable() {
+        let client = match route.connection.usable() {
             Some(open) => open,
             // This is rare and large. The box keeps the future of every request small.
-            None => Box::pin(self.dial(address, way, until)).await?,
+            None => Box::pin(self.dial(address, route, until)).await?,
         };
         let left = until.saturating_duration_since(Instant::now());
         Ok((client, RequestHeader { hops: head.hops + 1, ..head.clone() }, left))
@@ -279,7 +283,7 @@ impl Forwarder {
     async fn dial(
         &self,
         address: &str,
-        way: &Route,
+        route: &Route,
         until: Instant,
     ) -> Result<NodeConnection, Fault> {
         let open = |within| async move {
@@ -287,7 +291,7 @@ impl Forwarder {
             let opened = NodeConnection::open(&self.net, address, &hail, within).await;
             opened.map_err(|error| error.detail)
         };
-        let dialed = way.connection.dial(DIAL, until, open).await;
+        let dialed = route.connection.dial(DIAL, until, open).await;
         dialed.map_err(|why| {
             Fault::unavailable(format!("{} cannot reach {address}: {why}", self.node))
         })

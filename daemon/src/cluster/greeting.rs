@@ -43,7 +43,7 @@ struct Slot {
 /// Why a greeting has failed.
 #[derive(Debug)]
 struct GreetingError {
-    /// `None`: not in the way that a connection fails.
+    /// The kind of connection failure, or `None` if the error has no such class.
     class: Option<DialClass>,
     detail: String,
 }
@@ -60,14 +60,15 @@ struct Inner {
     own_greeting: OwnGreeting,
     /// Role and address of this node.
     me: (Role, String),
-    /// PEER_ADDRESSES; or the other members, with `JOIN` and once one was added or removed.
+    /// Addresses of the peers: PEER_ADDRESSES, or the other members if the node uses `JOIN` or the
+    /// membership has changed.
     peers: Mutex<Vec<String>>,
     others: Vec<String>,
     nodes: Arc<Nodes>,
     slots: Mutex<VecMap<String, Slot>>,
     /// Current addresses of members that have moved and are in no list.
     moved: Mutex<BTreeSet<String>>,
-    /// Further addresses, at which no node is missed.
+    /// Additional addresses to greet. No node is reported as missing if they do not answer.
     seeds: Mutex<BTreeSet<String>>,
     ended: Departures,
     /// The address that the others use for this node, once it was verified.
@@ -98,8 +99,8 @@ impl Greeter {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Sends one greeting to all configured nodes in parallel, to moved `members` and nodes
-    /// `beside` this one that are in no list, and to the `seeds`.
+    /// Greets these nodes in parallel: all configured nodes, `members` that have moved, the
+    /// discovered nodes in `beside`, and the `seeds`.
     ///
     /// # Cancel safety
     /// Cancel safe: answers so far are kept.
@@ -119,7 +120,7 @@ impl Greeter {
         join_few(all.iter().map(|address| self.greet(address, me))).await;
     }
 
-    /// The connections on which the last greetings were answered.
+    /// Returns the connections to the nodes that answered their last greeting.
     pub fn connections(&self) -> Vec<PeerConnection> {
         self.inner.slots.lock().values().filter_map(|slot| slot.connection.clone()).collect()
     }
@@ -130,7 +131,7 @@ impl Greeter {
         self.reuse_or_dial(address, open).await.ok()
     }
 
-    /// Whether the last round has tried that address.
+    /// Returns whether the last round of greetings tried `address`.
     pub fn has_tried(&self, address: &str) -> bool {
         self.inner.slots.lock().contains_key(address)
     }
@@ -319,7 +320,7 @@ impl Greeter {
         let is_known =
             inner.nodes.address_of(node).is_some() || listed.any(|one| *one == exit.address);
         if is_known && shared != Shared::Name {
-            tracing::warn!(node, why = exit.reason.message, "a node has ended");
+            tracing::warn!(node, why = exit.reason.message, "a node has exited");
         }
         // Also of an unknown one: its name and its port may be the mistake.
         inner.ended.add(exit, shared);
@@ -343,30 +344,30 @@ impl Greeter {
         self.inner.ended.reason(met.as_ref().map_or("", |met| met.node.as_str()), address)
     }
 
-    /// How the last greeting to that address has failed, if it has.
-    pub fn failure(&self, address: &str) -> Option<DialClass> {
+    /// Returns the kind of connection failure if the last greeting to `address` failed.
+    pub fn last_dial_failure(&self, address: &str) -> Option<DialClass> {
         self.inner.slots.lock().get(address)?.error.as_ref()?.class
     }
 
-    /// The nodes that have said why they ended, and have not come back.
-    pub fn exits(&self) -> Vec<ExitReport> {
+    /// Returns the exit reports of the nodes that have exited and not come back.
+    pub fn exit_reports(&self) -> Vec<ExitReport> {
         self.inner.ended.list()
     }
 
     /// The last answer of each peer, or why there is none.
     pub fn answers(&self) -> Vec<PeerAnswer> {
         let moved = self.inner.moved.lock().clone();
-        self.answers_of(self.listed().iter().chain(&moved))
+        self.answers_from(self.listed().iter().chain(&moved))
     }
 
-    /// The same of the seeds.
-    pub fn answers_of_seeds(&self) -> Vec<PeerAnswer> {
+    /// Returns the last answer or error from each seed address.
+    pub fn seed_answers(&self) -> Vec<PeerAnswer> {
         let seeds = self.inner.seeds.lock().clone();
-        self.answers_of(seeds.iter())
+        self.answers_from(seeds.iter())
     }
 
-    /// The same of these addresses.
-    pub fn answers_of<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> Vec<PeerAnswer> {
+    /// Returns the last answer or error from each of `addresses`.
+    pub fn answers_from<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> Vec<PeerAnswer> {
         let slots = self.inner.slots.lock();
         let answer = |address: &String| {
             let slot = slots.get(address);
