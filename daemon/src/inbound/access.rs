@@ -1,4 +1,5 @@
-//! A caller, and what a gateway may ask of the node for it. The server implements these traits.
+//! The identity of a caller, and the traits through which gateways send its requests to the node.
+//! The server implements these traits.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,31 +18,32 @@ use tokio::time::Instant;
 use crate::roles::cache::{CacheState, Hit};
 use crate::security::Admission;
 
-/// The other side of a connection, as far as it identified itself.
+/// The client or node at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// Its NODE_ID, or the name of a client.
+    /// The caller's NODE_ID, or its name if it is a client.
     pub id: String,
-    /// Version of its program.
+    /// Version of the caller's program.
     pub version: String,
     /// The purpose of the connection.
     pub plane: Plane,
-    /// The role that the connection is for, if it is between nodes that have all.
+    /// The role that the connection is for. Set on connections between nodes with all roles.
     pub role: Option<Role>,
-    /// Its address.
+    /// The remote address of the connection.
     pub address: SocketAddr,
-    /// Number of the connection since the start.
+    /// Sequence number of the connection, counted from the start of the server.
     pub connection: u64,
-    /// Its authorisation.
+    /// The caller's authenticated identity and rights.
     pub admission: Admission,
 }
 
-/// Requests of one caller. Each is checked for its rights, counted, and answered even if its handler panics.
+/// Executes requests on behalf of one caller. Each request is authorised, counted, and answered
+/// even if its handler panics.
 pub(crate) trait NodeAccess: Send + Sync {
-    /// The authenticated caller.
+    /// Returns the authenticated caller.
     fn caller(&self) -> &Caller;
 
-    /// The lock service. The caller waits until that time.
+    /// Executes a lock request. `until` is the caller's deadline.
     fn lock(
         &self,
         until: Instant,
@@ -49,7 +51,7 @@ pub(crate) trait NodeAccess: Send + Sync {
         request: LockRequest,
     ) -> BoxFuture<'_, NodeAnswer<LockReply>>;
 
-    /// The queue service.
+    /// Executes a queue request.
     fn queue(
         &self,
         until: Instant,
@@ -57,7 +59,7 @@ pub(crate) trait NodeAccess: Send + Sync {
         request: QueueRequest,
     ) -> BoxFuture<'_, NodeAnswer<QueueReply>>;
 
-    /// The cache service.
+    /// Executes a cache request.
     fn cache(
         &self,
         until: Instant,
@@ -65,7 +67,7 @@ pub(crate) trait NodeAccess: Send + Sync {
         request: CacheRequest,
     ) -> BoxFuture<'_, NodeAnswer<CacheReply>>;
 
-    /// Nodes and Raft.
+    /// Executes an administrative request about nodes or Raft.
     fn admin(
         &self,
         until: Instant,
@@ -73,51 +75,53 @@ pub(crate) trait NodeAccess: Send + Sync {
         request: AdminRequest,
     ) -> BoxFuture<'_, NodeAnswer<AdminReply>>;
 
-    /// Writes the audit log for an action that is no single request.
+    /// Writes an audit log entry for an action that does not correspond to a single request.
     fn audit(&self, action: &str);
 
-    /// See `NodeHandler::hit`. Every role may read.
+    /// Reads a key if this node has a current copy; see `NodeHandler::hit`. No rights are checked,
+    /// because tokens of every role may read.
     fn hit(&self, key: &str) -> Option<Hit>;
 
-    /// See `NodeHandler::count_hits`.
+    /// Counts reads that [`hit`](Self::hit) has answered.
     fn count_hits(&self, hits: u64);
 
-    /// See `NodeHandler::count_refusal`.
+    /// Counts a cache command that the gateway rejected as invalid.
     fn count_refusal(&self);
 
-    /// See `NodeHandler::find_scan_cursor`.
+    /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
     fn find_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>>;
 
-    /// See `NodeHandler::cache_state`.
+    /// Returns the state of the cache, or `None` if this is not a cache node.
     fn cache_state(&self) -> Option<CacheState>;
 }
 
-/// Lets in the callers on one connection, each by its own token.
+/// Authenticates the callers on one connection, each of which may present a different token.
 pub(crate) trait Authenticator: Send + Sync {
-    /// The node, for a caller with this token.
+    /// Checks `token`, and returns a handle that executes requests with the token's rights.
     ///
     /// # Errors
-    /// The reason, for the caller.
+    /// Returns a refusal to send to the caller if the token is missing or invalid.
     fn admit(&self, token: Option<&str>) -> Result<Arc<dyn NodeAccess>, Refusal>;
 
-    /// The node, for a load balancer that has no token. Nothing that it answers may be passed on.
+    /// Returns unrestricted access for the health probes of load balancers, which have no token.
+    /// The replies must not be disclosed to the caller.
     fn for_probe(&self) -> Arc<dyn NodeAccess>;
 
-    /// Returns when the token of a caller is revoked, or expires.
+    /// Waits until the caller's token is revoked or expires.
     fn invalidated(&self, caller: &Caller) -> BoxFuture<'static, ()>;
 
-    /// Notes that a caller was not let in.
-    fn turned_away(&self, refusal: &Refusal);
+    /// Counts and logs a refused caller.
+    fn record_auth_failure(&self, refusal: &Refusal);
 
-    /// Notes that a caller was let in, but has no right to what it asked for.
-    fn denied(&self);
+    /// Counts a request for which an authenticated caller lacks permission.
+    fn count_denied(&self);
 
-    /// Notes for the doctor what was refused, with the caller if it was let in.
-    fn refused(&self, caller: Option<&Caller>, refused: Refused<'_>);
+    /// Records a refusal for the doctor. `caller` is `None` if the caller was not authenticated.
+    fn record_refusal(&self, caller: Option<&Caller>, refused: Refused<'_>);
 
-    /// Whether anybody may ask anything.
+    /// Returns whether authentication is disabled.
     fn is_open(&self) -> bool;
 
-    /// The certificates by which clients verify the nodes, in PEM.
+    /// Returns the CA certificates with which clients verify the nodes, in PEM format.
     fn authorities(&self) -> Option<String>;
 }

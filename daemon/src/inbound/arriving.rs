@@ -5,8 +5,8 @@ use std::sync::Arc;
 use dsync::transport::InboundBudget;
 use dsync_core::access::Right;
 
-/// Memory for long messages of clients while they are received. Clients that only read have a
-/// separate part, so that they delay only each other.
+/// The memory budget for long client messages that are still being received. Read-only clients have
+/// a separate budget, so that they can only delay each other.
 #[derive(Debug, Clone)]
 pub(crate) struct MessageBudget {
     readers: Arc<InboundBudget>,
@@ -14,7 +14,8 @@ pub(crate) struct MessageBudget {
 }
 
 impl MessageBudget {
-    /// `part` makes a budget of the given size.
+    /// Creates a budget of `bytes` for writers and a quarter of that for readers, by calling `part`
+    /// with each size.
     pub(crate) fn new(bytes: usize, part: impl Fn(usize) -> Arc<InboundBudget>) -> Self {
         Self { readers: part(bytes / 4), writers: part(bytes) }
     }

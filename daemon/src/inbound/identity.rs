@@ -7,27 +7,27 @@ use tokio::sync::watch;
 /// The identity of the node.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// NODE_ID.
+    /// The node's NODE_ID.
     pub node: String,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// Its advertised address, which the server adds to answers.
+    /// The node's advertised address, which the server adds to answers.
     pub address: String,
-    /// `TLS_NAMES`: more names by which HTTP clients know it.
+    /// Additional host names that HTTP clients use for the node (`TLS_NAMES`).
     pub names: Vec<String>,
-    /// `RESP_PUBLIC_ADDRESS`: where Redis clients from other networks reach it.
+    /// The node's address for Redis clients in other networks (`RESP_PUBLIC_ADDRESS`).
     pub public_address: Option<String>,
     /// Version of the program.
     pub version: String,
-    /// The cluster that it belongs to, if any.
+    /// The cluster that the node belongs to, if any.
     pub cluster: watch::Receiver<Option<ClusterId>>,
 }
 
 impl Identity {
-    /// Checks that the greeting fits into its line. A very long NODE_ID may prevent that.
+    /// Checks that the greeting fits the maximum line length, which a very long NODE_ID may exceed.
     ///
     /// # Errors
-    /// The violated rule. A node that starts nevertheless cannot accept connections.
+    /// Returns why the greeting is invalid. A node that starts anyway cannot accept connections.
     pub fn check(&self) -> Result<(), Malformed> {
         self.greeting().encode().map(drop)
     }

@@ -1,4 +1,5 @@
-//! Memory for what requests cause, whatever their protocol. `dsync_core::budget` says who gets it.
+//! Memory accounting for requests and replies of all protocols. `dsync_core::budget` decides which
+//! connection is granted memory.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -11,48 +12,50 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 const MIB: usize = 1024 * 1024;
-/// The most that the replies of one connection can take.
+/// Maximum memory that the replies of one connection may use.
 pub(crate) const REPLIES_MAX: usize = 72 * MIB;
-/// For replies, until they are written.
+/// Size of the budget for replies that have not been written yet.
 const REPLIES: Sizes = Sizes { shared: 48 * MIB, largest: REPLIES_MAX };
-/// For requests, from their decoding until their answer.
+/// Size of the budget for requests that have been decoded but not answered.
 const REQUESTS: Sizes = Sizes { shared: 48 * MIB, largest: 64 * MIB };
-/// Maximum wait for memory. Until then, clients that do not read have been disconnected.
+/// Maximum time to wait for memory. By then, clients that do not read their replies have been
+/// disconnected.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// A gateway needs milliseconds for larger replies.
-const LARGE: usize = 32 * 1024;
+/// Size above which replies count as large, because a gateway needs milliseconds to process them.
+const LARGE_REPLY_BYTES: usize = 32 * 1024;
 
-/// The budgets of a node.
+/// A node's memory budgets for requests and replies.
 pub(crate) struct Budgets {
     requests: Arc<Budget>,
     replies: Arc<Budget>,
 }
 
-/// What one connection has of them.
+/// One connection's usage of the request and reply budgets.
 #[derive(Clone)]
 pub(crate) struct Accounts {
     pub(crate) requests: Arc<Account>,
     pub(crate) replies: Arc<Account>,
-    /// The number of its requests whose replies have not come yet.
+    /// Number of requests on the connection that are still being handled.
     pub(crate) in_flight: Arc<AtomicU64>,
 }
 
 impl Budgets {
-    /// `short` is called with the name of a budget that had no room.
-    pub(crate) fn new(short: impl Fn(&'static str) + Clone + Send + Sync + 'static) -> Self {
+    /// Creates the budgets. `on_exhausted` is called with a budget's name whenever a reservation
+    /// fails.
+    pub(crate) fn new(on_exhausted: impl Fn(&'static str) + Clone + Send + Sync + 'static) -> Self {
         let budget = |sizes, name| {
-            let (short, ledger) = (short.clone(), Mutex::new(Ledger::new(sizes)));
+            let (on_exhausted, ledger) = (on_exhausted.clone(), Mutex::new(Ledger::new(sizes)));
             Arc::new(Budget {
                 ledger,
                 freed: Notify::new(),
                 exempt: Mutex::default(),
-                short: Box::new(move || short(name)),
+                on_exhausted: Box::new(move || on_exhausted(name)),
             })
         };
         Self { requests: budget(REQUESTS, "requests"), replies: budget(REPLIES, "replies") }
     }
 
-    /// Opens the accounts of the connection with this number.
+    /// Opens the request and reply accounts for a connection.
     pub(crate) fn open(&self, connection: u64) -> Accounts {
         let of = |budget| {
             let (budget, holds) = (Arc::clone(budget), AtomicUsize::new(0));
@@ -69,43 +72,43 @@ impl Budgets {
 struct Budget {
     ledger: Mutex<Ledger>,
     freed: Notify,
-    /// The ids of the replies that are kept beside the budget.
+    /// The request ids of the replies that are exempt from the budget.
     exempt: Mutex<BTreeSet<u128>>,
-    short: Box<dyn Fn() + Send + Sync>,
+    on_exhausted: Box<dyn Fn() + Send + Sync>,
 }
 
-/// What a connection has of one budget.
+/// One connection's usage of one budget.
 pub(crate) struct Account {
     budget: Arc<Budget>,
     id: u64,
-    /// It changes only while the ledger is locked.
+    /// Number of bytes reserved. Changes only while the ledger is locked.
     holds: AtomicUsize,
-    /// Of the requests of a connection, one at a time waits for the budget.
+    /// Ensures that only one request per connection waits for the budget at a time.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl Account {
-    /// A share without bytes yet.
+    /// Creates an empty reservation on this account.
     pub(crate) fn share(self: &Arc<Self>) -> Share {
         Share { account: Arc::clone(self), bytes: AtomicUsize::new(0), exempt: OnceLock::new() }
     }
 
-    /// The bytes of all its shares.
-    pub(crate) fn holds(&self) -> usize {
+    /// Returns the total number of bytes reserved by this account's shares.
+    pub(crate) fn reserved_bytes(&self) -> usize {
         self.holds.load(Relaxed)
     }
 
-    /// Whether they are so large that the work on them should wait for a turn.
-    pub(crate) fn holds_much(&self) -> bool {
-        self.holds() > LARGE
+    /// Returns whether the account holds enough data that processing it should be throttled.
+    pub(crate) fn is_usage_large(&self) -> bool {
+        self.reserved_bytes() > LARGE_REPLY_BYTES
     }
 
     fn holder(&self) -> Holder {
-        Holder { id: self.id, holds: self.holds() }
+        Holder { id: self.id, holds: self.reserved_bytes() }
     }
 }
 
-/// Memory for one purpose. It is free again when this is dropped.
+/// A memory reservation, which is released on drop.
 pub(crate) struct Share {
     account: Arc<Account>,
     bytes: AtomicUsize,
@@ -121,7 +124,7 @@ impl Share {
         self.bytes.load(Relaxed)
     }
 
-    /// Takes more; false if there is no room.
+    /// Reserves `more` additional bytes. Returns false if the budget is exhausted.
     pub(crate) fn try_grow(&self, more: usize) -> bool {
         let Self { account, bytes, .. } = self;
         if more == 0 {
@@ -130,7 +133,7 @@ impl Share {
         let mut ledger = account.budget.ledger.lock();
         if !ledger.take(account.holder(), more) {
             drop(ledger);
-            (account.budget.short)();
+            (account.budget.on_exhausted)();
             return false;
         }
         account.holds.fetch_add(more, Relaxed);
@@ -138,14 +141,15 @@ impl Share {
         true
     }
 
-    /// Waits for more, while the connection could still have it within `most`; false if it has not come.
+    /// Waits until `more` additional bytes can be reserved. Returns false on timeout, or if the
+    /// connection's total would exceed `most`.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub(crate) async fn grow(&self, more: usize, most: usize, within: Duration) -> bool {
         let waiting = async {
             let _turn = self.account.turn.lock().await;
-            while self.account.holds() + more <= most {
+            while self.account.reserved_bytes() + more <= most {
                 let freed = self.account.budget.freed.notified();
                 if self.try_grow(more) {
                     return true;
@@ -157,23 +161,24 @@ impl Share {
         timeout(within.min(PATIENCE), Box::pin(waiting)).await.unwrap_or(false)
     }
 
-    /// Keeps the reply with this id beside the budget; false if a copy of it is kept so already.
-    pub(crate) fn exempt(&self, id: u128) -> bool {
+    /// Exempts the reply to request `id` from the budget. Returns false if another copy of the
+    /// reply is already exempt, or this share already has an exemption.
+    pub(crate) fn try_exempt(&self, id: u128) -> bool {
         let mut all = self.account.budget.exempt.lock();
         !all.contains(&id) && self.exempt.set(id).is_ok() && all.insert(id)
     }
 
-    /// Whether nothing depends on it.
+    /// Returns whether this share holds neither bytes nor an exemption.
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes() == 0 && self.exempt.get().is_none()
     }
 
-    /// Takes over the bytes of another share of its connection.
+    /// Moves the bytes of `other`, which must belong to the same account, into this share.
     pub(crate) fn join(&self, other: &Self) {
         self.bytes.fetch_add(other.bytes.swap(0, Relaxed), Relaxed);
     }
 
-    /// Frees what it has beyond this size.
+    /// Releases any reserved bytes in excess of `size`.
     pub(crate) fn shrink_to(&self, size: usize) {
         let (account, less) = (&self.account, self.bytes().saturating_sub(size));
         if less == 0 {

@@ -1,5 +1,5 @@
-//! What accepted connections share, whatever their protocol: limits, counters, and who is at either
-//! end. The server and the gateways both build on it, so that the gateways need not know the server.
+//! Types shared by accepted connections of all protocols: limits, counters, and the identities of
+//! the caller and the node. They are separate so that the gateways need not depend on the server.
 
 mod access;
 mod arriving;

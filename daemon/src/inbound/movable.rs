@@ -1,4 +1,4 @@
-//! A stream that follows its connection to another runtime.
+//! A stream wrapper for connections that can move between tokio runtimes.
 
 use std::any::Any;
 use std::io::{self, IoSlice};
@@ -11,8 +11,8 @@ use dsync::net::Stream;
 use dsync::net::local::adopt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Registers its socket with the current runtime after each move. Otherwise every event on the socket would wake
-/// the previous thread first.
+/// A stream that registers its socket with the current runtime after each move. Otherwise every
+/// event on the socket would wake the previous thread first.
 pub(crate) struct MovableStream {
     pub(crate) stream: Stream,
     pub(crate) has_moved: Arc<AtomicBool>,
@@ -25,7 +25,7 @@ impl MovableStream {
         any.downcast_ref::<Self>().map_or(stream, |movable| &movable.stream)
     }
 
-    fn registered(&mut self) -> Pin<&mut Stream> {
+    fn registered_stream(&mut self) -> Pin<&mut Stream> {
         if self.has_moved.load(Ordering::Relaxed) {
             self.has_moved.store(false, Ordering::Relaxed);
             adopt(&mut self.stream);
@@ -40,7 +40,7 @@ impl AsyncRead for MovableStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.registered().poll_read(cx, buffer)
+        self.registered_stream().poll_read(cx, buffer)
     }
 }
 
@@ -50,7 +50,7 @@ impl AsyncWrite for MovableStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.registered().poll_write(cx, bytes)
+        self.registered_stream().poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -58,7 +58,7 @@ impl AsyncWrite for MovableStream {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.registered().poll_write_vectored(cx, slices)
+        self.registered_stream().poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -66,10 +66,10 @@ impl AsyncWrite for MovableStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.registered().poll_flush(cx)
+        self.registered_stream().poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.registered().poll_shutdown(cx)
+        self.registered_stream().poll_shutdown(cx)
     }
 }

@@ -1,16 +1,17 @@
 //! Protection against cross-site requests and DNS rebinding.
 //!
-//! A browser sends requests to any address on behalf of the page that it shows. So `Origin` must be this node,
-//! and so must `Sec-Fetch-Site`, which comes also with an image or a frame: whether that loads would tell which names
-//! exist. And `Host` must be a name that an outsider cannot register: otherwise a site could point its own name at the
-//! node's address, and pass as the same origin.
+//! A browser sends requests to any address on behalf of the page that it shows, so `Origin` and
+//! `Sec-Fetch-Site` must indicate this node. The latter is also sent for images and frames, where a
+//! successful load would reveal which names exist. In addition, `Host` must be a name that an
+//! outsider cannot register. Otherwise a site could point its own name at the node's address, and
+//! pass as the same origin.
 
 use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderValue, header};
 
-/// Endings of names that only exist inside a network.
-const PRIVATE: [&str; 12] = [
+/// Domain suffixes that only exist in private networks.
+const PRIVATE_SUFFIXES: [&str; 12] = [
     ".localhost",
     ".local",
     ".internal",
@@ -28,93 +29,100 @@ const PRIVATE: [&str; 12] = [
 /// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OriginError {
-    /// It comes from a page of another site.
+    /// The request comes from a page of another site.
     Page(String),
-    /// It is for a name that is not known to be this node's.
+    /// The request's `Host` is not a known name of this node.
     Name(String),
 }
 
 impl std::fmt::Display for OriginError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Page(page) => write!(f, "web pages of {page} may not use this node"),
-            Self::Name(name) => write!(f, "{name} is not known to be a name of this node"),
+            Self::Page(page) => write!(f, "web pages from {page} may not use this node"),
+            Self::Name(name) => write!(f, "{name} is not a known host name of this node"),
         }
     }
 }
 
-fn text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&str> {
+fn header_text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&str> {
     headers.get(name).map(|value| value.to_str().unwrap_or("?"))
 }
 
-/// Refuses a request for another host than this node, whose names are `own`. Requests that need a token need no
-/// such check, because other sites do not have one.
+/// Rejects a request whose `Host` is a public name that is not in `own`. Requests that require a
+/// token can skip this check, because other sites have no token.
 pub(crate) fn check_host<'a>(
     headers: &HeaderMap,
     own: impl IntoIterator<Item = &'a String>,
 ) -> Result<(), OriginError> {
-    // Browsers always send it.
-    match text(headers, header::HOST) {
-        Some(host) if !is_ours(name_of(host), own.into_iter().map(String::as_str)) => {
+    // Browsers always send `Host`, so a request without it is safe.
+    match header_text(headers, header::HOST) {
+        Some(host) if !is_trusted_host(strip_port(host), own.into_iter().map(String::as_str)) => {
             Err(OriginError::Name(host.to_owned()))
         }
         Some(_) | None => Ok(()),
     }
 }
 
-/// Refuses a request that a page of another site has made. `is_public`: the answer says nothing of the cluster, so
-/// such a page may link to it.
-pub(crate) fn check_page(headers: &HeaderMap, is_public: bool) -> Result<(), OriginError> {
-    if let Some(origin) = text(headers, header::ORIGIN) {
+/// Rejects cross-site requests. If `is_public`, the response reveals nothing about the cluster, so
+/// other sites may link to it.
+pub(crate) fn check_cross_site(headers: &HeaderMap, is_public: bool) -> Result<(), OriginError> {
+    if let Some(origin) = header_text(headers, header::ORIGIN) {
         let site = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
-        if site.zip(text(headers, header::HOST)).is_none_or(|(a, b)| !a.eq_ignore_ascii_case(b)) {
+        if site
+            .zip(header_text(headers, header::HOST))
+            .is_none_or(|(a, b)| !a.eq_ignore_ascii_case(b))
+        {
             return Err(OriginError::Page(origin.to_owned()));
         }
     }
-    match text(headers, "sec-fetch-site") {
-        // By plain HTTP, a browser does not say whether a frame of another site has asked, or its user.
+    match header_text(headers, "sec-fetch-site") {
+        // Over plain HTTP, a browser does not indicate whether the request comes from its user or
+        // from a frame on another site.
         None if !is_public && headers.contains_key(header::UPGRADE_INSECURE_REQUESTS) => {
             Err(OriginError::Page("unknown sites".to_owned()))
         }
         None | Some("none" | "same-origin") => Ok(()),
-        Some(_) if is_public && text(headers, "sec-fetch-dest") == Some("document") => Ok(()),
+        Some(_) if is_public && header_text(headers, "sec-fetch-dest") == Some("document") => {
+            Ok(())
+        }
         Some(_) => Err(OriginError::Page("other sites".to_owned())),
     }
 }
 
-/// Whether a browser has sent a request.
-pub(crate) fn is_of_a_browser(headers: &HeaderMap) -> bool {
-    text(headers, header::USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
-        || text(headers, header::ACCEPT_LANGUAGE).is_some_and(|languages| languages != "*")
+/// Returns whether the request appears to come from a browser.
+pub(crate) fn is_from_browser(headers: &HeaderMap) -> bool {
+    header_text(headers, header::USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
+        || header_text(headers, header::ACCEPT_LANGUAGE).is_some_and(|languages| languages != "*")
 }
 
-/// Forbids other sites to embed a response. By plain HTTP, browsers send no `Sec-Fetch-Site` to another machine.
+/// Adds headers that forbid other sites to embed the response. They are needed because browsers
+/// send no `Sec-Fetch-Site` to another machine over plain HTTP.
 pub(crate) fn forbid_embedding(response: &mut HeaderMap) {
     response.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     response.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
 }
 
-/// The name in `name:port`.
-fn name_of(host: &str) -> &str {
+/// Returns the host part of `host:port`, without the brackets of an IPv6 address.
+fn strip_port(host: &str) -> &str {
     if host.starts_with('[') {
         return host.split(']').next().unwrap_or_default().trim_start_matches('[');
     }
     host.rsplit_once(':').map_or(host, |(name, _)| name)
 }
 
-fn is_ours<'a>(name: &str, own: impl IntoIterator<Item = &'a str>) -> bool {
+fn is_trusted_host<'a>(name: &str, own: impl IntoIterator<Item = &'a str>) -> bool {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
-    // Nobody can register a name without a dot, and an address is not a name.
+    // An outsider can register neither an IP address nor a name without a dot.
     name.parse::<IpAddr>().is_ok()
         || !name.contains('.')
-        || PRIVATE.iter().any(|ending| name.ends_with(ending))
-        || name.rsplit('.').next().is_some_and(is_no_top_level_domain)
-        || own.into_iter().any(|own| name_of(own).eq_ignore_ascii_case(&name))
+        || PRIVATE_SUFFIXES.iter().any(|ending| name.ends_with(ending))
+        || name.rsplit('.').next().is_some_and(cannot_be_top_level_domain)
+        || own.into_iter().any(|own| strip_port(own).eq_ignore_ascii_case(&name))
 }
 
-/// Top-level domains have only letters, or begin with `xn--`. Many namespaces of Kubernetes and all
-/// services of a Swarm stack have other characters.
-fn is_no_top_level_domain(label: &str) -> bool {
+/// Returns whether `label` cannot be a top-level domain, which has only letters or begins with
+/// `xn--`. Many Kubernetes namespaces and all Swarm stack services contain other characters.
+fn cannot_be_top_level_domain(label: &str) -> bool {
     !label.starts_with("xn--") && label.contains(|c: char| c.is_ascii_digit() || "-_".contains(c))
 }
 
@@ -167,8 +175,9 @@ mod tests {
 
     #[test]
     fn no_page_of_another_site_gets_in() {
-        let from =
-            |origin| check_page(&headers(&[("host", "localhost:8001"), ("origin", origin)]), true);
+        let from = |origin| {
+            check_cross_site(&headers(&[("host", "localhost:8001"), ("origin", origin)]), true)
+        };
         assert_eq!(from("http://localhost:8001"), Ok(()));
         assert_eq!(from("https://LOCALHOST:8001"), Ok(()));
         for origin in [
@@ -181,20 +190,20 @@ mod tests {
         ] {
             assert_eq!(from(origin), Err(OriginError::Page(origin.to_owned())), "{origin}");
         }
-        assert!(check_page(&headers(&[("origin", "http://a")]), true).is_err());
-        assert_eq!(check_page(&headers(&[("host", "anything.example")]), false), Ok(()));
+        assert!(check_cross_site(&headers(&[("origin", "http://a")]), true).is_err());
+        assert_eq!(check_cross_site(&headers(&[("host", "anything.example")]), false), Ok(()));
     }
 
     #[test]
     fn another_site_may_only_link_to_what_is_public() {
         let is_let_in = |site, target, is_public| {
             let all = [("sec-fetch-site", site), ("sec-fetch-dest", target)];
-            check_page(&headers(&all), is_public).is_ok()
+            check_cross_site(&headers(&all), is_public).is_ok()
         };
         assert!(is_let_in("none", "document", false) && is_let_in("same-origin", "empty", false));
         assert!(is_let_in("cross-site", "document", true));
         let frame = headers(&[("upgrade-insecure-requests", "1")]);
-        assert!(check_page(&frame, true).is_ok() && check_page(&frame, false).is_err());
+        assert!(check_cross_site(&frame, true).is_ok() && check_cross_site(&frame, false).is_err());
         assert!(
             !is_let_in("cross-site", "document", false) && !is_let_in("same-site", "object", true)
         );

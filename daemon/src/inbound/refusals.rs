@@ -1,4 +1,5 @@
-//! Notes whom this node refuses, whatever the protocol. [`dsync_core::work::refusals`] decides what is a finding.
+//! Records the clients that this node refuses, for all protocols. [`dsync_core::work::refusals`]
+//! decides which refusals become doctor findings.
 
 use std::net::SocketAddr;
 
@@ -16,7 +17,7 @@ use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The log with its clock.
+/// The log of refusals, and the start time that its timestamps are relative to.
 #[derive(Debug)]
 pub(crate) struct Refusals {
     log: Mutex<RefusalLog>,
@@ -30,8 +31,8 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    /// `token`: the name of the caller's token, if it has one.
-    pub(crate) fn note(&self, from: SocketAddr, token: Option<&str>, refused: Refused<'_>) {
+    /// Records a refusal of the client at `from`. `token` is the name of its token, if any.
+    pub(crate) fn record(&self, from: SocketAddr, token: Option<&str>, refused: Refused<'_>) {
         let ip = from.ip();
         let who = token.map_or_else(|| ip.to_string(), |token| format!("{ip} (token {token})"));
         self.log.lock().note(millis(self.started.elapsed()), &who, refused);
@@ -41,7 +42,7 @@ impl Refusals {
         self.log.lock().problems(millis(self.started.elapsed()))
     }
 
-    /// Since the start, by protocol and code.
+    /// Returns the number of refusals since startup, by protocol and error code.
     pub(crate) fn totals(
         &self,
     ) -> impl Iterator<Item = ((&'static str, &'static str), u64)> + use<> {
@@ -49,7 +50,8 @@ impl Refusals {
     }
 }
 
-/// Whether an error says that the client, or a setting, must change. An outage or a lock that is taken does not.
+/// Returns whether `code` means that the client or a setting must change, as opposed to a temporary
+/// condition such as an outage or a held lock.
 pub(crate) const fn is_refusal(code: Code) -> bool {
     matches!(code, Code::Denied | Code::InvalidArgument | Code::LimitReached | Code::WrongRole)
 }
@@ -79,19 +81,19 @@ impl Named for QueueRequest {
     }
 }
 
-/// A reply that may tell of a mistake of its client, although it is no error.
+/// A reply that is not an error but may reveal a client mistake, such as a stale fencing token.
 pub(crate) trait Mistake {
-    fn mistake(&self) -> Option<Fault> {
+    fn client_mistake(&self) -> Option<Fault> {
         None
     }
 }
 
-/// The fix for a client that loses its locks.
-pub(crate) const LONGER_LEASE: &str =
-    "its work outlasts its lease: give it a longer ttl, or renew in time";
+/// The hint for a client whose lock leases expire.
+pub(crate) const LONGER_LEASE_HINT: &str =
+    "the client's lease expires before its work is done: use a longer ttl, or renew it earlier";
 
-fn stale_fence(noun: &str) -> Fault {
-    Fault::new(Code::Conflict, "its fencing token is smaller than one that was seen before").hint(format!(
+fn stale_fence_fault(noun: &str) -> Fault {
+    Fault::new(Code::Conflict, "the fencing token is smaller than one that was already seen").hint(format!(
         "stop the writer that has lost its lock; if the larger token was a mistake, see `dsctl {noun} clear-fence --help`"
     ))
 }
@@ -99,41 +101,43 @@ fn stale_fence(noun: &str) -> Fault {
 impl Mistake for AdminReply {}
 
 impl Mistake for LockReply {
-    fn mistake(&self) -> Option<Fault> {
+    fn client_mistake(&self) -> Option<Fault> {
         let Self::Outcome(outcome) = self else { return None };
         if let lock::Outcome::Deadlock(cycle) = outcome {
-            let fault =
-                Fault::new(Code::Deadlock, format!("it would deadlock: {}", describe_cycle(cycle)));
+            let fault = Fault::new(
+                Code::Deadlock,
+                format!("the request would deadlock: {}", describe_cycle(cycle)),
+            );
             return Some(
-                fault.hint("acquire these locks in one order everywhere, or in one request"),
+                fault.hint("acquire these locks in the same order everywhere, or in one request"),
             );
         }
         if let lock::Outcome::LimitReached(why) = outcome {
             return Some(Fault::new(Code::LimitReached, why));
         }
         matches!(outcome, lock::Outcome::NotHolder { .. }).then(|| {
-            Fault::new(Code::Conflict, "it does not hold the lock any more").hint(LONGER_LEASE)
+            Fault::new(Code::Conflict, "the client does not hold the lock any more")
+                .hint(LONGER_LEASE_HINT)
         })
     }
 }
 
 impl Mistake for QueueReply {
-    fn mistake(&self) -> Option<Fault> {
+    fn client_mistake(&self) -> Option<Fault> {
         let Self::Outcome { outcome: queue::Outcome::Pushed(all), .. } = self else { return None };
         all.iter()
             .any(|one| matches!(one, queue::Pushed::StaleFence(_)))
-            .then(|| stale_fence("queue"))
+            .then(|| stale_fence_fault("queue"))
     }
 }
 
 impl Mistake for CacheReply {
-    fn mistake(&self) -> Option<Fault> {
+    fn client_mistake(&self) -> Option<Fault> {
         let Self::Done(all) = self else { return None };
         all.iter().find_map(|one| match one {
             Err(fault) => is_refusal(fault.code).then(|| fault.clone()),
-            Ok(done) => {
-                matches!(done.outcome, cache::Outcome::StaleFence(_)).then(|| stale_fence("cache"))
-            }
+            Ok(done) => matches!(done.outcome, cache::Outcome::StaleFence(_))
+                .then(|| stale_fence_fault("cache")),
         })
     }
 }

@@ -1,10 +1,12 @@
-//! Keeps the replies to clients within their budget.
+//! Keeps replies to clients within the memory budget.
 //!
-//! The size of a reply is known only when it is there, and a megabyte for every request that waits would leave room
-//! for a handful. So a reply without room is dropped at once. The request is then made again, after its memory was taken:
-//! a pop gets the same jobs by its id. The other changes have small replies, which count as lost.
+//! The size of a reply is not known in advance, and reserving a megabyte for every waiting request
+//! would allow only a handful of them. So a reply that does not fit is dropped immediately. A read,
+//! pop or load is then repeated once the memory has been reserved; a repeated pop returns the same
+//! jobs because it has the same id. Other writes have small replies, and report an unknown outcome.
 //!
-//! The jobs of a pop that acknowledges are gone if that takes too long. One copy of such a reply is always kept.
+//! A pop that also acknowledges its jobs would lose them if the retry came too late, so one copy of
+//! its reply is always kept.
 
 use dsync::api::{
     AdminRequest, CacheRequest, LockRequest, NodeAnswer, QueueRequest, ServiceRequest,
@@ -21,21 +23,22 @@ use tokio::time::Instant;
 
 use super::memory::Share;
 
-/// Smaller messages are not counted: `MAX_IN_FLIGHT` limits them.
-pub(crate) const UNCOUNTED: usize = 2 * 1024;
-/// No verb keeps more of the replies that it has got. One that reads more goes through pages.
+/// Messages up to this size are not charged to a budget, because `MAX_IN_FLIGHT` bounds them.
+pub(crate) const UNCOUNTED_BYTES_MAX: usize = 2 * 1024;
+/// Reply bytes after which an operation is not charged further. No verb retains more than this,
+/// because verbs that read more process it page by page.
 const KEPT_MAX: usize = 12 * MESSAGE;
 
-/// The error for a caller whose request or reply has no room.
-pub(crate) fn crowded(what: &str) -> Fault {
-    Fault::unavailable(format!("this node has no memory for more {what} now"))
-        .hint("try again; send less at once, and read replies as they come")
+/// Returns the error for a request or reply that does not fit into its memory budget.
+pub(crate) fn out_of_memory_fault(what: &str) -> Fault {
+    Fault::unavailable(format!("this node is temporarily out of memory for {what}"))
+        .hint("try again with fewer or smaller concurrent requests, and read replies promptly")
 }
 
-/// A request whose reply is counted.
+/// A request whose reply is charged to the memory budget.
 pub(crate) trait Budgeted: ServiceRequest<Reply: Serialize> {
-    /// Its id, if its reply has jobs that are in no queue any more.
-    fn last_copy(&self) -> Option<u128> {
+    /// Returns the request id if the reply holds the only copy of jobs that have left their queue.
+    fn irreplaceable_reply_id(&self) -> Option<u128> {
         None
     }
 }
@@ -44,7 +47,7 @@ impl Budgeted for LockRequest {}
 impl Budgeted for CacheRequest {}
 impl Budgeted for AdminRequest {}
 impl Budgeted for QueueRequest {
-    fn last_copy(&self) -> Option<u128> {
+    fn irreplaceable_reply_id(&self) -> Option<u128> {
         let Self::Do { command: Command::Pop { request, ack: true, .. }, .. } = self else {
             return None;
         };
@@ -52,19 +55,20 @@ impl Budgeted for QueueRequest {
     }
 }
 
-/// Gets the answer to a request, and adds its memory to `kept`.
-pub(crate) async fn within_budget<'a, R: Budgeted>(
+/// Executes `request` with `ask`, and charges the memory of the reply to `kept`.
+pub(crate) async fn call_within_budget<'a, R: Budgeted>(
     kept: &Share,
-    (request, until): (R, Instant),
+    request: R,
+    until: Instant,
     ask: impl Fn(R) -> BoxFuture<'a, NodeAnswer<R::Reply>>,
 ) -> NodeAnswer<R::Reply> {
     let size = |answer: &NodeAnswer<R::Reply>| {
         let bytes = answer.result.as_ref().map_or(0, |reply| Size::of(reply).in_memory());
-        let is_counted = bytes > UNCOUNTED && kept.bytes() < KEPT_MAX;
+        let is_counted = bytes > UNCOUNTED_BYTES_MAX && kept.bytes() < KEPT_MAX;
         if is_counted { bytes } else { 0 }
     };
     let lost = |mut answer: NodeAnswer<R::Reply>, effect| {
-        answer.result = Err(Fault { effect, ..crowded("replies") });
+        answer.result = Err(Fault { effect, ..out_of_memory_fault("replies") });
         answer
     };
     let spec = request.spec();
@@ -84,12 +88,12 @@ pub(crate) async fn within_budget<'a, R: Budgeted>(
             kept.join(&reserved);
             return answer;
         }
-        if request.last_copy().is_some_and(|id| kept.exempt(id)) {
+        if request.irreplaceable_reply_id().is_some_and(|id| kept.try_exempt(id)) {
             return answer;
         }
         let answer = lost(answer, if is_read { Effect::None } else { Effect::Unknown });
         reserved.shrink_to(0);
-        // The store must still know the id then.
+        // Retry only while the store still remembers the request id.
         let since = dropped.get_or_insert_with(Instant::now).elapsed();
         let known = (spec.idempotency.window() / 2).saturating_sub(since);
         let within = known.min(until.saturating_duration_since(Instant::now()));

@@ -1,10 +1,10 @@
-//! The token of an HTTP request.
+//! Extracts the access token from an HTTP request.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::{HeaderMap, header};
 
-/// The bearer token, or the password of basic authentication with any user.
+/// Returns the bearer token, or the password of basic authentication (the user name is ignored).
 pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
     let shown = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, value) = shown.split_once(' ')?;
