@@ -49,7 +49,8 @@ impl NodeService {
                     forwarder.forward_request(&known, &head, request.clone(), until).await;
                 let unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
                 if leader.address != known && sent.as_ref().is_err_and(unsent) {
-                    // The directory may have the address of an earlier process, or of a namesake.
+                    // The directory may have the address of an earlier process, or of another node
+                    // with the same name, so try the address in the Raft membership.
                     sent = forwarder.forward_request(&leader.address, &head, request, until).await;
                 }
                 return sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)));
@@ -137,7 +138,7 @@ impl NodeService {
 
     async fn replace(&self, node: String) -> Result<String, Fault> {
         let raft = self.parts.storage.require_raft()?;
-        // Its last greeting may be from before its data was lost.
+        // Greet again, because the node's last greeting may predate the loss of its data.
         let (me, answers) = self.greet().await;
         raft.replace(&self.named(node), &me, &answers).await
     }
@@ -148,17 +149,17 @@ impl NodeService {
                 Code::Conflict,
                 format!("{} needs no tokens: it has no CLUSTER_SECRET", self.parts.me.name),
             )
-            .hint("`dsctl init` creates one")
+            .hint("create a secret with `dsctl init`")
         })
     }
 
-    async fn tokens(&self, list: String) -> Result<AdminReply, Fault> {
+    async fn update_tokens(&self, list: String) -> Result<AdminReply, Fault> {
         let may_create =
             self.parts.storage.format().is_none_or(|format| format.has(Rule::ClusterTokens));
         self.security()?.change_tokens(&list, may_create).await.map(AdminReply::Tokens)
     }
 
-    async fn surroundings(&self, writes: bool) -> AdminReply {
+    async fn inspect_environment(&self, writes: bool) -> AdminReply {
         let parts = &*self.parts;
         let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
         AdminReply::Surroundings(Box::new(
@@ -180,7 +181,9 @@ impl NodeService {
         match request {
             AdminRequest::Ping => Ok(AdminReply::Pong),
             AdminRequest::NodeInfo => Ok(AdminReply::Node(Box::new(self.info().await))),
-            AdminRequest::Directory => Ok(AdminReply::Directory(parts.nodes.list_meant())),
+            AdminRequest::Directory => {
+                Ok(AdminReply::Directory(parts.nodes.list_preferring_voters()))
+            }
             AdminRequest::RaftStatus => {
                 let me = self.hello_of_mine().await;
                 Ok(AdminReply::Raft(Box::new(raft()?.status(&me))))
@@ -202,7 +205,9 @@ impl NodeService {
                 let address = self.address_of_target(&address)?;
                 Ok(AdminReply::Dial(self.dial_check(&address).await))
             }
-            AdminRequest::Surroundings { writes } => Ok(Box::pin(self.surroundings(writes)).await),
+            AdminRequest::Surroundings { writes } => {
+                Ok(Box::pin(self.inspect_environment(writes)).await)
+            }
             AdminRequest::Logs { after, level, events_only, limit, wait_ms } => {
                 let filter = LogFilter { after, level, events_only, limit };
                 Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
@@ -224,9 +229,9 @@ impl NodeService {
             }
             AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
             AdminRequest::Init => Box::pin(self.init(until)).await,
-            AdminRequest::Found(of) => Box::pin(self.found(of.role, until)).await,
-            AdminRequest::Accept(of) => Box::pin(self.accept(of.role)).await,
-            AdminRequest::Tokens(change) => Box::pin(self.tokens(change.list)).await,
+            AdminRequest::Found(of) => Box::pin(self.found_cluster(of.role, until)).await,
+            AdminRequest::Accept(of) => Box::pin(self.accept_cluster(of.role)).await,
+            AdminRequest::Tokens(change) => Box::pin(self.update_tokens(change.list)).await,
             AdminRequest::Formats => self.upgrade().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
         }

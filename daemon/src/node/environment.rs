@@ -65,7 +65,7 @@ pub async fn look(
 }
 
 /// Measures the resident memory of this process, and the free space on its disk.
-pub(super) fn resources(config: &NodeConfig) -> NodeLoad {
+pub(super) fn measure_resources(config: &NodeConfig) -> NodeLoad {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status.lines().find_map(|line| {
         line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok()
@@ -74,7 +74,8 @@ pub(super) fn resources(config: &NodeConfig) -> NodeLoad {
     NodeLoad { memory_bytes: kib.map(|kib| kib * 1_024), disk_free_bytes, ..NodeLoad::default() }
 }
 
-/// What has started this process, and not merely the shell that it was started from.
+/// Detects whether systemd or Kubernetes started this process directly. A supervisor that only
+/// started a parent shell does not count.
 pub(super) fn supervisor() -> Option<Supervisor> {
     if std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string()) {
         let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;

@@ -12,8 +12,8 @@ use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway};
 
 /// Interval of updates.
 const EVERY: Duration = Duration::from_secs(1);
-/// Time limit for the figures of all queues.
-const FIGURES: Duration = Duration::from_secs(10);
+/// Timeout for collecting the metrics of all queues.
+const QUEUE_METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Watches a node until it stops.
 pub async fn watch(
@@ -40,7 +40,8 @@ pub async fn watch(
     }
 }
 
-/// Makes the figures of queues and locks whenever they are scraped, so that a node without a scraper pays nothing.
+/// Computes the queue and lock metrics on each scrape, so that they cost nothing on a node that is
+/// not scraped.
 pub async fn serve_scrapes(service: NodeService) {
     let Parts { role, telemetry, security, me, .. } = service.parts();
     let (metrics, mut scrapes) = (&telemetry.metrics.work, telemetry.metrics.work.scrapes());
@@ -48,7 +49,7 @@ pub async fn serve_scrapes(service: NodeService) {
         let begun = Instant::now();
         let (queues, locks) = match role {
             RunningRole::Lock(role) => (None, role.figures().await),
-            RunningRole::Queue(role) => (role.figures(begun + FIGURES).await, None),
+            RunningRole::Queue(role) => (role.figures(begun + QUEUE_METRICS_TIMEOUT).await, None),
             RunningRole::Cache(_) => (None, None),
         };
         if me.config.is_first_role()
@@ -57,12 +58,12 @@ pub async fn serve_scrapes(service: NodeService) {
             metrics.certificate(me.config.security.tls.is_some(), left);
         }
         metrics.show(&queues.unwrap_or_default(), locks.unwrap_or_default());
-        // However often it is scraped, the node has other work.
+        // Pause for as long as the scrape took, so that frequent scrapes cannot starve other work.
         tokio::time::sleep(begun.elapsed()).await;
     }
 }
 
-fn show_connections(parts: &Parts) {
+fn update_connection_metrics(parts: &Parts) {
     let metrics = &parts.telemetry.metrics;
     let connections = parts.counters.read();
     metrics.open_connections(Plane::Client, connections.clients);
@@ -93,7 +94,7 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     let metrics = &parts.telemetry.metrics;
     drop(service.lasting_problems());
     if parts.me.config.is_first_role() {
-        show_connections(parts);
+        update_connection_metrics(parts);
     }
     let mut is_refused = false;
     match &parts.role {
@@ -134,7 +135,7 @@ async fn refresh(service: &NodeService, now: &Leadership) {
         (None, true, false) if raft.state == RaftState::None => readiness.set_not_ready(waiting),
         (None, true, false) => readiness.set_not_ready("no leader with a quorum"),
         (None, true, true) if !parts.storage.has_caught_up() => {
-            readiness.set_not_ready("it is still receiving the log that it missed");
+            readiness.set_not_ready("the node is still receiving the log that it missed");
         }
         (None, true, true) => match parts.role.not_ready_reason() {
             Some(why) => readiness.set_not_ready(why),

@@ -22,7 +22,7 @@ use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
 impl NodeService {
-    async fn one_for_queue(
+    async fn handle_queue_request(
         &self,
         call: &Call,
         head: &RequestHeader,
@@ -90,11 +90,12 @@ impl NodeHandler for NodeService {
         request: QueueRequest,
     ) -> NodeAnswer<QueueReply> {
         let QueueRequest::AckAndPop(both) = request else {
-            return self.one_for_queue(&call, &head, request).await;
+            return self.handle_queue_request(&call, &head, request).await;
         };
-        // In one turn, so that they share a log entry or a call of the script. The ack goes first, because it may let
-        // further jobs through a limit. Each keeps its priority and its metrics, and earlier nodes can read it.
-        let (pop, one) = (both.pop(), |request| self.one_for_queue(&call, &head, request));
+        // Submit the ack and the pop together, so that they share a log entry or a Redis script
+        // call. The ack goes first, because it may let more jobs pass a limit. As separate
+        // requests, they keep their own priorities and metrics, and older nodes can decode them.
+        let (pop, one) = (both.pop(), |request| self.handle_queue_request(&call, &head, request));
         let (acked, mut answer) = Box::pin(join(one(both.into_ack()), one(pop))).await;
         if let Ok(QueueReply::Outcome { outcome: queue::Outcome::Settled(settled), .. }) =
             acked.result

@@ -48,7 +48,7 @@ fn emptied<T: Clone>(items: &mut Vec<T>, more: bool, name: impl Fn(&T) -> &str) 
     last.filter(|_| items.is_empty())
 }
 
-fn is_of_a_user(event: &EventKind) -> bool {
+fn is_user_event(event: &EventKind) -> bool {
     match event {
         EventKind::Granted { owner, .. }
         | EventKind::Released { owner, .. }
@@ -76,11 +76,11 @@ impl Listing for LockRequest {
                 last.map(|last| *after = last.session).is_some()
             }
             (_, LockReply::Events { items, .. }) => {
-                items.retain(|event| is_of_a_user(&event.kind));
+                items.retain(|event| is_user_event(&event.kind));
                 false
             }
             (_, LockReply::Watched(page)) => {
-                page.items.retain(|one| is_of_a_user(&one.event.kind));
+                page.items.retain(|one| is_user_event(&one.event.kind));
                 false
             }
             _ => false,

@@ -53,7 +53,7 @@ impl NodeService {
             || hello.voters.iter().any(|(_, voter)| *voter == hello.raft_id);
         let state = match (hello.initialized && votes, parts.storage.is_available()) {
             (false, _) => "forming",
-            (true, false) => parts.storage.idle_state(),
+            (true, false) => parts.storage.unavailable_state_name(),
             (true, true) if parts.role.not_ready_reason().is_some() => "joining",
             (true, true) if !parts.storage.has_caught_up() => CATCHING_UP,
             (true, true) => "serving",

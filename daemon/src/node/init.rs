@@ -15,12 +15,13 @@ use crate::roles::leader::answer_by;
 use crate::task::join_few;
 
 /// Time between two checks whether the new cluster has a leader.
-const PAUSE: Duration = Duration::from_millis(20);
-/// A founder has run for so long. By then, the members of a cluster that has it in its `JOIN` have greeted it.
-const LISTENING: Duration = Duration::from_millis(3_500);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Minimum uptime before a node founds a cluster. By then, the members of any existing cluster that
+/// lists the node in `JOIN` have greeted it.
+const FOUNDER_UPTIME_MIN: Duration = Duration::from_millis(3_500);
 
 impl NodeService {
-    /// Has the first founder of each role found its cluster.
+    /// Asks the first founding member of each role to create that role's cluster.
     pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, Fault> {
         let (_, plan) = self.plan_founding().await?;
         let asked = plan.iter().map(|Founders { role, first, .. }| async {
@@ -43,14 +44,19 @@ impl NodeService {
             None => Ok(AdminReply::Done(done.join("; "))),
             Some(fault) if done.is_empty() => Err(fault),
             Some(fault) => {
-                Err(fault.hint(format!("{}; run it again for the rest", done.join("; "))))
+                Err(fault
+                    .hint(format!("{}; run it again for the remaining roles", done.join("; "))))
             }
         }
     }
 
     /// Founds the cluster of this node's role, and waits until it has a leader.
-    pub(super) async fn found(&self, role: Role, until: Instant) -> Result<AdminReply, Fault> {
-        tokio::time::sleep_until(self.parts.me.started + LISTENING).await;
+    pub(super) async fn found_cluster(
+        &self,
+        role: Role,
+        until: Instant,
+    ) -> Result<AdminReply, Fault> {
+        tokio::time::sleep_until(self.parts.me.started + FOUNDER_UPTIME_MIN).await;
         let (me, plan) = self.plan_founding().await?;
         let is_mine = |founders: &Founders| {
             founders.role == role
@@ -67,14 +73,15 @@ impl NodeService {
         let cluster = raft.found(&me, &others).await?;
         let until = answer_by(until);
         while !raft.has_leader() && Instant::now() < until {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
         let founders = [first].into_iter().chain(others).filter_map(|answer| answer.hello.ok());
         let names: Vec<String> = founders.map(|hello| hello.node.to_string()).collect();
         let text = format!("founded the {role} cluster {cluster} with {}", names.join(", "));
         if !raft.has_leader() {
             let fault = Fault::new(Code::Timeout, format!("{text}, but it has no leader yet"));
-            let hint = "do not found it again; `dsctl doctor cluster health` shows whether they reach each other";
+            let hint = "do not initialize the cluster again; run `dsctl doctor cluster health` to \
+                        check that the nodes can reach each other";
             return Err(Fault { effect: Effect::Done, retryable: false, ..fault.hint(hint) });
         }
         Ok(AdminReply::Done(text))
@@ -84,17 +91,17 @@ impl NodeService {
         let (parts, me) = (&*self.parts, self.hello_of_mine().await);
         if !parts.me.config.joins() {
             let text = format!(
-                "{} has no JOIN: its cluster forms by itself, from PEER_ADDRESSES",
+                "{} has no JOIN: its cluster forms automatically from PEER_ADDRESSES",
                 me.node
             );
             return Err(Fault::new(Code::Conflict, text)
-                .hint("`dsctl cluster status` shows whether it has"));
+                .hint("`dsctl cluster status` shows whether the cluster has formed"));
         }
         let answers =
             join_few(parts.me.config.join.iter().map(|address| parts.greeter.meet(address, &me)))
                 .await;
-        // Those may know of members that are in no list.
-        self.greet_told_of().await;
+        // The nodes in `JOIN` may know of members that are not listed, so greet those too.
+        self.greet_reported_nodes().await;
         let member = |role| {
             let (voter, _) = parts
                 .nodes

@@ -36,7 +36,7 @@ impl NodeService {
             {
                 return Err(Fault::new(
                     Code::InvalidArgument,
-                    format!("name 1 to {NODES_MAX} nodes"),
+                    format!("specify 1 to {NODES_MAX} nodes"),
                 ));
             }
             MemberRequest::Show => {
@@ -47,27 +47,29 @@ impl NodeService {
             }
             MemberRequest::Add(nodes) => {
                 let answers =
-                    join_few(nodes.iter().map(|node| self.meet_newcomer(node, &me))).await;
+                    join_few(nodes.iter().map(|node| self.greet_new_member(node, &me))).await;
                 let answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
-                self.replace_namesakes(&me, &answers).await;
+                self.replace_same_name_voters(&me, &answers).await;
                 storage.require_raft()?.change(Wanted::Added(&answers), &me, &peers).await
             }
         };
         list.map(|list| AdminReply::Members(Box::new(list)))
     }
 
-    /// Gives nodes the seats of dead voters of their names: one whose `JOIN` no longer answers cannot come forward.
-    async fn replace_namesakes(&self, me: &Hello, answers: &[PeerAnswer]) {
+    /// Lets each new node replace a dead voter of the same name. A node whose `JOIN` addresses no
+    /// longer answer cannot announce itself to the cluster.
+    async fn replace_same_name_voters(&self, me: &Hello, answers: &[PeerAnswer]) {
         let Some(raft) = self.parts.storage.raft() else { return };
         for hello in answers.iter().filter_map(|answer| answer.hello.as_ref().ok()) {
-            // Whatever this refuses is added, or refused, like any other node.
+            // If the replacement is refused, the node goes through the normal steps for adding it.
             drop(raft.replace(hello.node.as_str(), me, answers).await);
         }
     }
 
-    /// Greets a node that has come forward. With `JOIN`, whose machines may all have gone, any address is tried;
-    /// but the caller does not learn what else listens there.
-    async fn meet_newcomer(&self, given: &str, me: &Hello) -> Result<PeerAnswer, Fault> {
+    /// Greets a node that is to be added. Normally the node must be in the directory. With `JOIN`,
+    /// whose machines may all be gone, any address is tried, but the error does not reveal what
+    /// else listens there.
+    async fn greet_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, Fault> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
         if let Some(entry) = parts.nodes.find(given) {
             return Ok(parts.greeter.meet(&entry.address, me).await);
@@ -77,7 +79,7 @@ impl NodeService {
         {
             return Ok(parts.greeter.meet(&hello.address, me).await);
         }
-        let members = parts.storage.names();
+        let members = parts.storage.member_names();
         let others = parts.nodes.of_role(config.role).into_iter();
         let others = others.filter(|entry| members.iter().all(|name| name != entry.node.as_str()));
         let waiting: Vec<_> =
@@ -86,17 +88,18 @@ impl NodeService {
             let join =
                 if config.joins() { config.join.join(",") } else { config.advertise.clone() };
             format!(
-                "start it with an empty DATA_DIR, the cluster's secret, and JOIN={join}; or name its role"
+                "start the node with an empty DATA_DIR, the cluster's secret, and JOIN={join}; or specify its role"
             )
         } else {
-            format!("these have: {}", waiting.join(", "))
+            format!("known nodes that are not members: {}", waiting.join(", "))
         };
-        let text = format!("no node {given:?} has greeted the {} nodes", config.role);
+        let text = format!("no node {given:?} has contacted the {} nodes", config.role);
         Err(Fault::new(Code::NotFound, text).hint(hint))
     }
 
-    /// The addresses of the other members, where the node's file does not say them: it has `JOIN`, or one was added or
-    /// removed since. Before there is a cluster, they are those that may become its founders.
+    /// Returns the addresses of the other members if the configuration does not determine them,
+    /// because the node uses `JOIN` or the membership has changed. Before a cluster exists, returns
+    /// the addresses of its potential founders.
     pub(crate) fn peers_in_force(&self) -> Option<Vec<String>> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
         let raft =
@@ -119,7 +122,7 @@ impl NodeService {
                 .ok()
                 .is_none_or(|it| it.role == config.role && it.raft_id != parts.me.raft_id)
         };
-        let founders = parts.greeter.answers_of(config.seeds()).into_iter().filter(may_found);
+        let founders = parts.greeter.answers_from(config.seeds()).into_iter().filter(may_found);
         Some(founders.map(|answer| answer.address).collect())
     }
 
@@ -142,18 +145,22 @@ impl NodeService {
             .then(|| Problem::warning("DS-RAFT-017", NO_PEERS).fix(fix))
     }
 
-    /// A process with all roles runs until it is removed from all, because the other groups may need its vote for that.
-    pub(super) fn half_removed(&self) -> Option<Problem> {
+    /// Returns a problem if a process with all roles was removed from this role's group. The
+    /// process runs until it is removed from every group, because the others may need its vote for
+    /// that.
+    pub(super) fn partial_removal_problem(&self) -> Option<Problem> {
         let (config, raft) = (&self.parts.me.config, self.parts.storage.raft()?);
         (config.has_all_roles && raft.removal().is_cancelled()).then(|| {
-            let what =
-                format!("it was removed from the {} nodes, but not from all roles", config.role);
+            let what = format!(
+                "this node was removed from the {} nodes, but not from all roles",
+                config.role
+            );
             Problem::failure("DS-RAFT-016", what)
                 .fix(format!("dsctl cluster remove {}", config.node_id))
         })
     }
 
-    /// The members that were removed, for the doctor: files may still list them.
+    /// Returns the removed members for the doctor, because configuration files may still list them.
     pub(super) fn removed_members(&self) -> Vec<ExitReport> {
         let Some(raft) = self.parts.storage.raft() else { return Vec::new() };
         let (roster, members) = (raft.roster(), raft.addresses());
@@ -165,7 +172,7 @@ impl NodeService {
             node: node.to_owned(),
             role: self.parts.me.config.role,
             address: address.to_owned(),
-            // Any last words from that address are later.
+            // Use the maximum age, so that any real exit report from that address is newer.
             ms_ago: u64::MAX,
             reason: Explanation::new("it was removed from its cluster").of(Condition::Removed),
         };

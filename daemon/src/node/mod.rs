@@ -92,7 +92,7 @@ impl RunningRole {
         }
     }
 
-    /// The cache, if this is a cache node.
+    /// Returns the cache role, if this is a cache node.
     fn cache(&self) -> Option<&CacheRole> {
         if let Self::Cache(role) = self { Some(role) } else { None }
     }
@@ -117,13 +117,13 @@ pub struct Parts {
     pub fs: Arc<dyn Fs>,
     /// The nodes that it knows.
     pub nodes: Arc<Nodes>,
-    /// The stored clusters of the other roles.
+    /// The file that records which clusters of the other roles this node forwards to.
     pub served: ServedFile,
     /// Greets other nodes.
     pub greeter: Greeter,
     /// Forwards requests.
     pub forwarder: Arc<Forwarder>,
-    /// Its Raft group, or its Redis.
+    /// The store that holds the role's state: a Raft group or Redis.
     pub storage: Storage,
     /// Its role.
     pub role: RunningRole,
@@ -204,14 +204,14 @@ impl NodeService {
         if head.target.is_some() {
             return self.parts.forwarder.answer(Err(Fault::new(
                 Code::InvalidArgument,
-                "lock requests always go to the leader: leave the target out",
+                "lock requests always go to the leader: omit the target node",
             )));
         }
         let request = request.into_current();
         if let RunningRole::Lock(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
-        Box::pin(self.elsewhere(Role::Lock, head, request, until)).await
+        Box::pin(self.forward_to_role(Role::Lock, head, request, until)).await
     }
 
     async fn serve_queue(
@@ -223,7 +223,7 @@ impl NodeService {
         if head.target.is_some() {
             return self.parts.forwarder.answer(Err(Fault::new(
                 Code::InvalidArgument,
-                "queue requests always go to the node in charge: leave the target out",
+                "queue requests always go to the node in charge: omit the target node",
             )));
         }
         let request = request.into_current();
@@ -234,7 +234,7 @@ impl NodeService {
         if let RunningRole::Queue(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
-        Box::pin(self.elsewhere(Role::Queue, head, request, until)).await
+        Box::pin(self.forward_to_role(Role::Queue, head, request, until)).await
     }
 
     async fn serve_cache(
@@ -247,7 +247,7 @@ impl NodeService {
             if !is_about_one_node(&request) {
                 return self.parts.forwarder.answer(Err(Fault::new(
                     Code::InvalidArgument,
-                    "any cache node serves any key: leave the target out",
+                    "any cache node serves any key: omit the target node",
                 )));
             }
             if !self.is_me(target) {
@@ -271,7 +271,7 @@ impl NodeService {
             let text = format!("{} is not a cache node", self.parts.me.name);
             return self.parts.forwarder.answer(Err(Fault::new(Code::WrongRole, text)));
         }
-        Box::pin(self.elsewhere(Role::Cache, head, request, until)).await
+        Box::pin(self.forward_to_role(Role::Cache, head, request, until)).await
     }
 }
 

@@ -1,4 +1,5 @@
-//! Forwards requests to the nodes of other roles, and keeps in DATA_DIR which clusters those are.
+//! Forwards requests to the nodes of other roles, and records in DATA_DIR which cluster is used for
+//! each role.
 
 use std::io;
 use std::path::Path;
@@ -19,26 +20,26 @@ use crate::raft::fs::{Fs, read_all, replace};
 use crate::task::join_few;
 
 /// Maximum number of nodes of another role that are tried for one request.
-const ELSEWHERE_MAX: usize = 5;
+const FORWARD_ATTEMPTS_MAX: usize = 5;
 const FILE: &str = "clusters";
 
-/// What the file in DATA_DIR has.
+/// The contents of the file in DATA_DIR that records which cluster is used for each other role.
 #[derive(Debug)]
 pub struct ServedFile {
     text: Mutex<String>,
-    /// Locked by the request that looks for the clusters of a role.
+    /// Held while a request discovers and chooses the cluster for a role.
     choosing: tokio::sync::Mutex<()>,
 }
 
 impl ServedFile {
-    /// Reads it into `nodes`. Without it, the node is like a new one.
+    /// Loads the file into `nodes`. If it is missing or unreadable, no cluster has been chosen yet.
     pub fn load(fs: &dyn Fs, config: &NodeConfig, nodes: &Nodes) -> Self {
         let path = Path::new(&config.data_dir).join(FILE);
         match read_all(fs, &path).map(|bytes| Clusters::decode(&String::from_utf8_lossy(&bytes))) {
             Ok(Some(read)) => nodes.clusters(|all, _| *all = read),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Ok(None) | Err(_) => tracing::warn!(
-                "{} cannot be read: this node serves the first cluster of each role that it meets",
+                "{} cannot be read: this node will use the first cluster that it finds for each role",
                 path.display()
             ),
         }
@@ -47,22 +48,22 @@ impl ServedFile {
 }
 
 impl NodeService {
-    /// The roles that this process does not have.
+    /// Returns the roles that this process does not have.
     pub(super) fn other_roles(&self) -> impl Iterator<Item = Role> {
         let config = &self.parts.me.config;
         Role::ALL.into_iter().filter(|role| *role != config.role && !config.has_all_roles)
     }
 
-    fn may_choose(&self) -> bool {
+    fn may_choose_cluster(&self) -> bool {
         self.parts.storage.format().is_none_or(|format| format.has(Rule::ServedClusters))
     }
 
-    /// Follows the clusters of the other roles, and stores them if they have changed, which blocks.
-    pub(super) fn settle_clusters(&self) -> io::Result<()> {
-        let (parts, may_choose) = (&*self.parts, self.may_choose());
+    /// Updates the cluster used for each other role, and saves any change with blocking I/O.
+    pub(super) fn update_served_clusters(&self) -> io::Result<()> {
+        let (parts, may_choose_cluster) = (&*self.parts, self.may_choose_cluster());
         let mut stored = parts.served.text.lock();
         let text = parts.nodes.clusters(|all, now| {
-            self.other_roles().for_each(|role| all.settle(now, role, may_choose));
+            self.other_roles().for_each(|role| all.settle(now, role, may_choose_cluster));
             all.encode()
         });
         if text != *stored {
@@ -74,16 +75,19 @@ impl NodeService {
         Ok(())
     }
 
-    /// The addresses to try for a role, in order.
+    /// Returns the addresses to try for a request to `role`, in order.
     async fn addresses_of(&self, role: Role) -> Vec<String> {
-        let (nodes, may_choose) = (&self.parts.nodes, self.may_choose());
-        let way = || nodes.clusters(|all, now| (all.served(role), all.way(now, role, may_choose)));
+        let (nodes, may_choose_cluster) = (&self.parts.nodes, self.may_choose_cluster());
+        let way = || {
+            nodes.clusters(|all, now| (all.served(role), all.way(now, role, may_choose_cluster)))
+        };
         let mut found = way();
-        if may_choose && matches!(found, (None, Way::Voters(_))) {
+        if may_choose_cluster && matches!(found, (None, Way::Voters(_))) {
             let _turn = self.parts.served.choosing.lock().await;
-            Box::pin(self.greet_told_of()).await;
-            // Before its first request. If that fails, the next round of greetings tries again.
-            drop(self.settle_clusters());
+            Box::pin(self.greet_reported_nodes()).await;
+            // Save the chosen cluster before sending it the first request. If saving fails, the
+            // next round of greetings retries.
+            drop(self.update_served_clusters());
             found = way();
         }
         match found {
@@ -93,7 +97,7 @@ impl NodeService {
     }
 
     /// Forwards a request to a node of another role: the first one that can be reached.
-    pub(super) async fn elsewhere<R: ServiceRequest>(
+    pub(super) async fn forward_to_role<R: ServiceRequest>(
         &self,
         role: Role,
         head: &RequestHeader,
@@ -101,9 +105,10 @@ impl NodeService {
         until: Instant,
     ) -> NodeAnswer<R::Reply> {
         let (forwarder, mut last) = (&self.parts.forwarder, None);
-        for address in self.addresses_of(role).await.iter().take(ELSEWHERE_MAX) {
+        for address in self.addresses_of(role).await.iter().take(FORWARD_ATTEMPTS_MAX) {
             let left = until.saturating_duration_since(Instant::now());
-            // A dead node that does not answer must leave time to try another one.
+            // Reserve a tenth of the remaining time to try another node if this one does not
+            // answer.
             match forwarder.forward_request(address, head, request.clone(), until - left / 10).await
             {
                 Ok(answer) => return answer,
@@ -111,16 +116,17 @@ impl NodeService {
                 Err(fault) => return forwarder.answer(Err(fault)),
             }
         }
-        forwarder.answer(Err(self.unreached(role, last)))
+        forwarder.answer(Err(self.unreachable_role_fault(role, last)))
     }
 
-    /// Why no node of that role was reached. `last`: the error of the last attempt.
-    fn unreached(&self, role: Role, last: Option<Fault>) -> Fault {
+    /// Builds the error for a request that reached no node of `role`. `last` is the error of the
+    /// last attempt, if any.
+    fn unreachable_role_fault(&self, role: Role, last: Option<Fault>) -> Fault {
         let (me, config, nodes) = (&self.parts.me.name, &self.parts.me.config, &self.parts.nodes);
         if let Some(Problem { what, .. }) = nodes.clusters(|all, now| all.split(now, role, None)) {
             let fix = what.fix.unwrap_or_default();
             return Fault::unavailable(format!(
-                "{me} forwards no {role} request: {}",
+                "{me} cannot forward {role} requests: {}",
                 what.summary
             ))
             .hint(fix.action);
@@ -130,7 +136,7 @@ impl NodeService {
         }
         if let Some(cluster) = nodes.clusters(|all, _| all.served(role)) {
             return Fault::unavailable(format!(
-                "{me} knows no voter of its {role} cluster {cluster}"
+                "{me} does not know any voter of its {role} cluster {cluster}"
             ));
         }
         let unheard =
@@ -150,19 +156,19 @@ impl NodeService {
         ))
     }
 
-    /// Serves the only cluster of that role that runs, from now on.
-    pub(super) async fn accept(&self, role: Role) -> Result<AdminReply, Fault> {
+    /// Switches this node to forward `role` requests to the only running cluster of that role.
+    pub(super) async fn accept_cluster(&self, role: Role) -> Result<AdminReply, Fault> {
         let parts = &*self.parts;
         if role == parts.me.config.role {
             let text =
                 format!("{} is a {role} node itself, and never changes its cluster", parts.me.name);
             return Err(Fault::new(Code::WrongRole, text));
         }
-        // A node that was stopped a moment ago must not count.
+        // Greet the nodes again, so that one that has just stopped does not count as running.
         let (me, heard) = (self.hello_of_mine().await, parts.nodes.running(role));
         let again = join_few(heard.iter().map(|(one, _)| parts.greeter.meet(&one.address, &me)));
         let (answers, _) = tokio::join!(again, self.greet());
-        self.greet_told_of().await;
+        self.greet_reported_nodes().await;
         let (cluster, is_new) = parts.nodes.clusters(|all, now| {
             answers
                 .iter()
@@ -170,15 +176,18 @@ impl NodeService {
                 .for_each(|answer| all.miss(&answer.address));
             all.accept(now, role)
         })?;
-        self.settle_clusters().map_err(|error| {
-            Fault::new(Code::Internal, format!("cannot store that in DATA_DIR: {error}"))
+        self.update_served_clusters().map_err(|error| {
+            Fault::new(
+                Code::Internal,
+                format!("cannot save the accepted cluster in DATA_DIR: {error}"),
+            )
         })?;
         let when = if is_new { "from now on" } else { "as before" };
         Ok(AdminReply::Done(format!("serves the {role} cluster {cluster} {when}")))
     }
 
-    /// A failure for each role of which this node has met two clusters.
-    pub(super) fn splits(&self) -> Vec<Problem> {
+    /// Returns a failure for each role for which this node has seen two different clusters.
+    pub(super) fn split_cluster_problems(&self) -> Vec<Problem> {
         let (nodes, own) = (&self.parts.nodes, self.parts.me.config.role);
         nodes.clusters(|all, now| {
             let of_others = self.other_roles().filter_map(|role| all.split(now, role, None));
@@ -186,16 +195,19 @@ impl NodeService {
         })
     }
 
-    /// With `JOIN`, no list says that a role is missed if all its nodes are down.
-    pub(super) fn silent_roles(&self) -> Vec<Problem> {
+    /// Returns a failure for each other role whose nodes are all down. This is only needed with
+    /// `JOIN`, where no configured list shows that the role is missing.
+    pub(super) fn unreachable_role_problems(&self) -> Vec<Problem> {
         let parts = &*self.parts;
         let silent = |role| {
             let voters: Vec<String> =
                 parts.nodes.clusters(|all, _| all.served_voters(role).cloned().collect());
             let was_tried = voters.iter().all(|address| parts.greeter.has_tried(address));
             (!voters.is_empty() && was_tried && parts.nodes.running(role).is_empty()).then(|| {
-                let what =
-                    format!("no {role} node answers it; the voters were at {}", voters.join(", "));
+                let what = format!(
+                    "no {role} node answers this node; the voters were last seen at {}",
+                    voters.join(", ")
+                );
                 Problem::failure("DS-WRITE-006", what).fix(format!("start the {role} nodes"))
             })
         };

@@ -203,7 +203,7 @@ impl Probe<'_> {
             if let Ok(CacheReply::Done(all)) = &answer.result
                 && let Some(Err(fault)) = all.first()
             {
-                // The error of one change cannot carry its cause.
+                // The error of an individual change has no field for the cause, so look it up here.
                 let cause = self.node.parts.role.cache().and_then(CacheRole::store_failure);
                 answer.result = Err(Fault::join(fault.clone(), cause));
             }

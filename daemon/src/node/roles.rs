@@ -1,5 +1,5 @@
-//! The roles of one process, as its server sees them: each request goes to the role that it is for. A process with
-//! one role gets all of them, and forwards those of others.
+//! Dispatches each request to the role of this process that handles it. If the process has only one
+//! role, that role receives all requests, and forwards those meant for other roles.
 
 use std::sync::Arc;
 
@@ -25,32 +25,33 @@ use crate::task::join_few;
 pub struct Roles(Arc<(NodeService, Vec<NodeService>)>);
 
 impl Roles {
-    /// `first` answers what is for no particular role.
+    /// Creates the dispatcher. `first` also handles the requests that are for no particular role.
     pub fn new(first: NodeService, others: Vec<NodeService>) -> Self {
         Self(Arc::new((first, others)))
     }
 
-    /// That role, or else the first one.
-    pub fn of(&self, role: impl Into<Option<Role>>) -> &NodeService {
+    /// Returns the service for `role`, falling back to the first role.
+    pub fn service_for(&self, role: impl Into<Option<Role>>) -> &NodeService {
         let ((first, others), role) = (&*self.0, role.into());
         others.iter().find(|one| Some(one.parts.me.config.role) == role).unwrap_or(first)
     }
 
-    /// All of them.
+    /// Returns the services of all roles in this process.
     pub fn all(&self) -> impl Iterator<Item = &NodeService> {
         std::iter::once(&self.0.0).chain(&self.0.1)
     }
 
-    /// What the process says of itself: it serves only if all its roles do.
+    /// Returns the combined status of all roles. The process is serving only if every role is.
     async fn info(&self) -> NodeInfo {
-        let mut info = self.of(None).info().await;
+        let mut info = self.service_for(None).info().await;
         for other in join_few(self.0.1.iter().map(NodeService::info)).await {
             info.add_role(other);
         }
         info
     }
 
-    /// Founds each role that is on Raft. One that is founded already is no error, so that a second run does the rest.
+    /// Founds the cluster of each role that uses Raft. Roles that already have one are ignored if
+    /// another role succeeds, so that a second run can complete a partial one.
     async fn init(&self, until: Instant) -> Result<AdminReply, Fault> {
         let on_raft = self.all().filter(|one| one.parts.storage.raft().is_some());
         let (mut done, mut failures) = (Vec::new(), Vec::new());
@@ -64,18 +65,20 @@ impl Roles {
         match failures.into_iter().next() {
             Some(fault) if done.is_empty() => Err(fault),
             Some(fault) if fault.code != Code::Conflict => {
-                Err(fault.hint(format!("{}; run it again for the rest", done.join("; "))))
+                Err(fault
+                    .hint(format!("{}; run it again for the remaining roles", done.join("; "))))
             }
             _ => Ok(AdminReply::Done(done.join("; "))),
         }
     }
 
-    /// Answers a request that is for all roles of this process at once, if it is one.
+    /// Answers a request that concerns all roles of this process. Returns `None` for other
+    /// requests.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "a request is for one role unless it is here"
     )]
-    async fn for_all(
+    async fn answer_for_all_roles(
         &self,
         request: &AdminRequest,
         role: Option<Role>,
@@ -85,10 +88,11 @@ impl Roles {
             AdminRequest::NodeInfo if role.is_none() => {
                 Ok(AdminReply::Node(Box::new(self.info().await)))
             }
-            // A released `dsctl` names no role, and would take the answers of the first one for those of the others.
+            // A released `dsctl` sends no role, and would mistake the first role's answers for
+            // those of the other roles. So list all roles only if the request names one.
             AdminRequest::Directory if role.is_some() => {
                 self.all().for_each(|one| one.parts.nodes.merge([one.entry_of_mine()]));
-                let entries = self.all().flat_map(|one| one.parts.nodes.list_meant());
+                let entries = self.all().flat_map(|one| one.parts.nodes.list_preferring_voters());
                 Ok(AdminReply::Directory(entries.collect()))
             }
             AdminRequest::Init => self.init(until).await,
@@ -105,7 +109,7 @@ impl NodeHandler for Roles {
         head: RequestHeader,
         request: LockRequest,
     ) -> impl Future<Output = NodeAnswer<LockReply>> {
-        self.of(Role::Lock).lock(call, head, request)
+        self.service_for(Role::Lock).lock(call, head, request)
     }
 
     fn queue(
@@ -114,7 +118,7 @@ impl NodeHandler for Roles {
         head: RequestHeader,
         request: QueueRequest,
     ) -> impl Future<Output = NodeAnswer<QueueReply>> {
-        self.of(Role::Queue).queue(call, head, request)
+        self.service_for(Role::Queue).queue(call, head, request)
     }
 
     async fn cache(
@@ -123,9 +127,10 @@ impl NodeHandler for Roles {
         head: RequestHeader,
         request: CacheRequest,
     ) -> NodeAnswer<CacheReply> {
-        let service = self.of(Role::Cache);
+        let service = self.service_for(Role::Cache);
         let Parts { me, storage, forwarder, .. } = &*service.parts;
-        // Clients avoid a node without a cluster, but the greeting tells them only of the first role.
+        // Clients avoid a node without a cluster, but the greeting only shows the first role's
+        // cluster.
         if me.config.has_all_roles
             && storage.raft().is_some()
             && storage.cluster().borrow().is_none()
@@ -143,10 +148,11 @@ impl NodeHandler for Roles {
         request: AdminRequest,
     ) -> NodeAnswer<AdminReply> {
         let role = head.take_role().or(call.caller.role);
-        let service = self.of(role);
+        let service = self.service_for(role);
         if service.parts.me.config.has_all_roles
             && head.target.as_deref().is_none_or(|target| service.is_me(target))
-            && let Some(result) = Box::pin(self.for_all(&request, role, call.deadline)).await
+            && let Some(result) =
+                Box::pin(self.answer_for_all_roles(&request, role, call.deadline)).await
         {
             return service.parts.forwarder.answer(result);
         }
@@ -158,33 +164,33 @@ impl NodeHandler for Roles {
         head: &RequestHeader,
         request: &CacheRequest,
     ) -> Option<NodeAnswer<CacheReply>> {
-        self.of(Role::Cache).cache_at_once(head, request)
+        self.service_for(Role::Cache).cache_at_once(head, request)
     }
 
     fn hit(&self, key: &str) -> Option<Hit> {
-        self.of(Role::Cache).hit(key)
+        self.service_for(Role::Cache).hit(key)
     }
 
     fn count_hits(&self, hits: u64) {
-        self.of(Role::Cache).count_hits(hits);
+        self.service_for(Role::Cache).count_hits(hits);
     }
 
     fn count_refusal(&self) {
-        self.of(Role::Cache).count_refusal();
+        self.service_for(Role::Cache).count_refusal();
     }
 
     async fn find_scan_cursor(&self, cursor: u64) -> Option<Key> {
-        self.of(Role::Cache).find_scan_cursor(cursor).await
+        self.service_for(Role::Cache).find_scan_cursor(cursor).await
     }
 
     fn cache_state(&self) -> Option<CacheState> {
-        self.of(Role::Cache).cache_state()
+        self.service_for(Role::Cache).cache_state()
     }
 }
 
 impl PeerHandler for Roles {
     fn hello(&self, call: Call, from: Hello) -> impl Future<Output = Result<Hello, Fault>> {
-        self.of(call.caller.role).hello(call, from)
+        self.service_for(call.caller.role).hello(call, from)
     }
 
     fn raft(
@@ -193,7 +199,7 @@ impl PeerHandler for Roles {
         to: Destination,
         request: RaftCall,
     ) -> impl Future<Output = Result<RaftReply, Fault>> {
-        self.of(call.caller.role).raft(call, to, request)
+        self.service_for(call.caller.role).raft(call, to, request)
     }
 
     fn cache(
@@ -202,14 +208,14 @@ impl PeerHandler for Roles {
         from: CacheSender,
         request: CacheCall,
     ) -> impl Future<Output = Result<CacheAnswer, Fault>> {
-        PeerHandler::cache(self.of(call.caller.role), call, from, request)
+        PeerHandler::cache(self.service_for(call.caller.role), call, from, request)
     }
 
     fn tokens(&self, news: TokenNews) -> Result<TokenNews, Fault> {
-        self.of(None).security()?.hear_tokens(&news)
+        self.service_for(None).security()?.merge_peer_tokens(&news)
     }
 
     fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), Fault>> {
-        self.of(call.caller.role).ends(call, exit)
+        self.service_for(call.caller.role).ends(call, exit)
     }
 }

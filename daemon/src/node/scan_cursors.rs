@@ -15,8 +15,8 @@ use super::Parts;
 /// How long to wait for each node's answer: less than the usual timeouts of Redis clients.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks all known nodes at once, and returns as soon as one has the cursor, so that an unresponsive
-/// node delays no other node's scans. Nodes of any role answer Redis clients.
+/// Asks all known nodes in parallel, and returns as soon as one has the cursor, so that an
+/// unresponsive node does not delay scans begun elsewhere. Nodes of any role can issue cursors.
 pub(super) async fn find(parts: &Parts, cursor: u64) -> Option<Key> {
     let others = parts.nodes.list().into_iter().filter(|entry| entry.node != parts.me.name);
     let addresses: BTreeSet<String> = others.map(|entry| entry.address).collect();

@@ -20,7 +20,7 @@ use crate::task::join_few;
 
 /// With fewer open files than this, a node has room for only a few hundred clients.
 const OPEN_FILES_MIN: u64 = 1_024;
-/// Time for a fresh look at Redis, or at DNS.
+/// Timeout for rechecking Redis or DNS while a report is built.
 const LOOK: Duration = Duration::from_millis(400);
 /// Percentage of a limit from which its use is reported.
 const NEAR: u64 = 90;
@@ -36,7 +36,9 @@ impl NodeService {
     pub(super) fn lasting_problems(&self) -> Vec<Problem> {
         let parts = self.parts();
         let mut problems = parts.storage.problems();
-        problems.extend(self.splits().into_iter().chain(self.half_removed()));
+        problems.extend(
+            self.split_cluster_problems().into_iter().chain(self.partial_removal_problem()),
+        );
         if let RunningRole::Queue(role) = &parts.role {
             problems.extend(role.write_refusal().as_ref().map(Problem::of_fault));
         }
@@ -50,7 +52,7 @@ impl NodeService {
         problems
     }
 
-    /// All its problems, and why other nodes have ended.
+    /// Builds the report of this node's problems and load, and of the exit reasons of other nodes.
     pub(super) async fn self_report(&self) -> NodeReport {
         let parts = self.parts();
         if let Some(link) = parts.storage.redis() {
@@ -66,7 +68,8 @@ impl NodeService {
         let at_start = |what| Problem { since_ms, ..Problem::warning("DS-CONF-002", what) };
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
         local_problems.extend(self.lost_files().into_iter().chain(self.near_limits()));
-        local_problems.extend(self.outdated_file().into_iter().chain(self.silent_roles()));
+        local_problems
+            .extend(self.outdated_file().into_iter().chain(self.unreachable_role_problems()));
         let of_certificates = parts.security.iter().flat_map(|it| [it.problem(), it.expiry()]);
         local_problems.extend(of_certificates.flatten());
         local_problems.extend(parts.counters.refusals.problems());
@@ -74,22 +77,23 @@ impl NodeService {
         local_problems.extend(starts.and_then(|starts| crash_loop(starts, since_ms)));
         local_problems.extend(parts.role.cache().and_then(CacheRole::waste));
         local_problems.extend(parts.telemetry.recent.repeated().map(|(text, lasting)| {
-            let what = Explanation::new(format!("this warning keeps coming: {text}"))
-                .fix("remove the cause that it names; `dsctl logs --level warn` shows each one");
+            let what = Explanation::new(format!("this warning is logged repeatedly: {text}")).fix(
+                "fix the cause of the warning; `dsctl logs --level warn` lists each occurrence",
+            );
             Problem { since_ms: millis(lasting), ..Problem::warning("DS-HOST-006", what) }
         }));
-        let (problems, exits) = (self.lasting_problems(), parts.greeter.exits());
+        let (problems, exits) = (self.lasting_problems(), parts.greeter.exit_reports());
         NodeReport {
             problems,
             local_problems,
             exits,
             peers: Vec::new(),
             supervisor: supervisor(),
-            load: self.load(),
+            load: self.current_load(),
         }
     }
 
-    fn load(&self) -> NodeLoad {
+    fn current_load(&self) -> NodeLoad {
         let (config, raft) = (&self.parts().me.config, self.parts().storage.raft());
         NodeLoad {
             leads: raft.is_some_and(|raft| raft.leads() && raft.has_leader()),
@@ -98,22 +102,23 @@ impl NodeService {
                 raft.engine().reached().applied.min(flushed)
             }),
             budget_bytes: config.limits.memory_bytes,
-            ..super::environment::resources(config)
+            ..super::environment::measure_resources(config)
         }
     }
 
-    /// How it reaches its peers.
+    /// Returns the DNS lookup status and the last connection failure for each peer.
     pub(super) async fn peer_reports(&self) -> Vec<PeerReport> {
         let (parts, until) = (self.parts(), Instant::now() + LOOK);
         let reports = parts.greeter.view().into_iter().map(|peer| async move {
             let address = peer.address;
-            // The last lookup may be as old as the connection.
+            // Resolve the address again, because the last lookup may be as old as the connection.
             drop(tokio::time::timeout_at(until, parts.net.addresses(&address)).await);
-            // Without any wait, a lookup that still runs would not be reported.
+            // Wait at least 1 ms. Otherwise a lookup that is still running would not be reported.
             let left =
                 until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let look_up = parts.net.look_up(&address, left).await;
-            let failure = parts.greeter.failure(&address).map(|class| class.as_str().to_owned());
+            let failure =
+                parts.greeter.last_dial_failure(&address).map(|class| class.as_str().to_owned());
             PeerReport { address, failure, look_up }
         });
         join_few(reports).await
@@ -127,7 +132,9 @@ impl NodeService {
         let fix = "if it was moved, move it back; else save the state (dsctl raft snapshot save \
                    FILE), and restart this node while the others have a leader: it copies their data";
         (config.store == Store::Raft && !has_files()).then(|| {
-            let cause = format!("its log in DATA_DIR {dir} was deleted or moved while it runs");
+            let cause = format!(
+                "the log in DATA_DIR {dir} was deleted or moved while the node was running"
+            );
             Problem::failure("DS-RAFT-013", cause).fix(fix)
         })
     }
@@ -142,7 +149,7 @@ impl NodeService {
             found.push(Problem::warning("DS-RAFT-009", cause).fix(fix));
         }
         if let Some(files) = getrlimit(Resource::Nofile).current.filter(|it| *it < OPEN_FILES_MIN) {
-            let cause = format!("it may open only {files} files, and each client needs one");
+            let cause = format!("the node may open only {files} files, and each client needs one");
             found.push(Problem::warning("DS-HOST-002", cause).fix(Fix::restart(MORE_FILES)));
         }
         if clients.saturating_mul(100) >= u64::try_from(most).unwrap_or(0).saturating_mul(NEAR) {
@@ -151,10 +158,10 @@ impl NodeService {
             } else {
                 (
                     "MAX_CLIENTS",
-                    "raise MAX_CLIENTS, or stop the program with so many connections (ss -tnp)",
+                    "raise MAX_CLIENTS, or stop the program that holds the connections (ss -tnp)",
                 )
             };
-            let cause = format!("it has {clients} of the {most} clients that {limit} allows");
+            let cause = format!("the node has {clients} of the {most} clients that {limit} allows");
             found.push(Problem::warning("DS-NET-019", cause).fix(Fix::restart(fix)));
         }
         found

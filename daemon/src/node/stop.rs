@@ -25,7 +25,7 @@ impl NodeService {
         let (head, until) = (RequestHeader::default(), Instant::now() + NOTED_WITHIN);
         let probe = Box::pin(self.serve_admin(&head, AdminRequest::RaftProbe, until));
         if !tokio::time::timeout_at(until, probe).await.is_ok_and(|answer| answer.result.is_ok()) {
-            tracing::debug!("the time of the stop may not be in the log");
+            tracing::debug!("the shutdown time may not have been recorded in the Raft log");
         }
     }
 }

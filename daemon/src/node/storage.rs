@@ -15,18 +15,18 @@ use crate::cluster::greeting::Greeter;
 use crate::raft::{RaftGroup, RaftNode};
 use crate::store::redis::{RedisLink, RedisStore};
 
-/// The store of a node. Its methods are what every node is asked; all else is asked of
-/// [`Self::raft`] or [`Self::redis`].
+/// The store of a node. Operations that apply to both kinds of store are methods of this type. For
+/// the others, use [`Self::raft`] or [`Self::redis`].
 #[derive(Debug)]
 pub enum Storage {
     /// The nodes of the role replicate its state.
     Raft(Box<RaftGroup>),
-    /// They share a Redis.
+    /// The nodes of the role keep its state in a shared Redis.
     Redis(Box<RedisStore>),
 }
 
 impl Storage {
-    /// The Raft group, if the node has one.
+    /// Returns the Raft group, if the node has one.
     pub fn raft(&self) -> Option<&RaftGroup> {
         match self {
             Self::Raft(group) => Some(group),
@@ -34,10 +34,10 @@ impl Storage {
         }
     }
 
-    /// The Raft group, for a request about it.
+    /// Returns the Raft group for a request that requires one.
     ///
     /// # Errors
-    /// `WrongRole`: the node has none.
+    /// Returns `WrongRole` if the node uses Redis.
     pub fn require_raft(&self) -> Result<&RaftGroup, Fault> {
         self.raft().ok_or_else(|| {
             Fault::new(Code::WrongRole, "this node keeps its state in Redis and has no Raft group")
@@ -45,7 +45,7 @@ impl Storage {
         })
     }
 
-    /// The connection to Redis, if the node uses one.
+    /// Returns the connection to Redis, if the node uses one.
     pub fn redis(&self) -> Option<&RedisLink> {
         match self {
             Self::Raft(_) => None,
@@ -53,7 +53,7 @@ impl Storage {
         }
     }
 
-    /// True if the group has a leader, or Redis can be used.
+    /// Returns whether the Raft group has a leader, or Redis is usable.
     pub fn is_available(&self) -> bool {
         match self {
             Self::Raft(group) => group.has_leader(),
@@ -61,15 +61,15 @@ impl Storage {
         }
     }
 
-    /// The state name of a node whose store is not available.
-    pub fn idle_state(&self) -> &'static str {
+    /// Returns the state name that the node reports while its store is unavailable.
+    pub fn unavailable_state_name(&self) -> &'static str {
         match self {
             Self::Raft(_) => "no-leader",
             Self::Redis(_) => "no-store",
         }
     }
 
-    /// False while a Raft group is being formed.
+    /// Returns whether the Raft group has been formed. Always true with Redis.
     pub async fn initialized(&self) -> bool {
         match self {
             Self::Raft(group) => group.initialized().await,
@@ -77,22 +77,22 @@ impl Storage {
         }
     }
 
-    /// False while a member lacks the log that it missed.
+    /// Returns whether this node has caught up on the Raft log. Always true with Redis.
     pub fn has_caught_up(&self) -> bool {
         self.raft().is_none_or(RaftGroup::has_caught_up)
     }
 
-    /// Names of the voters and learners of a Raft group.
-    pub fn names(&self) -> Vec<String> {
+    /// Returns the names of the Raft voters and learners. Empty with Redis.
+    pub fn member_names(&self) -> Vec<String> {
         self.raft().map(RaftGroup::names).unwrap_or_default()
     }
 
-    /// Its voters, by raft id.
+    /// Returns the Raft voters by id. Empty with Redis.
     pub fn voters(&self) -> VecMap<RaftId, RaftNode> {
         self.raft().map_or_else(VecMap::new, RaftGroup::voters)
     }
 
-    /// The active format; `None` while the node has no cluster or store.
+    /// Returns the active format, or `None` while the node has no cluster or store.
     pub fn format(&self) -> Option<Format> {
         match self {
             Self::Raft(group) => group.cluster().borrow().map(|_| group.format()),
@@ -100,7 +100,7 @@ impl Storage {
         }
     }
 
-    /// The cluster of this node.
+    /// Returns a receiver for the id of this node's cluster.
     pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         match self {
             Self::Raft(group) => group.cluster(),
@@ -108,7 +108,7 @@ impl Storage {
         }
     }
 
-    /// Why this node is no member yet, or cannot use Redis; otherwise empty.
+    /// Returns why this node is not a member yet or cannot use Redis, or an empty string.
     pub fn waiting_for(&self) -> String {
         match self {
             Self::Raft(group) => group.waiting_for(),
@@ -116,7 +116,7 @@ impl Storage {
         }
     }
 
-    /// Current problems.
+    /// Returns the current problems of the store.
     pub fn problems(&self) -> Vec<Problem> {
         match self {
             Self::Raft(group) => group.problems(),
@@ -125,7 +125,7 @@ impl Storage {
     }
 
     /// Acts on the answers to a round of greetings.
-    pub async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
+    pub async fn process_greetings(&self, me: &Hello, peers: &[PeerAnswer]) {
         match self {
             Self::Raft(group) => Box::pin(group.step(me, peers)).await,
             Self::Redis(store) => store.compare_peers(me, peers),
@@ -133,17 +133,17 @@ impl Storage {
     }
 
     /// Passes the formats of other nodes to the store, after a round of greetings.
-    pub async fn settle(&self, heard: &Greeter) {
+    pub async fn record_peer_formats(&self, heard: &Greeter) {
         match self {
             Self::Raft(_) => {}
             Self::Redis(store) => Box::pin(store.settle(heard)).await,
         }
     }
 
-    /// The progress of an upgrade, as known here.
+    /// Returns the progress of an upgrade, as far as this node knows.
     ///
     /// # Errors
-    /// `Unavailable`: the store does not answer.
+    /// Returns `Unavailable` if the store does not answer.
     pub async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault> {
         match self {
             Self::Raft(group) => Ok(group.upgrade(heard)),
@@ -154,7 +154,7 @@ impl Storage {
     /// Activates a format on all nodes.
     ///
     /// # Errors
-    /// `Unavailable`: it may still be activated.
+    /// Returns `Unavailable` if the change was not confirmed. The format may still become active.
     pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
         match self {
             Self::Raft(group) => Box::pin(group.set_format(format, within)).await,

@@ -10,7 +10,7 @@ use dsync_core::format::Format;
 use super::NodeService;
 use crate::raft::RaftNode;
 
-/// How long a report of the formats waits for new greetings.
+/// How long a request for the upgrade status waits for a fresh round of greetings.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 
 impl NodeService {
@@ -27,7 +27,8 @@ impl NodeService {
         let parts = self.parts();
         let mut upgrade = parts.storage.upgrade(&parts.greeter).await?;
         if upgrade.check().is_err() {
-            // A member may have been upgraded since its last greeting. A silent one must not delay the answer.
+            // A member may have been upgraded since its last greeting. The timeout keeps an
+            // unresponsive member from delaying the answer.
             drop(tokio::time::timeout(REFRESH_TIMEOUT, self.greet()).await);
             upgrade = parts.storage.upgrade(&parts.greeter).await?;
         }
@@ -43,20 +44,21 @@ impl NodeService {
         // version.
         self.greet().await;
         let parts = self.parts();
-        parts.storage.settle(&parts.greeter).await;
+        parts.storage.record_peer_formats(&parts.greeter).await;
         let upgrade = parts.storage.upgrade(&parts.greeter).await?;
         upgrade.check()?;
         if !upgrade.is_finished() {
             let raised = parts.storage.set_format(upgrade.latest, within).await;
-            raised.map_err(in_doubt)?;
+            raised.map_err(mark_format_in_doubt)?;
             tracing::info!(format = %upgrade.latest, "the upgrade is finished");
         }
         self.upgrade().await
     }
 }
 
-/// A cause that the error has already stays: a gateway must still know that this node is cut off.
-fn in_doubt(fault: Fault) -> Fault {
+/// Adds to `fault` that the new format may still become active. An existing cause is preserved,
+/// because a gateway must still be able to see that this node is cut off.
+fn mark_format_in_doubt(fault: Fault) -> Fault {
     let fault = fault.hint(Cause::FormatInDoubt.to_string());
     if fault.cause.is_some() { fault } else { fault.because(Cause::FormatInDoubt) }
 }
