@@ -34,12 +34,12 @@ impl Admission {
         token: None,
     };
 
-    /// The name of its token, if that is in the list.
+    /// Returns the name of the caller's token, if it is a named token.
     pub fn token_name(&self) -> Option<&str> {
         self.token.as_ref()?.name.as_deref()
     }
 
-    /// Whether it may learn about all names, and about the machines of the cluster.
+    /// Returns whether the caller may see all names, and details of the cluster's machines.
     pub const fn sees_all(&self) -> bool {
         self.prefixes.is_none()
     }

@@ -1,4 +1,4 @@
-//! Keeps the tokens of the cluster in DATA_DIR, and merges those of clients and of other nodes into them.
+//! Stores the cluster's access tokens in DATA_DIR, and merges updates from clients and other nodes.
 
 use std::io;
 use std::path::Path;
@@ -15,37 +15,39 @@ use super::Security;
 use crate::raft::fs::{Fs as _, RealFs, read_all, replace};
 use crate::task::join_few;
 
-/// Released nodes ignore it beside their own files, and refuse a folder that has nothing else.
+/// Name of the token file in DATA_DIR. Released nodes ignore it if their own files are present, but
+/// refuse a directory that contains nothing else.
 const FILE: &str = "stored-tokens";
 /// Interval at which `TOKENS_FILE` is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout of one request to another node.
-const WITHIN: Duration = Duration::from_secs(1);
-/// How long a client waits for the first exchange of a node that has just started.
-const FIRST_EXCHANGE: Duration = Duration::from_secs(3);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a client waits for a newly started node to finish its first token exchange.
+const FIRST_EXCHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn parse(list: &str) -> Result<ClusterTokens, Fault> {
     ClusterTokens::parse(list)
-        .map_err(|why| Fault::new(Code::InvalidArgument, format!("a list of tokens: {why}")))
+        .map_err(|why| Fault::new(Code::InvalidArgument, format!("invalid token list: {why}")))
 }
 
 impl Security {
-    /// Reads the tokens in the DATA_DIR of a node that starts. It accepts no named token until
+    /// Loads the tokens from DATA_DIR at startup. The node accepts no named token until
     /// [`Self::exchange_tokens`] has run.
     ///
     /// # Errors
-    /// The file cannot be read: without it, revoked tokens could be accepted.
+    /// Fails if the file exists but cannot be read. Ignoring it could admit revoked tokens.
     pub fn load_tokens(&self, dir: &Path) -> Result<(), String> {
         let path = dir.join(FILE);
         let list = match read_all(&RealFs, &path) {
             Ok(bytes) => ClusterTokens::parse(&String::from_utf8_lossy(&bytes)),
-            // Also in a folder that cannot be reached: a node on Redis serves without one.
+            // Treat an inaccessible directory like a missing file: a node on Redis can serve
+            // without one.
             Err(_) if path.symlink_metadata().is_err() => Ok(ClusterTokens::default()),
             Err(error) => Err(error.to_string()),
         };
         let list = list.map_err(|why| {
             let path = path.display();
-            format!("{path} cannot be read ({why}): move it away, and the node copies that of the others")
+            format!("{path} cannot be read ({why}): move it away, and the node will copy the tokens from its peers")
         })?;
         *self.tokens.stored.lock() = Some((dir.to_owned(), list.digest()));
         self.tokens.is_behind.send_replace(true);
@@ -53,61 +55,70 @@ impl Security {
         Ok(())
     }
 
-    /// Waits until a node that has just started knows what was created and revoked while it was down.
+    /// Waits, with a timeout, until a newly started node has learned which tokens were created or
+    /// revoked while it was down.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn knows_tokens(&self) {
+    pub async fn wait_for_token_sync(&self) {
         let mut is_behind = self.tokens.is_behind.subscribe();
-        drop(tokio::time::timeout(FIRST_EXCHANGE, is_behind.wait_for(|is| !is)).await);
+        drop(tokio::time::timeout(FIRST_EXCHANGE_TIMEOUT, is_behind.wait_for(|is| !is)).await);
     }
 
-    /// Adds the tokens and revocations of an operator, and stores them. `may_create`: all nodes will know new tokens.
+    /// Adds and stores the tokens and revocations sent by an operator. `may_create` is true if the
+    /// active format guarantees that all nodes support new cluster tokens.
     ///
     /// # Errors
-    /// The list is invalid, too long or too early, or cannot be stored.
+    /// Fails if the list is invalid or too long, creates tokens without `may_create`, or cannot be
+    /// stored.
     pub async fn change_tokens(
         self: &Arc<Self>,
         list: &str,
         may_create: bool,
     ) -> Result<TokenReport, Fault> {
-        let (more, (before, _)) = (parse(list)?, self.tokens.of_cluster());
+        let (more, (before, _)) = (parse(list)?, self.tokens.cluster_list());
         let after = before.merged(&more);
         if after.has_more_than(&before) && !may_create {
-            let text = "tokens of the cluster need format 4, and its upgrade is not finished";
+            let text = "cluster-wide tokens need format 4, but the upgrade is not finished";
             return Err(Fault::new(Code::Incompatible, text)
                 .hint("run `dsctl cluster upgrade --finish` first, or use --file"));
         }
         after.check(&before).map_err(|why| Fault::new(Code::LimitReached, why))?;
         self.tokens.merge(&more);
-        // A node that cannot store must still tell its tokens, or none could be revoked.
+        // Skip the write for a plain listing. A node that cannot write must still list its tokens,
+        // because otherwise none could be revoked.
         if !more.is_empty() {
             self.store_tokens().await?;
         }
-        let (list, accepted) = (self.tokens.of_cluster().0.print(), self.tokens.accepted().print());
+        let (list, accepted) =
+            (self.tokens.cluster_list().0.print(), self.tokens.accepted_tokens().print());
         Ok(TokenReport { list, accepted })
     }
 
-    /// Answers another node.
+    /// Merges the tokens sent by another node. Returns this node's digest, and also its list if the
+    /// digests differ.
     ///
     /// # Errors
-    /// Its list is invalid.
-    pub fn hear_tokens(&self, news: &TokenNews) -> Result<TokenNews, Fault> {
+    /// Fails if the other node's list is invalid.
+    pub fn merge_peer_tokens(&self, news: &TokenNews) -> Result<TokenNews, Fault> {
         if !news.list.is_empty() {
             self.tokens.merge(&parse(&news.list)?);
         }
-        let (list, digest) = self.tokens.of_cluster();
+        let (list, digest) = self.tokens.cluster_list();
         let list = if digest == news.digest { String::new() } else { list.print() };
         Ok(TokenNews { digest, list })
     }
 
-    /// Makes the lists of this node and of these equal. What fails is done again after the next greetings.
+    /// Synchronises the token list with each of `peers`. Failed exchanges are retried after the
+    /// next round of greetings.
     pub async fn exchange_tokens(self: &Arc<Self>, peers: &[PeerConnection]) {
         let with = async |peer: &PeerConnection| {
-            let asking = TokenNews { digest: self.tokens.of_cluster().1, list: String::new() };
-            let answer = self.hear_tokens(&peer.tokens(asking, WITHIN).await.ok()?.ok()?).ok()?;
+            let asking = TokenNews { digest: self.tokens.cluster_list().1, list: String::new() };
+            let answer = self
+                .merge_peer_tokens(&peer.tokens(asking, PEER_TIMEOUT).await.ok()?.ok()?)
+                .ok()?;
             if !answer.list.is_empty() {
-                drop(peer.tokens(answer, WITHIN).await);
+                drop(peer.tokens(answer, PEER_TIMEOUT).await);
             }
             Some(())
         };
@@ -115,8 +126,9 @@ impl Security {
         self.tokens.is_behind.send_if_modified(std::mem::take);
     }
 
-    /// Reloads `TOKENS_FILE`, and stores what other nodes have told, forever.
-    pub(super) async fn follow_tokens(self: &Arc<Self>) {
+    /// Keeps reloading `TOKENS_FILE` and storing the tokens received from other nodes. Never
+    /// returns.
+    pub(super) async fn reload_and_store_tokens(self: &Arc<Self>) {
         let (mut changes, mut has_failed) = (self.tokens.changes(), false);
         loop {
             let failure = self.store_tokens().await.err();
@@ -125,14 +137,14 @@ impl Security {
             }
             has_failed = failure.is_some();
             drop(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await);
-            self.tokens.read_again();
+            self.tokens.reload_file_if_changed();
         }
     }
 
     async fn store_tokens(self: &Arc<Self>) -> Result<(), Fault> {
-        // The lock is held during a write.
+        // Use `try_lock`, because the lock is held while the file is being written.
         let is_stored = self.tokens.stored.try_lock().is_some_and(|stored| {
-            stored.as_ref().is_none_or(|(_, digest)| *digest == self.tokens.of_cluster().1)
+            stored.as_ref().is_none_or(|(_, digest)| *digest == self.tokens.cluster_list().1)
         });
         if is_stored {
             return Ok(());
@@ -147,7 +159,7 @@ impl Security {
     fn write_tokens(&self) -> io::Result<()> {
         let mut stored = self.tokens.stored.lock();
         let Some((dir, on_disk)) = &mut *stored else { return Ok(()) };
-        let (list, digest) = self.tokens.of_cluster();
+        let (list, digest) = self.tokens.cluster_list();
         RealFs.create_dir_all(dir)?;
         replace(&RealFs, dir, FILE, list.print().as_bytes())?;
         *on_disk = digest;

@@ -72,7 +72,7 @@ pub(super) fn mint(
         })
     };
     let names = names.iter().map(name).collect::<Result<_, _>>()?;
-    node_cert::sign(&key, &authority(secret)?, ("dsync", names), now)
+    node_cert::sign(&key, &authority(secret)?, "dsync", names, now)
 }
 
 /// The names by which clients may know a node.

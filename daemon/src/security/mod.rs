@@ -55,7 +55,7 @@ pub struct Security {
     /// The names in that certificate.
     names: Vec<String>,
     member: Member,
-    /// The roles in which its certificate names it.
+    /// The roles for which the node's certificate is valid.
     roles: Vec<Role>,
     /// When its certificate was created; `None`: it comes from files and is not renewed.
     made: Option<OffsetDateTime>,
@@ -87,7 +87,7 @@ impl Security {
         let (trust, me, member) = match &given.tls {
             None => {
                 let keys = secrets.iter().map(ClusterSecret::authority).collect();
-                let me = node_cert::mint(&secret, (&member, &roles), now);
+                let me = node_cert::mint(&secret, &member, &roles, now);
                 let me = me.map_err(|error| cannot_mint(&error))?;
                 (Trust { keys, ..Trust::default() }, me, member)
             }
@@ -192,7 +192,7 @@ impl Security {
                 if !node_cert::is_due(made, now) {
                     continue;
                 }
-                let newer = node_cert::mint(&self.secret, (&self.member, &self.roles), now);
+                let newer = node_cert::mint(&self.secret, &self.member, &self.roles, now);
                 match newer
                     .and_then(|me| Ok((me, https_cert::mint(&self.secret, &self.names, now)?)))
                 {
@@ -207,7 +207,7 @@ impl Security {
         };
         tokio::select! {
             () = renewing => {}
-            () = self.follow_tokens() => {}
+            () = self.reload_and_store_tokens() => {}
             () = stop.cancelled() => {}
         }
     }
@@ -220,7 +220,7 @@ fn cannot_mint(error: &node_cert::Failure) -> String {
 /// The settings of a node, with the state of its list of tokens: the file may have changed since
 /// the node read it, or be invalid.
 pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Setting> {
-    let (marks, failure) = security.and_then(|security| security.tokens.told()).unzip();
+    let (marks, failure) = security.and_then(|security| security.tokens.status()).unzip();
     let one = |key: &str, value: String| Setting {
         key: key.to_owned(),
         value,
@@ -231,18 +231,18 @@ pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Set
         marks.map(|(_, names)| one(TOKENS_NAMED, names)),
         failure.flatten().map(|why| one(TOKENS_FAILURE, why)),
     ];
-    // An operator who has just run chmod must not be told to do so again.
+    // Read file modes again, so that an operator who has just run chmod is not told to repeat it.
     let current = |old: &Setting| {
         let file =
             old.key.strip_suffix(" mode").and_then(|key| settings.iter().find(|it| it.key == key));
-        let mode = file.and_then(|file| mode_of(&file.value));
+        let mode = file.and_then(|file| file_mode(&file.value));
         mode.map_or_else(|| old.clone(), |mode| one(&old.key, format!("{mode:o}")))
     };
     settings.iter().map(current).chain(told.into_iter().flatten()).collect()
 }
 
-/// The permissions of a file.
-pub(crate) fn mode_of(file: &str) -> Option<u32> {
+/// Returns the Unix permission bits of `file`.
+pub(crate) fn file_mode(file: &str) -> Option<u32> {
     use std::os::unix::fs::PermissionsExt as _;
     Some(std::fs::metadata(file).ok()?.permissions().mode() & 0o777)
 }

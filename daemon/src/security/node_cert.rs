@@ -51,13 +51,15 @@ pub(super) fn authority(key: KeyPair, name: &str) -> Result<Authority, Failure> 
     Ok((Issuer::new(authority, key), certificate))
 }
 
-/// Creates a certificate for a node in these roles, valid from `now` on. Clients read the first one.
+/// Creates a certificate for a node with these roles, valid from `now`. Clients only read the first
+/// role.
 ///
 /// # Errors
 /// Any error of the library.
 pub(super) fn mint(
     secret: &ClusterSecret,
-    (member, roles): (&Member, &[Role]),
+    member: &Member,
+    roles: &[Role],
     now: OffsetDateTime,
 ) -> Result<Credentials, Failure> {
     let mut names = Vec::new();
@@ -67,14 +69,15 @@ pub(super) fn mint(
     // Readers of metrics need a host name in the certificate, whatever address they use.
     names.push(SanType::DnsName("dsync".to_owned().try_into()?));
     let key = KeyPair::generate_for(&PKCS_ED25519)?;
-    sign(&key, &of_nodes(secret)?, (&member.node, names), now)
+    sign(&key, &of_nodes(secret)?, &member.node, names, now)
 }
 
 /// Creates a certificate for that key, with a name for people and names for programs.
 pub(super) fn sign(
     key: &KeyPair,
     (issuer, authority): &Authority,
-    (name, names): (&str, Vec<SanType>),
+    name: &str,
+    names: Vec<SanType>,
     now: OffsetDateTime,
 ) -> Result<Credentials, Failure> {
     let mut own = CertificateParams::default();

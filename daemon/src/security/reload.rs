@@ -67,19 +67,20 @@ impl Security {
         Ok(())
     }
 
-    /// Seconds until the certificate of this node expires, or one that has signed it.
+    /// Returns the seconds until this node's certificate or one of its issuers expires.
     pub fn seconds_left(&self) -> Option<i64> {
         Some(self.me.validity()?.0.1.cast_signed() - (wall_ms() / 1_000).cast_signed())
     }
 
-    /// That the operator's certificate expires soon, or has expired.
+    /// Returns a problem if the operator-provided certificate or its CA expires soon or has
+    /// expired.
     pub fn expiry(&self) -> Option<Problem> {
         let (TlsFiles { cert, ca, .. }, ((from, until), place)) =
             (&self.files.as_ref()?.files, self.me.validity()?);
         let which = if place == 0 {
             format!("{cert} (TLS_CERT)")
         } else {
-            format!("the CA of {cert} (there, or in TLS_CA {ca})")
+            format!("the CA of {cert} (in that file, or in TLS_CA {ca})")
         };
         Problem::of_certificate(
             &which,

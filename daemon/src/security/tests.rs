@@ -108,7 +108,7 @@ async fn a_certificate_of_another_time_is_a_clock_that_is_wrong() {
     for (days, said) in [(-30, "by the clock here, it expired"), (30, "clock")] {
         let then = OffsetDateTime::now_utc() + time::Duration::days(days);
         let b = security("b", 1, None);
-        b.me.renew(node_cert::mint(&secret(1), (&b.member, &b.roles), then).unwrap());
+        b.me.renew(node_cert::mint(&secret(1), &b.member, &b.roles, then).unwrap());
         let (_, met) = shake(&b, a.dialing(plain())).await;
         assert!(met.unwrap_err().contains(said));
     }

@@ -16,7 +16,8 @@ const CLOCK: Duration = Duration::from_secs(5);
 /// Maximum size of the file.
 const FILE_MAX: u64 = 256 * 1024;
 
-/// Tokens derived from the cluster's secrets, those of the cluster, and those in a file.
+/// All access tokens of a node: those derived from the secrets, those shared by the cluster, and
+/// those in `TOKENS_FILE`.
 #[derive(Debug)]
 pub(super) struct Tokens {
     derived: Vec<([u8; 32], Right)>,
@@ -24,13 +25,14 @@ pub(super) struct Tokens {
     /// The state of the file before it was last read.
     stamp: Mutex<Option<Stamp>>,
     lists: Mutex<Lists>,
-    /// The named tokens that are valid by both lists.
+    /// The valid named tokens, combined from the file and the cluster's list.
     listed: watch::Sender<Arc<TokenList>>,
     /// Why the file cannot be read any more, so that an old list is used.
     failure: Mutex<Option<String>>,
-    /// The node has not asked the others yet what was revoked while it was down, so it accepts no named token.
+    /// True until the node has asked its peers which tokens were revoked while it was down. No
+    /// named token is accepted until then.
     pub(super) is_behind: watch::Sender<bool>,
-    /// The folder that keeps the list of the cluster, and the digest of what it has.
+    /// The directory in which the cluster's list is stored, and the digest of the stored list.
     pub(super) stored: Mutex<Option<(PathBuf, u128)>>,
 }
 
@@ -38,7 +40,7 @@ pub(super) struct Tokens {
 struct Lists {
     file: TokenList,
     cluster: Arc<ClusterTokens>,
-    /// Of that; nodes compare it with each greeting.
+    /// Digest of `cluster`. Nodes compare digests after each round of greetings.
     digest: u128,
 }
 
@@ -46,7 +48,7 @@ struct Lists {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ValidToken {
     pub(super) right: Right,
-    /// Its name; `None`: it is derived from a secret.
+    /// The token's name, or `None` if the token is derived from a secret.
     pub(super) name: Option<String>,
     /// Its hash, if it can be revoked.
     pub(super) listed: Option<[u8; 32]>,
@@ -75,34 +77,35 @@ impl Tokens {
             is_behind: watch::Sender::new(false),
             stored: Mutex::default(),
         };
-        tokens.use_file(list);
+        tokens.apply_file_tokens(list);
         Ok(tokens)
     }
 
-    /// Fingerprints and names of the valid tokens, and why the file could not be read last time; `None`: there is
-    /// neither a file nor a list of the cluster.
-    pub(super) fn told(&self) -> Option<((String, String), Option<String>)> {
-        let has_list = self.file.is_some() || !self.of_cluster().0.is_empty();
+    /// Returns the fingerprints and names of the valid tokens, and the error from the last read of
+    /// the file, if any. Returns `None` if there is neither a file nor a cluster list.
+    pub(super) fn status(&self) -> Option<((String, String), Option<String>)> {
+        let has_list = self.file.is_some() || !self.cluster_list().0.is_empty();
         has_list.then(|| (self.listed.borrow().marks(), self.failure.lock().clone()))
     }
 
-    /// The list of the cluster, and its digest.
-    pub(super) fn of_cluster(&self) -> (Arc<ClusterTokens>, u128) {
+    /// Returns the cluster's token list and its digest.
+    pub(super) fn cluster_list(&self) -> (Arc<ClusterTokens>, u128) {
         let lists = self.lists.lock();
         (Arc::clone(&lists.cluster), lists.digest)
     }
 
-    /// Tells when the valid tokens change.
+    /// Subscribes to changes of the valid tokens.
     pub(super) fn changes(&self) -> watch::Receiver<Arc<TokenList>> {
         self.listed.subscribe()
     }
 
-    /// All named tokens that are not revoked.
-    pub(super) fn accepted(&self) -> ClusterTokens {
+    /// Returns all named tokens that are not revoked.
+    pub(super) fn accepted_tokens(&self) -> ClusterTokens {
         ClusterTokens::of(self.listed.borrow().entries.iter().cloned(), [])
     }
 
-    /// Adds to the list of the cluster. That has its effect at once, also if it cannot be stored.
+    /// Merges `more` into the cluster's list. This takes effect immediately, even if the list
+    /// cannot be stored.
     pub(super) fn merge(&self, more: &ClusterTokens) {
         let mut lists = self.lists.lock();
         let cluster = lists.cluster.merged(more);
@@ -113,8 +116,9 @@ impl Tokens {
         }
     }
 
-    /// The tokens of a file are this node's alone, but its revocations are the cluster's.
-    fn use_file(&self, file: TokenList) {
+    /// Applies the contents of `TOKENS_FILE`. Its tokens are valid only on this node, but its
+    /// revocations apply to the whole cluster.
+    fn apply_file_tokens(&self, file: TokenList) {
         let revoked = ClusterTokens::of([], file.revoked.iter().copied());
         self.lists.lock().file = file;
         self.merge(&revoked);
@@ -144,8 +148,13 @@ impl Tokens {
         let mut list = self.listed.subscribe();
         loop {
             let prefixes = known.prefixes.as_deref().unwrap_or_default();
-            let as_then = (known.right, prefixes);
-            let time = match what_is_left(&list.borrow_and_update(), &hash, as_then, now_s()) {
+            let time = match what_is_left(
+                &list.borrow_and_update(),
+                &hash,
+                known.right,
+                prefixes,
+                now_s(),
+            ) {
                 Validity::Nothing => return,
                 Validity::AtLeast(time) => Some(time),
                 Validity::Forever => None,
@@ -163,8 +172,9 @@ impl Tokens {
         }
     }
 
-    /// Reloads the file if it has changed. If it cannot be read, the old list is used; a missing file has no tokens.
-    pub(super) fn read_again(&self) {
+    /// Reloads the file if it has changed. If it cannot be read, the old list stays in use. A
+    /// missing file counts as empty.
+    pub(super) fn reload_file_if_changed(&self) {
         let Some(file) = self.file.as_deref() else { return };
         let now = Some(stamp(file));
         if std::mem::replace(&mut *self.stamp.lock(), now) == now {
@@ -176,7 +186,7 @@ impl Tokens {
         match read {
             Ok(list) => {
                 tracing::info!(tokens = list.entries.len(), is_gone, "the list of tokens changed");
-                self.use_file(list);
+                self.apply_file_tokens(list);
             }
             Err(why) => tracing::error!("{why}; keeping the previous tokens"),
         }
@@ -199,7 +209,8 @@ enum Validity {
 fn what_is_left(
     list: &TokenList,
     hash: &[u8; 32],
-    (right, prefixes): (Right, &[String]),
+    right: Right,
+    prefixes: &[String],
     now_s: u64,
 ) -> Validity {
     let same = |entry: &&Entry| entry.right == right && entry.prefixes == prefixes;
@@ -287,7 +298,7 @@ mod tests {
         };
         let entries = vec![entry(1, Some(1_000)), entry(2, None)];
         let list = TokenList { entries, revoked: Vec::new() };
-        let at = |now_s| what_is_left(&list, &[1; 32], (Right::Writer, &[]), now_s);
+        let at = |now_s| what_is_left(&list, &[1; 32], Right::Writer, &[], now_s);
         assert_eq!(
             at(10),
             Validity::AtLeast(CLOCK),
@@ -295,12 +306,9 @@ mod tests {
         );
         assert_eq!(at(998), Validity::AtLeast(Duration::from_secs(2)));
         assert_eq!([at(1_000), at(90_000)], [Validity::Nothing; 2]);
-        assert_eq!(
-            what_is_left(&list, &[2; 32], (Right::Writer, &[]), u64::MAX),
-            Validity::Forever
-        );
+        assert_eq!(what_is_left(&list, &[2; 32], Right::Writer, &[], u64::MAX), Validity::Forever);
         // It was created again with another right, or removed.
-        assert_eq!(what_is_left(&list, &[2; 32], (Right::Admin, &[]), 0), Validity::Nothing);
-        assert_eq!(what_is_left(&list, &[3; 32], (Right::Writer, &[]), 0), Validity::Nothing);
+        assert_eq!(what_is_left(&list, &[2; 32], Right::Admin, &[], 0), Validity::Nothing);
+        assert_eq!(what_is_left(&list, &[3; 32], Right::Writer, &[], 0), Validity::Nothing);
     }
 }
