@@ -1,8 +1,9 @@
-//! Errors inside the programs: a [`Fault`] with its [`Cause`] as data.
+//! The internal error type, [`Fault`], which carries a machine-readable [`Cause`].
 //!
-//! Code decides by the cause, never by the message. The exported [`crate::Fault`] can gain no field,
-//! so it is what is left of this one for users of the library and for released peers. Only a
-//! condition that code or a caller of HTTP tells from others with the same [`Code`] needs a cause.
+//! Code must branch on the cause, never on the message. No field can be added to the exported
+//! [`crate::Fault`], so library users and released peers receive errors without their cause. A
+//! condition needs a cause only if our code or an HTTP client must distinguish it from others with
+//! the same [`Code`].
 
 use std::fmt;
 
@@ -13,25 +14,25 @@ use crate::node::Role;
 use crate::redis::errors::RedisFailure;
 use crate::released_texts as released;
 
-/// Why a request failed. Append only: the variant's number is sent. To a reader that does not know a
-/// variant, the error has no cause.
+/// The reason why a request failed. Only append variants, because the variant index is sent over
+/// the network. A reader that does not know a variant treats the error as having no cause.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Cause {
     /// The nodes of a role have no leader.
     NoLeader {
-        /// The role.
+        /// The role that has no leader.
         role: Role,
     },
-    /// A node reaches no majority of its group, so only another node is worth asking.
+    /// A node cannot reach a majority of its group, so the request should go to another node.
     CutOff {
-        /// Its NODE_ID.
+        /// The NODE_ID of the isolated node.
         node: String,
     },
     /// The node is stopping.
     Stopping,
     /// The node cannot use its Redis.
     Redis(RedisFailure),
-    /// An invalidation stopped halfway. Under the same request id, it goes on.
+    /// An invalidation stopped partway. A retry with the same request id resumes it.
     PartlyInvalidated {
         /// Number of keys deleted so far.
         deleted: u64,
@@ -40,9 +41,9 @@ pub enum Cause {
     FormatInDoubt,
     /// A restore ended before its last chunk, and changed nothing.
     RestoreInterrupted,
-    /// An HTTP request has a parameter that its route does not take.
+    /// An HTTP request has a parameter that its route does not accept.
     UnknownParameter {
-        /// Its name, shortened if it is long.
+        /// The parameter name, truncated if it is long.
         name: String,
     },
     /// No HTTP route has this path.
@@ -76,42 +77,44 @@ impl From<RedisFailure> for Cause {
 
 /// The exported [`crate::Fault`], with its cause.
 ///
-/// It is encoded like that one. The codec sends the cause after the reply, to peers that can read it.
+/// Both types have the same encoding. The codec sends the cause separately, after the reply, to
+/// peers that can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Fault {
     /// Kind of the error.
     pub code: Code,
-    /// One sentence, for people.
+    /// A human-readable description, in one sentence.
     pub message: String,
-    /// What the user can do.
+    /// A suggestion for how the user can fix the error.
     pub hint: Option<String>,
-    /// The effect of the request.
+    /// Whether the failed request took effect.
     pub effect: Effect,
     /// True if the same request may succeed when repeated with the same request id.
     pub retryable: bool,
-    /// Boxed, because every reply has room for a fault.
+    /// The cause, if it is known. Boxed because the size of a fault affects the size of every
+    /// reply.
     #[serde(skip)]
     pub cause: Option<Box<Cause>>,
 }
 
 impl Fault {
-    /// A permanent error without effect.
+    /// Creates a permanent error for a request that had no effect.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         crate::Fault::new(code, message).into()
     }
 
-    /// A temporary error without effect; a retry may succeed.
+    /// Creates a retryable error for a request that had no effect.
     pub fn unavailable(message: impl Into<String>) -> Self {
         crate::Fault::unavailable(message).into()
     }
 
-    /// The reply was lost: the request may have been executed.
+    /// Creates an error for a request whose reply was lost, and which may have been executed.
     pub fn unknown(message: impl Into<String>) -> Self {
         crate::Fault::unknown(message).into()
     }
 
-    /// A temporary error without effect, whose message is the text of its cause.
+    /// Creates a retryable error for a request that had no effect, using `cause` as the message.
     pub fn outage(cause: impl Into<Cause>) -> Self {
         let cause = cause.into();
         Self::unavailable(cause.to_string()).because(cause)
@@ -135,23 +138,23 @@ impl Fault {
         Self { hint: Some(hint.into()), ..self }
     }
 
-    /// The cause, if it is known.
+    /// Returns the cause, if it is known.
     pub fn cause(&self) -> Option<&Cause> {
         self.cause.as_deref()
     }
 
-    /// The cause, if it is Redis.
+    /// Returns the Redis failure that caused this error, if any.
     pub fn redis(&self) -> Option<&RedisFailure> {
         if let Some(Cause::Redis(failure)) = self.cause() { Some(failure) } else { None }
     }
 
-    /// The exported fault, and the cause.
+    /// Splits this error into the exported fault and its cause.
     pub fn split(self) -> (crate::Fault, Option<Box<Cause>>) {
         let Self { code, message, hint, effect, retryable, cause } = self;
         (crate::Fault { code, message, hint, effect, retryable }, cause)
     }
 
-    /// The reverse of [`split`](Self::split).
+    /// Combines an exported fault with its cause. This is the inverse of [`split`](Self::split).
     pub fn join(fault: crate::Fault, cause: Option<Box<Cause>>) -> Self {
         let crate::Fault { code, message, hint, effect, retryable } = fault;
         Self { code, message, hint, effect, retryable, cause }

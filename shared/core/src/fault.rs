@@ -2,18 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Kind of an error. Append only: the variant's number is sent over the network.
+/// The kind of an error. New variants are only appended, because the variant index is sent over the
+/// network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Code {
     /// The request itself is invalid (a name, a number, a combination).
     InvalidArgument,
-    /// It does not exist.
+    /// The requested object does not exist.
     NotFound,
     /// No leader, no quorum, or the node is stopping.
     Unavailable,
     /// An internal error of dsync.
     Internal,
-    /// The current state does not allow it: a stale token, an outdated version.
+    /// The request conflicts with the current state, for example a stale token or an outdated
+    /// version.
     Conflict,
     /// The timeout has expired.
     Timeout,
@@ -21,7 +23,7 @@ pub enum Code {
     Incompatible,
     /// The node belongs to another cluster.
     WrongCluster,
-    /// Someone else holds it.
+    /// The resource is held by another owner.
     NotOwner,
     /// Waiting would cause a deadlock.
     Deadlock,
@@ -30,9 +32,9 @@ pub enum Code {
     Wounded,
     /// The session has ended: all its locks are released.
     SessionExpired,
-    /// A limit was reached; the message has it.
+    /// A limit was reached. The error message names the limit.
     LimitReached,
-    /// This node has another role.
+    /// The node does not have the role that the request needs.
     WrongRole,
     /// The caller has no permission.
     Denied,
@@ -41,7 +43,7 @@ pub enum Code {
 }
 
 impl Code {
-    /// All kinds.
+    /// All error codes.
     pub const ALL: [Self; 16] = [
         Self::InvalidArgument,
         Self::NotFound,
@@ -61,7 +63,7 @@ impl Code {
         Self::WouldBlock,
     ];
 
-    /// The name in JSON and metrics.
+    /// Returns the name used in JSON and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::InvalidArgument => "invalid_argument",
@@ -87,11 +89,11 @@ impl Code {
 /// What is known about the effect of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Effect {
-    /// It was not executed and never will be.
+    /// The request was not executed and never will be.
     None,
-    /// It was executed.
+    /// The request was executed.
     Done,
-    /// It may have been executed, or may still be: repeat it only with the same request id.
+    /// The request may have been executed, or may still be. Retry only with the same request id.
     Unknown,
 }
 
@@ -101,28 +103,28 @@ pub enum Effect {
 pub struct Fault {
     /// Kind of the error.
     pub code: Code,
-    /// One sentence with the invalid value.
+    /// A one-sentence description, which includes the invalid value if there is one.
     pub message: String,
-    /// What the user can do.
+    /// A suggestion for how the user can fix the error.
     pub hint: Option<String>,
-    /// The effect of the request.
+    /// Whether the failed request took effect.
     pub effect: Effect,
     /// True if the same request may succeed when repeated with the same request id.
     pub retryable: bool,
 }
 
 impl Fault {
-    /// A permanent error without effect.
+    /// Creates a permanent error for a request that had no effect.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), hint: None, effect: Effect::None, retryable: false }
     }
 
-    /// A temporary error without effect; a retry may succeed.
+    /// Creates a retryable error for a request that had no effect.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self { retryable: true, ..Self::new(Code::Unavailable, message) }
     }
 
-    /// The reply was lost: the request may have been executed.
+    /// Creates an error for a request whose reply was lost, and which may have been executed.
     pub fn unknown(message: impl Into<String>) -> Self {
         Self { effect: Effect::Unknown, retryable: true, ..Self::new(Code::Timeout, message) }
     }

@@ -21,17 +21,17 @@ pub use self::upgrade::{Member, Upgrade};
 
 /// A format level.
 ///
-/// `docs/contribute/formats.md` has the table of what each one contains.
+/// `docs/contribute/formats.md` lists what each level introduces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Format(pub u16);
 
 impl Format {
-    /// The level of nodes that announce none.
+    /// The lowest level, which is assumed for nodes that do not announce one.
     pub const FIRST: Self = Self(1);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(5);
 
-    /// Whether `rule` holds in this format.
+    /// Returns whether `rule` applies in this format.
     #[doc(hidden)]
     pub const fn has(self, rule: Rule) -> bool {
         self.0 >= rule.since().0
@@ -40,7 +40,7 @@ impl Format {
     /// Checks that this program supports the level.
     ///
     /// # Errors
-    /// For a level of a later version: what to do.
+    /// Returns a message with upgrade advice if the level requires a later version.
     pub fn check(self) -> Result<Self, String> {
         if self <= Self::LATEST {
             return Ok(self);
@@ -53,7 +53,7 @@ impl Format {
     }
 }
 
-/// The default of a state machine: the latest rules.
+/// Defaults to the latest format, so that a new state machine uses the latest rules.
 impl Default for Format {
     fn default() -> Self {
         Self::LATEST
@@ -81,7 +81,7 @@ macro_rules! rules {
         }
 
         impl Rule {
-            /// The first format that has this rule.
+            /// Returns the first format that has this rule.
             pub const fn since(self) -> Format {
                 match self {
                     $($(Self::$rule => $format,)*)+
@@ -138,7 +138,7 @@ rules! {
         // Queues
         /// Queue commands can carry a key by which retries are deduplicated.
         Once,
-        /// Each queue that has due work gets a share of a sweep.
+        /// The work of a sweep is divided among all queues that have work due.
         FairSweep,
         /// A pop is remembered for a limited time, even if its lease is longer.
         BoundedPopMemory,
@@ -176,13 +176,14 @@ rules! {
         NodeReports,
         /// The data in Redis refuses the scripts of earlier formats.
         RedisFence,
-        /// The promotion of a Redis replica begins a new run, even with the same run id.
+        /// Promoting a Redis replica counts as a new server run, even if the run id is unchanged.
         RedisPromotions,
 
         // Locks
         /// Each level of a grant is one session, with its own lease and its own release.
         Levels,
-        /// A take states that its client renews the session, whatever the session's description.
+        /// A `Take` command states explicitly that its client renews the session, regardless of the
+        /// session's description.
         SelfRenewingTake,
         /// A session can be closed after a delay.
         CloseLater,
@@ -190,11 +191,13 @@ rules! {
         NestedDeadlocks,
         /// A waiting nested command is checked again when the levels of an enclosing command change.
         NestedWaiters,
-        /// The lease reported to a take does not exceed the maximum hold time of its grants.
+        /// The lease in the reply to a `Take` command is capped at the maximum hold time of its
+        /// grants.
         LeaseWithinMaxHold,
         /// A grant has a note and an age.
         GrantNotes,
-        /// An acquire can have a note and a short lease while it waits, and a take can use an open session.
+        /// An acquire can have a note, and a short lease while it waits. A `Take` command can use
+        /// an existing session.
         AcquireOptions,
         /// A restore deducts the time since the last log entry from running leases.
         RestoreAgesLeases,
@@ -216,7 +219,7 @@ rules! {
         QueueSettings,
         /// A queue has fences, which an administrator can clear.
         QueueFences,
-        /// Queues know the time of day.
+        /// The queue state tracks wall-clock time.
         QueueClock,
         /// Schedules push jobs at set times.
         Schedules,
@@ -258,39 +261,42 @@ rules! {
         AllRoles,
         /// A node stays with the cluster that it has served until an operator accepts another.
         ServedClusters,
-        /// A node stops if a majority has another state, instead of only reporting the difference.
+        /// A node stops if its state differs from the majority's, instead of only reporting it.
         HaltWhenOutvoted,
         /// Nodes compare their last committed entries.
         LogConflictDetection,
         /// Nodes tell each other how much memory the state may take.
         MemoryBudgets,
-        /// The roster records rivals of members, and the addresses of removed members.
+        /// The roster records rivals (nodes that claim a member's name), and the addresses of
+        /// removed members.
         Rivals,
 
         // Locks
-        /// A take that opens a session can have a note and a maximum hold time.
+        /// A `Take` command that opens a session can have a note and a maximum hold time.
         TakeOptions,
-        /// Lock events include their notes and times of day.
+        /// Lock events include their notes and wall-clock timestamps.
         EventDetails,
 
         // Queues
-        /// A caller can wait for the end of one push of a job id, even if the id is pushed again.
+        /// A caller can wait for one specific push of a job to finish, even if its id is pushed
+        /// again.
         Generations,
         /// A leased job that is replaced, or cancelled with its successor, counts as cancelled.
         SupersededJobs,
         /// A remembered job id records whether the job was cancelled or had a result.
         MarkStoredEnds,
-        /// At the limit of stored job ends, the new end is never the one that is dropped.
+        /// When the limit on stored job outcomes is reached, the newest outcome is never dropped.
         KeepNewestEnd,
-        /// The first jobs of a group have its places, by one order of admitted and waiting jobs.
+        /// The admitted and waiting jobs of a group share one order, and the first jobs in that
+        /// order get the group's concurrency slots.
         OneOrderPerGroup,
         /// When a leased job returns to its group, a waiting job that comes before it is admitted.
         AdmitAfterReturn,
-        /// A job that is rescheduled for later gives up its place in its group.
+        /// A job that is rescheduled for later frees its concurrency slot in its group.
         RescheduleLeavesGroup,
-        /// A purged job keeps its place in its group until its lease ends.
+        /// A purged job keeps its concurrency slot in its group until its lease ends.
         PurgeKeepsPlaces,
-        /// A full queue can drop jobs that wait for a place in their group.
+        /// A full queue can drop jobs that are waiting for a concurrency slot in their group.
         DropWaitingJobs,
         /// A pop is remembered for as long as one of its jobs is leased.
         RememberLeasedPops,
@@ -298,11 +304,11 @@ rules! {
         RememberExpiredLease,
         /// Headers count several times their length toward the size limit of a pop's reply.
         WeightedHeaders,
-        /// A command can change single settings of a queue.
+        /// A command can change individual settings of a queue.
         AdjustSettings,
         /// A released job can wait before it is delivered again.
         DelayedRelease,
-        /// The jobs of a pop can be given back even if the pop was retried.
+        /// The jobs leased by a pop can be requeued even if the pop was retried.
         AbandonPop,
         /// One request acknowledges jobs and pops the next ones.
         AckAndPop,
@@ -310,7 +316,7 @@ rules! {
         PauseDetails,
         /// Nodes explain why a queue is stuck.
         QueueObstacles,
-        /// An export lists every job that exists from its first page to its last.
+        /// An export includes every job that exists for the whole duration of the export.
         CompleteExports,
         /// A scheduled job can have a time to live that applies after a redrive.
         ScheduleRedriveTtl,
@@ -324,7 +330,7 @@ rules! {
         MergedWrites,
         /// Accepted deletes and flushes are completed later if they are interrupted.
         DurableRemovals,
-        /// A key can expire at a time of day.
+        /// A key can expire at an absolute wall-clock time.
         AbsoluteExpiry,
         /// The reply to a heartbeat includes the store's pending removals and counters.
         HeartbeatNews,
@@ -341,25 +347,29 @@ rules! {
     Format(5) => {
         /// A node tells other nodes the position of a `SCAN` cursor that it has issued.
         ScanCursorLookup,
-        /// Each leader raises the counters of tokens, sessions, receipts and versions to the clock.
+        /// Each new leader advances the token, session, receipt and version counters according to
+        /// the wall clock.
         TermFollowsClock,
-        /// Queues report their memory, and results and errors are trimmed when it is short.
+        /// Queues report their memory usage, and job results and errors are trimmed when memory is
+        /// low.
         TrimHistory,
-        /// A full Redis still accepts follow-ups, and pushes to small queues.
+        /// A full Redis still accepts follow-up jobs, and jobs pushed to small queues.
         PushReserve,
         /// A queue counts the dead letters that its limits have deleted.
         CountDroppedDeadLetters,
         /// A schedule can skip a run while its previous job is unfinished.
         NoOverlap,
-        /// While many lock outcomes are remembered, refusals are remembered without their holders.
+        /// When many lock outcomes are stored, refusals are stored without the list of holders.
         CompactRefusals,
         /// The lock leader reports the locks that requests keep giving up on.
         SkippedLocks,
         /// A value that a failed write has made outdated is evicted even if it is pinned.
         EvictOutdatedPins,
-        /// When pins take half of the cache, long-lived keys are stored unpinned, and others use a reserve.
+        /// When pinned keys use half of the cache, long-lived keys are stored unpinned, and other
+        /// keys that need a pin use reserved capacity.
         PinReserve,
-        /// A home sends revocations in batches, and a node that keeps its copy returns the item.
+        /// A home node sends revocations in batches, and a node that keeps its copy returns the
+        /// item.
         RevocationBatches,
     }
 }

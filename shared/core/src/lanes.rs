@@ -1,31 +1,35 @@
-//! The order in which waiting commands go to a store: renewals, then acks and releases, then new work.
+//! A priority queue for commands waiting to be sent to a store: renewals first, then acks and
+//! releases, then new work.
 //!
-//! Leases run while commands wait, so under overload a single queue would end those of live holders.
+//! Leases keep running while commands wait, so under overload a single FIFO queue would let the
+//! leases of live holders expire.
 
 use std::collections::VecDeque;
 
-/// After so many more urgent commands, one of a lane goes first: callers that never stop must not starve the others.
-const PASSED_MAX: usize = 64;
+/// After a lane has been overtaken by this many higher-priority commands, its first command goes
+/// next. This keeps a steady stream of urgent commands from starving the others.
+const OVERTAKES_MAX: usize = 64;
 
-/// How urgent a command is; the most urgent first.
+/// The priority of a command. Variants are ordered from most to least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// It extends a lease. Acks can be large and many, so these do not wait for them.
+    /// A command that extends a lease. Renewals go before acks, which can be large and numerous.
     Renewal,
-    /// It ends a lease: an ack or a release.
+    /// A command that ends a lease: an ack or a release.
     Release,
-    /// The same with a large result, which small ones do not wait for.
+    /// A release that carries a large result. It has its own lane so that it does not delay small
+    /// ones.
     LargeRelease,
-    /// Anything else.
+    /// Any other command.
     Work,
 }
 
 impl Priority {
-    /// All of them, in order.
+    /// All priorities, from most to least urgent.
     pub const ALL: [Self; 4] = [Self::Renewal, Self::Release, Self::LargeRelease, Self::Work];
 
-    /// Its place in an array that has something for each priority.
-    pub const fn of<T>(self, all: &[T; 4]) -> &T {
+    /// Returns the element for this priority from an array with one element per priority.
+    pub const fn select<T>(self, all: &[T; 4]) -> &T {
         let [renewal, release, large_release, work] = all;
         match self {
             Self::Renewal => renewal,
@@ -36,15 +40,15 @@ impl Priority {
     }
 }
 
-/// The hash of a session or a key. Commands that have the same one keep their order.
+/// The hash of a session or a key. Commands with the same `OrderKey` are never reordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OrderKey(u64);
 
 impl OrderKey {
-    /// For a command that has nothing to do with any other.
+    /// The key for commands that have no ordering constraint.
     pub const NONE: Self = Self(0);
 
-    /// The hash of these bytes.
+    /// Creates an ordering key by hashing `bytes`.
     pub fn of(bytes: impl AsRef<[u8]>) -> Self {
         Self(xxhash_rust::xxh3::xxh3_64(bytes.as_ref()) | 1)
     }
@@ -52,16 +56,16 @@ impl OrderKey {
 
 #[derive(Debug)]
 struct Lane<T> {
-    /// Apart from the items, so that they are searched quickly.
+    /// The ordering key of each item. Stored separately from the items for faster searching.
     keys: VecDeque<OrderKey>,
     items: VecDeque<T>,
-    /// More urgent commands that have gone while its first one waited.
-    passed: usize,
+    /// The number of higher-priority commands that were popped while this lane's first one waited.
+    overtakes: usize,
 }
 
 impl<T> Default for Lane<T> {
     fn default() -> Self {
-        Self { keys: VecDeque::new(), items: VecDeque::new(), passed: 0 }
+        Self { keys: VecDeque::new(), items: VecDeque::new(), overtakes: 0 }
     }
 }
 
@@ -71,13 +75,13 @@ impl<T> Lane<T> {
         self.items.push_back(item);
     }
 
-    fn has(&self, key: OrderKey) -> bool {
+    fn contains_key(&self, key: OrderKey) -> bool {
         key != OrderKey::NONE && self.keys.contains(&key)
     }
 
-    /// Takes over the items with that key from a slower lane.
-    fn pull(&mut self, key: OrderKey, slower: &mut Self) {
-        if !slower.has(key) {
+    /// Moves all items with `key` from the lower-priority lane `slower` to the end of this lane.
+    fn promote_from(&mut self, key: OrderKey, slower: &mut Self) {
+        if !slower.contains_key(key) {
             return;
         }
         let (keys, items) = (std::mem::take(&mut slower.keys), std::mem::take(&mut slower.items));
@@ -87,7 +91,7 @@ impl<T> Lane<T> {
     }
 }
 
-/// Commands that wait, in one queue for each priority.
+/// Waiting commands, with one FIFO queue (a lane) per priority.
 #[derive(Debug)]
 pub struct Lanes<T>([Lane<T>; 4]);
 
@@ -98,16 +102,17 @@ impl<T> Default for Lanes<T> {
 }
 
 impl<T> Lanes<T> {
-    /// Adds a command. It takes the earlier ones with its key along, so it overtakes none of them.
+    /// Adds a command. Earlier commands with the same key and a lower priority are promoted to its
+    /// lane, so that it does not overtake them.
     pub fn push(&mut self, priority: Priority, key: OrderKey, item: T) {
-        let mut lanes = self.starting_at(priority);
+        let mut lanes = self.lanes_from(priority);
         if let Some(lane) = lanes.next() {
-            lanes.for_each(|slower| lane.pull(key, slower));
+            lanes.for_each(|slower| lane.promote_from(key, slower));
             lane.push(key, item);
         }
     }
 
-    fn starting_at(&mut self, priority: Priority) -> impl Iterator<Item = &mut Lane<T>> {
+    fn lanes_from(&mut self, priority: Priority) -> impl Iterator<Item = &mut Lane<T>> {
         self.0
             .iter_mut()
             .zip(Priority::ALL)
@@ -115,45 +120,45 @@ impl<T> Lanes<T> {
             .map(|(lane, _)| lane)
     }
 
-    /// The lane whose turn it is.
-    fn turn(&self, least: Priority) -> Option<Priority> {
-        let first = |priority: &Priority| priority.of(&self.0).keys.front().copied();
+    /// Returns the lane to pop from next, ignoring lanes less urgent than `min_priority`.
+    fn next_lane(&self, min_priority: Priority) -> Option<Priority> {
+        let first = |priority: &Priority| priority.select(&self.0).keys.front().copied();
         let mut waiting =
-            Priority::ALL.into_iter().filter(|it| *it <= least && first(it).is_some());
+            Priority::ALL.into_iter().filter(|it| *it <= min_priority && first(it).is_some());
         let is_due = |priority: &Priority| {
             let mut faster = Priority::ALL.into_iter().filter(|other| other < priority);
-            priority.of(&self.0).passed >= PASSED_MAX
+            priority.select(&self.0).overtakes >= OVERTAKES_MAX
                 && first(priority)
-                    .is_some_and(|key| !faster.any(|other| other.of(&self.0).has(key)))
+                    .is_some_and(|key| !faster.any(|other| other.select(&self.0).contains_key(key)))
         };
         waiting.clone().find(is_due).or_else(|| waiting.next())
     }
 
-    /// The command whose turn it is, among those that are no less urgent than `least`.
-    pub fn front(&self, least: Priority) -> Option<&T> {
-        self.turn(least)?.of(&self.0).items.front()
+    /// Returns the next command with at least `min_priority`, without removing it.
+    pub fn front(&self, min_priority: Priority) -> Option<&T> {
+        self.next_lane(min_priority)?.select(&self.0).items.front()
     }
 
-    /// Takes that command.
-    pub fn pop(&mut self, least: Priority) -> Option<T> {
-        let mut lanes = self.starting_at(self.turn(least)?);
+    /// Removes and returns the next command with at least `min_priority`.
+    pub fn pop(&mut self, min_priority: Priority) -> Option<T> {
+        let mut lanes = self.lanes_from(self.next_lane(min_priority)?);
         let lane = lanes.next()?;
-        lanes.filter(|slower| !slower.items.is_empty()).for_each(|slower| slower.passed += 1);
-        lane.passed = 0;
+        lanes.filter(|slower| !slower.items.is_empty()).for_each(|slower| slower.overtakes += 1);
+        lane.overtakes = 0;
         lane.keys.pop_front().and(lane.items.pop_front())
     }
 
-    /// Number of all commands.
+    /// Returns the number of commands in all lanes.
     pub fn len(&self) -> usize {
         self.0.iter().map(|lane| lane.items.len()).sum()
     }
 
-    /// Number of the commands of one priority.
+    /// Returns the number of commands in the lane for `priority`.
     pub fn len_of(&self, priority: Priority) -> usize {
-        priority.of(&self.0).items.len()
+        priority.select(&self.0).items.len()
     }
 
-    /// Whether no command waits.
+    /// Returns whether all lanes are empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -191,7 +196,10 @@ mod tests {
         let flood =
             |key| [(Release, key); 200].into_iter().chain([(Work, key)]).collect::<Vec<_>>();
         let place = |key| order(&flood(key)).iter().position(|number| *number == 200);
-        assert_eq!([OrderKey::NONE, OrderKey::of("a")].map(place), [Some(PASSED_MAX), Some(200)]);
+        assert_eq!(
+            [OrderKey::NONE, OrderKey::of("a")].map(place),
+            [Some(OVERTAKES_MAX), Some(200)]
+        );
     }
 
     proptest! {

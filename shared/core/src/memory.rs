@@ -1,27 +1,29 @@
-//! The memory of a node: how much its data may take, and when new work is refused.
+//! The memory budget of a node: how much its data may use, and when new work is refused.
 //!
-//! Data is counted, not measured: the resident size does not fall when data is removed, and a refusal
-//! must end then. The counts decide nothing in a state machine, so they may change between versions.
+//! Usage is calculated from the data instead of measured, because the resident size does not shrink
+//! when data is removed, yet the node must accept work again at that point. State machines make no
+//! decisions based on these estimates, so they may change between versions.
 
 use crate::config::{CacheConfig, NodeConfig, Store};
 use crate::node::Role;
 
-/// For the program, the end of the log, and requests on their way; at most half of the budget.
+/// Memory reserved for the program itself, the tail of the log, and in-flight requests. The reserve
+/// is capped at half of the budget.
 pub(crate) const RESERVE: u64 = 128 << 20;
-/// The counters in front of shared bytes.
+/// Size of the reference counts that precede the data in an `Arc` allocation.
 pub(crate) const SHARED: usize = 16;
-/// The percentage of its limit at which a cache evicts: below the level of a warning.
-const EVICTS_AT: u64 = 85;
+/// The percentage of the memory limit at which a cache evicts. This is below the warning threshold.
+const EVICTION_PERCENT: u64 = 85;
 
-/// What an allocator takes for so many bytes: it has four sizes between two powers of two. The cache decides
-/// by this which writes fit, so a change needs a new format.
+/// Returns the size of the allocation for `bytes` bytes, assuming four size classes per power of
+/// two. The cache uses this to decide which writes fit, so changing it requires a new format.
 pub(crate) fn allocated(bytes: usize) -> u64 {
     let bytes = u64::try_from(bytes).unwrap_or(u64::MAX >> 1).max(1);
     bytes.next_multiple_of((1_u64 << bytes.ilog2() >> 2).max(16))
 }
 
-/// The memory of so many records of one size.
-pub(crate) fn of_records(count: usize, each: u64) -> u64 {
+/// Returns the total size of `count` records of `each` bytes.
+pub(crate) fn records_size(count: usize, each: u64) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX).saturating_mul(each)
 }
 
@@ -29,30 +31,31 @@ pub(crate) fn percent(of: u64, percent: u64) -> u64 {
     of / 100 * percent
 }
 
-/// The default of `MAX_MEMORY_BYTES` for a process that the system allows so many bytes.
+/// Returns the default `MAX_MEMORY_BYTES` for a process that the system limits to `allowed` bytes.
 pub fn default_budget(allowed: u64) -> u64 {
     percent(allowed, 90)
 }
 
-/// What data may take of a budget. The rest is the reserve, and a quarter of the data for what changes while a
-/// snapshot is written and for what the allocator keeps.
-fn for_data(budget: u64) -> u64 {
+/// Returns how much of `budget` is available for data. The remainder is the reserve, plus 25% of
+/// the data size for changes made while a snapshot is written and for memory that the allocator
+/// retains.
+fn data_budget(budget: u64) -> u64 {
     percent(budget - RESERVE.min(budget / 2), 80)
 }
 
-/// What one role of a node may take.
+/// The part of a node's memory budget that is assigned to one role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
-    /// The limit of its replicated state; `None`: there is none.
+    /// The size limit of the role's replicated state, or `None` if it is unlimited.
     pub state: Option<u64>,
-    /// The settings of the cache, lowered until they fit.
+    /// The cache settings, scaled down to fit the budget.
     pub cache: CacheConfig,
 }
 
 impl Share {
-    /// The share of the role of this configuration.
+    /// Computes the memory share of the role in `config`.
     pub fn of(config: &NodeConfig) -> Self {
-        let Some(all) = config.limits.memory_bytes.map(for_data) else {
+        let Some(all) = config.limits.memory_bytes.map(data_budget) else {
             return Self { state: None, cache: config.cache };
         };
         let own = match config.role {
@@ -61,15 +64,16 @@ impl Share {
             Role::Queue | Role::Cache => percent(all, 40),
         };
         if config.role == Role::Cache {
-            Self::of_cache(own, config.cache, config.store)
+            Self::fit_cache(own, config.cache, config.store)
         } else {
             Self { state: Some(own), cache: config.cache }
         }
     }
 
-    fn of_cache(own: u64, asked: CacheConfig, store: Store) -> Self {
+    fn fit_cache(own: u64, asked: CacheConfig, store: Store) -> Self {
         let keys = if store == Store::Raft { asked.memory_bytes } else { 0 };
-        let wanted = u128::from(asked.bytes) + u128::from(keys) * 100 / u128::from(EVICTS_AT);
+        let wanted =
+            u128::from(asked.bytes) + u128::from(keys) * 100 / u128::from(EVICTION_PERCENT);
         let fitted = |bytes: u64| {
             let part = u128::from(bytes) * u128::from(own) / wanted.max(1);
             u64::try_from(part).map_or(bytes, |part| part.min(bytes)).max(1)
@@ -80,18 +84,19 @@ impl Share {
     }
 }
 
-/// The memory of a replicated state, which is the same at all members, against their limits.
+/// The size of a replicated state, which is the same on all members, and the limits that apply to
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// What the state takes.
+    /// The size of the state, in bytes.
     pub used: u64,
     /// The limit of this member.
     pub own: u64,
-    /// The largest limit that a majority of the voters has.
+    /// The largest state size that fits within the limits of a majority of the voters.
     pub limit: u64,
 }
 
-/// What takes most of the memory of a role, for refusals and for the doctor.
+/// Describes the largest consumer of a role's memory, for error messages and doctor findings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LargestUse {
     /// A clause such as "the jobs of queue mails take 90 MiB".
@@ -105,21 +110,22 @@ pub const fn mib(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
 }
 
-/// What is wrong with the memory of a member.
+/// The kind of memory shortage that a member has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
     /// New work will soon be refused.
     NearlyFull,
     /// New work is refused.
     Full,
-    /// The state has reached half of its limit, and the majority would let it pass that.
+    /// This member's limit is lower than the majority's, and the state has reached half of it.
     Smaller,
-    /// The state has passed its limit, and the majority goes on.
+    /// This member's limit is lower than the majority's, and the state has reached or exceeded it.
     Outgrown,
 }
 
 impl Usage {
-    /// `voters` are the limits of the voters; one that has not told its own counts as this member.
+    /// Computes the majority's limit from `voters`, the limit of each voter. A voter that has not
+    /// reported its limit is assumed to have `own`.
     pub fn new(used: u64, own: u64, voters: impl Iterator<Item = Option<u64>>) -> Self {
         let mut limits: Vec<u64> = voters.map(|limit| limit.unwrap_or(own)).collect();
         limits.sort_unstable_by(|one, other| other.cmp(one));
@@ -131,27 +137,30 @@ impl Usage {
         self.used >= self.limit
     }
 
-    /// By how much work that was accepted may pass the limit.
+    /// Returns the number of bytes by which already accepted work may exceed the limit.
     const fn margin(self) -> u64 {
         self.limit / 8
     }
 
-    /// True if so many more bytes stay within that margin.
-    pub const fn takes(self, more: u64) -> bool {
+    /// Returns whether `more` additional bytes fit within the limit plus the margin for accepted
+    /// work.
+    pub const fn fits_within_margin(self, more: u64) -> bool {
         self.used.saturating_add(more) <= self.limit.saturating_add(self.margin())
     }
 
-    /// True if they stay within twice the margin: the most that a state reaches, and so a backup.
-    pub const fn survives(self, more: u64) -> bool {
+    /// Returns whether `more` additional bytes fit within the limit plus twice the margin. That is
+    /// the maximum size of a state, and therefore of a backup.
+    pub const fn fits_hard_limit(self, more: u64) -> bool {
         self.used.saturating_add(more) <= self.limit.saturating_add(2 * self.margin())
     }
 
-    /// The limit of the keys of a cache: what is `configured`, if the majority has the memory for it.
-    pub fn for_keys(self, configured: u64) -> u64 {
-        configured.min(percent(self.limit, EVICTS_AT))
+    /// Returns the memory limit for cache keys: `configured`, capped at the eviction threshold of
+    /// the majority's limit.
+    pub fn cache_key_limit(self, configured: u64) -> u64 {
+        configured.min(percent(self.limit, EVICTION_PERCENT))
     }
 
-    /// What an operator must know.
+    /// Returns the memory shortage to report to the operator, if any.
     pub fn shortage(self) -> Option<Shortage> {
         let is_smaller = self.own < percent(self.limit, 90);
         if is_smaller && self.used >= self.own {
@@ -180,19 +189,19 @@ mod tests {
 
     #[test]
     fn data_gets_what_the_manual_says() {
-        let of = |allowed| for_data(default_budget(allowed * MIB)) / MIB;
+        let of = |allowed| data_budget(default_budget(allowed * MIB)) / MIB;
         assert_eq!([of(128), of(512), of(4_096)], [46, 266, 2_846]);
     }
 
     #[test]
     fn a_cache_is_lowered_only_if_it_does_not_fit_and_evicts_before_a_warning() {
         let asked = CacheConfig::default();
-        assert_eq!(Share::of_cache(4_096 * MIB, asked, Store::Raft).cache, asked);
-        let Share { state, cache } = Share::of_cache(266 * MIB, asked, Store::Raft);
+        assert_eq!(Share::fit_cache(4_096 * MIB, asked, Store::Raft).cache, asked);
+        let Share { state, cache } = Share::fit_cache(266 * MIB, asked, Store::Raft);
         assert_eq!((cache.bytes / MIB, cache.memory_bytes / MIB), (122, 122));
         let full = Usage::new(cache.memory_bytes, state.unwrap(), std::iter::empty());
         assert_eq!(full.shortage(), None);
-        let on_redis = Share::of_cache(100 * MIB, asked, Store::Redis).cache;
+        let on_redis = Share::fit_cache(100 * MIB, asked, Store::Redis).cache;
         assert_eq!(on_redis, CacheConfig { bytes: 100 * MIB, ..asked });
     }
 
@@ -220,14 +229,14 @@ mod tests {
     #[test]
     fn a_state_survives_a_quarter_above_its_limit() {
         let usage = |used| Usage { used, own: 800, limit: 800 };
-        assert!(usage(1_000).survives(0) && !usage(1).survives(1_000));
+        assert!(usage(1_000).fits_hard_limit(0) && !usage(1).fits_hard_limit(1_000));
     }
 
     #[test]
     fn a_cache_follows_the_memory_of_the_majority_whoever_leads() {
         let voters = [Some(1_000), Some(2_000), Some(9_000)];
         let at = |own| Usage::new(0, own, voters.into_iter());
-        assert_eq!([1_000, 9_000].map(|own| at(own).for_keys(5_000)), [1_700; 2]);
-        assert_eq!(at(1_000).for_keys(1_500), 1_500);
+        assert_eq!([1_000, 9_000].map(|own| at(own).cache_key_limit(5_000)), [1_700; 2]);
+        assert_eq!(at(1_000).cache_key_limit(1_500), 1_500);
     }
 }

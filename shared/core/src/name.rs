@@ -11,18 +11,18 @@ pub const NAME_MAX: usize = 255;
 /// A name of a lock, an owner or a node: 1 to 255 bytes of UTF-8 without control characters.
 ///
 /// # Errors
-/// All ways to create a name, including deserialisation, refuse an invalid text, so a name from the
-/// network need not be checked again.
+/// Every way to create a name, including deserialisation, rejects invalid text, so a name received
+/// from the network does not need to be checked again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Arc<str>); // shared, as every grant, event and saved outcome has its names again
 
 impl Name {
-    /// Creates a name from a text; `what` describes it in the error.
+    /// Validates `text` and creates a name. `what` describes the value in the error message.
     ///
     /// # Errors
-    /// `InvalidArgument` with the broken rule.
+    /// Returns `InvalidArgument` if `text` is empty, too long, or contains a control character.
     pub fn parse(what: &str, text: &str) -> Result<Self, Fault> {
-        checked(what, text, ("name", NAME_MAX)).map(Self)
+        checked(what, text, "name", NAME_MAX).map(Self)
     }
 
     /// The same text, if it is short enough; it was checked otherwise.
@@ -36,11 +36,7 @@ impl Name {
 }
 
 /// Checks a text against the rule of its kind, which has at most so many bytes.
-pub(crate) fn checked(
-    what: &str,
-    text: &str,
-    (kind, most): (&str, usize),
-) -> Result<Arc<str>, Fault> {
+pub(crate) fn checked(what: &str, text: &str, kind: &str, most: usize) -> Result<Arc<str>, Fault> {
     let bad = |why: &str| {
         Fault::new(Code::InvalidArgument, format!("{what} {:?} {why}", Shortened(text)))
             .hint(format!("a {kind} is 1 to {most} bytes of UTF-8 without control characters"))
@@ -77,7 +73,7 @@ impl<T, F: FnOnce(&str) -> Result<T, Fault>> serde::de::Visitor<'_> for Parsed<F
 macro_rules! checked_text {
     ($type:ident, $what:literal) => {
         impl $type {
-            /// The text.
+            /// Returns the value as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }

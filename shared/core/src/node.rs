@@ -15,7 +15,7 @@ mod directory;
 mod names;
 mod stores;
 
-pub use self::clusters::{Clusters, Greeted, Standing, Way};
+pub use self::clusters::{Clusters, Greeted, Route, Standing};
 pub use self::names::same_node;
 pub use self::stores::data_id;
 
@@ -31,7 +31,8 @@ pub const MEMBERS_MAX: usize = 256;
 /// The `NODE_TYPE` of a process that has every role.
 pub const ALL_ROLES: &str = "all";
 
-/// The role of a node. Append only: the variant's number is sent over the network.
+/// The role of a node. New variants are only appended, because the variant index is sent over the
+/// network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
     /// Locks.
@@ -43,11 +44,11 @@ pub enum Role {
 }
 
 impl Role {
-    /// All roles, in the order of display.
+    /// All roles, in display order.
     #[doc(hidden)]
     pub const ALL: [Self; 3] = [Self::Lock, Self::Queue, Self::Cache];
 
-    /// The name in configuration, JSON and logs.
+    /// Returns the name used in configuration, JSON and logs.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Lock => "lock",
@@ -72,7 +73,7 @@ impl fmt::Display for Role {
 /// data directory, so that a node that lost its data never votes under its old id.
 pub type RaftId = u64;
 
-/// The raft id of a node with this random part, of which the low 32 bits are used.
+/// Builds a Raft id from a hash of the node name and the low 32 bits of `random`.
 #[doc(hidden)]
 pub fn raft_id(node: &str, random: u64) -> RaftId {
     (xxhash_rust::xxh3::xxh3_64(node.as_bytes()) << 32) | (random & 0xffff_ffff)
@@ -128,8 +129,9 @@ pub struct Hello {
     /// Its raft id. A node that stores in Redis has none, and sends its [`data_id`] here; 0 while it is not
     /// connected, and from released nodes.
     pub raft_id: RaftId,
-    /// Fingerprint of the sorted member list in its configuration (including itself). That of a `JOIN` is inverted,
-    /// so that no node with PEER_ADDRESSES, of any version, founds a cluster with it.
+    /// Fingerprint of the sender's configured member list (sorted, and including the sender). For a
+    /// `JOIN` list the bits are inverted, so that a node of any version that uses PEER_ADDRESSES
+    /// never founds a cluster with the sender.
     pub fingerprint: u64,
     /// The member list itself, to report differences.
     pub members: Vec<String>,
@@ -144,13 +146,14 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// Whether its list is a `JOIN`.
+    /// Returns whether the sender's member list comes from `JOIN`.
     #[doc(hidden)]
     pub fn joins(&self) -> bool {
         self.fingerprint == !crate::raft::formation::fingerprint(&self.members)
     }
 
-    /// Whether it keeps its state in Raft: only then is its raft id made of its name.
+    /// Returns whether the sender stores its state in Raft. Only such nodes derive their Raft id
+    /// from their name.
     #[doc(hidden)]
     pub fn has_raft(&self) -> bool {
         self.raft_id == raft_id(self.node.as_str(), self.raft_id)
@@ -194,20 +197,21 @@ fn check_count(what: &str, count: usize, limit: usize) -> Result<(), Fault> {
     Err(Fault::new(Code::InvalidArgument, text))
 }
 
-/// A node as known to others: only a hint for routing, without influence on safety.
+/// The information that other nodes have about a node. It is only a routing hint, and does not
+/// affect safety.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryEntry {
-    /// NODE_ID.
+    /// The NODE_ID of the node.
     pub node: Name,
-    /// Its role.
+    /// The role of the node.
     pub role: Role,
-    /// Its advertised address.
+    /// The address that the node advertises.
     pub address: String,
     /// Increases with every start of the process; the higher one is newer.
     pub incarnation: u64,
     /// Version of the program.
     pub version: String,
-    /// Time since the reporting node, or one of its sources, last heard from it.
+    /// Milliseconds since the reporting node, or one of its sources, last heard from this node.
     pub heard_ms_ago: u64,
 }
 

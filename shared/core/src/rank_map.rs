@@ -60,7 +60,7 @@ impl<K, V> RankMap<K, V> {
         self.count_between(|_| false, is_before)
     }
 
-    /// How many more the second predicate holds for than the first.
+    /// Counts the keys for which `is_before_end` is true but `is_before_first` is false.
     pub(crate) fn count_between(
         &self,
         is_before_first: impl Fn(&K) -> bool,
@@ -140,7 +140,7 @@ impl<K: Ord, V> RankMap<K, V> {
             Err(at) => at,
         };
         if block.len() == block.capacity() {
-            // If it doubled, half of a large map would be unused.
+            // Grow in small steps. Doubling the capacity would leave half of a large map unused.
             block.reserve_exact(block.len().min(NARROW));
         }
         block.insert(at, (key, value));

@@ -39,7 +39,7 @@ use crate::format::Format;
 
 /// A struct that can gain optional fields; see [the module](self).
 pub trait Record {
-    /// The first format that has all optional fields that are set.
+    /// Returns the oldest format that supports all optional fields that are set.
     fn since(&self) -> Format;
 }
 
@@ -55,19 +55,19 @@ impl<R: Record> Record for Option<R> {
     }
 }
 
-/// What one optional field adds to [`Record::since`].
+/// Returns the format that an optional field requires: `since` if it is set, otherwise the first.
 #[doc(hidden)]
 pub fn since_if_set<T: Default + PartialEq>(value: &T, since: u16) -> Format {
     if *value == T::default() { Format::FIRST } else { Format(since) }
 }
 
-/// Why the optional fields of a record cannot be written or read.
+/// An error in encoding or decoding the optional fields of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The value of the field with this tag does not fit its type.
     #[error("field {0} of a record is malformed")]
     Malformed(u8),
-    /// The record has no field with this tag, or it comes twice.
+    /// The record has no field with this tag, or the tag occurs twice.
     #[error("a record has the unknown field {0}")]
     Unknown(u8),
     /// An [`Appendix`] has fields for this position, where there is no record.
@@ -75,30 +75,30 @@ pub enum Error {
     NoRecord(usize),
 }
 
-/// A result with that error.
+/// The result of encoding or decoding optional fields.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// The optional fields of a record, all at once. The derive macro implements it.
+/// Encodes and decodes all optional fields of a record. Implemented by `#[derive(Record)]`.
 pub trait OptionalFields {
-    /// Encodes those that are set.
+    /// Encodes the optional fields that are set.
     ///
     /// # Errors
-    /// postcard cannot encode one of them.
+    /// Fails if postcard cannot encode a field.
     fn optional_fields(&self) -> Result<TaggedFields>;
 
-    /// Replaces them; those that are absent get their defaults.
+    /// Sets all optional fields from `tagged`. Absent fields get their default values.
     ///
     /// # Errors
-    /// One is unknown or malformed, and the record is not a reply.
+    /// Fails if a field is unknown or malformed, unless the record is a reply.
     fn set_optional_fields(&mut self, tagged: TaggedFields) -> Result<()>;
 
-    /// Their approximate size in bytes.
+    /// Returns the approximate encoded size of the optional fields, in bytes.
     fn optional_size(&self) -> usize {
         let size = |tagged: TaggedFields| tagged.0.iter().map(|field| field.bytes.len() + 4).sum();
         self.optional_fields().map_or(0, size)
     }
 
-    /// Passes them to a hash, by which a repeated request is told from another one.
+    /// Feeds the optional fields into the hash that distinguishes a retry from a different request.
     fn hash_optional_fields(&self, part: &mut impl FnMut(&[u8])) {
         for field in self.optional_fields().unwrap_or_default().0 {
             part(&[field.tag]);
@@ -129,7 +129,7 @@ impl TaggedFields {
         Ok(self)
     }
 
-    /// Removes a field and decodes it; an absent one has its default value.
+    /// Removes and decodes a field. Returns the default value if the field is absent.
     #[doc(hidden)]
     pub fn take<T: DeserializeOwned + Default>(&mut self, tag: u8, is_reply: bool) -> Result<T> {
         let Some(index) = self.0.iter().position(|field| field.tag == tag) else {
@@ -137,26 +137,26 @@ impl TaggedFields {
         };
         match postcard::take_from_bytes(&self.0.swap_remove(index).bytes) {
             Ok((value, [])) => Ok(value),
-            // Such as an enum with a variant of a later version.
+            // Replies skip unreadable fields, such as an enum variant added in a later version.
             _ if is_reply => Ok(T::default()),
             _ => Err(Error::Malformed(tag)),
         }
     }
 
-    /// Checks that all fields were taken.
+    /// Checks that no unknown fields remain. Replies are allowed to have unknown fields.
     #[doc(hidden)]
     pub fn finish(&mut self, is_reply: bool) -> Result<()> {
         self.0.pop().filter(|_| !is_reply).map_or(Ok(()), |field| Err(Error::Unknown(field.tag)))
     }
 }
 
-/// The optional fields of some stored records, by the positions of those that have any. A snapshot of
-/// format 4 ends with these, so that the records themselves keep the bytes of earlier formats.
+/// The optional fields of a sequence of stored records, indexed by record position. Since format 4,
+/// snapshots store these at the end, so that the records keep the encoding of earlier formats.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Appendix(Vec<(usize, TaggedFields)>);
 
 impl Appendix {
-    /// Collects the fields.
+    /// Collects the optional fields of `records`.
     ///
     /// # Errors
     /// See [`OptionalFields::optional_fields`].
@@ -173,7 +173,7 @@ impl Appendix {
         Ok(Self(all))
     }
 
-    /// Gives the fields back to the records, which must come in the same order.
+    /// Restores the optional fields of `records`, which must be in their original order.
     ///
     /// # Errors
     /// A field or a record is unknown, or a field is malformed.
@@ -222,7 +222,7 @@ mod tests {
     }
 
     fn read_as<T: DeserializeOwned>(record: &impl Serialize) -> Option<T> {
-        // What follows a record must not be disturbed by it.
+        // The trailing byte checks that decoding consumes exactly the bytes of the record.
         let bytes = postcard::to_allocvec(&(record, 9_u8)).unwrap();
         let (read, next): (T, u8) = postcard::from_bytes(&bytes).ok()?;
         assert_eq!(next, 9);

@@ -21,8 +21,8 @@ pub struct Spec {
     pub kind: RequestKind,
     /// Whether a client may send it again after a lost answer.
     pub idempotency: Idempotency,
-    /// The first format whose nodes can read it. A new request takes it from a new
-    /// [`Rule`](crate::format::Rule) of the unreleased format (`docs/contribute/formats.md`).
+    /// The oldest format that supports this request. For a new request, use the format of a new
+    /// [`Rule`](crate::format::Rule) in the unreleased format (`docs/contribute/formats.md`).
     pub since: Format,
     /// It leaves a line in the audit log.
     pub is_audited: bool,
@@ -31,7 +31,7 @@ pub struct Spec {
     pub is_slow: bool,
     /// It is refused while the disks of the cluster are nearly full.
     pub needs_disk_space: bool,
-    /// Its place among requests that wait.
+    /// The priority of this request relative to other waiting requests.
     pub priority: Priority,
 }
 
@@ -83,24 +83,25 @@ impl Spec {
         Self { needs_disk_space: true, ..self }
     }
 
-    /// Gives it the priority of a request that extends a lease.
+    /// Sets the priority for a request that extends a lease.
     #[inline]
     #[must_use]
     pub const fn renews(self) -> Self {
         Self { priority: Priority::Renewal, ..self }
     }
 
-    /// Gives it the priority of a request that ends a lease.
+    /// Sets the priority for a request that ends a lease.
     #[inline]
     #[must_use]
     pub const fn releases(self) -> Self {
         Self { priority: Priority::Release, ..self }
     }
 
-    /// The same for one of so many bytes.
+    /// Sets the priority for a request of `bytes` bytes that ends a lease. Large requests get a
+    /// lower priority.
     #[doc(hidden)]
     #[must_use]
-    pub const fn releases_with(self, bytes: usize) -> Self {
+    pub const fn with_release_priority_for_size(self, bytes: usize) -> Self {
         if bytes > 4_096 {
             Self { priority: Priority::LargeRelease, ..self }
         } else {

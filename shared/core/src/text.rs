@@ -19,7 +19,7 @@ pub fn utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
 /// Why it is not valid; the message has none of its content.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = String::from_utf8(utf8(bytes).into_owned());
-    text.map_err(|_| "is not text in UTF-8".to_owned())
+    text.map_err(|_| "is not valid UTF-8".to_owned())
 }
 
 /// True for invisible characters that move or hide others: control characters, line ends and
@@ -43,7 +43,7 @@ pub fn abridged(text: &str, most: usize) -> String {
     [head, Some(MARK), tail].into_iter().flatten().collect()
 }
 
-/// Milliseconds: `12ms`, `4.6s`, `30s`, `2m5s`, `1h30m`, `3d4h`.
+/// Formats a duration given in milliseconds: `12ms`, `4.6s`, `30s`, `2m5s`, `1h30m`, `3d4h`.
 pub fn duration(ms: u64) -> String {
     if ms < 1_000 {
         return format!("{ms}ms");
@@ -68,12 +68,12 @@ pub fn duration(ms: u64) -> String {
     }
 }
 
-/// "1 job", "2 jobs".
+/// Formats a count with a singular or plural noun: "1 job", "2 jobs".
 pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// A name as one word of a shell, for a command that people will paste.
+/// Quotes `text` as a single shell word, for commands that users will copy and paste.
 pub fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@+,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
@@ -83,7 +83,8 @@ pub fn shell_word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''").replace('`', r#"'"$(printf '\140')"'"#))
 }
 
-/// A `dsctl` command for a message, between backticks. `names` may be any text that users have chosen.
+/// Formats a `dsctl` command in backticks for use in a message. `names` are shell-quoted, so they
+/// may contain arbitrary user input.
 pub fn dsctl_command(verb: &str, names: &[&str], flags: &str) -> String {
     let words = names.iter().map(|name| shell_word(name)).collect::<Vec<_>>().join(" ");
     let has_dash = names.iter().any(|name| name.starts_with('-'));

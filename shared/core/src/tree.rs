@@ -28,9 +28,10 @@ pub(crate) struct Tree<K, V, S = Arc<V>> {
     values: PhantomData<V>,
 }
 
-/// How a leaf holds a value: shared, or itself if that is about as small as a pointer to it.
+/// The storage for a value in a leaf: either a shared pointer, or the value itself if it is about
+/// as small as a pointer.
 pub(crate) trait Slot<V>: Borrow<V> + From<V> + Clone {
-    /// The value, which no copy of the map shares any more.
+    /// Returns a mutable reference to the value, cloning it first if another map shares it.
     fn make_mut(&mut self) -> &mut V;
     fn into_value(self) -> V;
 }
@@ -45,10 +46,10 @@ impl<V: Clone> Slot<V> for Arc<V> {
     }
 }
 
-/// Keys with their values, sorted.
+/// An iterator over key-value pairs, in key order.
 pub(crate) type Pairs<'a, K, V, S> = Map<Iter<'a, K, S>, fn((&'a K, &'a S)) -> (&'a K, &'a V)>;
 
-fn pair<'a, K, V, S: Borrow<V>>((key, slot): (&'a K, &'a S)) -> (&'a K, &'a V) {
+fn borrow_entry<'a, K, V, S: Borrow<V>>((key, slot): (&'a K, &'a S)) -> (&'a K, &'a V) {
     (key, slot.borrow())
 }
 
@@ -65,7 +66,7 @@ impl<K, V, S: Borrow<V>> Tree<K, V, S> {
 
     /// All keys with their values, sorted.
     pub(crate) fn iter(&self) -> Pairs<'_, K, V, S> {
-        Iter::new(self.root.as_deref()).map(pair)
+        Iter::new(self.root.as_deref()).map(borrow_entry)
     }
 
     /// All keys, sorted.
@@ -80,7 +81,7 @@ impl<K, V, S: Borrow<V>> Tree<K, V, S> {
 
     /// The highest key.
     pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
-        self.root.as_deref().and_then(Node::last).map(pair)
+        self.root.as_deref().and_then(Node::last).map(borrow_entry)
     }
 
     /// True if neither map has changed since one was copied from the other.
@@ -108,7 +109,7 @@ impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
     where
         K: Borrow<Q>,
     {
-        self.root.as_deref()?.get(key).map(pair)
+        self.root.as_deref()?.get(key).map(borrow_entry)
     }
 
     /// True if the key exists.
@@ -124,7 +125,7 @@ impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
     where
         K: Borrow<Q>,
     {
-        Iter::from(self.root.as_deref(), from).map(pair)
+        Iter::from(self.root.as_deref(), from).map(borrow_entry)
     }
 }
 

@@ -96,14 +96,15 @@ impl Origin {
         Self { cluster, base: if is_new { of_clock(wall_ms) } else { 0 } }
     }
 
-    /// Whether the cluster's numbers began at the clock. Those of other clusters must stay small.
+    /// Returns whether the cluster's counters were initialized from the wall clock. If they were
+    /// not, they must stay small.
     pub fn counts_from_clock(self) -> bool {
         self.base > 0
     }
 
-    /// The origin with which a later leader raises the counters.
+    /// Returns the origin that a new leader uses to advance the counters to the time `wall_ms`.
     #[must_use]
-    pub fn renewed(self, wall_ms: u64) -> Self {
+    pub fn advanced_to(self, wall_ms: u64) -> Self {
         Self { base: if self.counts_from_clock() { of_clock(wall_ms) } else { 0 }, ..self }
     }
 }

@@ -1,18 +1,21 @@
-//! The tokens that belong to a cluster, and the revocations of any token.
+//! The access tokens managed by a cluster, and the set of revoked tokens of any origin.
 //!
-//! Both sets only grow, and a revocation wins. So nodes can merge their lists in any order and as often as they like,
-//! without a log or a clock, and no old list brings a token back. The text is that of [`TokenList`].
+//! Both sets only grow, and a revocation overrides its token. So nodes can merge their lists
+//! repeatedly and in any order, without a log or a clock, and a stale list cannot restore a revoked
+//! token. The text format is the same as for [`TokenList`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::tokens::{Entry, Revocation, TOKENS_MAX, TokenList, revocation_in};
+use super::tokens::{Entry, Revocation, TOKENS_MAX, TokenList, parse_revocation};
 
-/// Maximum number of revocations. With the limit below, a whole list fits in one message.
+/// Maximum number of revocations. Together with `BYTES_MAX`, it ensures that a list fits in one
+/// message.
 const REVOKED_MAX: usize = 10_000;
-/// Maximum size of the lines of the tokens, which grows with their prefixes.
+/// Maximum total size of the token lines, whose length depends on the tokens' prefixes.
 const BYTES_MAX: usize = 256 * 1024;
 
-/// The list of one node, or a part of one. Two tokens have one name if they were created at the same time.
+/// A node's list of tokens and revocations, or a part of that list. Two tokens can have the same
+/// name if they were created concurrently.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterTokens {
     entries: BTreeMap<Revocation, Entry>,
@@ -20,12 +23,13 @@ pub struct ClusterTokens {
     creations: BTreeMap<Revocation, Creation>,
 }
 
-/// When a token was created, and with which token. It is stored as a comment, which older nodes skip.
+/// Records when and by whom a token was created. Stored as a comment line, which older nodes skip.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Creation {
-    /// Seconds since 1970.
+    /// The creation time, in seconds since the Unix epoch.
     pub at_s: u64,
-    /// The name of the creating token; `None` for the admin token of the secret.
+    /// The name of the creator's token, or `None` for the admin token derived from the cluster
+    /// secret.
     pub by: Option<String>,
 }
 
@@ -44,7 +48,7 @@ impl Creation {
 }
 
 impl ClusterTokens {
-    /// A list of these tokens and revocations.
+    /// Creates a list from tokens and revocations.
     pub fn of(
         entries: impl IntoIterator<Item = Entry>,
         revoked: impl IntoIterator<Item = Revocation>,
@@ -54,11 +58,11 @@ impl ClusterTokens {
         list
     }
 
-    /// Records how tokens of this list were created.
+    /// Adds creation records for tokens in this list.
     #[must_use]
     pub fn with_creations(mut self, all: impl IntoIterator<Item = (Revocation, Creation)>) -> Self {
         for (token, creation) in all {
-            // The earliest one wins, so that the order of merges does not matter.
+            // Keep the earliest record, so that the order of merges does not matter.
             if self.entries.contains_key(&token)
                 && self.creations.get(&token).is_none_or(|old| creation < *old)
             {
@@ -68,14 +72,16 @@ impl ClusterTokens {
         self
     }
 
-    /// How a token was created; `None` for one from a file or an older version.
+    /// Returns the creation record of a token, or `None` if it came from a file or an older
+    /// version.
     pub fn creation(&self, entry: &Entry) -> Option<&Creation> {
         self.creations.get(&entry.revocation())
     }
 
     fn add(&mut self, entry: Entry) {
         let id = entry.revocation();
-        // Only an edited list has other terms for the same token. All nodes must choose alike.
+        // Two entries for the same token differ only if a list was edited. Break the tie
+        // deterministically, so that all nodes keep the same entry.
         let wins = self.entries.get(&id).is_none_or(|old| entry.line() < old.line());
         if wins && !self.revoked.contains(&id) {
             self.entries.insert(id, entry);
@@ -85,17 +91,17 @@ impl ClusterTokens {
     /// Parses the text of a list.
     ///
     /// # Errors
-    /// The first invalid line, with its number.
+    /// Returns the number of the first invalid line, and the reason why it is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         let lines = text.lines().enumerate().filter(|(_, line)| !line.starts_with('#'));
         let entries = lines
             .map(|(at, line)| Entry::parse(line).map_err(|why| format!("line {}: {why}", at + 1)));
         let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
-        Ok(Self::of(entries, text.lines().filter_map(revocation_in))
+        Ok(Self::of(entries, text.lines().filter_map(parse_revocation))
             .with_creations(text.lines().filter_map(Creation::parse)))
     }
 
-    /// The text, which is the same for equal lists.
+    /// Serializes the list. Equal lists produce identical text.
     pub fn print(&self) -> String {
         let mut text = self.print_tokens();
         text.extend(self.creations.iter().map(|(token, creation)| creation.line(*token)));
@@ -107,13 +113,14 @@ impl ClusterTokens {
         TokenList { entries: self.entries().cloned().collect(), revoked }.print()
     }
 
-    /// The text that revokes these tokens. It lists them too, so that the audit log can name them.
-    pub fn revoking(tokens: &[&Entry]) -> String {
+    /// Serializes a list that revokes `tokens`. It also includes their entries, so that the audit
+    /// log can show their names.
+    pub fn revocation_text(tokens: &[&Entry]) -> String {
         let revoked = tokens.iter().map(|token| token.revocation()).collect();
         TokenList { entries: tokens.iter().copied().cloned().collect(), revoked }.print()
     }
 
-    /// Describes the first changes in the text of a list, for the audit log.
+    /// Summarizes up to ten creations and revocations in a serialized list, for the audit log.
     pub fn summary(text: &str) -> String {
         let list = Self::parse(text).unwrap_or_default();
         let listed: Vec<Entry> = text.lines().filter_map(|line| Entry::parse(line).ok()).collect();
@@ -127,28 +134,28 @@ impl ClusterTokens {
         created.chain(revoked).take(10).collect::<Vec<_>>().join(", ")
     }
 
-    /// A hash of the tokens and revocations, which older nodes compute alike.
+    /// Returns a hash of the tokens and revocations. Older nodes compute the same hash.
     pub fn digest(&self) -> u128 {
         xxhash_rust::xxh3::xxh3_128(self.print_tokens().as_bytes())
     }
 
-    /// The tokens that are not revoked, including expired ones.
+    /// Returns the tokens that are not revoked, including expired ones.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.entries.values()
     }
 
-    /// The list without its tokens, which lets nobody in.
+    /// Returns a copy that contains only the revocations, and therefore grants no access.
     #[must_use]
     pub fn only_revocations(&self) -> Self {
         Self::of([], self.revoked.iter().copied())
     }
 
-    /// Whether it has neither tokens nor revocations.
+    /// Returns whether the list has neither tokens nor revocations.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.revoked.is_empty()
     }
 
-    /// Both lists as one.
+    /// Returns the union of both lists, excluding tokens that either list revokes.
     #[must_use]
     pub fn merged(&self, other: &Self) -> Self {
         let entries = self.entries().chain(other.entries()).cloned();
@@ -156,38 +163,41 @@ impl ClusterTokens {
             .with_creations(self.creations.clone().into_iter().chain(other.creations.clone()))
     }
 
-    /// The tokens of a node with this `TOKENS_FILE`.
+    /// Merges this list with the contents of `TOKENS_FILE`, and returns the tokens that are not
+    /// revoked.
     pub fn with_file(&self, file: &TokenList) -> TokenList {
         let all =
             self.merged(&Self::of(file.entries.iter().cloned(), file.revoked.iter().copied()));
         TokenList { entries: all.entries.into_values().collect(), revoked: Vec::new() }
     }
 
-    /// Checks the limits of a list that a client has changed from `before`. Nodes do not check each other's lists:
-    /// they must agree, also after changes at the same time.
+    /// Checks the size limits after a client has changed the list from `before`. Lists received
+    /// from other nodes are not checked, because all nodes must converge even after concurrent
+    /// changes.
     ///
     /// # Errors
-    /// The limit that is exceeded.
+    /// Returns a message that names the exceeded limit.
     pub fn check(&self, before: &Self) -> Result<(), String> {
         let bytes: usize = self.entries().map(|entry| entry.line().len()).sum();
         let (tokens, revoked) = (self.entries.len(), self.revoked.len());
-        if self.has_more_than(before) && (tokens > TOKENS_MAX || bytes > BYTES_MAX) {
+        if self.has_tokens_not_in(before) && (tokens > TOKENS_MAX || bytes > BYTES_MAX) {
             return Err(format!(
-                "a cluster has at most {TOKENS_MAX} tokens, of {BYTES_MAX} bytes together: revoke \
-                 some, such as expired ones"
+                "a cluster can have at most {TOKENS_MAX} tokens, with a total size of {BYTES_MAX} \
+                 bytes: revoke expired or unused tokens"
             ));
         }
-        // Each token keeps a place for its revocation.
+        // Count live tokens too, so that there is always capacity to revoke them.
         if tokens + revoked > REVOKED_MAX.max(before.entries.len() + before.revoked.len()) {
             return Err(format!(
-                "a cluster has at most {REVOKED_MAX} tokens, including revoked ones: use TOKENS_FILE"
+                "a cluster can have at most {REVOKED_MAX} tokens, including revoked ones: use \
+                 TOKENS_FILE"
             ));
         }
         Ok(())
     }
 
-    /// Whether it has a token that the other list lacks.
-    pub fn has_more_than(&self, other: &Self) -> bool {
+    /// Returns whether this list contains a token that `other` does not.
+    pub fn has_tokens_not_in(&self, other: &Self) -> bool {
         self.entries.keys().any(|id| !other.entries.contains_key(id))
     }
 }

@@ -1,10 +1,10 @@
-//! The advice for a caller that lacks access. It never leads to the tokens that are derived from the
-//! secret, because those have no name and cannot be revoked.
+//! Hints for callers that are denied access. They never recommend the tokens derived from the
+//! cluster secret, because those have no name and cannot be revoked.
 
 use super::Right;
 use crate::text::shell_word;
 
-/// Tells how to get a token with this right, limited to these prefixes.
+/// Returns a hint that explains how to create a token with `right`, limited to `prefixes`.
 pub fn token_hint(right: Right, prefixes: &[String]) -> String {
     let prefixes: Vec<String> =
         prefixes.iter().map(|prefix| format!(" --prefix {}", shell_word(prefix))).collect();

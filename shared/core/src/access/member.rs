@@ -4,14 +4,14 @@ use std::fmt;
 
 use crate::node::Role;
 
-/// A node as named in its certificate, by a URI: `dsync://CLUSTER/ROLE/NODE_ID`.
+/// The identity of a node, as stated in its certificate by the URI `dsync://CLUSTER/ROLE/NODE_ID`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Member {
     /// Name of the cluster, chosen by the CA; the same for all nodes of a cluster.
     pub cluster: String,
     /// Role of the node.
     pub role: Role,
-    /// NODE_ID.
+    /// The NODE_ID of the node.
     pub node: String,
 }
 
@@ -19,7 +19,7 @@ pub struct Member {
 const SCHEME: &str = "dsync://";
 
 impl Member {
-    /// Reads the URI of a certificate; `None` for any other URI.
+    /// Parses the URI from a node's certificate. Returns `None` if it is not a valid dsync URI.
     pub fn parse(uri: &str) -> Option<Self> {
         let mut parts = uri.strip_prefix(SCHEME)?.split('/');
         let (cluster, role, node) = (parts.next()?, parts.next()?, parts.next()?);

@@ -15,7 +15,7 @@ pub use tokens::{
     scoped_tokens_file,
 };
 
-/// What a client may do. Each right includes the previous ones.
+/// The permission level of a client. Each right includes the lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Right {
     /// Read state, lists and values.
@@ -30,7 +30,7 @@ impl Right {
     /// All rights, the lowest first.
     pub const ALL: [Self; 3] = [Self::Reader, Self::Writer, Self::Admin];
 
-    /// The name in arguments, files and messages.
+    /// Returns the name used in arguments, files and messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Reader => "reader",

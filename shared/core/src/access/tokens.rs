@@ -10,7 +10,8 @@
 //! ```text
 //! writer   web        ef2d127de37b942b…                   never      web/,mails
 //! ```
-//! A revocation has the first half of the hash, in a line that earlier versions take for a comment:
+//! A revocation stores the first half of the token's hash, in a line that earlier versions treat as
+//! a comment:
 //! ```text
 //! # revoked 9f86d081884c7d659a2feaa0c55ad015
 //! ```
@@ -22,7 +23,7 @@ use super::Right;
 
 /// Name of a reported setting: fingerprints of the named tokens that the node accepts.
 pub const TOKENS_LISTED: &str = "TOKENS_FILE listed";
-/// Name of a reported setting: their names, in the same order.
+/// Name of a reported setting: the names of the tokens in [`TOKENS_LISTED`], in the same order.
 pub const TOKENS_NAMED: &str = "TOKENS_FILE names";
 /// Name of a reported setting: why the node could not read `TOKENS_FILE` last time, and still uses
 /// the old list.
@@ -52,12 +53,13 @@ pub struct TokenList {
     pub revoked: Vec<Revocation>,
 }
 
-/// The first half of the hash of a token that is never valid again.
+/// Identifies a permanently revoked token by the first half of its hash.
 pub type Revocation = u128;
 
-/// The beginning of a line with a revocation.
+/// The prefix of a revocation line.
 const REVOKED: &str = "# revoked ";
-/// Maximum number of revocations in a file. Nodes have stored the earlier ones long since.
+/// Maximum number of revocations kept in a file. Older ones can be dropped, because the nodes
+/// stored them long ago.
 const REVOKED_IN_FILE: usize = 1_000;
 /// Maximum number of tokens in a list: each is compared with the token of a caller.
 pub(super) const TOKENS_MAX: usize = 1_000;
@@ -92,7 +94,7 @@ impl TokenList {
         for (at, line) in text.lines().enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
-                self.revoked.extend(revocation_in(line));
+                self.revoked.extend(parse_revocation(line));
                 continue;
             }
             let entry = Entry::parse(line).map_err(|why| format!("line {}: {why}", at + 1))?;
@@ -102,12 +104,12 @@ impl TokenList {
             self.entries.push(entry);
         }
         if self.entries.len() > TOKENS_MAX {
-            return Err(format!("{} tokens, the limit is {TOKENS_MAX}", self.entries.len()));
+            return Err(format!("found {} tokens, the limit is {TOKENS_MAX}", self.entries.len()));
         }
         Ok(())
     }
 
-    /// Takes out the token with this name, and notes its revocation.
+    /// Removes and returns the token with this name, and records its revocation.
     pub fn revoke(&mut self, name: &str) -> Option<Entry> {
         let entry = self.entries.remove(self.entries.iter().position(|one| one.name == name)?);
         self.revoked.drain(..self.revoked.len().saturating_sub(REVOKED_IN_FILE - 1));
@@ -134,8 +136,8 @@ impl TokenList {
         text
     }
 
-    /// Fingerprints of the tokens, sorted, and their names in the same order; each separated by spaces. They show
-    /// whether two lists differ, but do not reveal the tokens.
+    /// Returns two space-separated lists: the sorted token fingerprints, and the token names in the
+    /// same order. They show whether two token lists differ without revealing the tokens.
     pub fn marks(&self) -> (String, String) {
         let mut all: Vec<_> = self.entries.iter().map(|one| (one.mark(), &*one.name)).collect();
         all.sort();
@@ -163,7 +165,7 @@ impl Entry {
         format!("{}:{}", self.right, hex(beginning))
     }
 
-    /// What revokes it.
+    /// Returns the id that identifies this token in a revocation.
     pub fn revocation(&self) -> Revocation {
         self.hash.first_chunk().map_or(0, |half| Revocation::from_be_bytes(*half))
     }
@@ -194,15 +196,18 @@ impl Entry {
         let right = Right::parse(right).ok_or("the first word is not reader, writer or admin")?;
         check_name(name)?;
         let hash = unhex(hash).ok_or("the hash is not 64 hexadecimal digits")?;
-        let ends_s = match *ends {
-            "never" => None,
-            number => Some(number.parse().map_err(|_| "the last word is not a time")?),
-        };
+        let ends_s =
+            match *ends {
+                "never" => None,
+                number => Some(number.parse().map_err(
+                    |_| "the expiry is not a time: expected seconds since 1970, or never",
+                )?),
+            };
         Ok(Self { right, name: (*name).to_owned(), hash, ends_s, prefixes })
     }
 }
 
-pub(super) fn revocation_in(line: &str) -> Option<Revocation> {
+pub(super) fn parse_revocation(line: &str) -> Option<Revocation> {
     let digits = line.strip_prefix(REVOKED).filter(|digits| digits.len() == 32)?;
     Revocation::from_str_radix(digits, 16).ok()
 }

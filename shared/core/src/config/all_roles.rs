@@ -1,4 +1,5 @@
-//! `NODE_TYPE=all`: one file serves every machine, so what differs between them has a default.
+//! Configuration for `NODE_TYPE=all`. Machine-specific settings have defaults, so that all machines
+//! can use the same file.
 
 use std::net::IpAddr;
 
@@ -11,41 +12,47 @@ use crate::node::ALL_ROLES;
 /// The default of `NODE_PORT`.
 pub const DEFAULT_PORT: u16 = 8001;
 
-pub(super) fn is_all(values: &Values) -> bool {
+pub(super) fn is_all_roles(values: &Values) -> bool {
     values.get(Key::NodeType).is_some_and(|given| given.value.eq_ignore_ascii_case(ALL_ROLES))
 }
 
-/// The addresses of `JOIN`, unless it is invalid, which is reported where it is read.
-fn listed(values: &Values) -> Vec<Address> {
+/// Returns the addresses in `JOIN`, or an empty list if it is invalid. The error is reported
+/// elsewhere.
+fn join_addresses(values: &Values) -> Vec<Address> {
     values.get(Key::Join).and_then(|given| parse_list(&given.value).ok()).unwrap_or_default()
 }
 
-/// The IP addresses for [`Inputs::routes`].
+/// Returns the IP addresses for which the caller must look up [`Inputs::routes`].
 pub fn addresses_to_route(inputs: &Inputs) -> Vec<IpAddr> {
     let values = Values::collect(inputs.clone());
-    let listed = if is_all(&values) { listed(&values) } else { Vec::new() };
+    let listed = if is_all_roles(&values) { join_addresses(&values) } else { Vec::new() };
     listed.iter().filter_map(|address| address.host.parse().ok()).collect()
 }
 
-/// The host name as a NODE_ID, if it is one.
-pub(super) fn node_id(host_name: &str) -> Option<String> {
+/// Derives a NODE_ID from the host name. Returns `None` if the result is not a valid id.
+pub(super) fn default_node_id(host_name: &str) -> Option<String> {
     parse_id(&host_name.chars().filter(|c| is_id_letter(*c)).collect::<String>()).ok()
 }
 
-/// The default of `NODE_HOST` if `JOIN` has other machines.
-pub(super) fn host(values: &Values) -> Option<&'static str> {
-    let remote = listed(values).into_iter().find(|address| !is_loopback(&address.host))?;
+/// Returns the wildcard address as the default `NODE_HOST` if `JOIN` lists a non-loopback address.
+pub(super) fn default_host(values: &Values) -> Option<&'static str> {
+    let remote = join_addresses(values).into_iter().find(|address| !is_loopback(&address.host))?;
     Some(if remote.host.contains(':') { "::" } else { "0.0.0.0" })
 }
 
-/// The address of a node that listens everywhere: its own in `JOIN`; else the one from which it reaches the IP
-/// addresses there; else its host name.
-pub(super) fn own_address(values: &Values, inputs: &Inputs, port: u16) -> Option<Address> {
+/// Chooses the address to advertise for a node that listens on all interfaces. In order of
+/// preference: the node's own entry in `JOIN`, the local address from which it reaches an IP
+/// address in `JOIN`, or its host name.
+pub(super) fn default_advertise_address(
+    values: &Values,
+    inputs: &Inputs,
+    port: u16,
+) -> Option<Address> {
     let source = |address: &Address| {
         let to: IpAddr = address.host.parse().ok()?;
         inputs.routes.iter().find(|(known, _)| *known == to).map(|(_, from)| from.to_string())
     };
-    let (listed, name) = (listed(values), parse_host(&inputs.host_name).ok());
+    let (listed, name) = (join_addresses(values), parse_host(&inputs.host_name).ok());
     let is_mine = |address: &&Address| {
         let is_named = name.as_ref().is_some_and(|name| {
             address.host.strip_prefix(name).is_some_and(|it| it.is_empty() || it.starts_with('.'))
@@ -57,16 +64,17 @@ pub(super) fn own_address(values: &Values, inputs: &Inputs, port: u16) -> Option
     Some(Address { host, port })
 }
 
-/// Refuses what only nodes of one role can use, and a loopback address in a cluster of several machines.
-pub(super) fn check(values: &mut Values, host: &str, advertise: Option<&Address>) {
+/// Rejects settings that only single-role nodes support, and loopback addresses in a cluster that
+/// spans several machines.
+pub(super) fn check_addresses(values: &mut Values, host: &str, advertise: Option<&Address>) {
     for key in [Key::PeerAddresses, Key::ClusterAddresses] {
         if let Some(given) = values.get(key) {
-            let message = format!("{} is for nodes with one role", key.name());
+            let message = format!("{} cannot be used with NODE_TYPE=all", key.name());
             values.problem(&given.place, message, "list the machines in JOIN instead");
         }
     }
     let (local, remote): (Vec<_>, Vec<_>) =
-        listed(values).into_iter().partition(|address| is_loopback(&address.host));
+        join_addresses(values).into_iter().partition(|address| is_loopback(&address.host));
     let Some(remote) = remote.first() else { return };
     let advertised = advertise.filter(|address| is_loopback(&address.host));
     let is_given = values.get(Key::NodeAdvertise).is_some();
@@ -76,7 +84,7 @@ pub(super) fn check(values: &mut Values, host: &str, advertise: Option<&Address>
             format!("{local} in JOIN"),
             "list each machine by the address at which the others reach it",
         ),
-        // A proxy on this machine may pass connections on.
+        // Listening on loopback is allowed here, because a local proxy may forward connections.
         (None, None) => return,
         (None, Some(_)) if !is_given && is_loopback(host) => {
             (Key::NodeHost, format!("NODE_HOST={host}"), "remove NODE_HOST")
@@ -97,7 +105,7 @@ mod tests {
     use super::*;
     use crate::node::Role;
 
-    /// The machine `m2`, which has the address 10.0.0.2.
+    /// Resolves a configuration as if on the machine `m2`, which has the address 10.0.0.2.
     fn read(text: &str) -> Result<NodeConfig, String> {
         let line = |line: &str| {
             let (key, value) = line.split_once('=').unwrap();
@@ -134,7 +142,7 @@ mod tests {
             ("JOIN=localhost:8001,m1:8001", "localhost:8001 in JOIN is a loopback address"),
             ("JOIN=m1:8001 NODE_HOST=127.0.0.1", "NODE_HOST=127.0.0.1 is a loopback address"),
             ("JOIN=m1:8001 NODE_ADVERTISE=127.0.1.1", "127.0.1.1:8001 is a loopback address"),
-            ("PEER_ADDRESSES=m1:8001", "PEER_ADDRESSES is for nodes with one role"),
+            ("PEER_ADDRESSES=m1:8001", "PEER_ADDRESSES cannot be used with NODE_TYPE=all"),
         ] {
             let refused = read(text).unwrap_err();
             assert!(refused.contains(says), "{text}: {refused}");

@@ -3,8 +3,8 @@
 use super::all_roles;
 use super::cache::cache;
 use super::identity::{
-    NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, join, neighbours,
-    node_id, parse_id, port, resp_public_address, role,
+    NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, neighbours, node_id,
+    parse_id, port, read_join_addresses, resp_public_address, role,
 };
 use super::limits::limits;
 use super::problem::{Refused, Warning};
@@ -37,7 +37,7 @@ impl Resolved {
         self.config.node_id == AUTO
     }
 
-    /// Whether no flag, variable or file sets this key.
+    /// Returns whether `key` uses its default because no flag, variable or file sets it.
     pub fn is_default(&self, key: Key) -> bool {
         self.settings.iter().any(|setting| setting.key == key.name() && setting.source == "default")
     }
@@ -88,16 +88,16 @@ pub fn salvage(inputs: &Inputs) -> NodeConfig {
 
 /// Reads all values. Whatever is missing or not valid is added to the problems, and replaced.
 fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
-    let (host_name, has_all_roles) = (&inputs.host_name, all_roles::is_all(values));
+    let (host_name, has_all_roles) = (&inputs.host_name, all_roles::is_all_roles(values));
     let role = role(values);
     let node_id = node_id(values, host_name);
     let host = host(values);
     let port = port(values);
     let advertise = advertise(values, &host, port, inputs);
     if has_all_roles {
-        all_roles::check(values, &host, advertise.as_ref());
+        all_roles::check_addresses(values, &host, advertise.as_ref());
     }
-    let join = join(values, &host);
+    let join = read_join_addresses(values, &host);
     let (peers, cluster) = neighbours(values, advertise.as_ref(), &host, !join.is_empty());
     let data_dir = data_dir(values, role, node_id.as_deref(), host_name, port);
     if role == Some(Role::Lock) && !has_all_roles {
@@ -105,7 +105,7 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         values.forget_unreadable(Key::RedisPasswordFile, Key::RedisUsername);
     }
     let redis = redis(values);
-    // The cache accepts the fewest kinds of Redis.
+    // With all roles, validate the store for the cache, which supports the fewest Redis setups.
     let store = store(values, if has_all_roles { Some(Role::Cache) } else { role }, redis.as_ref());
     let count_from = count_from(values);
     let timers = timers(values);

@@ -66,7 +66,7 @@ pub(super) fn choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static s
     let (name, value) = values.read(key, first, &fix, |text| {
         let lower = text.to_ascii_lowercase();
         let found = names.into_iter().find(|(name, _)| *name == lower);
-        found.ok_or_else(|| format!("{} is neither of these values", shown(text)))
+        found.ok_or_else(|| format!("{} is not a supported value", shown(text)))
     });
     values.settle(key, name);
     value

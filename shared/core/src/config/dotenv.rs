@@ -60,7 +60,7 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
         return (lines, vec![problem]);
     }
     let bytes = utf8(bytes);
-    // Old editors of the Mac end lines with CR alone.
+    // Classic Mac OS editors end lines with a bare CR.
     let end = if bytes.trim_ascii_end().contains(&b'\n') || !bytes.trim_ascii_end().contains(&b'\r')
     {
         b'\n'
@@ -254,7 +254,7 @@ fn nothing_after(key: &str, rest: &str) -> Result<(), LineError> {
     if rest.trim().is_empty() || comment {
         return Ok(());
     }
-    bad(format!("something follows the closing quote of the value of {key}"), QUOTE_FIX)
+    bad(format!("unexpected text after the closing quote of the value of {key}"), QUOTE_FIX)
 }
 
 fn escape(literal: &str) -> String {

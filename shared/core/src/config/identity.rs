@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::address::{
     absolute_hosts, is_loopback, is_unspecified, parse_host, parse_list, parse_port, with_brackets,
 };
-use super::all_roles::{self, is_all};
+use super::all_roles::{self, is_all_roles};
 use super::problem::shown;
 use super::values::{Inputs, Values};
 use super::{AUTO, Address, DEFAULT_PORT, Key, spelt};
@@ -17,11 +17,11 @@ pub(super) const NODE_ID_MAX: usize = 64;
 pub(super) fn role(values: &mut Values) -> Option<Role> {
     const FIX: &str =
         "--node-type lock (or queue, cache, or all), or NODE_TYPE=lock in the .env file";
-    if is_all(values) {
+    if is_all_roles(values) {
         values.settle(Key::NodeType, ALL_ROLES);
         return Some(Role::Lock);
     }
-    let given = values.require(Key::NodeType, "says what the node does", FIX)?;
+    let given = values.require(Key::NodeType, FIX)?;
     let role = values.read(Key::NodeType, None, FIX, |text| {
         match Role::parse(&text.to_ascii_lowercase()) {
             Some(role) => Ok(Some(role)),
@@ -54,14 +54,14 @@ pub(super) fn parse_id(text: &str) -> Result<String, String> {
 pub(super) fn node_id(values: &mut Values, host_name: &str) -> Option<String> {
     const FIX: &str = "1 to 64 letters, digits, '.', '_' and '-', such as NODE_ID=lock-node-1; \
                        or NODE_ID=auto";
-    if is_all(values)
+    if is_all_roles(values)
         && values.get(Key::NodeId).is_none()
-        && let Some(name) = all_roles::node_id(host_name)
+        && let Some(name) = all_roles::default_node_id(host_name)
     {
         values.settle(Key::NodeId, &name);
         return Some(name);
     }
-    let given = values.require(Key::NodeId, "names the node", FIX)?;
+    let given = values.require(Key::NodeId, FIX)?;
     values.settle(Key::NodeId, given.value);
     values.read(Key::NodeId, None, FIX, |text| parse_id(text).map(Some))
 }
@@ -69,7 +69,8 @@ pub(super) fn node_id(values: &mut Values, host_name: &str) -> Option<String> {
 pub(super) fn host(values: &mut Values) -> String {
     const FIX: &str = "a host name or an IP address without a port, such as NODE_HOST=127.0.0.1, \
                        or 0.0.0.0 for every address of this machine";
-    let default = all_roles::host(values).filter(|_| is_all(values)).unwrap_or("127.0.0.1");
+    let default =
+        all_roles::default_host(values).filter(|_| is_all_roles(values)).unwrap_or("127.0.0.1");
     let host = values.read(Key::NodeHost, default.to_owned(), FIX, parse_host);
     values.settle(Key::NodeHost, &host);
     host
@@ -77,11 +78,11 @@ pub(super) fn host(values: &mut Values) -> String {
 
 pub(super) fn port(values: &mut Values) -> Option<u16> {
     const FIX: &str = "NODE_PORT=8001, a port that nothing else on this machine uses";
-    if is_all(values) && values.get(Key::NodePort).is_none() {
+    if is_all_roles(values) && values.get(Key::NodePort).is_none() {
         values.settle(Key::NodePort, DEFAULT_PORT.to_string());
         return Some(DEFAULT_PORT);
     }
-    let given = values.require(Key::NodePort, "is where the node listens", FIX)?;
+    let given = values.require(Key::NodePort, FIX)?;
     values.settle(Key::NodePort, given.value);
     values.read(Key::NodePort, None, FIX, |text| parse_port(text).map(Some))
 }
@@ -93,7 +94,7 @@ pub(super) fn resp_public_address(values: &mut Values) -> Option<String> {
     let address = values.read(Key::RespPublicAddress, None, FIX, |text| {
         let address = Address::parse(text)?;
         if is_unspecified(&address.host) {
-            return Err(format!("nobody can connect to {}", shown(text)));
+            return Err(format!("cannot advertise the wildcard address {}", shown(text)));
         }
         Ok(Some(address.to_string()))
     });
@@ -120,7 +121,7 @@ pub(super) fn advertise(
                 "NODE_ADVERTISE={text} is read as an IPv6 address without a port: write {meant} if \
                  it ends with the port, otherwise [{text}]:{port}"
             );
-            values.warn_of(Key::NodeAdvertise, &given.place, message);
+            values.warn_about_key(Key::NodeAdvertise, &given.place, message);
         }
         values.read(Key::NodeAdvertise, None, FIX, |text| {
             let parsed = match parse_host(text) {
@@ -128,20 +129,23 @@ pub(super) fn advertise(
                 Err(_) => Address::parse(text)?,
             };
             if is_unspecified(&parsed.host) {
-                return Err(format!("nobody can connect to {}", shown(&given.value)));
+                return Err(format!(
+                    "cannot advertise the wildcard address {}",
+                    shown(&given.value)
+                ));
             }
             Ok(Some(parsed))
         })
     } else if is_unspecified(host)
-        && is_all(values)
-        && let Some(own) = all_roles::own_address(values, inputs, port)
+        && is_all_roles(values)
+        && let Some(own) = all_roles::default_advertise_address(values, inputs, port)
     {
         Some(own)
     } else if is_unspecified(host) {
         let (place, host_name) = (values.place(Key::NodeHost), &inputs.host_name);
         if let Ok(name) = parse_host(host_name) {
             let address = Address { host: name, port };
-            values.warn_of(
+            values.warn_about_key(
                 Key::NodeAdvertise,
                 &place,
                 format!(
@@ -182,10 +186,11 @@ pub(super) fn absolute_in(values: &Values, keys: &[Key]) -> Vec<String> {
     lists.iter().flat_map(|given| absolute_hosts(&given.value)).collect()
 }
 
-/// The addresses of JOIN, sorted. This node stays among them: whether it is listed makes it a founder.
-pub(super) fn join(values: &mut Values, host: &str) -> Vec<String> {
+/// Returns the sorted addresses in JOIN. This node's own address is kept, because being listed
+/// makes the node a founder.
+pub(super) fn read_join_addresses(values: &mut Values, host: &str) -> Vec<String> {
     let listed = addresses(values, Key::Join);
-    heard_here_alone(values, host, Key::Join, &listed);
+    warn_if_loopback_only(values, host, Key::Join, &listed);
     let mut join: Vec<String> = listed.iter().map(|address| spelt(&address.to_string())).collect();
     join.sort();
     join.dedup();
@@ -194,7 +199,7 @@ pub(super) fn join(values: &mut Values, host: &str) -> Vec<String> {
         values.problem(
             &values.place(Key::Join),
             message,
-            "list the founders; other nodes need not be there",
+            "list only the founding nodes; other nodes can join without being listed",
         );
     }
     values.settle(Key::Join, join.join(","));
@@ -212,7 +217,7 @@ pub(super) fn neighbours(
     let mut peers = addresses(values, Key::PeerAddresses);
     let mut cluster = addresses(values, Key::ClusterAddresses);
     if joins && !peers.is_empty() {
-        let message = "JOIN and PEER_ADDRESSES are both set, but a cluster is founded in one way";
+        let message = "JOIN and PEER_ADDRESSES are both set, but only one of them may be used";
         values.problem(
             &values.place(Key::PeerAddresses),
             message,
@@ -244,11 +249,11 @@ pub(super) fn neighbours(
         }
     }
     cluster.retain(|address| !peers.contains(address));
-    heard_here_alone(values, host, Key::PeerAddresses, &peers);
+    warn_if_loopback_only(values, host, Key::PeerAddresses, &peers);
     let names_itself = values.get(Key::NodeId).is_some_and(|given| given.value == AUTO);
     if peers.is_empty() && !joins && !names_itself && values.problems.len() == problems_before {
         let place = values.place(Key::PeerAddresses);
-        let key = if is_all(values) { Key::Join } else { Key::PeerAddresses }.name();
+        let key = if is_all_roles(values) { Key::Join } else { Key::PeerAddresses }.name();
         values.warn(&place, format!("{key} lists no other node: this node forms a cluster of one"));
     }
     let text = |list: &[Address]| list.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
@@ -259,7 +264,7 @@ pub(super) fn neighbours(
 
 /// Warns if the node listens only on loopback, but has peers on other machines, which cannot reach
 /// it.
-fn heard_here_alone(values: &mut Values, host: &str, key: Key, peers: &[Address]) {
+fn warn_if_loopback_only(values: &mut Values, host: &str, key: Key, peers: &[Address]) {
     let is_elsewhere =
         |peer: &&Address| peer.host.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback());
     let behind_another = values.get(Key::NodeAdvertise).is_some();
@@ -301,7 +306,7 @@ pub(super) fn data_dir(
     port: Option<u16>,
 ) -> String {
     const FIX: &str = "an absolute path, such as DATA_DIR=/var/lib/dsync";
-    let role = if is_all(values) { ALL_ROLES } else { role.map_or("unknown", Role::as_str) };
+    let role = if is_all_roles(values) { ALL_ROLES } else { role.map_or("unknown", Role::as_str) };
     let default = match (node_id, port) {
         (Some(AUTO), Some(port)) => {
             let host: String = host_name.chars().filter(|c| is_id_letter(*c)).take(64).collect();

@@ -1,4 +1,4 @@
-//! The files of a machine that was set up by the deployment guide.
+//! File locations on a machine that was set up according to the deployment guide.
 
 use super::{EnvFile, EnvLine, Key};
 
@@ -8,11 +8,11 @@ pub const FOLDER: &str = "/etc/dsync";
 pub const NODE_FILE: &str = "/etc/dsync/node.env";
 /// The secret that the systemd unit passes to its node.
 pub const SECRET_FILE: &str = "/etc/dsync/cluster.secret";
-/// The second secret, while the secret is being changed.
+/// The second accepted secret, used during secret rotation.
 pub const PREVIOUS_SECRET_FILE: &str = "/etc/dsync/previous.secret";
 
-/// Adds the secret that the systemd unit would set to a file of [`FOLDER`], unless the file decides about access itself.
-/// Returns whether it was added.
+/// Adds the `CLUSTER_SECRET_FILE` that the systemd unit would set to a node file from [`FOLDER`],
+/// unless the file already sets a secret or `DSYNC_INSECURE`. Returns whether it was added.
 pub fn add_unit_secret(file: &mut EnvFile) -> bool {
     let keys = [Key::ClusterSecret, Key::ClusterSecretFile, Key::DsyncInsecure].map(Key::name);
     let is_missing = file.lines.iter().all(|line| !keys.contains(&line.key.as_str()));

@@ -14,7 +14,7 @@ pub enum Key {
     NodePort,
     /// Address that others use to reach the node.
     NodeAdvertise,
-    /// Nodes of the cluster, which is founded on request.
+    /// Addresses of the nodes to join. The cluster is founded only when an operator requests it.
     Join,
     /// The other nodes of the same role.
     PeerAddresses,

@@ -24,7 +24,7 @@ pub struct LimitsConfig {
     pub in_flight: usize,
     /// `MAX_ARRIVING_BYTES`: maximum memory for long messages of all clients.
     pub arriving_bytes: usize,
-    /// `MAX_MEMORY_BYTES`: the memory budget of the process; `None`: it is not set.
+    /// `MAX_MEMORY_BYTES`: the memory budget of the process, or `None` if it is unset or `auto`.
     pub memory_bytes: Option<u64>,
     /// `GREET_TIMEOUT_MS`: timeout of the TLS handshake and the greeting.
     pub greet_ms: u64,
@@ -95,7 +95,7 @@ pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
             default.arriving_bytes,
             4 * MIB..=1024 * MIB,
         ),
-        memory_bytes: memory(values),
+        memory_bytes: read_memory_limit(values),
         greet_ms: milliseconds(values, Key::GreetTimeoutMs, default.greet_ms, 100, 60_000),
         idle_ms: milliseconds(values, Key::IdleTimeoutMs, default.idle_ms, 1_000, DAY_MS),
         write_stall_ms: milliseconds(values, Key::WriteStallMs, stall, 100, DAY_MS),
@@ -105,7 +105,7 @@ pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
     }
 }
 
-fn memory(values: &mut Values) -> Option<u64> {
+fn read_memory_limit(values: &mut Values) -> Option<u64> {
     let key = Key::MaxMemoryBytes;
     if values.get(key).is_some_and(|given| !given.value.eq_ignore_ascii_case("auto")) {
         return Some(bytes(values, key, u64::MAX));

@@ -133,9 +133,9 @@ pub struct NodeConfig {
     /// NODE_ID: 1 to 64 letters, digits, `.`, `_` and `-`; safe as a directory name and in log
     /// lines.
     pub node_id: String,
-    /// Role of the node; the first one, if it has all.
+    /// The role of the node. For a node with all roles, this is initially the first role.
     pub role: Role,
-    /// `NODE_TYPE=all`: the process has every role, each with its configuration from [`Self::roles`].
+    /// True for `NODE_TYPE=all`. Each role then gets its own configuration from [`Self::roles`].
     pub has_all_roles: bool,
     /// NODE_HOST: the address to listen on, IPv6 without brackets.
     pub host: String,
@@ -145,7 +145,8 @@ pub struct NodeConfig {
     pub advertise: String,
     /// `RESP_PUBLIC_ADDRESS`: where Redis clients from other networks reach it.
     pub resp_public_address: Option<String>,
-    /// `JOIN`: nodes of any role, perhaps with this one, sorted. A node that has it founds no cluster by itself.
+    /// `JOIN`: sorted addresses of nodes of any role, possibly including this node. If it is set,
+    /// the node never founds a cluster automatically.
     pub join: Vec<String>,
     /// PEER_ADDRESSES: the other nodes of this role, `host:port` each.
     pub peers: Vec<String>,
@@ -184,7 +185,8 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// The configuration of each role in the process. Several have a folder each in DATA_DIR.
+    /// Returns the configuration of each role in the process. With several roles, each gets its own
+    /// subdirectory of DATA_DIR.
     pub fn roles(&self) -> Vec<Self> {
         if !self.has_all_roles {
             return vec![self.clone()];
@@ -198,12 +200,12 @@ impl NodeConfig {
         Role::ALL.map(of).into()
     }
 
-    /// `NODE_TYPE`.
+    /// Returns the value of `NODE_TYPE`.
     pub const fn node_type(&self) -> &'static str {
         if self.has_all_roles { ALL_ROLES } else { self.role.as_str() }
     }
 
-    /// True for the one role of a process that does what all of them share.
+    /// Returns whether this role is responsible for the work that all roles in the process share.
     pub fn is_first_role(&self) -> bool {
         !self.has_all_roles || self.role == Role::Lock
     }
@@ -225,19 +227,20 @@ impl NodeConfig {
         }
     }
 
-    /// Whether it has `JOIN`.
+    /// Returns whether `JOIN` is set.
     pub const fn joins(&self) -> bool {
         !self.join.is_empty()
     }
 
-    /// The addresses of `JOIN` except the one that this node advertises.
+    /// Returns the addresses in `JOIN`, excluding this node's advertised address.
     pub fn seeds(&self) -> impl Iterator<Item = &String> {
         let own = spelt(&self.advertise);
         self.join.iter().filter(move |address| **address != own)
     }
 
-    /// `JOIN`, or else this node and its peers, as a sorted list, with `localhost` replaced by `127.0.0.1`, so that
-    /// nodes compute the same list even if their files spell it differently.
+    /// Returns the sorted member addresses: `JOIN` if it is set, otherwise this node and its peers.
+    /// `localhost` is replaced by `127.0.0.1`, so that nodes compute the same list even if their
+    /// files spell it differently.
     pub fn members(&self) -> Vec<String> {
         if self.joins() {
             return self.join.clone();

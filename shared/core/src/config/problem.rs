@@ -16,7 +16,7 @@ pub struct Problem {
     pub message: String,
     /// A correct value.
     pub fix: String,
-    /// The key, if the problem is that it is not set.
+    /// The required key that is not set, if that is the problem.
     pub missing: Option<Key>,
 }
 
@@ -46,7 +46,7 @@ pub struct Warning {
     pub message: String,
     /// It is very likely a mistake, so that the doctor reports it for as long as the node runs.
     pub is_mistake: bool,
-    /// The key to look at, for readers that have their own check of it.
+    /// The key that the warning is about, for callers that check this key themselves.
     pub key: Option<Key>,
 }
 

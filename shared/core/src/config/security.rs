@@ -138,7 +138,7 @@ fn tls_files(values: &mut Values, closed: bool) -> Option<TlsFiles> {
     }
     if set > 0 && !closed {
         let place = values.place(Key::TlsCa);
-        let message = "TLS_CA is set, but the tokens of clients are derived from CLUSTER_SECRET";
+        let message = "TLS_CA is set, but CLUSTER_SECRET is still required for client tokens";
         values.problem(
             &place,
             message,

@@ -42,8 +42,8 @@ pub(super) fn store(values: &mut Values, role: Option<Role>, redis: Option<&Redi
         && redis.is_some_and(|redis| !redis.cluster.is_empty())
     {
         let place = values.place(Key::RedisCluster);
-        let message = "REDIS_CLUSTER does not work for cache nodes: a Redis Cluster node can lose \
-             writes in a restart without any sign of it";
+        let message = "REDIS_CLUSTER does not work for cache nodes: a Redis Cluster node can \
+             silently lose writes when it restarts";
         let fix = "REDIS_HOST=…, or REDIS_SENTINELS=… for failover; or STORE=raft";
         values.problem(&place, message, fix);
     }

@@ -50,7 +50,8 @@ pub struct Inputs {
     pub problems: Vec<Problem>,
     /// Host name of this machine, which is advertised if the node listens on all addresses.
     pub host_name: String,
-    /// The addresses from [`super::addresses_to_route`], each with the one of this machine from which it is reached.
+    /// Each address from [`super::addresses_to_route`], paired with the local source address that
+    /// is used to reach it.
     pub routes: Vec<(IpAddr, IpAddr)>,
     /// The contents of the files from [`files_to_read`], or why they cannot be read.
     pub texts: Vec<(String, Result<String, String>)>,
@@ -273,10 +274,10 @@ impl Values {
     }
 
     /// The value of a required key: reports a problem if it is missing.
-    pub(super) fn require(&mut self, key: Key, purpose: &str, fix: &str) -> Option<SourcedValue> {
+    pub(super) fn require(&mut self, key: Key, fix: &str) -> Option<SourcedValue> {
         let given = self.get(key);
         if given.is_none() && !self.refused.contains(&key) {
-            let message = format!("{} {purpose} and has no default", key.name());
+            let message = format!("{} is required and has no default", key.name());
             let problem = Problem::new(self.place(key), message, fix);
             self.problems.push(Problem { missing: Some(key), ..problem });
         }
@@ -311,8 +312,8 @@ impl Values {
         self.add_warning(Warning::new(place, message));
     }
 
-    /// Adds a warning that a key should be set, or set otherwise.
-    pub(super) fn warn_of(&mut self, key: Key, place: &str, message: String) {
+    /// Adds a warning that `key` should be set or changed.
+    pub(super) fn warn_about_key(&mut self, key: Key, place: &str, message: String) {
         self.add_warning(Warning { key: Some(key), ..Warning::new(place, message) });
     }
 

@@ -9,30 +9,30 @@ use crate::node::Role;
 /// A member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its role.
+    /// The role of the member.
     pub role: Role,
-    /// NODE_ID, or the address if it is unknown.
+    /// The member's NODE_ID, or its address if the id is unknown.
     pub node: String,
-    /// Its address.
+    /// The address of the member.
     pub address: String,
-    /// Version of its program.
+    /// The version of dsd that the member runs.
     pub version: Option<String>,
-    /// The level that it last announced; `None`: it was never reached.
+    /// The format level that the member last announced, or `None` if it was never reached.
     pub format: Option<Format>,
-    /// True if it answers now.
+    /// True if the member is currently reachable.
     pub up: bool,
 }
 
 /// Progress of an upgrade of one role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
-    /// The role.
+    /// The role being upgraded.
     pub role: Role,
-    /// The active level.
+    /// The active format level.
     pub in_force: Format,
     /// The highest level that the reporting node supports.
     pub latest: Format,
-    /// The latest level is activated automatically, because the cluster is new.
+    /// True if the latest level will be activated automatically, because the cluster is new.
     pub by_itself: bool,
     /// All members of the cluster.
     pub members: Vec<Member>,
@@ -49,19 +49,22 @@ impl Upgrade {
         !self.is_finished() && !self.by_itself
     }
 
-    /// The members that prevent the end of the upgrade, with reasons.
+    /// Returns one message for each member that prevents the upgrade from finishing.
     pub fn missing(&self) -> Vec<String> {
         if self.is_finished() {
             return Vec::new();
         }
-        self.members.iter().filter_map(|member| member.lacks(self.latest)).collect()
+        self.members
+            .iter()
+            .filter_map(|member| member.unsupported_format_reason(self.latest))
+            .collect()
     }
 
-    /// The members that run although they do not support the active level, with reasons.
+    /// Returns one message for each running member that does not support the active format level.
     #[doc(hidden)]
     pub fn left_behind(&self) -> Vec<String> {
         let known = self.members.iter().filter(|member| member.up && member.format.is_some());
-        known.filter_map(|member| member.lacks(self.in_force)).collect()
+        known.filter_map(|member| member.unsupported_format_reason(self.in_force)).collect()
     }
 
     /// Checks that the upgrade can be finished.
@@ -82,8 +85,8 @@ impl Upgrade {
             .hint("start this version on each of them, then finish the upgrade"))
     }
 
-    /// The level at which the upgrade ends. It is above `latest` if the reporting node is one of
-    /// those that are still to be replaced.
+    /// Returns the target format level of the upgrade. It is higher than `latest` if the reporting
+    /// node has not been upgraded yet.
     #[doc(hidden)]
     pub fn goal(&self) -> Format {
         self.members.iter().filter_map(|member| member.format).fold(self.latest, Format::max)
@@ -91,7 +94,7 @@ impl Upgrade {
 }
 
 impl Member {
-    fn lacks(&self, latest: Format) -> Option<String> {
+    fn unsupported_format_reason(&self, latest: Format) -> Option<String> {
         let node = &self.node;
         match self.format {
             Some(format) if format >= latest => None,

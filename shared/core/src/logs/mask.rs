@@ -36,9 +36,10 @@ pub fn mask(text: &str) -> String {
     values(&words(&urls(&mask_tokens(text))))
 }
 
-/// Masks dsync's own tokens, wherever they stand.
+/// Masks dsync access tokens anywhere in `text`.
 pub fn mask_tokens(text: &str) -> String {
-    // Shorter ones are names, such as that of a host.
+    // A shorter suffix after a token prefix is part of a name, such as a host name, and not a
+    // secret.
     const SECRET_MIN: usize = 24;
     ["dsync-reader-", "dsync-writer-", "dsync-admin-"].iter().fold(
         text.to_owned(),

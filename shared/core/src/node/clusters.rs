@@ -1,8 +1,11 @@
-//! Which cluster each node belongs to, by its own greetings; and the cluster of each other role that this node serves.
+//! Tracks which cluster each node belongs to, and which cluster this node serves (forwards requests
+//! to) for each other role.
 //!
-//! The directory is gossip, and knows nodes by name. Here, only what a node has said itself counts.
-//! - C1 A node serves the first cluster of a role that it meets alone, and stores that. Only an operator changes it.
-//! - C2 Requests for that role go to the voters of that cluster, and nowhere else.
+//! The directory is based on gossip and identifies nodes by name. This module uses only the
+//! greetings received directly from each node.
+//! - C1 The first time that a node sees exactly one cluster of a role, it chooses that cluster and
+//!   persists the choice. Only an operator can change it.
+//! - C2 Requests for that role go only to the voters of the chosen cluster.
 
 use std::collections::BTreeSet;
 
@@ -14,63 +17,66 @@ use crate::fault::{Code, Fault};
 use crate::raft::admission::VOTERS_MAX;
 use crate::vec_map::VecMap;
 
-/// A node runs if it was heard this recently, and no greeting has failed since.
+/// A node counts as running if its last greeting is more recent than this, and none has failed
+/// since.
 const RUNNING_MS: u64 = 10_000;
-/// The first line of the file.
-const HEAD: &str = "dsync clusters 1";
+/// The header line of the file that stores the served clusters.
+const FILE_HEADER: &str = "dsync clusters 1";
 
-/// What a node is to its cluster.
+/// The membership status of a node in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// It votes, by its own log.
+    /// The node is a voter, according to its own log.
     Voter,
-    /// It has a Raft log, and does not vote.
+    /// The node has a Raft log, but is not a voter.
     Waiting,
-    /// It keeps its state in Redis.
+    /// The node stores its state in Redis.
     OnRedis,
 }
 
-/// The last greeting from an address.
+/// The state of a node, as reported in its most recent greeting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Greeted {
-    /// NODE_ID.
+    /// The NODE_ID of the node.
     pub node: String,
-    /// Its role.
+    /// The role of the node.
     pub role: Role,
-    /// Its advertised address.
+    /// The address that the node advertises.
     pub address: String,
-    /// Its raft id.
+    /// The Raft id of the node.
     pub raft_id: RaftId,
-    /// Its cluster.
+    /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterId>,
-    /// What it is to that.
+    /// The node's membership status in its cluster.
     pub standing: Standing,
-    /// When it was first heard with that raft id.
+    /// The time of the node's first greeting with its current Raft id.
     pub since_ms: u64,
-    /// The addresses of the voters in its log.
+    /// The addresses of the voters, according to the node's log.
     voters: Vec<String>,
     at_ms: u64,
     is_silent: bool,
 }
 
-/// The cluster of another role.
+/// The cluster to which this node forwards the requests for another role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Served {
     cluster: ClusterId,
-    /// The last known addresses of its voters: those in the node's file may all have been removed.
+    /// The last known voter addresses. They are stored because all members listed in this node's
+    /// configuration may have been removed.
     voters: BTreeSet<String>,
 }
 
-/// Where the requests for a role go.
+/// The nodes to which requests for a role are forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Way {
-    /// To these addresses, the most promising first.
+pub enum Route {
+    /// Forward to these voters. The addresses that are most likely to respond come first.
     Voters(Vec<String>),
-    /// To any node of the role: it is on Redis, or no voter is known.
+    /// Forward to any node of the role, because the role uses Redis or no voter is known.
     Anyone,
 }
 
-/// The greetings that a node has had, and the clusters that it serves. Times are those of its own clock.
+/// The greetings that this node has received, and the clusters that it serves. All times are from
+/// this node's clock.
 #[derive(Debug, Default)]
 pub struct Clusters {
     heard: VecMap<String, Greeted>,
@@ -78,8 +84,8 @@ pub struct Clusters {
 }
 
 impl Clusters {
-    /// Notes a greeting, in either direction.
-    pub fn hear(&mut self, now_ms: u64, hello: &Hello) {
+    /// Records a greeting from another node, whether it was a request or a reply.
+    pub fn record_greeting(&mut self, now_ms: u64, hello: &Hello) {
         let before = self.heard.get(&hello.address);
         if before.is_none() && self.heard.len() >= DIRECTORY_MAX {
             return;
@@ -115,25 +121,27 @@ impl Clusters {
         self.heard.insert(hello.address.clone(), greeted);
     }
 
-    /// Notes that the node that advertises this address has not answered.
-    pub fn miss(&mut self, address: &str) {
+    /// Records that the node that advertises `address` did not respond.
+    pub fn record_no_response(&mut self, address: &str) {
         self.heard.get_mut(address).into_iter().for_each(|one| one.is_silent = true);
     }
 
-    /// The last greeting of the node that advertises this address.
+    /// Returns the last greeting from the node that advertises `address`.
     pub fn at(&self, address: &str) -> Option<&Greeted> {
         self.heard.get(address)
     }
 
-    /// The nodes of a role that run.
+    /// Returns the running nodes of a role.
     pub fn running(&self, now_ms: u64, role: Role) -> impl Iterator<Item = &Greeted> + Clone {
         let runs =
             move |one: &&Greeted| !one.is_silent && now_ms.saturating_sub(one.at_ms) < RUNNING_MS;
         self.heard.values().filter(move |one| one.role == role).filter(runs)
     }
 
-    /// The running voters of a role, by cluster. Beside the cluster that this node serves, a Redis is another one.
-    fn by_cluster(&self, now_ms: u64, role: Role) -> VecMap<ClusterId, Vec<&Greeted>> {
+    /// Groups the running voters of a role by cluster. If this node already serves a cluster of
+    /// that role, nodes that use Redis are included too, since their store counts as another
+    /// cluster.
+    fn voters_by_cluster(&self, now_ms: u64, role: Role) -> VecMap<ClusterId, Vec<&Greeted>> {
         let counts = |one: &&Greeted| {
             one.standing == Standing::Voter
                 || one.standing == Standing::OnRedis && self.served.contains_key(&role)
@@ -145,7 +153,8 @@ impl Clusters {
         all
     }
 
-    /// The addresses of the voters of a role, as those that run tell them; of one cluster, or else of all.
+    /// Returns the voter addresses reported by the running voters of a role. If `cluster` is given,
+    /// only that cluster is considered.
     pub fn voters(&self, now_ms: u64, role: Role, cluster: Option<ClusterId>) -> BTreeSet<String> {
         let counts = |one: &&Greeted| {
             one.standing == Standing::Voter && (cluster.is_none() || one.cluster == cluster)
@@ -156,23 +165,23 @@ impl Clusters {
             .collect()
     }
 
-    /// The cluster of that role that this node serves.
+    /// Returns the cluster to which this node forwards requests for `role`.
     pub fn served(&self, role: Role) -> Option<ClusterId> {
         self.served.get(&role).map(|served| served.cluster)
     }
 
-    /// Whether there is no need to look for the nodes of a role: a voter of the served cluster runs, or, if none is
-    /// served, a node on Redis.
-    pub fn is_reached(&self, now_ms: u64, role: Role) -> bool {
+    /// Returns whether `role` is reachable, so that no discovery is needed. That requires a running
+    /// voter of the served cluster or, if no cluster is served, a running node that uses Redis.
+    pub fn is_reachable(&self, now_ms: u64, role: Role) -> bool {
         self.running(now_ms, role).any(|one| match self.served(role) {
             Some(served) => one.standing == Standing::Voter && one.cluster == Some(served),
             None => one.standing == Standing::OnRedis,
         })
     }
 
-    /// The address at which a name is meant: gossip has the latest process of that name, but a voter that runs
-    /// keeps its name against a node that is none.
-    pub fn meant(&self, now_ms: u64, entry: &DirectoryEntry) -> String {
+    /// Returns the address to use for the node named in `entry`. Gossip reports the newest process
+    /// with that name, but a running voter takes precedence over a non-voter with the same name.
+    pub fn resolve_address(&self, now_ms: u64, entry: &DirectoryEntry) -> String {
         let is_voter =
             |one: &&Greeted| one.standing == Standing::Voter && one.node == entry.node.as_str();
         let voter = self
@@ -182,15 +191,17 @@ impl Clusters {
         voter.map_or(&entry.address, |one| &one.address).clone()
     }
 
-    /// The last known addresses of the voters of the served cluster.
+    /// Returns the last known voter addresses of the served cluster.
     pub fn served_voters(&self, role: Role) -> impl Iterator<Item = &String> {
         self.served.get(&role).into_iter().flat_map(|served| &served.voters)
     }
 
-    /// Follows the voters of another role, and forgets silent nodes. `may_choose`: C1 is in force.
-    pub fn settle(&mut self, now_ms: u64, role: Role, may_choose: bool) {
+    /// Updates the voter addresses of the served cluster, and forgets nodes that have been silent
+    /// for too long. If no cluster is served yet and exactly one is running, `may_choose` allows
+    /// choosing it.
+    pub fn refresh(&mut self, now_ms: u64, role: Role, may_choose: bool) {
         self.heard.retain(|_, one| now_ms.saturating_sub(one.at_ms) <= FORGET_MS);
-        let met: Vec<ClusterId> = self.by_cluster(now_ms, role).keys().copied().collect();
+        let met: Vec<ClusterId> = self.voters_by_cluster(now_ms, role).keys().copied().collect();
         let only = if let [only] = met[..] { may_choose.then_some(only) } else { None };
         let Some(cluster) = self.served(role).or(only) else { return };
         let voters = self.voters(now_ms, role, Some(cluster));
@@ -199,45 +210,50 @@ impl Clusters {
         }
     }
 
-    /// Where the requests for a role go, after [`settle`](Self::settle).
-    pub fn way(&self, now_ms: u64, role: Role, may_choose: bool) -> Way {
+    /// Returns where to forward requests for `role`. Call [`refresh`](Self::refresh) first.
+    pub fn route_for(&self, now_ms: u64, role: Role, may_choose: bool) -> Route {
         let served = self.served(role);
         let is_voter = |one: &&Greeted| {
             one.role == role
                 && one.standing == Standing::Voter
                 && (served.is_none() || one.cluster == served)
         };
-        if served.is_none() && may_choose && self.by_cluster(now_ms, role).len() > 1 {
-            return Way::Voters(Vec::new());
+        if served.is_none() && may_choose && self.voters_by_cluster(now_ms, role).len() > 1 {
+            return Route::Voters(Vec::new());
         }
         if served.is_none() && !self.running(now_ms, role).any(|one| is_voter(&one)) {
-            return Way::Anyone;
+            return Route::Anyone;
         }
         let mut voters: Vec<&Greeted> = self.heard.values().filter(is_voter).collect();
         voters.sort_by_key(|one| (one.is_silent, std::cmp::Reverse(one.at_ms)));
         let unheard = self.served_voters(role).filter(|address| !self.heard.contains_key(*address));
-        Way::Voters(voters.iter().map(|one| &one.address).chain(unheard).cloned().collect())
+        Route::Voters(voters.iter().map(|one| &one.address).chain(unheard).cloned().collect())
     }
 
-    /// Gives up the cluster of a role for the only one that runs. Returns that one, and whether it is new.
+    /// Accepts the only running cluster of a role in place of the one served so far. Returns its
+    /// id, and whether it replaces a different cluster.
     ///
     /// # Errors
-    /// `Unavailable`: none runs. `Conflict`: several do.
+    /// Returns `Unavailable` if no cluster is running, and `Conflict` if several are.
     pub fn accept(&mut self, now_ms: u64, role: Role) -> Result<(ClusterId, bool), Fault> {
-        let all = self.by_cluster(now_ms, role);
+        let all = self.voters_by_cluster(now_ms, role);
         let on_redis =
             || self.running(now_ms, role).find(|one| one.standing == Standing::OnRedis)?.cluster;
         let Some(cluster) = all.keys().next().copied().or_else(on_redis) else {
-            let fault = Fault::unavailable(format!("no {role} cluster answers this node"));
+            let fault = Fault::unavailable(format!("this node cannot reach any {role} cluster"));
             return Err(Fault {
                 retryable: false,
-                ..fault.hint("its JOIN or CLUSTER_ADDRESSES must name a member")
+                ..fault.hint("add a cluster member to this node's JOIN or CLUSTER_ADDRESSES")
             });
         };
         if all.len() > 1 {
-            let text = format!("{} clusters of {role} nodes run: {}", all.len(), listed(&all));
+            let text = format!(
+                "{} clusters of {role} nodes are running: {}",
+                all.len(),
+                describe_clusters(&all)
+            );
             return Err(Fault::new(Code::Conflict, text)
-                .hint("stop the nodes of all but one, and try again"));
+                .hint("stop the nodes of all but one cluster, and try again"));
         }
         let is_new = self.served(role).is_some_and(|served| served != cluster);
         if is_new {
@@ -246,48 +262,61 @@ impl Clusters {
         Ok((cluster, is_new))
     }
 
-    /// The failure if a cluster of that role runs that is not the only one. `own`: that of this node, in that role.
-    pub fn split(&self, now_ms: u64, role: Role, own: Option<ClusterId>) -> Option<Problem> {
-        let mut all = self.by_cluster(now_ms, role);
+    /// Returns a problem if this node knows of more than one cluster of `role`. `own` is the
+    /// cluster that this node is a member of, if it has that role.
+    pub fn multiple_clusters_problem(
+        &self,
+        now_ms: u64,
+        role: Role,
+        own: Option<ClusterId>,
+    ) -> Option<Problem> {
+        let mut all = self.voters_by_cluster(now_ms, role);
         let ours = own.or(self.served(role));
         let our_nodes = ours.and_then(|ours| all.remove(&ours));
         let accept = format!("dsctl cluster accept --role {role}");
-        let stop = "stop the nodes of the wrong one, move their DATA_DIR away, and give them JOIN";
+        let stop =
+            "stop the nodes of the wrong cluster, move their DATA_DIR away, and set JOIN on them";
         let (what, fix) = match ours {
             _ if all.len() + usize::from(ours.is_some()) < 2 => return None,
             Some(ours) if own.is_some() => {
-                (format!("its own, {ours}, and {}", listed(&all)), stop.to_owned())
+                (format!("its own, {ours}, and {}", describe_clusters(&all)), stop.to_owned())
             }
             Some(ours) if our_nodes.is_some() => (
-                format!("{ours}, which it serves, and {}", listed(&all)),
-                format!("{stop}; if that is {ours}, then run {accept}"),
+                format!("{ours}, which it serves, and {}", describe_clusters(&all)),
+                format!("{stop}; if the wrong cluster is {ours}, then run {accept}"),
             ),
             Some(ours) => (
-                format!("{ours}, which it serves but does not reach, and {}", listed(&all)),
                 format!(
-                    "start the nodes of {ours}; if they are lost and the others succeed them: {accept}"
+                    "{ours}, which it serves but cannot reach, and {}",
+                    describe_clusters(&all)
+                ),
+                format!(
+                    "start the nodes of {ours}; if they are lost and the other cluster replaces \
+                     them, run: {accept}"
                 ),
             ),
-            None => (listed(&all), stop.to_owned()),
+            None => (describe_clusters(&all), stop.to_owned()),
         };
-        let what =
-            Explanation::new(format!("it knows more than one cluster of {role} nodes: {what}"));
+        let what = Explanation::new(format!(
+            "this node has found more than one cluster of {role} nodes: {what}"
+        ));
         Some(
             Problem::failure("DS-NET-008", what.of(Condition::TwoClusters).advise(fix))
                 .about(About::Group),
         )
     }
 
-    /// The served clusters as a text file. Without the checksum, a damaged digit would be another cluster.
+    /// Serializes the served clusters as text. The checksum keeps a corrupted digit from being read
+    /// as the id of another cluster.
     pub fn encode(&self) -> String {
         let line = |(role, Served { cluster, voters }): (&Role, &Served)| {
             format!("{role} {cluster} {}\n", voters.iter().cloned().collect::<Vec<_>>().join(","))
         };
-        let text = format!("{HEAD}\n{}", self.served.iter().map(line).collect::<String>());
+        let text = format!("{FILE_HEADER}\n{}", self.served.iter().map(line).collect::<String>());
         format!("{text}checksum={:016x}\n", xxh3_64(text.as_bytes()))
     }
 
-    /// Reads that file; `None`: it is damaged.
+    /// Parses the output of [`encode`](Self::encode). Returns `None` if the text is corrupted.
     pub fn decode(text: &str) -> Option<Self> {
         let served = |line: &str| {
             let mut words = line.split(' ');
@@ -301,7 +330,7 @@ impl Clusters {
     }
 }
 
-fn listed(clusters: &VecMap<ClusterId, Vec<&Greeted>>) -> String {
+fn describe_clusters(clusters: &VecMap<ClusterId, Vec<&Greeted>>) -> String {
     let one = |(cluster, nodes): (&ClusterId, &Vec<&Greeted>)| {
         let nodes: Vec<String> =
             nodes.iter().map(|one| format!("{} at {}", one.node, one.address)).collect();
@@ -318,7 +347,7 @@ mod tests {
 
     const LOCK: Role = Role::Lock;
 
-    /// A lock node whose log has these voters.
+    /// Returns the greeting of a lock node whose log has these voters.
     fn hello(node: &str, cluster: u64, voters: &[&str]) -> Hello {
         let name = |node: &str| Name::parse("node", node).unwrap();
         let entry = |node: &&str| DirectoryEntry {
@@ -345,64 +374,77 @@ mod tests {
         }
     }
 
-    fn way(clusters: &mut Clusters, may_choose: bool) -> Option<String> {
-        clusters.settle(100, LOCK, may_choose);
-        let Way::Voters(addresses) = clusters.way(100, LOCK, may_choose) else { return None };
+    fn route_for(clusters: &mut Clusters, may_choose: bool) -> Option<String> {
+        clusters.refresh(100, LOCK, may_choose);
+        let Route::Voters(addresses) = clusters.route_for(100, LOCK, may_choose) else {
+            return None;
+        };
         Some(addresses.join(" "))
     }
 
     fn serving() -> Clusters {
         let mut clusters = Clusters::default();
-        clusters.hear(1, &hello("a", 8, &["a", "b"]));
-        assert_eq!(way(&mut clusters, true).as_deref(), Some("a:1 b:1"));
+        clusters.record_greeting(1, &hello("a", 8, &["a", "b"]));
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
         clusters
     }
 
     #[test]
     fn neither_a_stray_nor_a_newcomer_gets_requests_also_after_a_restart() {
         let mut clusters = Clusters::decode(&serving().encode()).unwrap();
-        clusters.hear(2, &hello("stray", 6, &["stray"]));
-        clusters.hear(3, &hello("new", 0, &[]));
-        clusters.hear(4, &hello("learner", 8, &["a", "b"]));
-        assert_eq!(way(&mut clusters, true).as_deref(), Some("a:1 b:1"));
-        clusters.hear(5, &hello("b", 0, &[]));
-        assert_eq!(way(&mut clusters, true).as_deref(), Some("a:1"), "b has lost its disk");
-        assert!(clusters.split(100, LOCK, None).unwrap().what.summary.contains("stray at stray:1"));
+        clusters.record_greeting(2, &hello("stray", 6, &["stray"]));
+        clusters.record_greeting(3, &hello("new", 0, &[]));
+        clusters.record_greeting(4, &hello("learner", 8, &["a", "b"]));
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
+        clusters.record_greeting(5, &hello("b", 0, &[]));
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1"), "b has lost its disk");
+        assert!(
+            clusters
+                .multiple_clusters_problem(100, LOCK, None)
+                .unwrap()
+                .what
+                .summary
+                .contains("stray at stray:1")
+        );
     }
 
     #[test]
     fn of_two_clusters_that_are_met_at_once_none_is_chosen() {
         let mut clusters = Clusters::default();
-        assert_eq!(way(&mut clusters, true), None);
-        clusters.hear(1, &hello("a", 8, &["a"]));
-        clusters.hear(2, &hello("stray", 6, &["stray"]));
-        assert_eq!(way(&mut clusters, false).as_deref(), Some("stray:1 a:1"), "during an upgrade");
-        assert_eq!(way(&mut clusters, true).as_deref(), Some(""));
-        assert!(clusters.split(100, LOCK, None).is_some());
-        clusters.miss("stray:1");
-        assert_eq!(way(&mut clusters, true).as_deref(), Some("a:1"));
-        assert!(clusters.split(100, LOCK, None).is_none());
+        assert_eq!(route_for(&mut clusters, true), None);
+        clusters.record_greeting(1, &hello("a", 8, &["a"]));
+        clusters.record_greeting(2, &hello("stray", 6, &["stray"]));
+        assert_eq!(
+            route_for(&mut clusters, false).as_deref(),
+            Some("stray:1 a:1"),
+            "during an upgrade"
+        );
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some(""));
+        assert!(clusters.multiple_clusters_problem(100, LOCK, None).is_some());
+        clusters.record_no_response("stray:1");
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1"));
+        assert!(clusters.multiple_clusters_problem(100, LOCK, None).is_none());
     }
 
     #[test]
     fn a_successor_is_accepted_once_it_runs_alone() {
         let mut clusters = serving();
         assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(8), false)));
-        clusters.hear(2, &hello("c", 6, &["c"]));
+        clusters.record_greeting(2, &hello("c", 6, &["c"]));
         assert_eq!(clusters.accept(100, LOCK).unwrap_err().code, Code::Conflict);
-        clusters.miss("a:1");
-        assert_eq!(way(&mut clusters, true).as_deref(), Some("a:1 b:1"));
+        clusters.record_no_response("a:1");
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
         assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(6), true)));
-        assert_eq!(way(&mut clusters, true).as_deref(), Some("c:1"));
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("c:1"));
     }
 
     #[test]
     fn a_role_that_moves_to_redis_is_followed_on_request() {
         let mut clusters = serving();
-        clusters.hear(2, &Hello { raft_id: 0, ..hello("a", 5, &[]) });
-        assert_eq!(way(&mut clusters, true).as_deref(), Some("b:1"));
+        clusters.record_greeting(2, &Hello { raft_id: 0, ..hello("a", 5, &[]) });
+        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("b:1"));
         assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(5), true)));
-        assert_eq!(way(&mut clusters, true), None);
+        assert_eq!(route_for(&mut clusters, true), None);
     }
 
     #[test]

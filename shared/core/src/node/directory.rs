@@ -102,7 +102,8 @@ impl Directory {
         self.left.values().any(is_there) && !self.entries.values().any(is_there)
     }
 
-    /// Whether a silent node is kept only for its address, at which another node answers now.
+    /// Returns whether `entry` is a silent node that is retained only because its address is
+    /// configured, although a different node now responds at that address.
     fn is_replaced(&self, entry: &DirectoryEntry, heard: u64) -> bool {
         let has_taken_over = |(other, at): &(DirectoryEntry, u64)| {
             other.address == entry.address

@@ -28,7 +28,7 @@ impl Hello {
                     peer.node, peer.address
                 ))
                 .advise(Fix::restart(
-                    "REDIS_HOST must lead all nodes to the same server, with the same REDIS_DB",
+                    "REDIS_HOST must point all nodes to the same server, with the same REDIS_DB",
                 ))
             });
         }

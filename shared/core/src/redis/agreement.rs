@@ -1,25 +1,29 @@
-//! Decides whether a node on Redis serves while other nodes of its role use another store.
+//! Decides whether a node that uses Redis may serve requests while other nodes of its role use a
+//! different store.
 
 use crate::node::Role;
 
-/// What a node knows about the store of its cluster.
+/// Whether the peers of a node use the same store as the node itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Agreement {
     /// No peer has answered yet.
     Unknown,
-    /// It waits for a peer to confirm its store, because it has the data of a Raft group, or a majority has differed.
+    /// The node is waiting for a peer to confirm its store, because the node has Raft data on disk,
+    /// or because a majority has reported a different store.
     Doubted,
-    /// Most peers that answered use its store.
+    /// At least half of the peers that responded use the same store as this node.
     Confirmed,
     /// Most peers that answered use another store.
     Outvoted,
 }
 
 impl Agreement {
-    /// Updates it after a round in which `same` peers had this node's store, and `different` ones another.
+    /// Returns the new state after a round of greetings in which `same` peers reported this node's
+    /// store and `different` peers reported another.
     #[must_use]
     pub fn after_round(self, role: Role, same: usize, different: usize) -> Self {
-        // A queue node that was confirmed wins a tie. Cache nodes stop, because their copies could become stale.
+        // In a tie, a confirmed queue node keeps serving. Cache nodes stop, because their copies
+        // could become stale.
         let own_vote = usize::from(self == Self::Confirmed && role == Role::Queue);
         if same > 0 && same >= different {
             Self::Confirmed
@@ -28,15 +32,15 @@ impl Agreement {
         } else if different > same + own_vote {
             Self::Outvoted
         } else if self == Self::Outvoted {
-            // The operator may have stopped the peer that was wrong.
+            // The operator may have stopped the misconfigured peer.
             Self::Unknown
         } else {
             self
         }
     }
 
-    /// Whether the node must refuse requests.
-    pub const fn refuses(self) -> bool {
+    /// Returns whether the node must refuse requests.
+    pub const fn must_refuse_requests(self) -> bool {
         matches!(self, Self::Doubted | Self::Outvoted)
     }
 }

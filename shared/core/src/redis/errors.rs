@@ -1,4 +1,4 @@
-//! What the errors of Redis mean. This is the only module that reads their texts.
+//! Classifies Redis errors. This is the only module that parses their messages.
 
 mod table;
 
@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 use self::table::{Entry, KNOWN, SILENT};
 use crate::record::Record;
 
-/// Why a node cannot use Redis. Append only: the variant's number is sent, and HTTP shows its name.
+/// The reason why a node cannot use Redis. Only append variants, because the variant index is sent
+/// over the network and the name appears in HTTP responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KnownError {
-    /// It has lost all its data.
+    /// Redis has lost all its data.
     DataLost,
-    /// A Sentinel refuses the node, which still serves.
+    /// A Sentinel denies the node access. The node still serves requests.
     SentinelRefuses,
     /// One master of a Redis Cluster does not answer.
     MasterDown,
@@ -21,85 +22,89 @@ pub enum KnownError {
     Failover,
     /// No Sentinel knows the master.
     NoMaster,
-    /// It is a replica.
+    /// The server is a replica.
     Replica,
-    /// It was a replica since the node connected.
+    /// The server has been a replica at some point since the node connected.
     Replaced,
-    /// Its data is older than what the node has seen there.
+    /// The data in Redis is older than data that the node has already seen there.
     RolledBack,
-    /// Its data has a later format.
+    /// The data in Redis has a newer format than this node supports.
     LaterFormat,
-    /// It is loading its data.
+    /// Redis is still loading its data.
     Loading,
-    /// A master is missing, or a slot is elsewhere.
+    /// A master is down, or the hash slot is on a different server.
     CannotServe,
-    /// It is part of a Redis Cluster, which the node does not expect.
+    /// The server is part of a Redis Cluster, but the node is not configured for one.
     ClusterMode,
-    /// It runs a long script.
+    /// Redis is busy with a long-running script.
     Busy,
-    /// It cannot write to its disk.
+    /// Redis cannot write to its disk.
     DiskFull,
-    /// It has reached `maxmemory`.
+    /// Redis has reached `maxmemory`.
     OutOfMemory,
-    /// It has fewer replicas than `min-replicas-to-write`.
+    /// Redis has fewer replicas than `min-replicas-to-write`.
     TooFewReplicas,
-    /// The user lacks a right.
+    /// The Redis user lacks an ACL permission.
     Forbidden,
     /// The password is missing or wrong.
     Unauthenticated,
-    /// It is in protected mode.
+    /// Redis is in protected mode.
     ProtectedMode,
-    /// It has forgotten a script.
+    /// A script is missing from the server's script cache.
     NoScript,
-    /// It has reached `maxclients`.
+    /// Redis has reached `maxclients`.
     TooManyClients,
     /// A command is renamed or disabled.
     MissingCommand,
-    /// It has no database of that number.
+    /// The configured database number does not exist.
     NoDatabase,
-    /// It evicts data when its memory is full.
+    /// Redis is configured to evict data when its memory is full.
     Evicts,
-    /// Its version is too old.
+    /// The Redis version is too old.
     TooOld,
-    /// Its certificate is not trusted.
+    /// The server's certificate is not trusted.
     Certificate,
-    /// What answers is not Redis.
+    /// The server at this address is not Redis.
     Foreign,
-    /// It rejects a command for another reason.
+    /// Redis rejected a command for a reason that no other variant covers.
     Rejected,
-    /// Its name does not resolve, or it refuses connections.
+    /// The host name does not resolve, or the server refuses connections.
     Unreachable,
-    /// It does not answer, or nothing more is known.
+    /// Redis does not respond, or the reason for the failure is unknown.
     Silent,
-    /// It is a Sentinel, which holds no data.
+    /// The server is a Sentinel, which holds no data.
     Sentinel,
 }
 
-/// An error of one Redis. Its text is in [`released_texts`](crate::released_texts).
+/// A failure of a specific Redis server. Its message is defined in
+/// [`released_texts`](crate::released_texts).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Record)]
 #[record(reply)]
 pub struct RedisFailure {
-    /// What is wrong.
+    /// The kind of failure.
     pub kind: KnownError,
-    /// Usually `host:port`; else the servers of a Redis Cluster, or the name of a master.
+    /// The affected server, usually as `host:port`. May also be the server list of a Redis Cluster,
+    /// or the name of a master.
     pub server: String,
 }
 
-/// Messages of commands in scripts, with the code that the command alone would have.
-const IN_SCRIPTS: [(&str, &str); 4] = [
+/// Maps the error messages of commands inside scripts to the codes that they have outside a script.
+const SCRIPT_ERROR_CODES: [(&str, &str); 4] = [
     ("ACL failure in script", "NOPERM"),
     ("executing the script can't", "NOPERM"),
     ("non local key in a cluster", "MOVED"),
     ("Script attempted to access keys that do not hash to the same slot", "TRYAGAIN"),
 ];
 
-/// The code of an error reply that begins with `outer`. Before Redis 7, the code of a command in a
-/// script is inside the text: `ERR Error running script (…): @user_script:7: -OOM command not allowed …`.
-pub fn code_of<'a>(outer: &'a str, detail: &'a str) -> &'a str {
+/// Returns the effective error code of a reply whose first word is `outer`. Before Redis 7, the
+/// code of a command that fails in a script is embedded in the message:
+/// `ERR Error running script (…): @user_script:7: -OOM command not allowed …`.
+pub fn effective_error_code<'a>(outer: &'a str, detail: &'a str) -> &'a str {
     if outer != "ERR" {
         return outer;
     }
-    let known = IN_SCRIPTS.iter().find(|(words, _)| detail.contains(words)).map(|(_, code)| *code);
+    let known =
+        SCRIPT_ERROR_CODES.iter().find(|(words, _)| detail.contains(words)).map(|(_, code)| *code);
     let inner = || detail.split_once(": -")?.1.split_whitespace().next();
     let is_code = |word: &&str| word.bytes().all(|byte| byte.is_ascii_uppercase());
     known.or_else(|| inner().filter(is_code)).unwrap_or(outer)
@@ -111,37 +116,37 @@ impl KnownError {
         KNOWN.iter().find(|entry| entry.codes.contains(&code)).map(|entry| entry.kind)
     }
 
-    /// The error that Redis or the system reports without a code of its own.
-    pub fn of_words(said: &str) -> Option<Self> {
-        KNOWN.iter().find(|entry| has_sign(entry, said)).map(|entry| entry.kind)
+    /// Recognizes a Redis or system error that has no code of its own by phrases in its message.
+    pub fn from_phrase(message: &str) -> Option<Self> {
+        KNOWN.iter().find(|entry| matches_phrase(entry, message)).map(|entry| entry.kind)
     }
 
-    /// The error in a text of Redis or of the system, in which a code may stand anywhere.
-    pub fn find(said: &str) -> Option<Self> {
-        let words = || said.split(|letter: char| !letter.is_ascii_alphanumeric());
+    /// Recognizes a Redis or system error by a known code or phrase anywhere in its message.
+    pub fn find(message: &str) -> Option<Self> {
+        let words = || message.split(|letter: char| !letter.is_ascii_alphanumeric());
         let matches = |entry: &&Entry| {
-            words().any(|word| entry.codes.contains(&word)) || has_sign(entry, said)
+            words().any(|word| entry.codes.contains(&word)) || matches_phrase(entry, message)
         };
         KNOWN.iter().find(matches).map(|entry| entry.kind)
     }
 
-    /// The same for a text that is known to report an error.
-    pub fn of(said: &str) -> Self {
-        Self::find(said).unwrap_or(Self::Silent)
+    /// Classifies an error message like [`Self::find`], but falls back to [`Self::Silent`].
+    pub fn classify(message: &str) -> Self {
+        Self::find(message).unwrap_or(Self::Silent)
     }
 
-    /// This error at that server.
+    /// Returns a failure of this kind on `server`.
     pub fn at(self, server: impl Into<String>) -> RedisFailure {
         RedisFailure { kind: self, server: server.into() }
     }
 
-    /// The check of the doctor that it fails.
-    pub fn check(self) -> &'static str {
+    /// Returns the id of the doctor check that reports this error.
+    pub fn check_id(self) -> &'static str {
         self.entry().check
     }
 
-    /// What it means, after "Redis at host:port".
-    pub fn what(self) -> &'static str {
+    /// Returns a description of the error, worded to follow "Redis at host:port".
+    pub fn description(self) -> &'static str {
         self.entry().what
     }
 
@@ -155,8 +160,8 @@ impl KnownError {
     }
 }
 
-fn has_sign(entry: &Entry, said: &str) -> bool {
-    entry.signs.iter().any(|sign| said.contains(sign))
+fn matches_phrase(entry: &Entry, message: &str) -> bool {
+    entry.phrases.iter().any(|phrase| message.contains(phrase))
 }
 
 /// `redis-cli` for the server at that address: without one, it would change another server.
@@ -176,20 +181,20 @@ mod tests {
         let all = (0..).map_while(|number| postcard::from_bytes::<KnownError>(&[number]).ok());
         let checked = all.inspect(|kind| {
             assert_eq!(kind.entry().kind, *kind);
-            assert!(crate::doctor::entry(kind.check()).is_some(), "{kind:?}");
+            assert!(crate::doctor::entry(kind.check_id()).is_some(), "{kind:?}");
         });
         assert_eq!(checked.count(), KNOWN.len() + 1);
     }
 
     #[test]
     fn a_code_is_found_as_a_word_anywhere_in_a_message() {
-        for Entry { kind, codes, signs, .. } in KNOWN {
+        for Entry { kind, codes, phrases, .. } in KNOWN {
             for code in *codes {
-                assert_eq!(KnownError::of(&format!("@user_script:7: -{code} why")), *kind);
+                assert_eq!(KnownError::classify(&format!("@user_script:7: -{code} why")), *kind);
                 assert_eq!(KnownError::find(&format!("Redis at {code}S:1")), None);
-                assert_eq!(KnownError::of_words(&format!("wrong type of the key {code}")), None);
+                assert_eq!(KnownError::from_phrase(&format!("wrong type of the key {code}")), None);
             }
-            assert!(signs.iter().all(|sign| KnownError::of(sign) == *kind), "{kind:?}");
+            assert!(phrases.iter().all(|phrase| KnownError::classify(phrase) == *kind), "{kind:?}");
         }
     }
 

@@ -24,7 +24,7 @@ fn all_problems_at_once() {
      fix: 1 to 64 letters, digits, '.', '_' and '-', such as NODE_ID=lock-node-1; or NODE_ID=auto
   3. node.env:3: NODE_HOST: \"http://localhost\" is not a host name: it contains ':'
      fix: a host name or an IP address without a port, such as NODE_HOST=127.0.0.1, or 0.0.0.0 for every address of this machine
-  4. not set: NODE_PORT is where the node listens and has no default
+  4. not set: NODE_PORT is required and has no default
      fix: NODE_PORT=8001, a port that nothing else on this machine uses
   5. node.env:5: PEER_ADDRESSES: \"localhost\" has no port
      fix: PEER_ADDRESSES=host:port,host:port

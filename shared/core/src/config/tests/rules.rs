@@ -34,7 +34,10 @@ fn bad_values_are_named_with_key_line_and_value() {
         ("NODE_HOST=http://a", "NODE_HOST: \"http://a\" is not a host name"),
         ("NODE_HOST=${HOST}", "variables with $ are not expanded here"),
         ("NODE_ADVERTISE=a:0", "NODE_ADVERTISE: \"a:0\": \"0\" is not a port"),
-        ("NODE_ADVERTISE=0.0.0.0", "NODE_ADVERTISE: nobody can connect to \"0.0.0.0\""),
+        (
+            "NODE_ADVERTISE=0.0.0.0",
+            "NODE_ADVERTISE: cannot advertise the wildcard address \"0.0.0.0\"",
+        ),
         ("DATA_DIR=~/dsync", "DATA_DIR: \"~/dsync\": ~ and $ are not expanded here"),
         ("STORE=disk", "STORE: \"disk\" is not a store"),
         ("STORE=redis", "STORE=redis does not work for lock nodes: they always use Raft"),
@@ -104,9 +107,9 @@ fn what_has_no_default_must_be_set() {
     assert_eq!(
         found,
         [
-            "not set: NODE_TYPE says what the node does and has no default",
-            "node.env:1: NODE_ID names the node and has no default",
-            "not set: NODE_PORT is where the node listens and has no default",
+            "not set: NODE_TYPE is required and has no default",
+            "node.env:1: NODE_ID is required and has no default",
+            "not set: NODE_PORT is required and has no default",
         ]
     );
 }

@@ -92,7 +92,7 @@ fn what_belongs_together_is_missed() {
         ),
         (
             "TLS_CA=ca.pem\nTLS_CERT=cert.pem\nTLS_KEY=key.pem",
-            "node.env:5: TLS_CA is set, but the tokens of clients are derived from CLUSTER_SECRET",
+            "node.env:5: TLS_CA is set, but CLUSTER_SECRET is still required for client tokens",
         ),
         ("REDIS_TLS_CA=ca.pem", "node.env:5: REDIS_TLS_CA is set, REDIS_TLS is not"),
         ("REDIS_TLS=perhaps", "node.env:5: REDIS_TLS: \"perhaps\" is neither true nor false"),
