@@ -39,18 +39,18 @@ pub struct Server {
     pub counters: Arc<Counters>,
     /// Who may connect; `None`: everybody.
     pub security: Option<Arc<Security>>,
-    /// The roles of a process that has all; otherwise empty.
+    /// One entry per role if the process has all roles; otherwise empty.
     pub roles: Vec<RoleThread>,
 }
 
-/// One of several roles behind a server.
+/// The runtime and identity of one role in a process with all roles.
 #[derive(Debug)]
 pub struct RoleThread {
-    /// How it greets.
+    /// The identity that the role presents in greetings.
     pub identity: Arc<Identity>,
-    /// Where it runs.
+    /// The runtime on which the role runs.
     pub runtime: Handle,
-    /// Permits for the client connections that run there.
+    /// Limits the number of client connections on the role's runtime.
     pub(super) clients: Semaphore,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct ConnectionSlots {
     pub(super) waits: Arc<Semaphore>,
 }
 
-/// A budget that counts and logs the messages that wait for it.
+/// Creates the budget for long incoming messages, which counts and logs those that must wait.
 fn message_budget(
     bytes: usize,
     counters: &Arc<Counters>,
@@ -100,12 +100,12 @@ fn message_budget(
     })
 }
 
-fn budgets(log_throttle: &Arc<LogThrottle>) -> Budgets {
+fn memory_budgets(log_throttle: &Arc<LogThrottle>) -> Budgets {
     let log_throttle = Arc::clone(log_throttle);
     Budgets::new(move |what| {
         if log_throttle.now(what) {
             tracing::warn!(
-                "the memory for the {what} of clients is used up: further ones wait or are refused"
+                "the memory budget for client {what} is exhausted: new ones wait or are refused"
             );
         }
     })
@@ -148,12 +148,12 @@ pub(super) struct Shared<N, P> {
 }
 
 impl<N, P> Shared<N, P> {
-    /// That role, if the process has several.
+    /// Returns the thread of `role`, or `None` if no role is given or the process has only one.
     pub(super) fn thread_of(&self, role: Option<Role>) -> Option<&RoleThread> {
         self.roles.iter().find(|one| Some(one.identity.role) == role)
     }
 
-    /// The identity of that role, or else of the node.
+    /// Returns the identity of `role`, falling back to the node's identity.
     pub(super) fn identity_of(&self, role: Option<Role>) -> &Arc<Identity> {
         self.thread_of(role).map_or(&self.identity, |one| &one.identity)
     }
@@ -182,7 +182,7 @@ impl Server {
         let log_throttle = Arc::new(LogThrottle::default());
         let shared = Arc::new(Shared {
             intake: message_budget(limits.arriving, &self.counters, &log_throttle),
-            budgets: budgets(&log_throttle),
+            budgets: memory_budgets(&log_throttle),
             costly_connections: Turns::new(),
             identity: Arc::new(self.identity),
             roles: self.roles,

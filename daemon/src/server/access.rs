@@ -25,7 +25,7 @@ use crate::inbound::{Authenticator, Caller, Counters, Identity, NodeAccess, coun
 use crate::roles::cache::{CacheState, Hit, TOGETHER};
 use crate::security::{Admission, Security};
 
-/// The keys of a request are worked on side by side.
+/// Estimates the extra memory needed to process the keys of `request` concurrently.
 fn memory_for_keys(request: &CacheRequest) -> usize {
     const EACH: usize = 4 * 1024;
     let keys = if let CacheRequest::Get { keys, .. } = request {
@@ -55,7 +55,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<LockReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.lock(call, head, request);
-        Box::pin(self.scope.answer((Some(Role::Lock), 0), head, request, handle))
+        Box::pin(self.scope.answer(Some(Role::Lock), 0, head, request, handle))
     }
 
     fn queue(
@@ -66,7 +66,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<QueueReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.queue(call, head, request);
-        Box::pin(self.scope.answer((Some(Role::Queue), 0), head, request, handle))
+        Box::pin(self.scope.answer(Some(Role::Queue), 0, head, request, handle))
     }
 
     fn cache(
@@ -78,7 +78,8 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.cache(call, head, request);
         Box::pin(self.scope.answer(
-            (Some(Role::Cache), memory_for_keys(&request)),
+            Some(Role::Cache),
+            memory_for_keys(&request),
             head,
             request,
             handle,
@@ -93,7 +94,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
     ) -> BoxFuture<'_, NodeAnswer<AdminReply>> {
         let call = self.scope.call(until);
         let handle = |head, request| self.handler.admin(call, head, request);
-        Box::pin(self.scope.answer((None, 0), head, request, handle))
+        Box::pin(self.scope.answer(None, 0, head, request, handle))
     }
 
     fn audit(&self, action: &str) {
@@ -185,18 +186,18 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
         Box::pin(async move { security.token_invalidated(&admission).await })
     }
 
-    fn turned_away(&self, refusal: &Refusal) {
+    fn record_auth_failure(&self, refusal: &Refusal) {
         let _entered = self.placement.node_span().entered();
         note_refusal(&self.counters, &self.log_throttle, self.address, refusal);
     }
 
-    fn denied(&self) {
+    fn count_denied(&self) {
         count(&self.counters.denied);
     }
 
-    fn refused(&self, caller: Option<&Caller>, refused: Refused<'_>) {
+    fn record_refusal(&self, caller: Option<&Caller>, refused: Refused<'_>) {
         let token = caller.and_then(|caller| caller.admission.token_name());
-        self.counters.refusals.note(self.address, token, refused);
+        self.counters.refusals.record(self.address, token, refused);
     }
 
     fn is_open(&self) -> bool {

@@ -51,7 +51,7 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
         }
     };
     let Some(began) = began else { return };
-    // A probe at a full node stays in its handshake slot.
+    // An HTTP health probe that got no client slot keeps its handshake slot instead.
     let slot = matches!(&began, Accepted::Http(http) if http.slot_permit.is_none()).then_some(slot);
     let names_role = matches!(&began, Accepted::Greeted(rpc) if rpc.hail.role.is_some());
     let placement = Placement::new(shared);
@@ -59,7 +59,8 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     let serving = match began {
         Accepted::Greeted(mut rpc) => {
             rpc.stream = placed.wrap(rpc.stream);
-            // A connection that names its role stays there, so its requests are not counted.
+            // A connection that names its role stays on that role's thread, so its requests need
+            // not be counted for placement.
             let placed = rpc.hail.role.map_or(placed, |role| {
                 placement.count(role);
                 Placement::default()
@@ -230,7 +231,8 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         Ok((_, HandshakeResult::Refused(refusal))) => refusal,
         Ok((_, HandshakeResult::Foreign(protocol))) => {
             let (has_secret, has_resp) = (shared.lock.is_some(), shared.limits.resp);
-            turned_away::protocol(&shared.counters, from, protocol, has_secret, has_resp);
+            let counters = &shared.counters;
+            turned_away::record_wrong_protocol(counters, from, protocol, has_secret, has_resp);
             Refusal::new("foreign", format!("it uses {protocol:?}"))
         }
         Ok((None, _) | (_, HandshakeResult::Gone)) => return None,
@@ -240,7 +242,7 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
     };
     note_refusal(&shared.counters, &shared.log_throttle, from, &refused);
-    turned_away::greeting(&shared.counters, from, &refused);
+    turned_away::record_refused_greeting(&shared.counters, from, &refused);
     None
 }
 
@@ -269,14 +271,15 @@ async fn receive<N, P>(
             Err(handshake) => return Ok((None, handshake)),
         };
         if member_of(&stream).is_none() {
-            lock.security.knows_tokens().await;
+            lock.security.wait_for_token_sync().await;
         }
     } else if shared.limits.resp && shared.identity_of(Some(Role::Cache)).role == Role::Cache {
         // Some Redis clients say nothing until their first command, and take a closed connection for a failure.
         head = greeting::first_bytes(&mut stream).await.unwrap_or_default();
     }
-    let node = (shared.identity.node.as_str(), shared.limits.resp);
-    let handshake = timeout(limit, greeting::receive(&mut stream, head, node)).await?;
+    let (node, answers_resp) = (shared.identity.node.as_str(), shared.limits.resp);
+    let handshake =
+        timeout(limit, greeting::receive(&mut stream, head, node, answers_resp)).await?;
     Ok((Some(stream), handshake))
 }
 
@@ -289,7 +292,8 @@ fn admit<N, P>(
         Some(lock) => lock.security.admit(member_as(stream, *role), hello)?,
         None => Admission::OPEN,
     };
-    // Nodes know each other by name and address, which the roles of one process share.
+    // Nodes with one role cannot be mixed with nodes with all roles: nodes identify each other by
+    // name and address, which the roles of one process share.
     let is_node = hello.plane != Plane::Client || role.is_some();
     if is_node && role.is_none() != shared.roles.is_empty() {
         return Err(Refusal::new("cluster", MIXED));
@@ -430,7 +434,7 @@ pub(super) fn note_refusal(
 fn note_end(counters: &Counters, caller: &Caller, ended: io::Result<()>) {
     let Err(error) = ended else { return };
     let of = if error.kind() == io::ErrorKind::InvalidData {
-        turned_away::unreadable(counters, caller.address, &error.to_string());
+        turned_away::record_unreadable_message(counters, caller.address, &error.to_string());
         &counters.bad_frames
     } else if error.kind() == io::ErrorKind::TimedOut {
         &counters.stalled

@@ -21,9 +21,9 @@ use crate::inbound::Identity;
 /// The greeting of a caller.
 pub(super) struct Hail {
     pub(super) hello: ClientHello,
-    /// The format that it has announced.
+    /// The format that the caller announced.
     pub(super) format: Format,
-    /// The role that it calls, if it has all itself.
+    /// The role that the caller wants to reach, if the caller is a node with all roles.
     pub(super) role: Option<Role>,
 }
 
@@ -64,7 +64,8 @@ pub(super) async fn unlock(
 ) -> Result<Stream, HandshakeResult> {
     if protocol_sniff::begins_tls(&head) {
         return acceptor.accept(head, stream).await.map_err(|error| {
-            // `dsctl` often exits while it still connects to the leader.
+            // A hang-up is not a refusal: `dsctl` often exits while it is still connecting to the
+            // leader.
             if Acceptor::is_hang_up(&error) {
                 return HandshakeResult::Gone;
             }
@@ -121,7 +122,8 @@ async fn is_resp(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<
 async fn other_protocol(
     stream: &mut Stream,
     mut buffer: BytesMut,
-    (node, answers_resp): (&str, bool),
+    node: &str,
+    answers_resp: bool,
 ) -> std::io::Result<HandshakeResult> {
     if is_http(stream, &mut buffer).await? {
         return Ok(HandshakeResult::Http(buffer));
@@ -144,14 +146,15 @@ async fn other_protocol(
 pub(super) async fn receive(
     stream: &mut Stream,
     mut buffer: BytesMut,
-    (node, answers_resp): (&str, bool),
+    node: &str,
+    answers_resp: bool,
 ) -> HandshakeResult {
     buffer.reserve(1_024);
     match read_line(stream, &mut buffer).await {
         Err(_) => HandshakeResult::Gone,
         Ok(Line::Closed) if buffer.is_empty() => HandshakeResult::Gone,
         Ok(Line::Closed | Line::Foreign) => {
-            let told = other_protocol(stream, buffer, (node, answers_resp)).await;
+            let told = other_protocol(stream, buffer, node, answers_resp).await;
             told.unwrap_or(HandshakeResult::Gone)
         }
         Ok(Line::Ours(line)) => match parse(&line) {

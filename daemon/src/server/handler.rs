@@ -97,12 +97,12 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     /// Counts a command for the cache that a gateway has refused as invalid.
     fn count_refusal(&self) {}
 
-    /// Asks the other nodes for the last key that a `SCAN` cursor has passed.
+    /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
     fn find_scan_cursor(&self, _cursor: u64) -> impl Future<Output = Option<Key>> + Send {
         std::future::ready(None)
     }
 
-    /// How the cache stands, if this is one of its nodes.
+    /// Returns the state of the cache, or `None` if this is not a cache node.
     fn cache_state(&self) -> Option<CacheState> {
         None
     }
@@ -129,10 +129,10 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
         request: CacheCall,
     ) -> impl Future<Output = Result<CacheAnswer, Fault>> + Send;
 
-    /// Compares the tokens of the cluster.
+    /// Handles another node's request to compare and exchange the cluster's access tokens.
     ///
     /// # Errors
-    /// The list of the other node is invalid.
+    /// Fails if the other node's token list is invalid.
     fn tokens(&self, news: TokenNews) -> Result<TokenNews, Fault> {
         Ok(TokenNews { list: String::new(), ..news })
     }

@@ -19,14 +19,15 @@ use tracing::Span;
 use super::accept::Shared;
 use crate::inbound::movable::MovableStream;
 
-/// Maximum number of client connections on the thread of a role. Each can take a turn ahead of a heartbeat, so
-/// the others stay on the main threads.
+/// Maximum number of client connections on the thread of a role. Each one can delay a heartbeat, so
+/// further connections stay on the main threads.
 pub(super) const CLIENTS_PER_ROLE: usize = 128;
 
 /// The future that serves a connection until it ends.
 type Serving = BoxFuture<'static, ()>;
 
-/// Where a connection runs. The default never moves it.
+/// Tracks which role's thread a connection should run on. With the default value, the connection
+/// never moves.
 #[derive(Clone, Default)]
 pub(super) struct Placement(Option<Arc<State>>);
 
@@ -34,7 +35,7 @@ struct State {
     affinity: Mutex<Affinity>,
     must_move: AtomicBool,
     has_moved: Arc<AtomicBool>,
-    /// The span of the node, which names no role.
+    /// The node's tracing span, without a `role` field.
     node_span: Span,
 }
 
@@ -51,13 +52,14 @@ impl Placement {
         }))
     }
 
-    /// Makes the connection's stream follow it.
+    /// Wraps `stream` so that its socket is registered with the new runtime after each move.
     pub(super) fn wrap(&self, stream: Stream) -> Stream {
         let Some(state) = &self.0 else { return stream };
         Box::new(MovableStream { stream, has_moved: Arc::clone(&state.has_moved) })
     }
 
-    /// Counts a request for this role. Returns whether that is the role of the connection.
+    /// Counts a request for `role`. Returns whether the connection is assigned to that role, which
+    /// is always true for a connection that cannot move.
     pub(super) fn count(&self, role: Role) -> bool {
         let Some(state) = &self.0 else { return true };
         let mut affinity = state.affinity.lock();
@@ -67,18 +69,18 @@ impl Placement {
         affinity.role() == Some(role)
     }
 
-    /// Whether the connection moves as soon as its task yields.
+    /// Returns whether the connection will move to another thread as soon as its task yields.
     pub(super) fn is_moving(&self) -> bool {
         self.0.as_ref().is_some_and(|state| state.must_move.load(Ordering::Relaxed))
     }
 
-    /// The span for log lines that must not be attributed to the role of the thread.
+    /// Returns the span for log lines that must not be attributed to the current thread's role.
     pub(super) fn node_span(&self) -> Span {
         self.0.as_ref().map_or_else(Span::none, |state| state.node_span.clone())
     }
 
-    /// Serves a connection, and moves it whenever its role changes. One that `names_role`, as nodes do, always gets
-    /// that thread.
+    /// Serves a connection, and moves it whenever its role changes. If the greeting named a role
+    /// (`names_role`), as those of nodes do, [`CLIENTS_PER_ROLE`] does not apply.
     ///
     /// # Cancel safety
     /// Dropping the future ends the connection.
@@ -102,7 +104,8 @@ impl Placement {
         }
     }
 
-    /// Returns the connection when it must move, or `None` when it has ended.
+    /// Polls `serving` until the connection must move, and returns the unfinished future. Returns
+    /// `None` if the connection has ended.
     async fn run_until_move(self, mut serving: Serving) -> Option<Serving> {
         let has_ended = poll_fn(|cx| {
             let has_ended = !self.is_moving() && serving.as_mut().poll(cx).is_ready();

@@ -36,26 +36,27 @@ use super::handler::{Call, NodeHandler, PeerHandler};
 use super::placement::Placement;
 use crate::gateways::resp;
 use crate::inbound::memory::{Accounts, Share};
-use crate::inbound::refusals::{LONGER_LEASE, Mistake, Named, is_refusal};
-use crate::inbound::replies::{UNCOUNTED, crowded, within_budget};
+use crate::inbound::refusals::{LONGER_LEASE_HINT, Mistake, Named, is_refusal};
+use crate::inbound::replies::{UNCOUNTED_BYTES_MAX, call_within_budget, out_of_memory_fault};
 use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
 use crate::telemetry::ADMIN;
 
-/// `dsctl` has one conversion at a time.
+/// Number of lock conversions remembered per connection. `dsctl` only runs one at a time.
 const CONVERSIONS_KEPT: usize = 8;
-/// Time for withdrawing one.
-const WITHDRAWAL: Duration = Duration::from_secs(10);
+/// Timeout for cancelling one lock conversion.
+const CANCEL_CONVERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the requests of one connection share.
 #[derive(Clone)]
 pub(super) struct Scope {
-    /// `dsync`, `http` or `resp`.
+    /// The connection's protocol: `dsync`, `http` or `resp`.
     pub(super) protocol: &'static str,
     pub(super) caller: Arc<Caller>,
     pub(super) identity: Arc<Identity>,
     pub(super) counters: Arc<Counters>,
     pub(super) memory: Accounts,
-    /// The latest conversions that may wait. They have the lease of their grant, and would outlast the token.
+    /// The latest lock conversions that may still be waiting. They use the lease of their grant, so
+    /// they would outlive the caller's access token unless they were cancelled.
     pub(super) conversions: Arc<Mutex<VecDeque<RequestKey>>>,
     pub(super) placement: Placement,
 }
@@ -96,7 +97,7 @@ impl Scope {
         );
     }
 
-    fn note_conversion(&self, request: &NodeRequest) {
+    fn track_conversion(&self, request: &NodeRequest) {
         if let NodeRequest::Lock { request: LockRequest::Do(request), .. } = request
             && let (RequestKey::Detached(_), Command::Convert { wait_ms: 1.., .. }) =
                 (request.key, &request.command)
@@ -107,20 +108,28 @@ impl Scope {
         }
     }
 
-    /// Takes the memory for a client's request and its copies, and `work` bytes more.
-    fn reserve(&self, request: &impl Serialize, work: usize) -> Result<Option<Share>, Fault> {
-        // The first node has counted a request that it forwards.
+    /// Reserves memory for a client's request, `work` extra bytes, and copies of both.
+    fn reserve_memory(
+        &self,
+        request: &impl Serialize,
+        work: usize,
+    ) -> Result<Option<Share>, Fault> {
+        // A forwarded request was already charged by the node that first received it.
         if self.caller.plane != Plane::Client {
             return Ok(None);
         }
         let size = Size::of(request);
-        // The bytes of a long message count as arriving until it is answered.
+        // The bytes of a long message stay charged to `MAX_ARRIVING_BYTES` until it is answered.
         let bytes = work + if size.bytes > LONG { size.overhead } else { size.in_memory() };
-        if bytes <= UNCOUNTED {
+        if bytes <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
         }
         let share = self.memory.requests.share();
-        if share.try_grow(3 * bytes) { Ok(Some(share)) } else { Err(crowded("requests")) }
+        if share.try_grow(3 * bytes) {
+            Ok(Some(share))
+        } else {
+            Err(out_of_memory_fault("requests"))
+        }
     }
 
     /// Runs a handler: counts it, and answers the request if it panics. It is pinned, or each layer would copy it.
@@ -151,23 +160,27 @@ impl Scope {
         })
     }
 
-    /// Checks the caller's right, and passes a client request to its handler, which needs `work` bytes for it.
+    /// Checks the caller's rights, and passes a client request to its handler. `work` is the extra
+    /// memory, in bytes, that the handler needs.
     pub(super) async fn answer<
         R: ServiceRequest<Reply: Mistake> + Named + Serialize,
         F: Future<Output = NodeAnswer<R::Reply>>,
     >(
         &self,
-        (role, work): (Option<Role>, usize),
+        role: Option<Role>,
+        work: usize,
         head: RequestHeader,
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
     ) -> NodeAnswer<R::Reply> {
         let (spec, name) = (request.spec(), request.name().cloned());
         let name = name.as_ref().map(AsRef::as_ref);
-        let _memory = match self.allow(&head, &request).and_then(|()| self.reserve(&request, work))
+        let _memory = match self
+            .allow(&head, &request)
+            .and_then(|()| self.reserve_memory(&request, work))
         {
             Ok(memory) => memory,
-            Err(fault) => return self.noted::<R>(spec.name, name, self.refuse(fault)),
+            Err(fault) => return self.record_if_refused::<R>(spec.name, name, self.refuse(fault)),
         };
         let is_local = role.is_some_and(|role| self.placement.count(role));
         let span = if is_local { Span::none() } else { self.placement.node_span() };
@@ -177,40 +190,42 @@ impl Scope {
             tokio::task::yield_now().await;
         }
         let (what, id) = (role.map_or("admin", Role::as_str), Some(head.request_id));
-        // Changes begin in their order. They cost no more than their bytes, which were counted as they were decoded.
+        // Only reads and pops may be delayed for fairness. Writes must start in order, and their
+        // cost is bounded by their size, which was counted when they were decoded.
         let may_wait = spec.idempotency == Idempotency::ReadOnly || spec.kind == RequestKind::Pop;
         let handled = pin!(handle(head, request));
         let handled = if may_wait { fairly(handled).left_future() } else { handled.right_future() };
         let handled = pin!(handled.instrument(span));
-        self.noted::<R>(
+        self.record_if_refused::<R>(
             spec.name,
             name,
             self.guard(what, id, handled, |fault| self.refuse(fault)).await,
         )
     }
 
-    /// Notes an answer that refuses a client. The doctor itself tries requests about nodes that its token may lack.
-    fn noted<R: ServiceRequest<Reply: Mistake>>(
+    /// Records `answer` for the doctor if it refuses a client, and returns it. Admin requests are
+    /// excluded, because the doctor itself sends some that its token may not permit.
+    fn record_if_refused<R: ServiceRequest<Reply: Mistake>>(
         &self,
         asked: &str,
         name: Option<&str>,
         answer: NodeAnswer<R::Reply>,
     ) -> NodeAnswer<R::Reply> {
         let fault = match &answer.result {
-            Ok(reply) => reply.mistake(),
+            Ok(reply) => reply.client_mistake(),
             Err(fault) if fault.code == Code::SessionExpired => {
-                Some(fault.clone().hint(LONGER_LEASE).into())
+                Some(fault.clone().hint(LONGER_LEASE_HINT).into())
             }
             Err(fault) => is_refusal(fault.code).then(|| fault.clone().into()),
         };
         let (protocol, Caller { plane, address, admission, .. }) = (self.protocol, &*self.caller);
-        // HTTP notes its errors itself, with their routes.
+        // The HTTP gateway records its own errors, together with their routes.
         if let Some(fault) = fault.filter(|fault| protocol != "http" || !is_refusal(fault.code))
             && R::IS_FOR_A_ROLE
             && *plane == Plane::Client
         {
             let (code, why, fix) = (fault.code, &fault.message, fault.hint.as_deref());
-            self.counters.refusals.note(
+            self.counters.refusals.record(
                 *address,
                 admission.token_name(),
                 Refused { protocol, code, asked, name, why, fix },
@@ -262,15 +277,16 @@ pub(super) struct NodeService<N> {
 }
 
 impl<N: NodeHandler> NodeService<N> {
-    /// Withdraws the conversions of a caller whose token has ended. Those that are done stay.
+    /// Cancels the waiting lock conversions of a caller whose access token is no longer valid.
+    /// Completed conversions are not undone.
     pub(super) async fn withdraw_conversions(&self) {
         let all = std::mem::take(&mut *self.scope.conversions.lock());
         for target in all {
             let (key, command) = (new_key(), Command::Cancel { target });
             let request = LockRequest::Do(Request { key, first_outstanding: 0, command });
-            let until = Instant::now() + WITHDRAWAL;
+            let until = Instant::now() + CANCEL_CONVERSION_TIMEOUT;
             if let Err(fault) = self.lock(until, RequestHeader::default(), request).await.result {
-                tracing::debug!("a conversion was not withdrawn: {fault}");
+                tracing::debug!("cannot cancel a lock conversion: {fault}");
             }
         }
     }
@@ -287,7 +303,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
                 Box::pin(async move {
                     let kept = self.scope.memory.replies.share();
                     let ask = |request| self.$service(until, $head.clone(), request);
-                    let answer = within_budget(&kept, ($request, until), ask).await;
+                    let answer = call_within_budget(&kept, $request, until, ask).await;
                     let reply = Box::new(NodeResponse::$response(answer));
                     Answered {
                         reply,
@@ -296,7 +312,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
                 })
             };
         }
-        self.scope.note_conversion(&request);
+        self.scope.track_conversion(&request);
         match *request {
             NodeRequest::Lock { head, request } => by!(lock, Lock, head, request),
             NodeRequest::Admin { head, request } => by!(admin, Admin, head, request),

@@ -1,4 +1,4 @@
-//! Tells the doctor of connections that got no further than their greeting, with what would let them in.
+//! Records rejected connections for the doctor, each with a suggested fix.
 
 use std::net::SocketAddr;
 
@@ -10,83 +10,93 @@ use dsync_core::work::refusals::Refused;
 
 use crate::inbound::Counters;
 
-fn note(counters: &Counters, from: SocketAddr, code: Code, [asked, why, fix]: [&str; 3]) {
-    counters.refusals.note(
+fn record_refusal(
+    counters: &Counters,
+    from: SocketAddr,
+    code: Code,
+    asked: &str,
+    why: &str,
+    fix: &str,
+) {
+    counters.refusals.record(
         from,
         None,
         Refused { protocol: "connection", code, asked, name: None, why, fix: Some(fix) },
     );
 }
 
-/// A greeting was refused.
-pub(super) fn greeting(counters: &Counters, from: SocketAddr, refusal: &Refusal) {
+/// Records a connection that was refused during its handshake or greeting.
+pub(super) fn record_refused_greeting(counters: &Counters, from: SocketAddr, refusal: &Refusal) {
     let new_token = token_hint(Right::Writer, &[]);
     let (code, asked, fix) = match refusal.code.as_str() {
         "busy" => (
             Code::LimitReached,
             "a connection",
-            "raise that limit, or let that client reuse its connections",
+            "raise the connection limit, or make the client reuse its connections",
         ),
         "denied" => (Code::Denied, "a connection", new_token.as_str()),
         "tls" => (
             Code::Denied,
             "a TLS handshake",
-            "fix any other finding on secrets or certificates first; else let that client trust what `dsctl ca` \
-             prints, and add the name that it uses to TLS_NAMES",
+            "fix any other finding about secrets or certificates first; otherwise make the client \
+             trust the certificates from `dsctl ca`, and add the host name that it uses to TLS_NAMES",
         ),
-        "http" => (Code::Denied, "HTTP", "set HTTP=true, or send that client to another node"),
+        "http" => (Code::Denied, "HTTP", "set HTTP=true, or connect the client to another node"),
         "version" | "malformed" => {
-            (Code::InvalidArgument, "a greeting", "check the version of that client")
+            (Code::InvalidArgument, "a greeting", "check the client's version")
         }
-        // Another cluster has checks of its own, a stop is no fault of the client, and `protocol` has the rest.
+        // Cluster mismatches have their own doctor checks, a shutdown is not the client's fault,
+        // and `record_wrong_protocol` handles the remaining case.
         _ => return,
     };
-    note(counters, from, code, [asked, &refusal.text, fix]);
+    record_refusal(counters, from, code, asked, &refusal.text, fix);
 }
 
-/// A client speaks a protocol that this node does not answer.
-pub(super) fn protocol(
+/// Records a client that uses a protocol that this node does not accept.
+pub(super) fn record_wrong_protocol(
     counters: &Counters,
     from: SocketAddr,
     protocol: Protocol,
     has_secret: bool,
     has_resp: bool,
 ) {
-    const NO_TLS: &str = "this node has a secret, and answers only with TLS";
-    let texts = match protocol {
+    const NO_TLS: &str = "this node requires TLS because it has a cluster secret";
+    let [asked, why, fix] = match protocol {
         Protocol::Redis if !has_resp => [
             "the Redis protocol",
             "this node has RESP=false",
-            "set RESP=true, or send that client to another node",
+            "set RESP=true, or connect the client to another node",
         ],
         Protocol::Redis if has_secret => [
             "the Redis protocol",
             NO_TLS,
-            "let that client use rediss://, `dsctl ca`, and a token as its password",
+            "use rediss:// with the certificates from `dsctl ca`, and a token as the password",
         ],
         Protocol::Http if has_secret => {
-            ["plain HTTP", NO_TLS, "let that client use https://, `dsctl ca` and a token"]
+            ["plain HTTP", NO_TLS, "use https:// with a token and the certificates from `dsctl ca`"]
         }
         Protocol::Tls => [
             "TLS",
-            "this node has no secret, and so no TLS",
-            "let that client use http:// or redis://, or set CLUSTER_SECRET_FILE on all nodes",
+            "TLS is disabled because this node has no secret",
+            "use http:// or redis:// in the client, or set CLUSTER_SECRET_FILE on all nodes",
         ],
         Protocol::Http | Protocol::Redis | Protocol::Ssh | Protocol::Other => [
             "an unknown protocol",
-            "it is neither that of dsync, nor HTTP/1.1, nor that of Redis",
-            "check the address and the protocol of that client, or of the proxy before this node",
+            "expected dsync, HTTP/1.1 or RESP",
+            "check the address and protocol used by the client, or by any proxy in front of this node",
         ],
     };
-    note(counters, from, Code::InvalidArgument, texts);
+    record_refusal(counters, from, Code::InvalidArgument, asked, why, fix);
 }
 
-/// A message was thrown away unread, with its connection.
-pub(super) fn unreadable(counters: &Counters, from: SocketAddr, why: &str) {
-    note(
+/// Records a connection that was closed because a message could not be decoded.
+pub(super) fn record_unreadable_message(counters: &Counters, from: SocketAddr, why: &str) {
+    record_refusal(
         counters,
         from,
         Code::InvalidArgument,
-        ["a message", why, "check the version of that client, and the size of what it sends"],
+        "a message",
+        why,
+        "check the client's version and the size of its messages",
     );
 }

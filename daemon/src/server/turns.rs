@@ -1,5 +1,5 @@
-//! Lets TLS handshakes and costly connections take turns. Each needs the processor for a while, and a burst of them would
-//! fill the runtime's queue for so long that Raft misses its heartbeats.
+//! Throttles TLS handshakes and CPU-heavy connections by making them take turns. Otherwise a burst
+//! of them would fill the runtime's queue for so long that Raft misses its heartbeats.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -12,12 +12,13 @@ use tokio::sync::Semaphore;
 
 use crate::inbound::memory::Accounts;
 
-/// Maximum number of them that compute at the same time.
+/// Maximum number of handshakes or costly connections that run at the same time.
 const AT_ONCE: usize = 2;
-/// A connection is costly if one of its steps takes more CPU time.
-const COSTLY: Duration = Duration::from_millis(2);
-/// It then waits for a turn before so many steps: reading a long request takes many cheap ones.
-const STEPS_IN_TURN: u32 = 32;
+/// A connection is considered costly if a single poll takes more CPU time than this.
+const COSTLY_POLL_TIME: Duration = Duration::from_millis(2);
+/// Number of polls for which a connection stays throttled after a costly one. Reading a long
+/// request takes many cheap polls.
+const THROTTLED_POLLS: u32 = 32;
 
 /// The turns of one server.
 #[derive(Debug)]
@@ -34,8 +35,9 @@ impl Turns {
         self.take_turns(pin!(work), u32::MAX, None).await
     }
 
-    /// The same for a connection, after a costly step, or with large replies. It does not wait while it has requests in flight: their
-    /// replies would pile up before they are counted.
+    /// Like [`Self::run`], but throttles a connection only after a costly poll or while it holds
+    /// large replies. A connection with requests in flight never waits, because their replies would
+    /// pile up before being charged to the budget.
     pub(super) async fn run_if_costly<F: Future>(
         &self,
         work: Pin<&mut F>,
@@ -52,10 +54,10 @@ impl Turns {
     ) -> F::Output {
         loop {
             let mut turn = None;
-            let is_costly = in_turn > 0 || memory.is_some_and(|it| it.replies.holds_much());
+            let is_costly = in_turn > 0 || memory.is_some_and(|it| it.replies.is_usage_large());
             if is_costly && memory.is_none_or(|it| it.in_flight.load(Ordering::Relaxed) == 0) {
                 (turn, in_turn) = (Some(self.0.acquire().await), in_turn.saturating_sub(1));
-                // Timers, sockets and all other tasks come first.
+                // Let timers, sockets and all other tasks run first.
                 tokio::task::yield_now().await;
             }
             let (step, cpu_time) =
@@ -63,8 +65,8 @@ impl Turns {
             if let Poll::Ready(output) = step {
                 return output;
             }
-            if cpu_time > COSTLY {
-                in_turn = in_turn.max(STEPS_IN_TURN);
+            if cpu_time > COSTLY_POLL_TIME {
+                in_turn = in_turn.max(THROTTLED_POLLS);
             }
             drop(turn);
             // Until `work` wakes this task.

@@ -37,7 +37,8 @@ pub(super) struct RespConnection {
 fn authenticator<N: NodeHandler, P>(
     shared: &Shared<N, P>,
     protocol: &'static str,
-    (address, connection): (SocketAddr, u64),
+    address: SocketAddr,
+    connection: u64,
     memory: &Accounts,
     placement: &Placement,
 ) -> Arc<dyn Authenticator> {
@@ -69,7 +70,7 @@ pub(super) async fn http<N: NodeHandler, P>(
     let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
     let memory = shared.budgets.open(connection);
     let state = http::HttpState {
-        authenticator: authenticator(shared, "http", (from, connection), &memory, &placement),
+        authenticator: authenticator(shared, "http", from, connection, &memory, &placement),
         node: Arc::clone(&shared.identity),
         limits: shared.limits,
         waits: Arc::clone(&shared.connection_slots.waits),
@@ -104,7 +105,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
     let _open = Gauge::up(&shared.counters.clients);
     let memory = shared.budgets.open(connection);
     let state = resp::RespState {
-        authenticator: authenticator(shared, "resp", (from, connection), &memory, &placement),
+        authenticator: authenticator(shared, "resp", from, connection, &memory, &placement),
         node: Arc::clone(shared.identity_of(Some(Role::Cache))),
         limits: shared.limits,
         common: Arc::clone(&shared.resp),
@@ -123,7 +124,11 @@ pub(super) async fn resp<N: NodeHandler, P>(
             count(&shared.counters.stalled);
         } else if error.kind() == io::ErrorKind::InvalidData {
             count(&shared.counters.bad_frames);
-            super::turned_away::unreadable(&shared.counters, from, &error.to_string());
+            super::turned_away::record_unreadable_message(
+                &shared.counters,
+                from,
+                &error.to_string(),
+            );
         }
         tracing::debug!(%from, connection, %error, "the connection of a Redis client ended");
     }
