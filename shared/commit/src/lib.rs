@@ -27,7 +27,7 @@ pub fn version(_: TokenStream) -> TokenStream {
     let (given, folder) = (variable(GIVEN), PathBuf::from(variable("CARGO_MANIFEST_DIR")));
     let is_fit = |letter: char| letter.is_ascii_alphanumeric() || ".-".contains(letter);
     let code = if given.len() > GIVEN_MAX || !given.chars().all(is_fit) {
-        format!(r#"compile_error!("{GIVEN} takes up to {GIVEN_MAX} letters, digits, . and -")"#)
+        format!(r#"compile_error!("{GIVEN} must be at most {GIVEN_MAX} letters, digits, . and -")"#)
     } else if !given.is_empty() {
         code(Some(&given), &[])
     } else if let Some(commit) = of_package(&folder) {

@@ -1,4 +1,4 @@
-//! Derive macros. Each is described by the trait of the same name.
+//! Derive macros. Each is documented on the trait of the same name.
 
 mod parameters;
 mod record;

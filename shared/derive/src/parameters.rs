@@ -7,11 +7,11 @@ use syn::{Attribute, Data, DeriveInput, Error, Expr, Field, Lit, Meta, Result, T
 
 pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
     let Data::Struct(data) = &input.data else {
-        return Err(Error::new_spanned(input, "parameters are the fields of a struct"));
+        return Err(Error::new_spanned(input, "`Parameters` can only be derived for structs"));
     };
-    let fields = data.fields.iter().map(field).collect::<Result<Vec<_>>>()?;
+    let fields = data.fields.iter().map(expand_field).collect::<Result<Vec<_>>>()?;
     let (specs, reads): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
-    let (name, about) = (&input.ident, summary(&input.attrs));
+    let (name, about) = (&input.ident, doc_summary(&input.attrs));
     Ok(quote! {
         impl ::dsync_ops::Parameters for #name {
             const ABOUT: &'static str = #about;
@@ -32,7 +32,7 @@ pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
     })
 }
 
-/// What the attributes of a field say.
+/// The options parsed from the attributes of a field.
 #[derive(Default)]
 struct Options {
     name: Option<Expr>,
@@ -52,10 +52,10 @@ enum Presence {
     Flattened,
 }
 
-/// The specs of a field, and the code that reads it.
-fn field(field: &Field) -> Result<(TokenStream, TokenStream)> {
+/// Generates the parameter specs of a field, and the code that reads its value.
+fn expand_field(field: &Field) -> Result<(TokenStream, TokenStream)> {
     let (ident, ty) = (&field.ident, &field.ty);
-    let Options { name, about, default, range, place, presence } = options(&field.attrs)?;
+    let Options { name, about, default, range, place, presence } = parse_options(&field.attrs)?;
     match presence {
         Presence::Skipped => return Ok((quote!(Vec::new()), quote!(#ident: Default::default()))),
         Presence::Flattened => {
@@ -65,7 +65,7 @@ fn field(field: &Field) -> Result<(TokenStream, TokenStream)> {
         Presence::ByType | Presence::Required => {}
     }
     let name = name.map_or_else(|| quote!(stringify!(#ident)), |name| quote!(#name));
-    let doc = summary(&field.attrs);
+    let doc = doc_summary(&field.attrs);
     let about = about.map_or_else(|| quote!(#doc), |about| quote!(#about));
     let place = place.unwrap_or_else(|| quote!(Query));
     let default = default.map(|text| quote!(.with_default((#text).to_string())));
@@ -78,8 +78,8 @@ fn field(field: &Field) -> Result<(TokenStream, TokenStream)> {
     Ok((quote!(vec![#spec]), quote!(#ident: given.value(Self::specs(), #name)?)))
 }
 
-/// Reads clap's attributes first, so that `#[param]` overrides them.
-fn options(attributes: &[Attribute]) -> Result<Options> {
+/// Parses a field's attributes. Those of clap are read first, so that `#[param]` overrides them.
+fn parse_options(attributes: &[Attribute]) -> Result<Options> {
     let mut options = Options::default();
     for owner in ["arg", "command", "param"] {
         for attribute in attributes.iter().filter(|one| one.path().is_ident(owner)) {
@@ -92,7 +92,7 @@ fn options(attributes: &[Attribute]) -> Result<Options> {
                     ("arg", "default_value" | "default_value_t") | ("param", "default") => {
                         options.default = value;
                     }
-                    ("arg", "value_parser") => options.range = value.and_then(range),
+                    ("arg", "value_parser") => options.range = value.and_then(extract_range),
                     ("arg" | "param", "required") => options.presence = Presence::Required,
                     ("command" | "param", "flatten") => options.presence = Presence::Flattened,
                     ("param", "skip") => options.presence = Presence::Skipped,
@@ -112,15 +112,15 @@ fn options(attributes: &[Attribute]) -> Result<Options> {
     Ok(options)
 }
 
-/// The `1..=9` of `value_parser!(u8).range(1..=9)`.
-fn range(parser: Expr) -> Option<Expr> {
+/// Extracts a bounded range, such as `1..=9` from `value_parser!(u8).range(1..=9)`.
+fn extract_range(parser: Expr) -> Option<Expr> {
     let Expr::MethodCall(call) = parser else { return None };
     let is_closed = |range: &Expr| matches!(range, Expr::Range(range) if range.end.is_some());
     call.args.into_iter().next().filter(|range| call.method == "range" && is_closed(range))
 }
 
-/// The first paragraph of a doc comment, in one line.
-fn summary(attributes: &[Attribute]) -> String {
+/// Returns the first paragraph of a doc comment as a single line.
+fn doc_summary(attributes: &[Attribute]) -> String {
     let line = |attribute: &Attribute| {
         let Expr::Lit(value) = &attribute.meta.require_name_value().ok()?.value else {
             return None;

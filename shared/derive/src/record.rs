@@ -16,15 +16,15 @@ struct Field<'a> {
     ty: &'a Type,
     /// The tag and the first format of an optional field.
     optional: Option<(u8, u16)>,
-    /// Its value has records of its own.
+    /// True if the field's value contains records.
     is_nested: bool,
 }
 
 pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
-    let (name, kind) = (&input.ident, kind(input)?);
-    let fields = fields(input, kind)?;
-    let (since, optional) = (since(&fields), optional_fields(&fields, kind));
-    let serde = (kind != Kind::Stored).then(|| serde(name, &fields));
+    let (name, kind) = (&input.ident, parse_kind(input)?);
+    let fields = parse_fields(input, kind)?;
+    let (since, optional) = (expand_since(&fields), expand_optional_fields(&fields, kind));
+    let serde = (kind != Kind::Stored).then(|| expand_serde_impls(name, &fields));
     Ok(quote! {
         impl ::dsync_core::record::Record for #name {
             fn since(&self) -> ::dsync_core::format::Format { #since }
@@ -36,12 +36,17 @@ pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
     })
 }
 
-fn named<'a>(attributes: &'a [Attribute], name: &'a str) -> impl Iterator<Item = &'a Attribute> {
+fn attributes_named<'a>(
+    attributes: &'a [Attribute],
+    name: &'a str,
+) -> impl Iterator<Item = &'a Attribute> {
     attributes.iter().filter(move |one| one.path().is_ident(name))
 }
 
-fn kind(input: &DeriveInput) -> Result<Kind> {
-    let Some(attribute) = named(&input.attrs, "record").next() else { return Ok(Kind::Command) };
+fn parse_kind(input: &DeriveInput) -> Result<Kind> {
+    let Some(attribute) = attributes_named(&input.attrs, "record").next() else {
+        return Ok(Kind::Command);
+    };
     match attribute.parse_args::<Ident>()?.to_string().as_str() {
         "reply" => Ok(Kind::Reply),
         "stored" => Ok(Kind::Stored),
@@ -49,16 +54,16 @@ fn kind(input: &DeriveInput) -> Result<Kind> {
     }
 }
 
-fn fields(input: &DeriveInput, kind: Kind) -> Result<Vec<Field<'_>>> {
+fn parse_fields(input: &DeriveInput, kind: Kind) -> Result<Vec<Field<'_>>> {
     let Data::Struct(data) = &input.data else {
-        return Err(Error::new_spanned(input, "a record is a struct"));
+        return Err(Error::new_spanned(input, "`Record` can only be derived for structs"));
     };
     let mut last_tag = 0;
     let mut fields = Vec::new();
     for source in &data.fields {
-        let field = field(source)?;
+        let field = parse_field(source)?;
         let is_skip = |one: &Attribute| one.parse_args::<Ident>().is_ok_and(|word| word == "skip");
-        let is_skipped = named(&source.attrs, "serde").any(is_skip);
+        let is_skipped = attributes_named(&source.attrs, "serde").any(is_skip);
         match field.optional {
             Some(_) if kind == Kind::Stored && !is_skipped => {
                 let rule = "an optional field of a stored record needs `#[serde(skip)]`";
@@ -76,11 +81,11 @@ fn fields(input: &DeriveInput, kind: Kind) -> Result<Vec<Field<'_>>> {
     Ok(fields)
 }
 
-fn field(source: &syn::Field) -> Result<Field<'_>> {
+fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
     let name = source.ident.as_ref();
-    let name = name.ok_or_else(|| Error::new_spanned(source, "a field needs a name"))?;
+    let name = name.ok_or_else(|| Error::new_spanned(source, "`Record` requires named fields"))?;
     let (mut tag, mut since, mut is_nested) = (None, None, false);
-    for attribute in named(&source.attrs, "record") {
+    for attribute in attributes_named(&source.attrs, "record") {
         attribute.parse_nested_meta(|meta| {
             if meta.path.is_ident("tag") {
                 tag = Some(meta.value()?.parse::<LitInt>()?.base10_parse()?);
@@ -100,7 +105,7 @@ fn field(source: &syn::Field) -> Result<Field<'_>> {
     Ok(Field { name, ty: &source.ty, optional: tag.zip(since), is_nested })
 }
 
-fn since(fields: &[Field<'_>]) -> TokenStream {
+fn expand_since(fields: &[Field<'_>]) -> TokenStream {
     let own = fields.iter().filter_map(|Field { name, optional, .. }| {
         let (_, since) = (*optional)?;
         Some(quote!(::dsync_core::record::since_if_set(&self.#name, #since)))
@@ -111,7 +116,7 @@ fn since(fields: &[Field<'_>]) -> TokenStream {
     quote!(::dsync_core::format::Format::FIRST #(.max(#own))* #(.max(#nested))*)
 }
 
-fn optional_fields(fields: &[Field<'_>], kind: Kind) -> TokenStream {
+fn expand_optional_fields(fields: &[Field<'_>], kind: Kind) -> TokenStream {
     let optional = fields.iter().filter_map(|field| Some((field.name, field.optional?.0)));
     let (names, tags): (Vec<_>, Vec<_>) = optional.unzip();
     let is_reply = kind == Kind::Reply;
@@ -133,13 +138,13 @@ fn optional_fields(fields: &[Field<'_>], kind: Kind) -> TokenStream {
     }
 }
 
-fn serde(name: &Ident, fields: &[Field<'_>]) -> TokenStream {
+fn expand_serde_impls(name: &Ident, fields: &[Field<'_>]) -> TokenStream {
     let (optional, required): (Vec<_>, Vec<_>) =
         fields.iter().partition(|field| field.optional.is_some());
     let optional = optional.iter().map(|field| field.name);
     let names: Vec<_> = required.iter().map(|field| field.name).collect();
     let types = required.iter().map(|field| field.ty);
-    // Not the names of the fields, which could hide `from` or `tagged`.
+    // Prefix the variable names, so that a field cannot shadow `from` or `tagged`.
     let values: Vec<_> = names.iter().map(|name| format_ident!("field_{}", name)).collect();
     let length = names.len() + 1;
     quote! {
