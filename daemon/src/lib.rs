@@ -1,8 +1,8 @@
-//! The dsync daemon: a process has one role.
+//! The dsync daemon. A process runs one role (lock, queue or cache) or all three.
 //!
 //! A request enters at [`server`] (or one of the `gateways`), is routed by [`node`] to one of the
 //! [`roles`], and is stored by [`raft`] or an external [`store`]. [`app`] builds and runs all that.
-// Proving that the nested futures of a request are Send exceeds the default.
+// Proving that the nested futures of a request are `Send` exceeds the default recursion limit.
 #![recursion_limit = "256"]
 
 pub mod app;

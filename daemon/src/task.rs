@@ -14,7 +14,8 @@ thread_local! {
     static THREAD_SPAN: RefCell<Option<Id>> = const { RefCell::new(None) };
 }
 
-/// Records that all threads of this thread's runtime stay inside `span`, so that tasks need not enter it at each poll.
+/// Records that all threads of the current runtime stay inside `span`, so that tasks need not enter
+/// it at each poll.
 pub(crate) fn set_thread_span(span: &Span) {
     THREAD_SPAN.set(span.id());
 }

@@ -163,9 +163,10 @@ impl<M: Machine> LeaderClient<M> {
                 Route::Here => call.here(until).await.map_err(Some),
                 Route::To(leader, node) => {
                     let known = (!astray).then(|| self.forwarder.address_of(&node));
-                    let to = (leader, known.unwrap_or(node.address));
+                    let to = known.unwrap_or(node.address);
                     // Clients go to the leader by themselves. The box keeps their futures small.
-                    let told = Box::pin(self.forward(call, to, &mut leadership, until)).await;
+                    let told =
+                        Box::pin(self.forward(call, leader, to, &mut leadership, until)).await;
                     match told {
                         Ok(answer) if !asks_elsewhere(&answer) => return answer,
                         Ok(answer) => {
@@ -229,7 +230,8 @@ impl<M: Machine> LeaderClient<M> {
     async fn forward<C: LeaderCall>(
         &self,
         call: &C,
-        (leader, address): (RaftId, String),
+        leader: RaftId,
+        address: String,
         leadership: &mut watch::Receiver<Leadership>,
         until: Instant,
     ) -> Result<NodeAnswer<C::Reply>, Fault> {
@@ -361,7 +363,7 @@ pub fn stopping() -> Fault {
 pub fn no_leader(role: Role) -> Fault {
     Fault::outage(Cause::NoLeader { role }).hint(format!(
         "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other, \
-         and new ones with JOIN need `dsctl cluster init`"
+         and new nodes with JOIN need `dsctl cluster init`"
     ))
 }
 

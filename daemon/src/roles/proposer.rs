@@ -4,8 +4,8 @@
 //! An entry costs one sync on the disks of a majority, whatever it holds, so all who wait share that
 //! cost. No timer collects requests: while the disk is idle, one leaves at once, alone. Only what
 //! [lingers](Batched::lingers), as keep-alives do, waits a moment for company. The log cannot refuse a
-//! single request of an entry: each is checked before it is put in. If more wait than an entry takes, [`Lanes`]
-//! decides which go first.
+//! single request of an entry: each is checked before it is put in. If more requests are waiting
+//! than fit into one entry, [`Lanes`] decides which go first.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -33,15 +33,16 @@ pub(super) static BATCH_REQUESTS: TunableLimit =
     TunableLimit::new("requests of an entry", 1, 1_024);
 /// Maximum size of an entry: a full one, plus a last command with a thousand jobs.
 pub const COMMAND_MAX: usize = 3 * 512 * 1024;
-/// What lingers is collected for so long.
+/// How long keep-alives wait to be batched.
 const LINGER: Duration = Duration::from_millis(50);
 /// Pause before the first entry of a term is proposed again after it was refused.
 const OPEN_AGAIN: Duration = Duration::from_millis(25);
-/// Maximum size of the waiting requests of one priority: new work takes no room from the others.
+/// Maximum total size of the waiting requests of each priority. The limits are separate so that new
+/// work cannot use up the capacity of other requests.
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
-/// The least size that a request counts for there, which limits their number to 16 384.
-const COUNTED_MIN: usize = 4 * 1024;
-/// Interval of empty entries while the memory is full.
+/// Minimum size charged to [`QUEUE_BYTES`] per request, which allows 16 384 requests per priority.
+const REQUEST_BYTES_MIN: usize = 4 * 1024;
+/// Interval at which empty entries are proposed while the memory budget is exhausted.
 pub const TIDY_EVERY: Duration = Duration::from_secs(2);
 
 /// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
@@ -67,11 +68,11 @@ pub trait Batched: Machine {
     fn lingers(_item: &Self::Item) -> bool {
         false
     }
-    /// Its place among the requests that wait.
+    /// Returns the priority and ordering key that determine the request's position in the queue.
     fn place(item: &Self::Item) -> (Priority, OrderKey);
     /// True if the request adds data, and may be dropped from a [`Backlog`].
     fn is_new_work(item: &Self::Item) -> bool;
-    /// The entry of those requests, in a form that all nodes of the active format can read.
+    /// Builds a log entry from `items`, in a form that all nodes of the active format can read.
     fn entry(items: Vec<Self::Item>, settings: &Self::Settings, format: Format) -> Self::Command;
     /// The outcomes, one per request and in order; the rest of the response goes to the metrics.
     fn outcomes(response: Self::Response, metrics: &Metrics) -> Vec<Self::Outcome>;
@@ -87,7 +88,7 @@ struct Job<M: Batched> {
     place: (Priority, OrderKey),
     reply: Reply<M>,
     submitted: Instant,
-    /// From then on it is not put into an entry.
+    /// The time after which the request is rejected instead of being added to an entry.
     deadline: Option<Instant>,
     /// Its share of the memory limit, until its entry was answered.
     memory: OwnedSemaphorePermit,
@@ -97,9 +98,9 @@ struct Job<M: Batched> {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NotProposed {
     /// Nothing was done.
-    #[error("too many requests wait already")]
+    #[error("too many requests are already waiting")]
     QueueFull,
-    /// Nothing was done.
+    /// The deadline passed before the request was proposed, so it had no effect.
     #[error("the deadline of the request has passed")]
     Late,
     /// The engine's error.
@@ -113,7 +114,9 @@ impl From<NotProposed> for Fault {
             NotProposed::QueueFull => Self::unavailable(
                 "too many requests are waiting for the quorum; this one was refused",
             ),
-            NotProposed::Late => Self::unavailable("the quorum could not take the request in time"),
+            NotProposed::Late => {
+                Self::unavailable("the request timed out while waiting to be replicated")
+            }
             NotProposed::NotDone(error) => fault_of(error),
         }
     }
@@ -145,7 +148,7 @@ impl<M: Batched> Proposer<M> {
         settings: M::Settings,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (jobs, receiver) = mpsc::channel(Priority::ALL.len() * QUEUE_BYTES / COUNTED_MIN);
+        let (jobs, receiver) = mpsc::channel(Priority::ALL.len() * QUEUE_BYTES / REQUEST_BYTES_MIN);
         let deadlines = engine.peek(|state| state.deadlines());
         let task = Task {
             engine,
@@ -159,7 +162,7 @@ impl<M: Batched> Proposer<M> {
             bytes: 0,
             last_requests: 0,
             opened_term: None,
-            looked_at_memory: Instant::now(),
+            last_memory_check: Instant::now(),
             open_again: Instant::now(),
             ticks: Ticks::default(),
             backlog: Backlog::default(),
@@ -182,10 +185,11 @@ impl<M: Batched> Proposer<M> {
         self.submit_by(item, None).await
     }
 
-    /// The same for a request that must not be carried out after a deadline, because nobody would hear of it.
+    /// Like [`Self::submit`], but does not propose the request after `deadline`, when nobody would
+    /// receive its outcome.
     ///
     /// # Errors
-    /// [`NotProposed::Late`] then; else see [`Self::submit`].
+    /// Returns [`NotProposed::Late`] if the deadline passed first. See also [`Self::submit`].
     pub async fn submit_by(
         &self,
         item: M::Item,
@@ -194,10 +198,10 @@ impl<M: Batched> Proposer<M> {
         self.enqueue(item, deadline)?.await
     }
 
-    /// Submits a request at once, and returns the future of its outcome.
+    /// Queues a request immediately, and returns a future for its outcome.
     ///
     /// # Errors
-    /// [`NotProposed::QueueFull`].
+    /// Returns [`NotProposed::QueueFull`] if too many requests are waiting.
     pub fn enqueue(
         &self,
         item: M::Item,
@@ -205,7 +209,7 @@ impl<M: Batched> Proposer<M> {
     ) -> Result<impl Future<Output = Result<M::Outcome, NotProposed>> + use<M>, NotProposed> {
         let (reply, answer) = oneshot::channel();
         let (size, place) = (M::size(&item), M::place(&item));
-        let permits = u32::try_from(size.max(COUNTED_MIN)).unwrap_or(u32::MAX);
+        let permits = u32::try_from(size.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX);
         let memory = Arc::clone(place.0.of(&self.memory));
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
         let job = Job { item, size, place, reply, submitted: Instant::now(), deadline, memory };
@@ -232,7 +236,7 @@ struct Task<M: Batched> {
     opened_term: Option<u64>,
     /// Do not propose the first entry of a term again before this time.
     open_again: Instant,
-    looked_at_memory: Instant,
+    last_memory_check: Instant,
     ticks: Ticks,
     backlog: Backlog,
     started: Instant,
@@ -288,7 +292,7 @@ impl<M: Batched> Task<M> {
         Pipeline { in_flight, last, waiting, is_full, last_commit }.has_room()
     }
 
-    /// Whether an entry with so many requests and bytes takes no more.
+    /// Returns whether an entry with this number of requests and bytes is full.
     fn is_full(requests: usize, bytes: usize) -> bool {
         requests >= BATCH_REQUESTS.get() || bytes >= M::ENTRY_BYTES
     }
@@ -314,8 +318,9 @@ impl<M: Batched> Task<M> {
         }
     }
 
-    /// Takes the requests of one entry, beginning with those that linger; and counts the others.
-    fn fill(&mut self, now_ms: u64) -> (Vec<Job<M>>, usize) {
+    /// Dequeues the requests for one entry, starting with the lingering ones. Also returns how many
+    /// of the returned requests are not lingering ones.
+    fn take_batch(&mut self, now_ms: u64) -> (Vec<Job<M>>, usize) {
         let (mut jobs, mut requests, mut bytes) = (Vec::new(), 0, 0);
         while !Self::is_full(requests, bytes)
             && let Some(job) =
@@ -351,11 +356,12 @@ impl<M: Batched> Task<M> {
             self.ticks.is_due(deadline, t, now_ms) || self.ticks.is_unnoted(deadline, t)
         });
         let by_itself = [self.lingering_until, self.opening(term)].into_iter().flatten().min();
-        let is_due = by_itself.is_some_and(|at| at <= Instant::now()) | self.is_full_again(term);
+        let is_due =
+            by_itself.is_some_and(|at| at <= Instant::now()) | self.check_memory_if_due(term);
         if self.waiting.is_empty() && !is_due && !tick {
             return None;
         }
-        let (jobs, requests) = self.fill(now_ms);
+        let (jobs, requests) = self.take_batch(now_ms);
         if jobs.is_empty() && !is_due && !tick {
             return None;
         }
@@ -373,19 +379,20 @@ impl<M: Batched> Task<M> {
         (M::OPENS_TERMS && is_new).then_some(self.open_again)
     }
 
-    /// When a leader with a memory budget looks at it next.
-    fn next_look(&self, term: Option<u64>) -> Option<Instant> {
+    /// Returns when to check memory usage next, or `None` unless this node leads and has a budget.
+    fn next_memory_check(&self, term: Option<u64>) -> Option<Instant> {
         (term.is_some() && self.engine.memory().own < u64::MAX)
-            .then(|| self.looked_at_memory + TIDY_EVERY)
+            .then(|| self.last_memory_check + TIDY_EVERY)
     }
 
-    /// Whether it is time to look, and new work is refused. Only an entry drops answers that have expired, and work
-    /// that is refused makes none.
-    fn is_full_again(&mut self, term: Option<u64>) -> bool {
-        if self.looked_at_memory.elapsed() < TIDY_EVERY || self.next_look(term).is_none() {
+    /// Returns true if the periodic memory check is due and finds the budget exhausted. An empty
+    /// entry is then needed: expired answers are only dropped when an entry is applied, and refused
+    /// requests create no entries.
+    fn check_memory_if_due(&mut self, term: Option<u64>) -> bool {
+        if self.last_memory_check.elapsed() < TIDY_EVERY || self.next_memory_check(term).is_none() {
             return false;
         }
-        self.looked_at_memory = Instant::now();
+        self.last_memory_check = Instant::now();
         self.engine.memory().is_full()
     }
 
@@ -394,7 +401,7 @@ impl<M: Batched> Task<M> {
         let (term, t) = self.engine.leader_time().unzip();
         let pause = t.zip(*self.deadlines.borrow()).map(|(t, deadline)| pause_ms(deadline, t));
         let tick = pause.map(|ms| Instant::now() + Duration::from_millis(ms));
-        [self.lingering_until, tick, self.opening(term), self.next_look(term)]
+        [self.lingering_until, tick, self.opening(term), self.next_memory_check(term)]
             .into_iter()
             .flatten()
             .min()
