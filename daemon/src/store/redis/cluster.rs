@@ -103,7 +103,7 @@ impl Cluster {
     /// The error if no master answers.
     pub(super) fn silence(&self) -> RedisError {
         let first = self.outages().into_iter().next();
-        first.map_or_else(|| not_sent("it has no master"), not_sent)
+        first.map_or_else(|| not_sent("the cluster has no master"), not_sent)
     }
 
     /// A master that answers, and a token that is cancelled when it no longer does.
@@ -283,7 +283,7 @@ async fn discover(redis: &Redis, servers: &[String]) -> RedisResult<Topology> {
 async fn first_answer(
     mut answers: FuturesUnordered<impl Future<Output = RedisResult<Topology>>>,
 ) -> RedisResult<Topology> {
-    let mut failure = not_sent("it has no servers".to_owned());
+    let mut failure = not_sent("the cluster has no servers".to_owned());
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(topology) => return Ok(topology),
@@ -297,8 +297,9 @@ async fn first_answer(
 async fn slots(mut connection: MultiplexedConnection, address: &str) -> RedisResult<Topology> {
     let mut slots = redis::cmd("CLUSTER");
     let answer: Vec<Vec<Value>> = slots.arg("SLOTS").query_async(&mut connection).await?;
-    Topology::read(&answer, address)
-        .ok_or_else(|| not_sent(format!("{address} knows of no slots: it is in no cluster yet")))
+    Topology::read(&answer, address).ok_or_else(|| {
+        not_sent(format!("{address} reports no hash slots: it has not joined a cluster yet"))
+    })
 }
 
 /// Parses a redirection: whether it is permanent (`MOVED`), the slot, and its server.
@@ -316,7 +317,7 @@ fn redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
 
 fn outage(address: &str, why: &str) -> Fault {
     let failure = KnownError::MasterDown.at(address);
-    Fault::unavailable(format!("{failure}, and its queues wait: {why}")).because(failure)
+    Fault::unavailable(format!("{failure}, so its queues are unavailable: {why}")).because(failure)
 }
 
 /// The error of a command that no server has seen, like that of a refused connection.

@@ -20,7 +20,7 @@ use redis::{
 
 use super::cluster::Cluster;
 use super::dns::Names;
-use super::fault::{classify, denied, error_message, unreachable};
+use super::fault::{classify, denied, error_message, unreachable_fault};
 use super::format::{self, StoreState};
 use super::history;
 use super::inspect;
@@ -45,7 +45,7 @@ pub enum CannotConnect {
 }
 
 impl CannotConnect {
-    /// Why a node does not start with this Redis.
+    /// Explains why the node cannot start with this Redis server, and how to fix the problem.
     pub fn explanation(&self) -> Explanation {
         let (Self::NotNow(fault) | Self::Refused(fault)) = self;
         let usual = || fault.redis().map(|failure| failure.kind.fix(&failure.server));
@@ -53,7 +53,7 @@ impl CannotConnect {
         Explanation { fix, ..Explanation::new(&fault.message) }
     }
 
-    /// The same with a better fix than the usual one of its kind.
+    /// Attaches a specific fix, which overrides the default fix for this kind of error.
     fn with_fix(self, fix: &str) -> Self {
         match self {
             Self::NotNow(fault) => Self::NotNow(fault.hint(fix)),
@@ -70,7 +70,7 @@ impl fmt::Display for CannotConnect {
     }
 }
 
-fn refused(failure: RedisFailure, message: String) -> CannotConnect {
+fn refusal_error(failure: RedisFailure, message: String) -> CannotConnect {
     CannotConnect::Refused(Fault::new(Code::Unavailable, message).because(failure))
 }
 
@@ -230,7 +230,7 @@ pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> Asy
 pub(super) fn own_node(address: &str, said: &str) -> CannotConnect {
     let fix = "set REDIS_HOST and REDIS_PORT to those of a Redis server, or STORE=raft";
     let message = format!("{address} is the port of a dsync node ({said}): {fix}");
-    refused(KnownError::Foreign.at(address), message).with_fix(fix)
+    refusal_error(KnownError::Foreign.at(address), message).with_fix(fix)
 }
 
 /// An error before any request was sent, so it had no effect.
@@ -241,7 +241,7 @@ fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
     let mut fault = classify(address, error).fault;
     let foreign = error.kind() == redis::ErrorKind::Parse;
     if !foreign && fault.code == Code::Unavailable && fault.effect != Effect::None {
-        fault = unreachable(address, error);
+        fault = unreachable_fault(address, error);
         if fault.redis().is_some_and(|failure| failure.kind == KnownError::Certificate) {
             fault.message = format!("{fault}; {}", KnownError::Certificate.fix(address));
         }
@@ -267,7 +267,7 @@ pub(super) async fn connect(
 ) -> Result<CheckedConnection, CannotConnect> {
     if let Some(file) = &redis.tls_ca {
         crate::security::certificates("REDIS_TLS_CA", file).map_err(|why| {
-            refused(KnownError::Certificate.at(inspect::name(redis)), why)
+            refusal_error(KnownError::Certificate.at(inspect::name(redis)), why)
                 .with_fix("correct REDIS_TLS_CA")
         })?;
     }
@@ -283,7 +283,7 @@ pub(super) async fn connect(
     if let Some(what) = server.as_dsync() {
         return Err(own_node(&address, &what));
     }
-    if let Some(said) = server.as_sentinel() {
+    if let Some(said) = server.sentinel_evidence() {
         return Err(CannotConnect::NotNow(
             Fault::outage(KnownError::Sentinel.at(address)).detail(said),
         ));
@@ -296,9 +296,9 @@ pub(super) async fn connect(
         let found = found.join("; ");
         let text =
             format!("{REDIS_AT}{address} may lose data: {found}; or set REDIS_ALLOW_UNSAFE=true");
-        return Err(refused(kind.at(address), text));
+        return Err(refusal_error(kind.at(address), text));
     }
-    check_scripts(&mut wire, &address).await?;
+    check_script_support(&mut wire, &address).await?;
     let identify = async {
         let store = losses::number(&mut wire, known.number, seed | 1).await?;
         RedisResult::Ok((store, losses::home(&wire).await?, history::promotion(&mut wire).await?))
@@ -307,7 +307,7 @@ pub(super) async fn connect(
     let store = store.parse().map_err(|_| {
         let text =
             format!("dsync:store in {REDIS_AT}{address} is {store:?}: it was not written by dsync");
-        refused(KnownError::Rejected.at(&address), text)
+        refusal_error(KnownError::Rejected.at(&address), text)
     })?;
     // The state of another store is irrelevant.
     let before = known.standing.filter(|_| known.number == Some(store));
@@ -317,9 +317,12 @@ pub(super) async fn connect(
     Ok(CheckedConnection { wire, address, server, store, home, promotion, standing })
 }
 
-/// Fails if the server lacks `EVALSHA`. A real call would not tell: Redis quotes its binary arguments in the
-/// error, which the client library then cannot read.
-async fn check_scripts(wire: &mut RedisConnection, address: &str) -> Result<(), CannotConnect> {
+/// Fails if the server does not support `EVALSHA`. A real script call cannot detect this, because
+/// Redis quotes the binary arguments in its error, which the client library then fails to parse.
+async fn check_script_support(
+    wire: &mut RedisConnection,
+    address: &str,
+) -> Result<(), CannotConnect> {
     let Err(error) = redis::cmd("EVALSHA").exec_async(wire).await else { return Ok(()) };
     let kind = classify(address, &error).fault.redis().map(|failure| failure.kind);
     if kind == Some(KnownError::MissingCommand) { Err(not_now(address, &error)) } else { Ok(()) }
@@ -425,11 +428,11 @@ fn unknown_layout(address: &str, layout: &str) -> CannotConnect {
         Some(Ok(_)) | None => (
             KnownError::Rejected,
             format!(
-                "the data in {REDIS_AT}{address} has layout {layout:?}, but this program knows {:?}: \
-             it was not written by dsync",
+                "the data in {REDIS_AT}{address} has layout {layout:?}, but this version expects \
+                 {:?}: it was not written by dsync",
                 formats::layout(Format::LATEST)
             ),
         ),
     };
-    refused(kind.at(address), why)
+    refusal_error(kind.at(address), why)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dsync::net::NameError;
 use dsync_core::error::Fault;
-use dsync_core::redis::errors::{KnownError, RedisFailure, code_of};
+use dsync_core::redis::errors::{KnownError, RedisFailure, effective_error_code};
 use dsync_core::released_texts::REDIS_AT;
 use dsync_core::{Code, Effect};
 use redis::{ErrorKind, RedisError};
@@ -39,24 +39,30 @@ const BREAKING: [&str; 11] = [
 /// Classifies an error of a command that was sent to `server`.
 pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     if error.kind() == ErrorKind::Io || error.is_io_error() || error.is_timeout() {
-        return ErrorClass { fault: of_transport(server, error), broken: true, no_script: false };
+        return ErrorClass {
+            fault: transport_fault(server, error),
+            broken: true,
+            no_script: false,
+        };
     }
-    let code = code_of(error.code().unwrap_or_default(), error.detail().unwrap_or_default());
+    let code =
+        effective_error_code(error.code().unwrap_or_default(), error.detail().unwrap_or_default());
     let said = error_message(error);
-    let by_words = KnownError::of_words(&said);
+    let by_words = KnownError::from_phrase(&said);
     let missing = by_words.filter(|kind| *kind == KnownError::MissingCommand);
     let (fault, broken) = match KnownError::of_code(code).or(missing) {
         Some(known) => {
             // An operator must mend rights, passwords and commands: a retry does not help.
-            let retryable = !matches!(known.check(), "DS-REDIS-003" | "DS-REDIS-006");
+            let retryable = !matches!(known.check_id(), "DS-REDIS-003" | "DS-REDIS-006");
             (
-                Fault { retryable, ..with_fix(known.at(server)).detail(said) },
+                Fault { retryable, ..outage_with_fix(known.at(server)).detail(said) },
                 BREAKING.contains(&code),
             )
         }
-        None if error.kind() == ErrorKind::Parse => {
-            (Fault { effect: Effect::Unknown, ..with_fix(KnownError::Foreign.at(server)) }, true)
-        }
+        None if error.kind() == ErrorKind::Parse => (
+            Fault { effect: Effect::Unknown, ..outage_with_fix(KnownError::Foreign.at(server)) },
+            true,
+        ),
         None if error.kind() == ErrorKind::AuthenticationFailed => (denied(server, &said), true),
         None => {
             let text = format!("{} of this node: {said}", KnownError::Rejected.at(server));
@@ -67,22 +73,23 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     ErrorClass { fault, broken, no_script: code == "NOSCRIPT" }
 }
 
-fn of_transport(server: &str, error: &RedisError) -> Fault {
+fn transport_fault(server: &str, error: &RedisError) -> Fault {
     if error.is_connection_refusal() {
-        return unreachable(server, error);
+        return unreachable_fault(server, error);
     }
     // The reply is missing, so the request may have been executed.
-    let fault = unavailable(transport_kind(error).at(server), "did not answer");
+    let fault = unavailable(classify_transport_error(error).at(server), "did not answer");
     Fault { effect: Effect::Unknown, ..fault.detail(error_message(error)) }
 }
 
-/// No request was sent, because there is no connection.
-pub(super) fn unreachable(server: &str, error: &RedisError) -> Fault {
-    unavailable(transport_kind(error).at(server), "cannot be reached").detail(error_message(error))
+/// Returns the error for a request that was not sent because there is no connection.
+pub(super) fn unreachable_fault(server: &str, error: &RedisError) -> Fault {
+    unavailable(classify_transport_error(error).at(server), "cannot be reached")
+        .detail(error_message(error))
 }
 
-fn transport_kind(error: &RedisError) -> KnownError {
-    let inner = own_error(error);
+fn classify_transport_error(error: &RedisError) -> KnownError {
+    let inner = wrapped_error(error);
     if let Some(failure) = inner.and_then(|inner| inner.downcast_ref::<Fault>()?.redis()) {
         failure.kind
     } else if error.is_connection_refusal()
@@ -90,38 +97,41 @@ fn transport_kind(error: &RedisError) -> KnownError {
     {
         KnownError::Unreachable
     } else {
-        KnownError::of_words(&error_message(error)).unwrap_or(KnownError::Silent)
+        KnownError::from_phrase(&error_message(error)).unwrap_or(KnownError::Silent)
     }
 }
 
-/// The error that this program has passed through the client library, in an I/O error.
-fn own_error(error: &RedisError) -> Option<&(dyn Error + Send + Sync + 'static)> {
+/// Extracts the custom error that we wrapped in an I/O error to pass it through the client library.
+fn wrapped_error(error: &RedisError) -> Option<&(dyn Error + Send + Sync + 'static)> {
     let source = error.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?;
     source.downcast_ref::<io::Error>()?.get_ref()
 }
 
-/// A temporary error of Redis, which `what` describes better than its kind does.
+/// Returns a retryable Redis error that uses `what` instead of the default description.
 pub(super) fn unavailable(failure: RedisFailure, what: &str) -> Fault {
     Fault::unavailable(format!("{REDIS_AT}{} {what}", failure.server)).because(failure)
 }
 
-fn with_fix(failure: RedisFailure) -> Fault {
+fn outage_with_fix(failure: RedisFailure) -> Fault {
     let fix = failure.kind.fix(&failure.server);
     Fault::outage(failure).hint(fix)
 }
 
 /// The memory of Redis is full.
 pub(super) fn out_of_memory(server: &str) -> Fault {
-    with_fix(KnownError::OutOfMemory.at(server))
+    outage_with_fix(KnownError::OutOfMemory.at(server))
 }
 
 /// A retry does not help: an operator must fix this.
 pub(super) fn denied(server: &str, said: &str) -> Fault {
-    Fault { retryable: false, ..with_fix(KnownError::Unauthenticated.at(server)).detail(said) }
+    Fault {
+        retryable: false,
+        ..outage_with_fix(KnownError::Unauthenticated.at(server)).detail(said)
+    }
 }
 
-/// The server is no longer the process that this node has checked.
-pub(super) fn restarted(server: &str) -> Fault {
+/// Returns the error for a server that is no longer the process that this node has checked.
+pub(super) fn server_restarted_fault(server: &str) -> Fault {
     unavailable(KnownError::Silent.at(server), "was restarted, or is a different server")
 }
 

@@ -40,14 +40,16 @@ async fn set(
     set.query_async::<Value>(connection).await.map(drop)
 }
 
-/// Executes a small write even at `maxmemory`, because finishing an upgrade can be what frees the memory.
+/// Executes a small write even if Redis has reached `maxmemory`, because finishing an upgrade may
+/// be the step that frees memory.
 async fn write_even_if_full(
     connection: &mut RedisConnection,
     command: &str,
     key: &str,
     arguments: &[&str],
 ) -> RedisResult<()> {
-    // Redis refuses only the first write of a script, and only one that takes memory.
+    // At `maxmemory`, Redis checks only the first write of a script, and rejects it only if it can
+    // allocate memory. So the script starts with `PERSIST`, which cannot.
     const SCRIPT: &str =
         "redis.call('PERSIST', KEYS[1]) redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))";
     match redis::cmd(command).arg(key).arg(arguments).exec_async(&mut *connection).await {

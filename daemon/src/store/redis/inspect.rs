@@ -199,10 +199,13 @@ async fn greet(to: TcpStream) -> Result<(), InspectError> {
         // The next steps check the password, and why Redis refuses writes, in which case it also
         // answers PING like this.
         "+PONG" | "-NOAUTH" | "-NOPERM" | "-MISCONF" => Ok(()),
-        "" => Err((RedisClass::Foreign, "it closed the connection without an answer".to_owned())),
+        "" => Err((
+            RedisClass::Foreign,
+            "the server closed the connection without an answer".to_owned(),
+        )),
         _ if is_refusal_by_node(&first) => Err((RedisClass::Foreign, first)),
         _ if first.starts_with(['-', '+']) => Err((RedisClass::Other, first)),
-        _ => Err((RedisClass::Foreign, format!("it answers {first:?}"))),
+        _ => Err((RedisClass::Foreign, format!("the server replied {first:?}"))),
     }
 }
 
@@ -222,7 +225,7 @@ async fn ask(
     };
     let info: String = redis::cmd("INFO").query_async(to).await?;
     let server = Server::read(&info, &[]);
-    if let Some(said) = server.as_sentinel() {
+    if let Some(said) = server.sentinel_evidence() {
         (observed.class, observed.detail) = (RedisClass::Other, said);
         return Ok(());
     }
@@ -242,7 +245,7 @@ async fn ask(
     }
     if info.contains("\nloading:1") {
         observed.class = RedisClass::Loading;
-        "it is loading its data from disk".clone_into(&mut observed.detail);
+        "the server is loading its data from disk".clone_into(&mut observed.detail);
     }
     let time: Result<(i64, i64), RedisError> = redis::cmd("TIME").query_async(to).await;
     if let Ok((seconds, micros)) = time {

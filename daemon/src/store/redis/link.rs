@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connect::{self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection};
 use super::failover::Failovers;
-use super::fault::{ErrorClass, classify, out_of_memory, restarted, unavailable};
+use super::fault::{ErrorClass, classify, out_of_memory, server_restarted_fault, unavailable};
 use super::inspect;
 use super::reply::reply;
 use super::script::Script;
@@ -175,7 +175,7 @@ impl RedisLink {
         self.up().err()
     }
 
-    /// The settings of the server that may lose data, while it is connected.
+    /// Returns the server settings that can cause data loss, or an empty list while disconnected.
     pub fn unsafe_settings(&self) -> Vec<Fault> {
         let Ok(up) = self.up() else { return Vec::new() };
         let found = up.server.lock().unsafe_settings().into_iter();
@@ -184,15 +184,16 @@ impl RedisLink {
             .collect()
     }
 
-    /// Gives an error that concerns this Redis its cause.
-    pub fn blame(&self, kind: KnownError, fault: Fault) -> Fault {
+    /// Sets the cause of `fault` to a failure of the given kind on this Redis server.
+    pub fn attach_cause(&self, kind: KnownError, fault: Fault) -> Fault {
         let address = self.up().map(|up| up.met.address.clone());
         fault.because(kind.at(address.unwrap_or_else(|_| inspect::name(self.redis()))))
     }
 
-    /// An error of that kind, which says `what` of this Redis and has it as its cause.
-    pub fn silent(&self, kind: fn(String) -> Fault, what: &str) -> Fault {
-        self.blame(KnownError::Silent, kind(format!("{} {what}", self.name())))
+    /// Builds an error for an unresponsive Redis server. `kind` constructs the error from a message
+    /// that consists of the server's name followed by `what`.
+    pub fn unresponsive_fault(&self, kind: fn(String) -> Fault, what: &str) -> Fault {
+        self.attach_cause(KnownError::Silent, kind(format!("{} {what}", self.name())))
     }
 
     /// Information about the server, while it is connected.
@@ -328,7 +329,7 @@ impl RedisLink {
         let CheckedConnection { home, promotion, .. } = &up.met;
         let run = self.run_of(&up.met);
         if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
-            return Err(restarted(&up.met.address));
+            return Err(server_restarted_fault(&up.met.address));
         }
         let mut connection = up.met.wire.clone();
         let mut command = script.call(&call.keys, &call.args);

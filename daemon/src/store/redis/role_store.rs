@@ -1,4 +1,5 @@
-//! Redis as the store of a role: whether it serves, whether the peers use the same one, and its format.
+//! Redis as the store of a role. Tracks its availability, its format, and whether the peers use the
+//! same store.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub struct RedisStore {
     /// Since when there are such peers.
     differs_since: Mutex<Option<Instant>>,
     agreement: Mutex<Agreement>,
-    /// Set while the role must not serve because of `agreement`.
+    /// Set while the role must refuse requests because its peers may use a different store.
     store_mismatch: Arc<AtomicBool>,
     /// Nodes of this store that answer, but do not support its format: they have no heartbeat.
     behind: Mutex<Vec<String>>,
@@ -50,7 +51,8 @@ impl RedisStore {
     pub fn new(
         cluster: watch::Receiver<Option<ClusterId>>,
         problems: Problems,
-        (link, store): (RedisLink, String),
+        link: RedisLink,
+        store: String,
         role: Role,
     ) -> Self {
         let others = Mutex::default();
@@ -71,36 +73,37 @@ impl RedisStore {
         }
     }
 
-    /// Uses this flag to tell the role that the other nodes may use another store.
+    /// Sets the initial agreement, and the flag that tells the role when its peers may use a
+    /// different store.
     #[must_use]
     pub fn with_mismatch_flag(self, store_mismatch: Arc<AtomicBool>, agreement: Agreement) -> Self {
-        store_mismatch.fetch_or(agreement.refuses(), Ordering::Relaxed);
+        store_mismatch.fetch_or(agreement.must_refuse_requests(), Ordering::Relaxed);
         Self { store_mismatch, agreement: Mutex::new(agreement), ..self }
     }
 
-    /// True if nothing keeps the role from serving.
+    /// Returns whether the role can serve requests.
     pub fn is_available(&self) -> bool {
         (self.problems)().is_empty()
     }
 
-    /// The connection to Redis.
+    /// Returns the connection to Redis.
     pub fn link(&self) -> &RedisLink {
         &self.link
     }
 
-    /// The number of the store.
+    /// Returns a receiver for the id of the store, which serves as the cluster id.
     pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         self.cluster.clone()
     }
 
-    /// Why the role does not serve; empty if it does.
-    pub fn waiting_for(&self) -> String {
+    /// Returns the reasons why the role cannot serve requests, or an empty string if it can.
+    pub fn unavailable_reason(&self) -> String {
         let messages: Vec<String> =
             (self.problems)().into_iter().map(|one| one.what.message).collect();
         messages.join("; ")
     }
 
-    /// Compares the stores of the peers with this one, after a round of greetings.
+    /// Checks whether the peers use the same store as this node, after a round of greetings.
     pub fn compare_peers(&self, me: &Hello, answers: &[PeerAnswer]) {
         let earlier = answers.iter().filter(|answer| answer.format < self.link.format());
         let earlier = earlier.filter_map(|answer| answer.hello.as_ref().ok());
@@ -126,7 +129,7 @@ impl RedisStore {
         let same = all.saturating_sub(found.len());
         let agreement = self.agreement.lock().after_round(self.role, same, found.len());
         *self.agreement.lock() = agreement;
-        self.store_mismatch.store(agreement.refuses(), Ordering::Relaxed);
+        self.store_mismatch.store(agreement.must_refuse_requests(), Ordering::Relaxed);
         if found.len() > same {
             self.link.leave_if_emptied();
         }
@@ -142,7 +145,7 @@ impl RedisStore {
         *known = found;
     }
 
-    /// Current problems.
+    /// Returns the current problems of the role, including store mismatches and Redis failures.
     pub fn problems(&self) -> Vec<Problem> {
         let mut all = (self.problems)();
         all.extend(self.others.lock().iter().cloned().map(Problem::other_store));
@@ -151,19 +154,20 @@ impl RedisStore {
         all
     }
 
-    /// Passes the formats of other nodes to the store, after a round of greetings.
-    pub async fn settle(&self, heard: &Greeter) {
+    /// Updates the store's upgrade state after a round of greetings, and raises the format if the
+    /// store upgrades automatically and all nodes are ready.
+    pub async fn advance_upgrade(&self, greeter: &Greeter) {
         if self.link.format() >= Format::LATEST {
             return;
         }
         let Ok(users) = self.link.users().await else { return };
         self.link.forget_outdated(&users).await;
-        let peers = heard.peers();
+        let peers = greeter.peers();
         self.link.announce_waits(users.waits_for(&peers)).await;
         if !self.link.auto_upgrades() {
             return;
         }
-        let Ok(upgrade) = self.upgrade(heard).await else { return };
+        let Ok(upgrade) = self.upgrade(greeter).await else { return };
         match first_format(&upgrade.members, &peers) {
             None => {}
             Some(Format::FIRST) => self.link.stop_auto_upgrade().await,
@@ -175,16 +179,16 @@ impl RedisStore {
         }
     }
 
-    /// The progress of an upgrade, as known here.
+    /// Returns the progress of the upgrade, as seen by this node.
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
-    pub async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault> {
+    pub async fn upgrade(&self, greeter: &Greeter) -> Result<Upgrade, Fault> {
         let users = self.link.users().await?;
-        let mut mine = users.waits_for(&heard.peers());
-        mine.push(heard.node().to_owned());
+        let mut mine = users.waits_for(&greeter.peers());
+        mine.push(greeter.node().to_owned());
         mine.extend(self.behind.lock().iter().cloned());
-        let announced = |role, node: &str, address: &str| heard.announced(role, node, address);
+        let announced = |role, node: &str, address: &str| greeter.announced(role, node, address);
         let members = users.members((self.role, &mine), announced);
         let (in_force, by_itself) = (self.link.format(), self.link.auto_upgrades());
         Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself, members })
@@ -193,11 +197,12 @@ impl RedisStore {
     /// Activates a format on all nodes.
     ///
     /// # Errors
-    /// `Unavailable`: it may still be activated.
+    /// Returns `Unavailable` if Redis did not confirm the change. The format may still become
+    /// active.
     pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
         let raised = tokio::time::timeout(within, self.link.set_format(format)).await;
         let late = || Fault::unavailable("Redis did not accept the format in time");
-        raised.map_err(|_| self.link.blame(KnownError::Silent, late()))?
+        raised.map_err(|_| self.link.attach_cause(KnownError::Silent, late()))?
     }
 }
 

@@ -21,12 +21,13 @@ const SENTINEL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Ends the error of a Sentinel that answers, but refuses this node.
 const SHUT: &str = "; a sentinel must have no password, or the same one as Redis \
-    (REDIS_PASSWORD), and permit what \"Failovers of Redis\" in docs/operate/redis.md lists";
+    (REDIS_PASSWORD), and allow the commands listed under \"Failovers of Redis\" in \
+    docs/operate/redis.md";
 
-/// Why a Sentinel has not answered a question.
+/// An error from querying a Sentinel.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SentinelError {
-    /// It answers, but refuses this node.
+    /// The Sentinel is reachable, but denies this node access.
     #[error("{0}{SHUT}")]
     Refused(String),
     #[error("{0}")]
@@ -91,7 +92,7 @@ impl Event {
 
 /// Why the master at that address gets no writes.
 pub(super) fn replacing(address: &str) -> Fault {
-    Fault::outage(KnownError::Failover.at(address)).detail("writes wait for the new one")
+    Fault::outage(KnownError::Failover.at(address)).detail("writes wait for the new master")
 }
 
 /// The address of the master. One Sentinel is not enough: if it is cut off from the others, or has
@@ -125,7 +126,9 @@ fn latest(known: Vec<MasterInfo>) -> Option<(String, u16)> {
 /// What the Sentinel at that address knows about the master.
 pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<MasterInfo, SentinelError> {
     let found = logged_in(sentinel, redis, ask_as).await?;
-    found.ok_or_else(|| SentinelError::Other("it does not know a master of that name".to_owned()))
+    found.ok_or_else(|| {
+        SentinelError::Other("this Sentinel does not know a master of that name".to_owned())
+    })
 }
 
 /// The addresses of the Sentinels that the configured ones know; `None`: none of them has answered.
@@ -171,8 +174,8 @@ async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
     redis: &Redis,
     attempt: impl Fn((String, u16), Redis) -> F,
 ) -> Result<T, SentinelError> {
-    let place =
-        split(sentinel).ok_or_else(|| SentinelError::Other("it is not HOST:PORT".to_owned()))?;
+    let place = split(sentinel)
+        .ok_or_else(|| SentinelError::Other("the address is not HOST:PORT".to_owned()))?;
     // Sentinels have no databases.
     let of_servers = Redis { db: 0, ..redis.clone() };
     let by_password = Redis { username: None, ..of_servers.clone() };

@@ -54,7 +54,7 @@ pub struct Server {
     pub master: bool,
     /// The NODE_ID of a node of dsync, which is no Redis at all.
     pub dsync_node: Option<String>,
-    /// `standalone`, `cluster` or `sentinel`.
+    /// The server mode reported by `INFO`: `standalone`, `cluster` or `sentinel`.
     pub mode: Option<String>,
     /// Its `maxmemory-policy`.
     pub eviction: String,
@@ -133,8 +133,8 @@ impl Server {
         }
     }
 
-    /// How it says that it is a Sentinel, if it is one.
-    pub(super) fn as_sentinel(&self) -> Option<String> {
+    /// If the server is a Sentinel, returns the evidence for use in an error message.
+    pub(super) fn sentinel_evidence(&self) -> Option<String> {
         (self.mode.as_deref() == Some("sentinel"))
             .then(|| "INFO has redis_mode:sentinel".to_owned())
     }

@@ -74,7 +74,7 @@ impl LastUsed {
         let made = self.fs.create_dir_all(&self.dir);
         if let Err(error) = made.and_then(|()| replace(&*self.fs, &self.dir, file, text.as_bytes()))
         {
-            tracing::debug!(%error, "cannot save in DATA_DIR which Redis is used");
+            tracing::debug!(%error, "cannot record the current Redis store in DATA_DIR");
         }
     }
 
@@ -110,7 +110,7 @@ impl RedisLink {
             return;
         }
         let redis = &up.met.address;
-        tracing::info!(%redis, "Redis has another store than before, as after a restore");
+        tracing::info!(%redis, "the store id in Redis has changed, possibly because of a restore");
         if let Err(error) = losses::report_if_new(&mut up.met.wire.clone()).await {
             tracing::debug!(%error, "cannot check whether Redis has lost its data");
         }

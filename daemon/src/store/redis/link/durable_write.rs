@@ -53,18 +53,20 @@ impl RedisLink {
             Durability::Memory => return Ok(false),
             Durability::Fsync if !alone && server.syncs_every_write() => return Ok(false),
             Durability::Fsync if !alone => {
-                "a Redis Cluster cannot confirm it, unless every master has appendonly yes, \
-                 appendfsync always and no-appendfsync-on-rewrite no"
+                "a Redis Cluster cannot confirm that a write is on disk, unless every master has \
+                 appendonly yes, appendfsync always and no-appendfsync-on-rewrite no"
                     .to_owned()
             }
-            Durability::Replica if !alone => "a Redis Cluster cannot confirm it".to_owned(),
+            Durability::Replica if !alone => {
+                "a Redis Cluster cannot confirm that a write was replicated".to_owned()
+            }
             // Even with `appendfsync always`: the setting may have changed since the last check.
             Durability::Fsync => return Ok(true),
             Durability::Replica if server.replicas > 0 => return Ok(true),
             // After a failover, the replicas soon follow the new master.
             Durability::Replica if !self.shared.redis.sentinels.is_empty() => {
                 let fault = Fault::unavailable("this Redis has no connected replica now");
-                return Err(self.blame(KnownError::TooFewReplicas, fault));
+                return Err(self.attach_cause(KnownError::TooFewReplicas, fault));
             }
             Durability::Replica => "this Redis has no replica".to_owned(),
             Durability::Quorum => "only STORE=raft has a quorum".to_owned(),

@@ -70,7 +70,7 @@ impl RedisLink {
                 // The node that raised the format may have stopped halfway, or the data was
                 // replaced.
                 if let Err(fault) = self.fence(now.format).await {
-                    tracing::debug!(%fault, "cannot fence nodes of earlier formats out yet");
+                    tracing::debug!(%fault, "cannot yet block nodes that use earlier formats");
                 }
                 true
             }

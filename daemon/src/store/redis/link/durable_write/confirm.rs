@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::CONFIRM;
 use crate::store::redis::connect::{self, ANSWER, CannotConnect, RedisConnection};
-use crate::store::redis::fault::{error_message, restarted, unreachable};
+use crate::store::redis::fault::{error_message, server_restarted_fault, unreachable_fault};
 use crate::store::redis::server::{Flush, Server};
 use crate::task::spawn;
 
@@ -111,9 +111,10 @@ async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server)
     };
     let (connection, address) = connect::one(redis, ANSWER + CONFIRM).await.map_err(not_now)?;
     let mut wire = RedisConnection::One(connection);
-    let server = connect::look(&mut wire).await.map_err(|error| unreachable(&address, &error))?;
+    let server =
+        connect::look(&mut wire).await.map_err(|error| unreachable_fault(&address, &error))?;
     if !server.runs.keys().eq(known.runs.keys()) {
-        return Err(restarted(&address));
+        return Err(server_restarted_fault(&address));
     }
     Ok((wire, server.after(known)))
 }
