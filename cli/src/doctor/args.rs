@@ -92,7 +92,7 @@ pub(crate) struct DoctorOptions {
     #[arg(long)]
     pub(crate) no_write: bool,
     /// Leave out a check, or a family such as DS-WORK (stuck jobs and locks); may be repeated
-    #[arg(long, value_name = "CHECK", value_delimiter = ',', value_parser = check_or_family)]
+    #[arg(long, value_name = "CHECK", value_delimiter = ',', value_parser = parse_check_or_family)]
     pub(crate) skip: Vec<String>,
     /// Which results cause an exit code other than 0
     #[arg(long, value_enum, value_name = "STATUS", default_value = "fail")]
@@ -109,9 +109,9 @@ pub(crate) enum FailOn {
     Warning,
 }
 
-fn check_or_family(text: &str) -> Result<String, &'static str> {
+fn parse_check_or_family(text: &str) -> Result<String, &'static str> {
     let id = text.trim().to_ascii_uppercase();
-    // Every family has a check with the number 1.
+    // Every family has a check numbered 001, so looking that up validates a family name.
     let is_known = entry(&id).or_else(|| entry(&format!("{id}-001"))).is_some();
     is_known.then_some(id).ok_or("use an id from `dsctl doctor list`, or a family such as DS-WORK")
 }

@@ -83,7 +83,7 @@ pub(super) async fn all() -> Vec<ContainerInfo> {
         DockerOutput::Well(text) => {
             serde_json::from_str::<Vec<Value>>(&text).unwrap_or_default().iter().map(read).collect()
         }
-        DockerOutput::Badly(_) | DockerOutput::Late(_) | DockerOutput::Missing => Vec::new(),
+        DockerOutput::Badly(_) | DockerOutput::TimedOut(_) | DockerOutput::Missing => Vec::new(),
     }
 }
 

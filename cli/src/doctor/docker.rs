@@ -29,7 +29,7 @@ pub(super) async fn examine(file: &str) -> DockerObservation {
             Tool::There(text.trim_start_matches("Docker version ").to_owned())
         }
         DockerOutput::Missing => Tool::Missing,
-        DockerOutput::Badly(why) | DockerOutput::Late(why) => Tool::Down(why),
+        DockerOutput::Badly(why) | DockerOutput::TimedOut(why) => Tool::Down(why),
     };
     let mut observed = DockerObservation {
         client,
@@ -97,8 +97,8 @@ fn with_env_files(file: &str, mut compose: Compose) -> Compose {
 pub(super) enum DockerOutput {
     Well(String),
     Badly(String),
-    /// It did not end in time.
-    Late(String),
+    /// The command timed out.
+    TimedOut(String),
     Missing,
 }
 
@@ -122,7 +122,7 @@ async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     match tokio::time::timeout(EACH, command.output()).await {
-        Err(_) => DockerOutput::Late(format!("no answer within {} s", EACH.as_secs())),
+        Err(_) => DockerOutput::TimedOut(format!("no answer within {} s", EACH.as_secs())),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => DockerOutput::Missing,
         Ok(Err(error)) => DockerOutput::Badly(error.to_string()),
         Ok(Ok(output)) => {
@@ -174,7 +174,7 @@ async fn ask(observed: &mut DockerObservation, file: &str) {
         DockerOutput::Badly(why) if why.contains("permission denied") => {
             observed.engine = Tool::Denied(why);
         }
-        DockerOutput::Badly(why) | DockerOutput::Late(why) => observed.engine = Tool::Down(why),
+        DockerOutput::Badly(why) | DockerOutput::TimedOut(why) => observed.engine = Tool::Down(why),
         DockerOutput::Missing => return,
     }
     if matches!(observed.engine, Tool::There(_)) {
@@ -193,7 +193,7 @@ async fn refused(observed: &DockerObservation, file: &str) -> Option<String> {
     };
     match answer {
         DockerOutput::Badly(why) => Some(format!("{}: {why}", observed.compose_command)),
-        DockerOutput::Well(_) | DockerOutput::Late(_) | DockerOutput::Missing => None,
+        DockerOutput::Well(_) | DockerOutput::TimedOut(_) | DockerOutput::Missing => None,
     }
 }
 

@@ -99,12 +99,15 @@ async fn check_and_report(options: &DoctorOptions, plan: Plan, ctx: &Ctx) -> Res
     let report = loop {
         let seen = Box::pin(observe::observe(ctx, plan)).await;
         let report = if ctx.out.format() == Format::Table && crate::output::is_terminal() {
-            doctor::diagnose_for_people(&seen, plan.scope)
+            doctor::diagnose_for_terminal(&seen, plan.scope)
         } else {
             doctor::diagnose(&seen, plan.scope)
         };
-        let report =
-            if options.skip.is_empty() { report } else { report.without(&seen, &options.skip) };
+        let report = if options.skip.is_empty() {
+            report
+        } else {
+            report.without_checks(&seen, &options.skip)
+        };
         // Nagios has a code for warnings of its own, whatever --fail-on says.
         let is_good = exit(&report, options.fail_on, Format::Json) == Exit::Done;
         if is_good || tokio::time::Instant::now() + PAUSE >= until {

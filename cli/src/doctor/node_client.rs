@@ -35,7 +35,7 @@ pub(super) struct ReachedNode {
 pub(super) struct Route {
     pub(super) client: Client,
     pub(super) target: Option<String>,
-    /// Which of its roles is meant, if it has all.
+    /// The role to address, if the node runs all roles.
     pub(super) role: Option<Role>,
 }
 
@@ -53,12 +53,12 @@ impl Route {
         Self { client, target: None, role: None }
     }
 
-    /// The route to another node, through this one.
-    pub(super) fn through(self, address: &str) -> Self {
+    /// Returns a route on which this node forwards requests to the node at `address`.
+    pub(super) fn forwarding_to(self, address: &str) -> Self {
         Self { target: Some(address.to_owned()), ..self }
     }
 
-    /// The target of an admin request.
+    /// Returns the target for admin requests, which combines the forwarding address and the role.
     pub(super) fn admin_target(&self) -> Option<String> {
         target_of(self.target.as_deref(), self.role)
     }
@@ -88,7 +88,8 @@ impl Route {
         }
     }
 
-    /// Its report, in the form of its version; `None` before format 3.
+    /// Requests the node's report. The reply variant depends on the node's version. Returns `None`
+    /// if the request fails, as it does before format 3.
     pub(super) async fn report(&self, ctx: &Ctx) -> Option<AdminReply> {
         self.ask(ctx, AdminRequest::Report, FROM_INSIDE).await.ok()
     }

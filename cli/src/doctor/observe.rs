@@ -47,16 +47,16 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let covers = |scope| plan.scope == Scope::Cluster || plan.scope == scope;
     let (mut reach, mut met) = meet_endpoints(ctx).await;
     meet_those_told_of(ctx, &mut reach, &mut met).await;
-    let met = by_role(ctx, met).await;
+    let met = split_by_role(ctx, met).await;
     let begun = Instant::now();
     let writes_redis = plan.writes && covers(Scope::Redis);
-    let views = join_all(met.iter().map(|one| view(ctx, one, writes_redis))).await;
+    let views = join_all(met.iter().map(|one| observe_node(ctx, one, writes_redis))).await;
     let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
     // Nodes of earlier versions would show the probes in their listings.
     let probes = (writes_redis || plan.writes && covers(Scope::Write))
         && reports.iter().all(Option::is_some);
     let infos: Vec<&NodeInfo> = met.iter().map(|one| &one.info).collect();
-    let mut exits: Vec<ExitReport> = reach.iter().filter_map(left_here).collect();
+    let mut exits: Vec<ExitReport> = reach.iter().filter_map(local_exit_report).collect();
     for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
         exits.extend(seen::add_report(node, report, info, &infos));
     }
@@ -97,8 +97,9 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     }
 }
 
-/// Each role of a node that has all is examined like a node of its own.
-async fn by_role(ctx: &Ctx, met: Vec<ReachedNode>) -> Vec<ReachedNode> {
+/// Splits each node that runs all roles into one entry per role, so that each role is examined like
+/// a separate node.
+async fn split_by_role(ctx: &Ctx, met: Vec<ReachedNode>) -> Vec<ReachedNode> {
     let (with_all, mut nodes): (Vec<_>, Vec<_>) =
         met.into_iter().partition(|one| one.info.has_all_roles());
     let roles = with_all.iter().flat_map(|one| Role::ALL.map(|role| (one, role)));
@@ -117,7 +118,7 @@ async fn when<T: Default>(is_wanted: bool, work: impl Future<Output = T>) -> T {
 }
 
 /// The last words that a node has left on this machine, if nothing listens at its address.
-fn left_here(dialed: &DialResult) -> Option<ExitReport> {
+fn local_exit_report(dialed: &DialResult) -> Option<ExitReport> {
     let (host, port) = dialed.address.rsplit_once(':')?;
     let words =
         notes::read(port.parse().ok()?).filter(|_| dialed.dial.class == DialClass::Refused)?;
@@ -175,7 +176,7 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
     });
     let (mut reach, mut met) = (Vec::new(), Vec::new());
     let answers = join_all(asked).await;
-    // With no node to ask, the addresses in /etc/dsync are the best list of the members.
+    // If no node answers, the addresses in /etc/dsync are the best available member list.
     let is_installed = *endpoints != local_endpoints();
     let expects_all = answers.iter().all(|(_, one)| one.is_none());
     for (mut dialed, one) in answers {
@@ -183,7 +184,8 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
             if expects_all {
                 dialed.listed = AddressSource::Endpoint;
             } else if dialed.dial.class.is_mute() {
-                // JOIN may name a machine that was removed. The nodes report the members that they miss.
+                // Skip this address: JOIN may still list a machine that was removed. The nodes
+                // report missing members themselves.
                 continue;
             }
         }
@@ -294,14 +296,14 @@ async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<DialResult>, met: &mut Ve
 
 /// Asks a node through the one that knows it.
 async fn ask_through(ctx: &Ctx, discovered: DiscoveredNode) -> Option<ReachedNode> {
-    let route = discovered.by.1.through(&discovered.address);
+    let route = discovered.by.1.forwarding_to(&discovered.address);
     let info = route.info(ctx).await.ok()?;
     Some(ReachedNode { route, reached: discovered.address, info })
 }
 
 async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<ReachedNode>) {
     let DiscoveredNode { address, node, role, by: (by, route), .. } = discovered;
-    let through = route.through(&address);
+    let through = route.forwarding_to(&address);
     // At the same time, because each may take a second.
     let (dial, inside) = tokio::join!(dial_from_here(ctx, &address), through.info(ctx));
     let node = inside.as_ref().ok().map(|info| info.node.clone()).or(node);
@@ -334,7 +336,11 @@ async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<
 }
 
 /// The whole view of one node, and its report if it can make one.
-async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> (NodeObservation, Option<AdminReply>) {
+async fn observe_node(
+    ctx: &Ctx,
+    one: &ReachedNode,
+    writes: bool,
+) -> (NodeObservation, Option<AdminReply>) {
     let mut node = seen::node(&one.reached, &one.info);
     let addresses: Vec<String> = one.info.peers.iter().map(|peer| peer.address.clone()).collect();
     let dials = addresses.iter().map(|address| one.route.dial(ctx, address));
@@ -347,7 +353,7 @@ async fn view(ctx: &Ctx, one: &ReachedNode, writes: bool) -> (NodeObservation, O
     node.dials = dialed.filter_map(|(address, dial)| Some((address, dial?))).collect();
     node.raft.extend(raft.map(seen::raft));
     if let Some(around) = around {
-        seen::around(&mut node, around, (asked, answered));
+        seen::around(&mut node, around, asked, answered);
     }
     (node, report)
 }

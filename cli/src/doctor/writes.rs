@@ -44,7 +44,7 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
             AdminRequest::RoleProbe(ProbeRequest { role, within_ms: human::millis(within) });
         let fault = match one.route.ask(ctx, request, within + WAY_BACK).await {
             Ok(AdminReply::RoleProbe(report)) => report.into_fault(),
-            Ok(AdminReply::Probed(fault)) => fault.map(released::probe_fault),
+            Ok(AdminReply::Probed(fault)) => fault.map(released::convert_probe_fault),
             _ => return None,
         };
         Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE })
@@ -158,7 +158,8 @@ async fn time_writes(
 /// Measures one write that a node forwards to its leader.
 async fn forward_request(ctx: &Ctx, by: &ReachedNode, leader: &ReachedNode) -> ForwardedWrite {
     let begun = Instant::now();
-    let options = options(ctx, EACH, by.route.clone().through(&leader.info.address).admin_target());
+    let options =
+        options(ctx, EACH, by.route.clone().forwarding_to(&leader.info.address).admin_target());
     let asked = by.route.client.admin(AdminRequest::RaftProbe, options).await;
     let trip_us = match asked.map(|answer| answer.result) {
         Ok(Ok(_)) => Ok(human::micros(begun.elapsed())),

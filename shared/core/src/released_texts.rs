@@ -1,7 +1,8 @@
-//! The texts that released programs parse, and the only code that parses those of released nodes.
+//! Message texts that earlier releases parse, and the only code that parses messages from nodes of
+//! those releases.
 //!
-//! Up to format 3, errors had no [`Cause`], and programs recognised them by their words. So these
-//! texts must stay word for word, and what such a node sends is given its cause here, as it arrives.
+//! Up to format 3, errors had no [`Cause`], and programs recognised them by their text. These texts
+//! must therefore not change. An error from such a node is assigned its cause here when it arrives.
 //! All other messages may be reworded.
 
 pub mod doctor;
@@ -14,33 +15,38 @@ use crate::fault::{Code, Fault};
 use crate::format::Format;
 use crate::redis::errors::{KnownError, RedisFailure};
 
-/// Follows the name of a node that is cut off. Gateways do not retry then.
+/// The text after the node name when a node is cut off. Gateways do not retry such errors.
 pub(crate) const CUT_OFF: &str = "has no connection to a majority";
-/// Follows the number of keys that an invalidation has deleted. `dsctl` goes on while it grows.
+/// The text after the number of deleted keys in a partial invalidation. `dsctl` continues as long
+/// as that number grows.
 pub(crate) const DELETED_THEN: &str = " keys were deleted, then";
-/// The hint if it is unknown whether a format was activated.
+/// The hint shown when it is unknown whether a format was activated.
 pub(crate) const IN_DOUBT: &str = "the format may still become active, so going back to the earlier \
     version is no longer safe: start what is down with this version, and finish the upgrade again";
-/// Begins the error of an interrupted restore.
+/// The start of the error message for an interrupted restore.
 pub(crate) const RESTORE_INTERRUPTED: &str =
     "the restore was interrupted, and nothing was restored";
-/// Precedes the quoted name. The Python client then leaves out an optional parameter.
+/// The text before the quoted name of an unknown parameter. When the Python client sees it, the
+/// client omits the parameter if it is optional.
 pub(crate) const UNKNOWN_PARAMETER: &str = "unknown parameter ";
-/// Precedes the path, in which the Python client looks for the prefix of its address.
+/// The text before the path in an unknown-route error. The Python client searches that path for the
+/// prefix of its address.
 pub(crate) const NO_ROUTE: &str = "there is no ";
-/// Follows the format in the problem of a node whose log has a raise that is not committed.
+/// The text after the format number when a format upgrade is in a node's log but not committed.
 const PENDING: &str = " is in the log, but not committed: it becomes active when a majority has \
     it, so going back to the earlier version is no longer safe";
 
-/// What a node tells Redis clients that it is.
+/// The phrase with which a node identifies itself to Redis clients.
 pub const NOT_REDIS: &str = "a dsync node, not Redis";
-/// What a node with a secret says to a Redis client without TLS.
+/// The error that a node with a secret returns to a Redis client that connects without TLS.
 pub const CLOSED: &str =
     "this cluster is closed: connect by TLS (rediss://), with a token as password";
 
-/// Precedes the server in most errors of Redis. Gateways hide such errors from tokens with a prefix.
+/// The text before the server address in most Redis errors. Gateways hide such errors from tokens
+/// that are limited to a prefix.
 pub const REDIS_AT: &str = "Redis at ";
-/// The errors of Redis that the doctor knows by our words: those before and after the server.
+/// The Redis errors that the doctor recognises by dsync's wording, each with the text before and
+/// after the server address.
 const REDIS_PHRASES: [(KnownError, &str, &str); 10] = [
     (KnownError::DataLost, REDIS_AT, " has lost all its data"),
     (KnownError::SentinelRefuses, "cannot follow the Sentinel at ", ""),
@@ -53,13 +59,13 @@ const REDIS_PHRASES: [(KnownError, &str, &str); 10] = [
     (KnownError::Foreign, "the server at ", " does not answer like Redis"),
     (KnownError::Rejected, REDIS_AT, " rejected a command"),
 ];
-/// Precedes a policy of Redis that evicts data.
+/// The text before the policy name when Redis is configured to evict data.
 pub const REDIS_EVICTS: &str = "maxmemory-policy is";
-/// Follows a version of Redis that is too old.
+/// The text after the version number when Redis is too old.
 pub const REDIS_TOO_OLD: &str = "dsync needs 6.2";
-/// Precedes the latest format of a node that has met a later one.
+/// The text before a node's highest supported format when the node encounters a newer one.
 const LATER_FORMAT: &str = "supports formats up to";
-/// The other words by which an error of a released node is about Redis.
+/// Further phrases that identify an error from an earlier release as a Redis error.
 const REDIS_OTHERS: [(KnownError, &str); 9] = [
     (KnownError::Evicts, REDIS_EVICTS),
     (KnownError::TooOld, REDIS_TOO_OLD),
@@ -82,10 +88,10 @@ impl fmt::Display for RedisFailure {
     }
 }
 
-/// The cause of an error that a node of format 3 or lower has sent.
+/// Infers the cause of an error from its text, for nodes of format 3 or lower.
 pub fn cause_of(fault: &Fault) -> Option<Cause> {
     let message = fault.message.as_str();
-    // The other errors quote what the caller has sent, which may be any words.
+    // Errors with other codes quote the caller's input, which could match a phrase by accident.
     if !matches!(fault.code, Code::Unavailable | Code::Timeout | Code::Internal) {
         return None;
     }
@@ -99,17 +105,17 @@ pub fn cause_of(fault: &Fault) -> Option<Cause> {
         .or_else(|| redis_failure(message).map(Cause::Redis))
 }
 
-/// The error of Redis that a released node reports with this message, if it is one.
+/// Parses a message from an earlier release as a Redis failure. Returns `None` for other errors.
 pub fn redis_failure(message: &str) -> Option<RedisFailure> {
-    let kind = redis_error_in_our_words(message)?;
+    let kind = match_redis_phrase(message)?;
     let kind = if message.contains(LATER_FORMAT) { KnownError::LaterFormat } else { kind };
     let server = message.split_once(REDIS_AT).and_then(|(_, rest)| rest.split(' ').next());
-    // The variants are in the order in which released programs look for them.
+    // Take the lower variant: they are declared in the order in which earlier releases match them.
     let kind = KnownError::find(message).map_or(kind, |quoted| quoted.min(kind));
     Some(kind.at(server.unwrap_or_default().trim_end_matches([':', ','])))
 }
 
-fn redis_error_in_our_words(message: &str) -> Option<KnownError> {
+fn match_redis_phrase(message: &str) -> Option<KnownError> {
     let phrases = REDIS_PHRASES.iter().filter(|(_, before, after)| {
         message.split_once(before).is_some_and(|(_, rest)| rest.contains(after))
     });
@@ -117,43 +123,47 @@ fn redis_error_in_our_words(message: &str) -> Option<KnownError> {
     phrases.map(|(kind, ..)| *kind).chain(others.map(|(kind, _)| *kind)).min()
 }
 
-/// Whether a node of dsync, of any version, has sent this error of the Redis protocol.
-pub fn is_refusal_by_node(said: &str) -> bool {
-    said.contains(NOT_REDIS) || said.contains(CLOSED)
+/// Returns whether this RESP error came from a dsync node of any version, rather than from Redis.
+pub fn is_refusal_by_node(message: &str) -> bool {
+    message.contains(NOT_REDIS) || message.contains(CLOSED)
 }
 
-/// The problem that a node reports while the raise to this format is in its log, but not committed.
+/// Returns the problem that a node reports while the upgrade to `format` is in its log but not
+/// committed.
 pub fn format_pending(format: Format) -> String {
     format!("format {format}{PENDING}")
 }
 
-/// The format that a problem is about, if it is one of [`format_pending`].
+/// Extracts the format from a message built by [`format_pending`].
 pub fn format_pending_in(problem: &str) -> Option<Format> {
     problem.strip_prefix("format ")?.strip_suffix(PENDING)?.parse().ok().map(Format)
 }
 
-/// The caller with a token of this name. Nodes of all versions derive request ids and the owners of
-/// sessions from it.
+/// Returns the caller identity for the token called `name`. Nodes of all versions derive request
+/// ids and session owners from this text.
 pub fn listed_token(name: impl fmt::Display) -> String {
     format!("token {name}")
 }
 
-/// The same for a token that is derived from the cluster's secret.
+/// Returns the caller identity for a token that is derived from the cluster's secret.
 pub fn derived_token(right: Right) -> String {
     format!("the cluster's {right} token")
 }
 
-/// The error that is stored with a job whose time is up. The Django backend recognises it.
+/// Returns the error stored with a job that exceeded its time limit. The Django backend recognises
+/// this text.
 pub fn time_limit_exceeded(limit_ms: u64) -> String {
     format!("the time limit of {limit_ms} ms was exceeded")
 }
 
-/// The reply to a restore of that log index, which has brought back `count` of `what`.
-pub fn restored(index: u64, count: u64, what: &str) -> String {
+/// Formats the reply to a restore of log index `index`. `what` names the unit of `count`, such as
+/// "jobs".
+pub fn restore_reply(index: u64, count: u64, what: &str) -> String {
     format!("restored the state of log index {index}: {count} {what} came back")
 }
 
-/// The count in a reply of [`restored`]; `None` in that of a release that does not count.
+/// Extracts the count from a reply built by [`restore_reply`]. Returns `None` if the reply is from
+/// a release that reports no count.
 pub fn restored_count(reply: &str) -> Option<u64> {
     reply.split_once(": ")?.1.split_once(' ')?.0.parse().ok()
 }
@@ -206,7 +216,8 @@ mod tests {
         assert_eq!(cause_of(&in_doubt), Some(Cause::FormatInDoubt));
     }
 
-    /// A released node may stand between two of today's.
+    /// An error between two current nodes may pass through an older node, which keeps only the
+    /// text.
     #[test]
     fn the_text_of_a_cause_is_read_back() {
         let cut_off = Cause::CutOff { node: "n-2".to_owned() };
@@ -218,7 +229,7 @@ mod tests {
             assert_eq!(failure.map(|failure| failure.kind), Some(kind));
         }
         assert_eq!(format_pending_in(&format_pending(Format(3))), Some(Format(3)));
-        assert_eq!(restored_count(&restored(7, 12, "jobs")), Some(12));
+        assert_eq!(restored_count(&restore_reply(7, 12, "jobs")), Some(12));
         assert_eq!(restored_count("restored the state of log index 7"), None);
     }
 

@@ -1,13 +1,15 @@
-//! Nodes with all roles. The roles share names and addresses, by which the rules know nodes; so the rules see one
-//! role at a time, and what they find several times is told once.
+//! Diagnoses nodes that run all roles.
+//!
+//! The rules identify nodes by name and address, which the roles of such a node share. The rules
+//! therefore run once per role, and duplicate findings are merged.
 
 use super::dial::DialResult;
 use super::observations::Observations;
 use super::{Check, Status, Subject, list};
 use crate::node::Role;
 
-/// What was observed of one role.
-fn of_role(all: &Observations, role: Role) -> Observations {
+/// Returns the observations that concern `role`.
+fn observations_for_role(all: &Observations, role: Role) -> Observations {
     let mut one = all.clone();
     one.nodes.retain(|node| node.role == role);
     one.probes.retain(|probe| probe.role == role);
@@ -20,32 +22,33 @@ fn of_role(all: &Observations, role: Role) -> Observations {
             one.reach.push(DialResult { role: dialed.role.map(|_| role), ..dialed.clone() });
         }
     }
-    // The test writes went to every group.
+    // The test writes cover all Raft groups, so keep them for one role only.
     one.write.take_if(|_| role != Role::Lock);
     one.queues.take_if(|_| role != Role::Queue);
     one.cache.take_if(|_| role != Role::Cache);
     one
 }
 
-fn key(check: &Check) -> (&str, Status, Option<&str>) {
+fn dedup_key(check: &Check) -> (&str, Status, Option<&str>) {
     (check.id, check.status, check.node.as_deref())
 }
 
-/// Whether two texts differ only in numbers and in the names of roles.
+/// Returns whether two texts differ only in numbers and role names.
 pub fn is_same_for_roles(one: &str, other: &str) -> bool {
     let is_fixed = |word: &&str| Role::parse(word).is_none() && word.parse::<f64>().is_err();
     one.split(' ').filter(is_fixed).eq(other.split(' ').filter(is_fixed))
 }
 
-/// Reports once what was found for all three Raft groups, such as a missing majority.
+/// Merges a finding that all three Raft groups share, such as a missing majority, into one.
 pub(super) fn merge_groups(checks: &mut Vec<Check>) {
     let of_locks =
         checks.iter().filter(|it| it.is_finding() && it.subject == Subject::Group(Role::Lock));
     for first in of_locks.cloned().collect::<Vec<_>>() {
-        // The probes of the roles have different steps, and so different texts.
+        // DS-WRITE-007 is matched without its summary, which lists different probe steps for each
+        // role.
         let is_twin = |it: &Check| {
             matches!(it.subject, Subject::Group(Role::Queue | Role::Cache))
-                && key(it) == key(&first)
+                && dedup_key(it) == dedup_key(&first)
                 && (it.id == "DS-WRITE-007" || is_same_for_roles(&it.summary, &first.summary))
         };
         if checks.iter().filter(|it| is_twin(it)).count() == 2 {
@@ -59,21 +62,23 @@ pub(super) fn merge_groups(checks: &mut Vec<Check>) {
     }
 }
 
-/// The results of the `rules` for each role.
+/// Runs `rules` once for each role, and merges duplicate results.
 pub(super) fn checks(
     observed: &Observations,
     rules: fn(&Observations) -> Vec<Check>,
 ) -> Vec<Check> {
     let mut found: Vec<(Check, Vec<String>)> = Vec::new();
     for role in Role::ALL {
-        for mut check in rules(&of_role(observed, role)) {
+        for mut check in rules(&observations_for_role(observed, role)) {
             let is_same = |(old, roles): &&mut (Check, Vec<String>)| {
-                // The roles of a node measure its disk and its links separately.
+                // Each role measures the node's disk and connections separately, so the same
+                // finding can appear with different numbers.
                 let is_measured_again = matches!(check.subject, Subject::Node(_))
                     && check.is_finding()
                     && !roles.contains(&role.to_string())
                     && is_same_for_roles(&old.summary, &check.summary);
-                key(old) == key(&check) && (old.summary == check.summary || is_measured_again)
+                dedup_key(old) == dedup_key(&check)
+                    && (old.summary == check.summary || is_measured_again)
             };
             let Some((old, roles)) = found.iter_mut().find(is_same) else {
                 found.push((check, vec![role.to_string()]));
@@ -95,7 +100,7 @@ pub(super) fn checks(
         check
     };
     let found: Vec<Check> = found.into_iter().map(with_roles).collect();
-    let is_outdone = |check: &Check| {
+    let is_superseded = |check: &Check| {
         let mut alike = found.iter().filter(|other| other.id == check.id);
         match check.status {
             Status::Skip => alike.any(|other| other.status != Status::Skip),
@@ -103,5 +108,5 @@ pub(super) fn checks(
             Status::Pass | Status::Unknown | Status::Warn | Status::Fail => false,
         }
     };
-    found.iter().filter(|check| !is_outdone(check)).cloned().collect()
+    found.iter().filter(|check| !is_superseded(check)).cloned().collect()
 }

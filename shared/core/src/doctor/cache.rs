@@ -25,9 +25,10 @@ fn room(observed: &Observations, usage: &Usage) -> Check {
     let warn = |text: &str| Check::warn("DS-WRITE-008", text).because(usage.to_string());
     if limit > 0 && fixed >= limit / 100 * NEAR {
         return if evicts {
-            warn("possible locks and fences fill their half of the cache")
-                .because("beyond half, new locks that last over an hour can be evicted, and new fences are refused")
-                .because(format!("beyond {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
+            warn("pinned keys (possible locks) and fences are near or above half of the cache")
+                .because("above 50 %, new locks that last over an hour can be evicted, and new fences \
+                     are refused")
+                .because(format!("above {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
                 .fix(format!(
                     "{RAISE}; or set fewer small values with NX, and fence fewer different keys in an hour"
                 ))
@@ -41,7 +42,10 @@ fn room(observed: &Observations, usage: &Usage) -> Check {
     if let Some(most) = most.filter(|most| evicts && *most <= limit) {
         return warn("Redis will be full before the cache evicts, and then refuse writes")
             .because(format!("maxmemory is {most} bytes, CACHE_MEMORY_BYTES {limit}"))
-            .fix("set CACHE_MEMORY_BYTES on all cache nodes well below maxmemory, or raise that");
+            .fix(
+                "set CACHE_MEMORY_BYTES on all cache nodes well below maxmemory, or raise \
+                 maxmemory",
+            );
     }
     Check::pass("DS-WRITE-008", format!("the cache has {usage}"))
 }

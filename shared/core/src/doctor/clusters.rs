@@ -58,7 +58,7 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));
     let strangers = names(&others.concat());
-    let (text, fix) = if strayed && node.peers().is_empty() && !node.joins() {
+    let (text, fix) = if strayed && node.peers().is_empty() && !node.uses_join() {
         let addresses: Vec<String> = first.iter().map(|(node, _)| node.address.clone()).collect();
         (
             format!("{} has no PEER_ADDRESSES, and has formed a cluster of its own", node.node),
@@ -74,8 +74,11 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
         (
             format!("{strangers} {verb} to another cluster than {}", names(first)),
             format!(
-                "start {strangers} with the right DATA_DIR; if it is lost, move the present one away \
-                 and start {them} without: the data is then copied from {}", names(first)).into(),
+                "start {strangers} with the right DATA_DIR; if it is lost, move the current one \
+                 away and start {them} with an empty one: the data is then copied from {}",
+                names(first)
+            )
+            .into(),
         )
     } else {
         let all: Vec<String> = clusters.iter().map(|members| names(members)).collect();

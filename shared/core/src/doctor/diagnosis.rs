@@ -45,7 +45,7 @@ impl Scope {
     }
 }
 
-fn rules(observed: &Observations) -> Vec<Check> {
+fn run_rules(observed: &Observations) -> Vec<Check> {
     let mut checks = network::checks(observed);
     checks.extend(raft::checks(observed));
     checks.extend(redis::checks(observed));
@@ -71,8 +71,11 @@ fn rules(observed: &Observations) -> Vec<Check> {
 
 /// Derives the findings from the observations. If no node answers, only the network is checked.
 pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
-    let checks =
-        if observed.has_all_roles() { all_roles::checks(observed, rules) } else { rules(observed) };
+    let checks = if observed.has_all_roles() {
+        all_roles::checks(observed, run_rules)
+    } else {
+        run_rules(observed)
+    };
     let (mut shown, mut others): (Vec<Check>, Vec<Check>) =
         checks.into_iter().partition(|check| scope.shows(check));
     // Causes in another group are reported too: without a leader, no write succeeds.
@@ -85,8 +88,8 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     Report::of_cluster(observed, shown)
 }
 
-/// The same for a terminal: what all three Raft groups have in common is reported once.
-pub fn diagnose_for_people(observed: &Observations, scope: Scope) -> Report {
+/// Like [`diagnose`], but reports a finding only once if all three Raft groups share it.
+pub fn diagnose_for_terminal(observed: &Observations, scope: Scope) -> Report {
     let mut checks = diagnose(observed, scope).checks;
     if observed.has_all_roles() {
         all_roles::merge_groups(&mut checks);
@@ -95,10 +98,10 @@ pub fn diagnose_for_people(observed: &Observations, scope: Scope) -> Report {
 }
 
 impl Report {
-    /// The report without the checks whose ids begin with one of `prefixes`.
+    /// Returns the report without the checks whose ids begin with one of `prefixes`.
     #[must_use]
-    pub fn without(mut self, observed: &Observations, prefixes: &[String]) -> Self {
-        // If no node answers, there is no other check that could fail.
+    pub fn without_checks(mut self, observed: &Observations, prefixes: &[String]) -> Self {
+        // If no node answers, keep every check. Otherwise no failure might remain to report.
         self.checks.retain(|check| {
             observed.nodes.is_empty() || !prefixes.iter().any(|prefix| check.id.starts_with(prefix))
         });
@@ -111,7 +114,10 @@ fn without_any_log(observed: &Observations, shown: &[Check]) -> Option<Check> {
     let missed =
         shown.iter().find(|check| check.id == "DS-NET-002" && check.status == Status::Warn)?;
     observed.nodes.iter().all(|node| node.setting("STORE") == "redis").then(|| {
-        let check = Check::fail("DS-NET-002", "no lock node runs, nor any other with a Raft log");
+        let check = Check::fail(
+            "DS-NET-002",
+            "no lock node is running, and no other running node has a Raft log",
+        );
         check.because(&missed.summary).fix("start the lock nodes")
     })
 }

@@ -1,4 +1,6 @@
-//! What is wrong and how to fix it, as data. Rules decide by [`Condition`] and [`FixKind`], never by the texts.
+//! Structured descriptions of problems and their fixes.
+//!
+//! The doctor's rules match on [`Condition`] and [`FixKind`], never on message text.
 
 use std::fmt;
 
@@ -8,91 +10,95 @@ use crate::node::ClusterId;
 use crate::record::Record;
 use crate::released_texts::doctor::{BEFORE_FIX, PERSIST};
 
-/// The conditions that some rule tells from the others. Append only: these are sent.
+/// The node conditions that the doctor's rules need to distinguish.
+///
+/// This enum is sent over the wire, so only append variants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// Any other, also one of a later version.
+    /// Any other condition, including one added by a later version.
     #[default]
     Other,
     /// The node was asked to stop.
     Stopped,
-    /// It cannot listen at its address.
+    /// The node cannot listen on its address.
     CannotListen {
-        /// Another process has the port.
+        /// Whether another process is using the port.
         is_in_use: bool,
     },
-    /// Another process has its DATA_DIR.
+    /// Another process is using the node's DATA_DIR.
     DataDirInUse,
-    /// Its DATA_DIR has the data of another node.
+    /// The node's DATA_DIR contains another node's data.
     DataDirOfNode {
-        /// The NODE_ID in it.
+        /// The NODE_ID stored in the directory.
         node: String,
     },
-    /// A system call on a file in its DATA_DIR has failed.
+    /// A system call on a file in the node's DATA_DIR failed.
     FileError {
-        /// The process lacks the permission.
+        /// Whether the error was "permission denied".
         is_denied: bool,
     },
-    /// It began empty, although its data is still in another folder.
+    /// The node started empty, although its data still exists in another directory.
     DataLeftBehind {
-        /// The cluster of that data.
+        /// The cluster that the old data belongs to.
         cluster: ClusterId,
     },
-    /// Its log or its state is not that of the majority.
+    /// The node's log or state differs from the majority's.
     Diverged,
-    /// Its state differs from that of another member.
+    /// The node's state differs from another member's.
     StateDiffers {
-        /// The NODE_ID of that member.
+        /// The NODE_ID of the other member.
         member: String,
     },
-    /// Its Redis does not answer, for no known reason.
+    /// Redis does not answer the node, and the reason is unknown.
     StoreSilent,
-    /// It has problems that the caller may not see.
+    /// The node has problems that the caller is not allowed to see.
     Hidden,
-    /// It has met two clusters of one role.
+    /// The node has encountered two different clusters for the same role.
     TwoClusters,
-    /// It was removed from its Raft group.
+    /// The node was removed from its Raft group.
     Removed,
 }
 
 impl Condition {
-    /// True if another process had the node's port or its DATA_DIR.
-    pub const fn is_displaced(&self) -> bool {
+    /// Returns whether the node could not bind its address or found its DATA_DIR in use.
+    pub const fn is_address_or_data_dir_unavailable(&self) -> bool {
         matches!(self, Self::CannotListen { .. } | Self::DataDirInUse)
     }
 }
 
-/// How the action of a fix takes effect, which differs in a container. Append only: these are sent.
+/// How a fix takes effect. The doctor uses this to adapt the instructions to containers.
+///
+/// This enum is sent over the wire, so only append variants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FixKind {
-    /// The action says all.
+    /// The action needs no follow-up step.
     #[default]
     Complete,
-    /// It changes a setting of a node that runs.
+    /// The action changes a setting of a running node, which must then be restarted.
     Restart,
-    /// It mends a node that has ended.
+    /// The action repairs a node that has exited, which must then be started.
     Start,
-    /// It changes something in Redis.
+    /// The action is performed on the Redis server.
     InRedis,
-    /// It changes one setting of Redis, until Redis is restarted.
+    /// The action changes one Redis setting, and the change lasts only until Redis restarts.
     RedisSetting {
-        /// `maxmemory-policy`.
+        /// The name of the setting, such as `maxmemory-policy`.
         name: String,
-        /// `noeviction`.
+        /// The new value, such as `noeviction`.
         value: String,
     },
 }
 
-/// How to fix something.
+/// Instructions for fixing a problem.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Fix {
-    /// What to do.
+    /// The action that the operator should take.
     pub action: String,
-    /// How that takes effect.
+    /// How the action takes effect.
     #[record(tag = 1, since = 4)]
     pub kind: FixKind,
-    /// When to do something else instead.
+    /// A note shown in parentheses after the action, such as when it does not apply. May be empty.
     #[record(tag = 2, since = 4)]
     pub caveat: String,
 }
@@ -103,17 +109,17 @@ impl Fix {
         Self { action: action.into(), kind, caveat: String::new() }
     }
 
-    /// A change of a setting, after which the node must be restarted.
+    /// Creates a fix that changes a setting and requires a restart of the node.
     pub fn restart(action: impl Into<String>) -> Self {
         Self::new(FixKind::Restart, action)
     }
 
-    /// A change after which a node that has ended can be started.
+    /// Creates a fix for a node that has exited and must be started afterwards.
     pub fn start(action: impl Into<String>) -> Self {
         Self::new(FixKind::Start, action)
     }
 
-    /// The same, with the name of its node.
+    /// Prefixes the action with the name of the node that it applies to.
     #[must_use]
     pub fn at(self, node: &str) -> Self {
         Self { action: format!("{node}: {}", self.action), ..self }
@@ -145,25 +151,25 @@ impl fmt::Display for Fix {
     }
 }
 
-/// What is wrong with a node: a problem, or why it ends.
+/// Describes a node's problem, or the reason why the node exits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record, thiserror::Error)]
 #[record(reply)]
 #[error("{message}")]
 pub struct Explanation {
-    /// The whole text, as it is logged and as released programs get it.
+    /// The full message, as it is logged and sent to earlier releases.
     pub message: String,
-    /// What is wrong, without details and advice.
+    /// A short description of the problem, without details or advice.
     pub summary: String,
-    /// What rules know of it.
+    /// The machine-readable condition that the doctor's rules match on.
     #[record(tag = 1, since = 4)]
     pub condition: Condition,
-    /// How to fix it, if that is known here.
+    /// The suggested fix, if one is known.
     #[record(tag = 2, since = 4, nested)]
     pub fix: Option<Fix>,
 }
 
 impl Explanation {
-    /// Creates one that has only a summary.
+    /// Creates an explanation that has only a summary.
     pub fn new(summary: impl Into<String>) -> Self {
         let summary = summary.into();
         Self { message: summary.clone(), summary, condition: Condition::Other, fix: None }
@@ -187,7 +193,7 @@ impl Explanation {
         Self { fix: Some(fix.into()), ..self }
     }
 
-    /// Sets the fix, and ends the message with it.
+    /// Sets the fix, and appends its action to the message.
     #[must_use]
     pub fn advise(self, fix: impl Into<Fix>) -> Self {
         let fix = fix.into();
@@ -195,24 +201,24 @@ impl Explanation {
         Self { message, fix: Some(fix), ..self }
     }
 
-    /// Begins it with its consequence: "raft has stopped: …".
+    /// Prefixes the message and the summary with a consequence, as in "raft has stopped: …".
     #[must_use]
-    pub fn leading_to(self, consequence: &str) -> Self {
+    pub fn with_consequence(self, consequence: &str) -> Self {
         let message = format!("{consequence}: {}", self.message);
         Self { message, summary: format!("{consequence}: {}", self.summary), ..self }
     }
 
-    /// Its bytes as on the wire.
+    /// Serializes the explanation in its wire format.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_allocvec(self).unwrap_or_default()
     }
 
-    /// Reads [`encode`](Self::encode).
+    /// Deserializes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 
-    /// Edits every text in it, to mask or to shorten them.
+    /// Applies `edit` to every string in the explanation, for example to mask or truncate them.
     #[must_use]
     pub fn map_texts(mut self, edit: impl Fn(&str) -> String) -> Self {
         let mut texts = vec![&mut self.message, &mut self.summary];

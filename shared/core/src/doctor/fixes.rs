@@ -1,4 +1,5 @@
-//! Gives fixes the words of the place where a node runs, so that they work as they are written.
+//! Adapts fixes to how a node is run (Compose, systemd or Kubernetes), so that the suggested
+//! commands work as written.
 
 use super::docker::{ContainerObservation, oddities};
 use super::observations::Observations;
@@ -17,13 +18,13 @@ pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
             Subject::Group(_) | Subject::Queue(_) | Subject::Lock(_) | Subject::Whole => None,
         };
         let Some((container, fix)) = container.zip(check.fix.clone()) else {
-            check.fix = supervised(observed, check).or(check.fix.take());
+            check.fix = fix_for_supervisor(observed, check).or(check.fix.take());
             continue;
         };
         let action = if matches!(check.subject, Subject::Store(_)) {
-            of_redis(&fix, container)
+            action_for_redis_container(&fix, container)
         } else {
-            of_node(check, &fix, container, all)
+            action_for_node_container(check, &fix, container, all)
         };
         if let Some(action) = action {
             check.fix = Some(Fix { action, kind: FixKind::Complete, ..fix });
@@ -31,7 +32,8 @@ pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
     }
 }
 
-/// What has started a node. For one that is down, what all that answer have in common.
+/// Returns the supervisor of the named node. If that node is down, the supervisor is inferred from
+/// the reachable nodes, provided that they all agree.
 fn supervisor_of(observed: &Observations, name: &str) -> Option<Supervisor> {
     let mut nodes = observed.nodes.iter();
     if let Some(node) = nodes.clone().find(|node| node.node == name) {
@@ -42,27 +44,29 @@ fn supervisor_of(observed: &Observations, name: &str) -> Option<Supervisor> {
     if matches!(first, Some(Supervisor::Systemd { .. })) {
         return first.clone().filter(|_| nodes.all(|node| node.supervisor == first));
     }
-    // An address is no name.
+    // A `name` that contains a colon is an address, and cannot be a pod name.
     pod(name)
         .filter(|_| !name.contains(':') && nodes.all(|node| node.supervisor == pod(&node.node)))
 }
 
-/// The fix under systemd or Kubernetes; `None`: the same.
-fn supervised(observed: &Observations, check: &Check) -> Option<Fix> {
+/// Returns the check's fix adapted to systemd or Kubernetes, or `None` if it needs no change.
+fn fix_for_supervisor(observed: &Observations, check: &Check) -> Option<Fix> {
     let (Subject::Node(name), Some(fix)) = (&check.subject, &check.fix) else { return None };
     let (apply, commands) = match supervisor_of(observed, name)? {
         Supervisor::Systemd { unit } => (
             format!("then, on its machine: systemctl restart {unit}"),
             format!(
-                "on its machine, journalctl -u {unit} shows its log, and systemctl restart {unit} starts it anew"
+                "on its machine, journalctl -u {unit} shows its log, and systemctl restart \
+                 {unit} restarts it"
             ),
         ),
         Supervisor::Kubernetes { pod } => (
             format!(
-                "a setting goes into the manifest (kubectl apply); then kubectl delete pod {pod}"
+                "change settings in the manifest (kubectl apply); then kubectl delete pod {pod}"
             ),
             format!(
-                "see kubectl describe pod {pod} and kubectl logs {pod}; kubectl delete pod {pod} starts it anew"
+                "see kubectl describe pod {pod} and kubectl logs {pod}; kubectl delete pod {pod} \
+                 restarts it"
             ),
         ),
     };
@@ -74,8 +78,8 @@ fn supervised(observed: &Observations, check: &Check) -> Option<Fix> {
         .then(|| Fix { caveat: commands, ..fix.clone() })
 }
 
-/// What to do instead for a node in a container; `None`: the same.
-fn of_node(
+/// Returns the fix's action adapted to a node in a container, or `None` if it needs no change.
+fn action_for_node_container(
     check: &mut Check,
     fix: &Fix,
     container: &ContainerObservation,
@@ -95,7 +99,7 @@ fn of_node(
 }
 
 /// The settings of a Redis in a container are arguments of its command, and its port is not published.
-fn of_redis(fix: &Fix, container: &ContainerObservation) -> Option<String> {
+fn action_for_redis_container(fix: &Fix, container: &ContainerObservation) -> Option<String> {
     let service = &container.service;
     match &fix.kind {
         // Started with that setting, Redis loads only its append-only file, which is old or missing.

@@ -127,7 +127,7 @@ fn ports(observed: &HostObservation) -> Vec<Check> {
             Occupied::Closed(why) => Some(
                 Check::unknown(
                     "DS-HOST-001",
-                    format!("a dsd uses the port of {name}, and does not tell which node it is"),
+                    format!("a dsd uses the port of {name}, and does not identify itself"),
                 )
                 .at(&name)
                 .because(format!("{address}: {why}"))

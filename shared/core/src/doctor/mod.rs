@@ -7,9 +7,10 @@
 //! resolve on the host. A successful connection proves nothing, because the proxy of Docker accepts
 //! any; only the greeting does.
 //!
-//! Four mechanisms find what no rule knows: nodes report their problems and why they end (`node_report`), probes do
-//! what clients do (`reported`), one comparison finds the odd one out (`settings`), and the root cause is the subject
-//! that explains most (`root`). The other files are rules that add to these.
+//! Four general mechanisms find problems that have no specific rule: nodes report their problems
+//! and exit reasons (`node_report`), probes send the same requests as clients (`reported`),
+//! settings are compared to find outliers (`settings`), and the subject that explains the most
+//! findings becomes the root cause (`root`). The other modules add specific rules.
 //!
 //! # Source
 //! The staged checks of `linkerd check` and of `rabbitmq-diagnostics`.
@@ -54,7 +55,7 @@ use serde::Serialize;
 pub use all_roles::is_same_for_roles;
 pub use catalog::{Category, Entry, catalog, entry};
 pub use config::{NodeFile, check_files};
-pub use diagnosis::{Scope, diagnose, diagnose_for_people};
+pub use diagnosis::{Scope, diagnose, diagnose_for_terminal};
 pub use dial::{AddressSource, Dial, DialClass, DialResult, Unanswered};
 pub use docker::{
     Build, Compose, ContainerObservation, Copy, DockerObservation, DockerfileObservation, Port,
@@ -127,7 +128,7 @@ pub struct Check {
     /// The evidence.
     pub evidence: Vec<String>,
     /// How to fix it.
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "serialize_fix_as_text")]
     pub fix: Option<Fix>,
     /// What it is about.
     #[serde(skip)]
@@ -138,7 +139,10 @@ pub struct Check {
 }
 
 #[expect(clippy::ref_option, reason = "serde passes the field by reference")]
-fn as_text<S: serde::Serializer>(fix: &Option<Fix>, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_fix_as_text<S: serde::Serializer>(
+    fix: &Option<Fix>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
     fix.as_ref().map(Fix::to_string).serialize(to)
 }
 

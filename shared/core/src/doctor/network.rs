@@ -121,7 +121,7 @@ fn of_its_peers(observed: &Observations, node: &NodeObservation) -> Vec<Check> {
             if let Some(name) = dial.node.as_deref()
                 && let Some(other) = at.insert(name, peer)
                 && !is_twin(observed, name)
-                && !node.joins()
+                && !node.uses_join()
             {
                 let text = format!("{} lists {name} twice", node.node);
                 found.push(
@@ -154,7 +154,7 @@ fn of_a_peer_that_answers(
 ) -> Option<Check> {
     let name = dial.node.as_deref()?;
     if name == node.node {
-        return (!is_twin(observed, name) && !node.joins()).then(|| {
+        return (!is_twin(observed, name) && !node.uses_join()).then(|| {
             Check::fail("DS-NET-005", format!("{name} has itself in PEER_ADDRESSES"))
                 .at(name)
                 .because(format!("{peer} in PEER_ADDRESSES of {name} leads back to {name}"))
@@ -227,15 +227,15 @@ fn of_a_peer_that_does_not(
         return Some(absent(observed, &name, peer, dial).because(said));
     }
     if dial.class.is_shut() {
-        let odd = security::odd(observed, (&node.node, &name), dial.class);
+        let odd = security::odd(observed, &node.node, &name, dial.class);
         return Some(absent(observed, odd, peer, dial).because(said));
     }
     if let Some(check) = peer_lists::elsewhere(observed, node, peer, dial) {
         return Some(check.because(said));
     }
-    let way = links::closed(observed, node, (peer, &name));
+    let way = links::closed(observed, node, peer, &name);
     let check = match way {
-        Some(_) if dial.class == DialClass::Dns => dns::unresolved(node, (peer, &name)),
+        Some(_) if dial.class == DialClass::Dns => dns::unresolved(node, peer, &name),
         Some(check) => check,
         None => return Some(absent(observed, &name, peer, dial).because(said)),
     };

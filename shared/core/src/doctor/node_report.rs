@@ -1,4 +1,4 @@
-//! What nodes report: their problems, their peers, and why other nodes have ended.
+//! The reports in which nodes describe their problems, their peers, and why other nodes exited.
 
 use super::explanation::{Condition, Explanation, Fix};
 use super::network::LookUp;
@@ -9,97 +9,106 @@ use crate::record::Record;
 use crate::redis::errors::{KnownError, RedisFailure};
 use crate::released_texts::doctor::UNIQUE_NODE_ID;
 
-/// The check of a node that does not serve for a reason that has no check of its own.
+/// The fallback check id for a node that is not serving, used if no specific check applies.
 pub const NOT_SERVING: &str = "DS-NET-014";
 /// The name of a node whose NODE_ID is missing or not valid.
 pub const UNNAMED: &str = "unnamed";
 
-/// A problem with which a node keeps running.
+/// A problem that a running node reports.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Problem {
-    /// The check that it fails: `DS-RAFT-009`.
+    /// The id of the failing check, such as `DS-RAFT-009`.
     pub check: String,
-    /// Its subject.
+    /// Whether the problem concerns the node, its store or its group.
     pub about: About,
-    /// Something does not work; otherwise it is a warning.
+    /// `true` for a failure, `false` for a warning.
     pub is_failure: bool,
-    /// For how long the node has had it.
+    /// How long the node has had the problem.
     pub since_ms: u64,
-    /// What is wrong.
+    /// The description of the problem and its fix.
     #[record(nested)]
     pub what: Explanation,
 }
 
 impl Problem {
-    /// A failure of the node itself.
+    /// Creates a failure that concerns the node itself.
     pub fn failure(check: &str, what: impl Into<Explanation>) -> Self {
         let (check, what) = (check.to_owned(), what.into());
         Self { check, about: About::Node, is_failure: true, since_ms: 0, what }
     }
 
-    /// A warning about the node itself.
+    /// Creates a warning that concerns the node itself.
     pub fn warning(check: &str, what: impl Into<Explanation>) -> Self {
         Self { is_failure: false, ..Self::failure(check, what) }
     }
 
-    /// Why the node waits for the other nodes of its role.
+    /// Creates the problem of a node that is waiting for the other nodes of its role.
     pub fn waiting(what: impl Into<Explanation>) -> Self {
         Self::failure(NOT_SERVING, what).about(About::Group)
     }
 
-    /// The node cannot use its Redis as it should.
-    pub fn of_redis(failure: &RedisFailure, what: impl Into<Explanation>) -> Self {
+    /// Creates a problem from a Redis failure, with the matching check id and fix.
+    pub fn from_redis_failure(failure: &RedisFailure, what: impl Into<Explanation>) -> Self {
         let RedisFailure { kind, server } = failure;
         let is_silent = *kind == KnownError::Silent;
         let what =
             what.into().of(if is_silent { Condition::StoreSilent } else { Condition::Other });
-        let problem = Self::failure(kind.check(), what.fix(super::redis::fix(*kind, server)));
-        // Without one of its Sentinels the node still serves.
+        let problem =
+            Self::failure(kind.check(), what.fix(super::redis::fix_for_error(*kind, server)));
+        // Losing one Sentinel is only a warning, because the node can still serve requests.
         Self { is_failure: *kind != KnownError::SentinelRefuses, ..problem.about(About::Store) }
     }
 
-    /// The node's requests to its store fail with this error.
-    pub fn of_fault(fault: &Fault) -> Self {
+    /// Creates a problem from an error that the node's store requests fail with.
+    pub fn from_store_fault(fault: &Fault) -> Self {
         let message = fault.message.as_str();
-        fault.redis().map_or_else(|| Self::waiting(message), |redis| Self::of_redis(redis, message))
+        fault.redis().map_or_else(
+            || Self::waiting(message),
+            |redis| Self::from_redis_failure(redis, message),
+        )
     }
 
-    /// The node does not use the store of other nodes of its role.
+    /// Creates the problem of a node that uses a different store than other nodes of its role.
     pub fn other_store(what: Explanation) -> Self {
         Self::failure("DS-REDIS-013", what).about(About::Group)
     }
 
-    /// Another node that uses the same store has the node's name.
+    /// Creates the problem of a node whose NODE_ID is taken by another node on the same store.
     pub fn name_taken(node: &str, address: &str) -> Self {
         let what =
             Explanation::new(format!("NODE_ID {node} is in use by a running node at {address}"));
-        Self::of_twin(what.advise(format!("give each node a {UNIQUE_NODE_ID}")))
+        Self::duplicate_node_id(what.advise(format!("give each node a {UNIQUE_NODE_ID}")))
     }
 
-    /// Two running nodes have one name.
-    pub fn of_twin(what: Explanation) -> Self {
+    /// Creates the problem reported when two running nodes have the same NODE_ID.
+    pub fn duplicate_node_id(what: Explanation) -> Self {
         Self::failure("DS-NET-006", what).about(About::Group)
     }
 
-    /// A certificate has expired, or soon will, at that date. Times are in seconds.
-    pub fn of_certificate(
+    /// Returns a problem if a certificate has expired or expires soon.
+    ///
+    /// The certificate is valid between `from` and `until`. These and `now` are in seconds; `date`
+    /// is the expiry date to display.
+    pub fn certificate_expiry(
         which: &str,
         date: &str,
-        (from, until): (u64, u64),
+        from: u64,
+        until: u64,
         now: u64,
     ) -> Option<Self> {
-        // Those that live for days are renewed by a program, usually when a third is left.
+        // Warn only in the last quarter of the lifetime: short-lived certificates are renewed
+        // automatically, usually when a third is left.
         let notice = (until.saturating_sub(from) / 4).clamp(600, 14 * 86_400);
         let is_failure = now > until;
         let verb = if is_failure { "expired" } else { "expires" };
         let what = format!("{which} {verb} at {date}");
-        let fix = format!("renew {which}; the node reads it again by itself");
+        let fix = format!("renew {which}; the node reloads it automatically");
         (now + notice > until)
             .then(|| Self { is_failure, ..Self::failure("DS-SEC-004", what).fix(fix) })
     }
 
-    /// The same about another subject.
+    /// Sets the subject of the problem.
     #[must_use]
     pub fn about(self, about: About) -> Self {
         Self { about, ..self }
@@ -112,68 +121,68 @@ impl Problem {
     }
 }
 
-/// Why a node has ended, or could not start, as it said itself.
+/// A node's own report of why it exited or failed to start.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct ExitReport {
-    /// Its NODE_ID, or [`UNNAMED`].
+    /// The node's NODE_ID, or [`UNNAMED`].
     pub node: String,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// The address that it had, or would have had.
+    /// The address that the node used, or would have used had it started.
     pub address: String,
-    /// The time since.
+    /// Milliseconds since the node exited.
     pub ms_ago: u64,
-    /// The reason.
+    /// Why the node exited.
     #[record(nested)]
     pub reason: Explanation,
 }
 
-/// How a node reaches one of its peers.
+/// The state of a node's connection to one of its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct PeerReport {
     /// The address of the peer.
     pub address: String,
-    /// The name of the [`DialClass`](super::DialClass) with which the last greeting has failed.
+    /// If the last greeting failed, the name of its [`DialClass`](super::DialClass).
     #[record(tag = 1, since = 4)]
     pub failure: Option<String>,
-    /// The lookup of its host name.
+    /// The result of the DNS lookup of the peer's host name.
     #[record(tag = 2, since = 4)]
     pub look_up: Option<LookUp>,
 }
 
-/// All that a node reports.
+/// A node's full diagnostic report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct NodeReport {
-    /// The problems of its group and its store, which its status lists too.
+    /// Problems with the node's group or store. The node's status also lists these.
     #[record(nested)]
     pub problems: Vec<Problem>,
-    /// Those of its settings, files and limits, which only the doctor shows.
+    /// Problems with the node's settings, files or limits. Only the doctor shows these.
     #[record(nested)]
     pub local_problems: Vec<Problem>,
-    /// The nodes that have ended, and have not come back.
+    /// The exit reports of nodes that have not come back.
     #[record(nested)]
     pub exits: Vec<ExitReport>,
-    /// The nodes that it greets.
+    /// The connection state of each peer that the node greets.
     #[record(nested)]
     pub peers: Vec<PeerReport>,
-    /// What has started it, if it knows.
+    /// The supervisor that started the node, if known.
     #[record(tag = 1, since = 4)]
     pub supervisor: Option<Supervisor>,
-    /// Its position in the log, and the resources of its process.
+    /// The node's log position and resource usage.
     #[record(tag = 2, since = 5)]
     pub load: NodeLoad,
 }
 
-/// The figures of one role of a node for `cluster status`. What is unknown is `None`.
+/// The statistics that `cluster status` shows for one role of a node. Unknown values are `None`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct NodeLoad {
-    /// It is the Raft leader of its role.
+    /// Whether the node is the Raft leader of this role.
     pub leads: bool,
-    /// The index of the last entry that is both applied and on its disk.
+    /// The index of the last log entry that the node has both applied and written to disk.
     pub position: Option<u64>,
     /// The resident memory of the process.
     pub memory_bytes: Option<u64>,
@@ -183,31 +192,34 @@ pub struct NodeLoad {
     pub disk_free_bytes: Option<u64>,
 }
 
-/// What starts and stops a node. Compose leaves no sign in a container: `dsctl` asks Docker. Append only: these are sent.
+/// The service manager that starts and stops a node.
+///
+/// Compose cannot be detected from inside a container, so `dsctl` asks Docker instead. This enum is
+/// sent over the wire, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Supervisor {
-    /// A service of systemd.
+    /// The node runs as a systemd service.
     Systemd {
-        /// Its name.
+        /// The name of the unit.
         unit: String,
     },
-    /// A pod of Kubernetes.
+    /// The node runs in a Kubernetes pod.
     Kubernetes {
-        /// Its name.
+        /// The name of the pod.
         pod: String,
     },
 }
 
-/// Asks a node to do what a client does.
+/// Asks a node to test a role by sending the same requests as a client.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct ProbeRequest {
-    /// The role to use.
+    /// The role to test.
     pub role: Role,
-    /// Time limit (up to 5 s).
+    /// The timeout of the probe, at most 5 s.
     pub within_ms: u64,
 }
 
-/// What a client would have got.
+/// The result of a probe: the error that a client would have received, if any.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct ProbeReport {
@@ -217,13 +229,13 @@ pub struct ProbeReport {
 }
 
 impl ProbeReport {
-    /// Creates the report of a probe that has failed with this error, if any.
+    /// Creates a report from the probe's error, or from `None` if the probe succeeded.
     pub fn new(fault: Option<Fault>) -> Self {
         let cause = fault.as_ref().and_then(Fault::cause).cloned();
         Self { fault: fault.map(Into::into), cause }
     }
 
-    /// The error, if any.
+    /// Returns the probe's error, or `None` if the probe succeeded.
     pub fn into_fault(self) -> Option<Fault> {
         Some(Fault { cause: self.cause.map(Box::new), ..self.fault?.into() })
     }

@@ -94,7 +94,7 @@ impl From<String> for RedisClass {
 }
 
 impl RedisClass {
-    /// The name that is sent.
+    /// Returns the name used on the wire.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Dns => "dns",
@@ -131,23 +131,23 @@ impl RedisClass {
 /// Redis as seen by one node. Values that are not known are `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RedisObservation {
-    /// Its address in the settings of the node, `host:port`.
+    /// The server's `host:port`, as configured on the node.
     pub address: String,
-    /// The result.
+    /// The result of the check.
     pub class: RedisClass,
     /// The result as text.
     pub detail: String,
     /// Run id of the server.
     pub run_id: Option<String>,
-    /// `7.0.15`.
+    /// The server's version, such as `7.0.15`.
     pub version: Option<String>,
-    /// It is a replica.
+    /// Whether the server is a replica.
     pub replica: Option<bool>,
-    /// It has an append-only file.
+    /// Whether the server keeps an append-only file.
     pub aof: Option<bool>,
     /// Why the last write to its append-only file or snapshot failed.
     pub disk_fault: Option<String>,
-    /// Its `maxmemory-policy`.
+    /// The server's `maxmemory-policy`.
     pub eviction: Option<String>,
     /// Bytes in use.
     pub used: Option<u64>,
@@ -155,7 +155,7 @@ pub struct RedisObservation {
     pub limit: Option<u64>,
     /// How far its clock is ahead of the node's clock.
     pub clock_ahead_ms: Option<i64>,
-    /// Why it refuses writes.
+    /// The error with which the server refuses writes, if it does.
     pub refuses_writes: Option<String>,
     /// Duration of a PING.
     pub ping_us: Option<u64>,
@@ -188,7 +188,7 @@ pub struct NodeObservation {
     pub uptime_ms: u64,
     /// It runs in a container; `None`: unknown.
     pub container: Option<bool>,
-    /// What has started it, if it knows.
+    /// The supervisor that started the node, if known.
     pub supervisor: Option<Supervisor>,
     /// Effective settings, by key.
     pub settings: BTreeMap<String, String>,
@@ -196,7 +196,7 @@ pub struct NodeObservation {
     pub sources: BTreeMap<String, String>,
     /// Its connection attempts to all configured addresses.
     pub dials: BTreeMap<String, Dial>,
-    /// Its lookups of the host names in these addresses.
+    /// The node's DNS lookup results, by peer address.
     pub look_ups: BTreeMap<String, LookUp>,
     /// For how long these addresses have not answered its greetings.
     pub heard_ms_ago: BTreeMap<String, u64>,
@@ -238,8 +238,9 @@ impl NodeObservation {
         text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
     }
 
-    /// Whether it has `JOIN`: then no list of its file has to agree with the members.
-    pub(super) fn joins(&self) -> bool {
+    /// Returns whether the node sets `JOIN`. If so, its configured address lists need not match the
+    /// cluster's members.
+    pub(super) fn uses_join(&self) -> bool {
         !self.addresses("JOIN").is_empty()
     }
 
@@ -344,12 +345,15 @@ pub struct QueuesObservation {
     pub findings: Vec<(Name, Vec<String>)>,
 }
 
-/// What is stuck, or why that is not known; `None`: the role does not serve, or is of an earlier version.
+/// The results of the search for stuck queues and locks.
+///
+/// A field is `Err` if the search failed, and `None` if the role is not serving or runs a version
+/// that does not support the search.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorkObservation {
-    /// All queues.
+    /// The result of checking all queues.
     pub queues: Option<Result<Survey, String>>,
-    /// The locks that are waited for.
+    /// The result of checking the contended locks.
     pub locks: Option<Result<Survey, String>>,
 }
 
@@ -376,12 +380,12 @@ pub struct Observations {
     pub of_containers: Vec<Check>,
     /// The probes through each node.
     pub probes: Vec<ClientProbe>,
-    /// Why nodes have ended, as they told other nodes, or noted on this machine.
+    /// The exit reasons that nodes sent to their peers or saved on this machine.
     pub exits: Vec<ExitReport>,
 }
 
 impl Observations {
-    /// Whether there are nodes with `NODE_TYPE=all`.
+    /// Returns whether any node runs with `NODE_TYPE=all`.
     pub(super) fn has_all_roles(&self) -> bool {
         self.nodes.iter().any(|node| node.setting("NODE_TYPE") == ALL_ROLES)
     }

@@ -1,4 +1,6 @@
-//! The report of a node as released programs know it. These types are frozen; `node_report` has those that can grow.
+//! The node report in the form that earlier releases understand.
+//!
+//! These types are frozen. The extensible equivalents are in `node_report`.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,49 +11,49 @@ use crate::node::Role;
 pub enum About {
     /// The node itself.
     Node,
-    /// Its Redis.
+    /// The node's Redis server.
     Store,
-    /// The nodes of its role.
+    /// All nodes that have the same role.
     Group,
 }
 
-/// A problem with which a node keeps running.
+/// A problem that a running node reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProblem {
-    /// The check that it fails: `DS-RAFT-009`.
+    /// The id of the failing check, such as `DS-RAFT-009`.
     pub check: String,
-    /// Its subject.
+    /// Whether the problem concerns the node, its store or its group.
     pub about: About,
-    /// Something does not work; otherwise it is a warning.
+    /// `true` for a failure, `false` for a warning.
     pub is_failure: bool,
-    /// What is wrong, in the words of the part that has found it.
+    /// The message from the component that detected the problem.
     pub cause: String,
-    /// How to fix it; empty if the cause says so, or the fault is elsewhere.
+    /// The suggested fix. Empty if `cause` already includes it, or if the fault is elsewhere.
     pub fix: String,
-    /// For how long the node has had it.
+    /// How long the node has had the problem.
     pub since_ms: u64,
 }
 
-/// Why a node has ended, or could not start, as it said itself.
+/// A node's own report of why it exited or failed to start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
-    /// Its NODE_ID, or `unnamed`.
+    /// The node's NODE_ID, or `unnamed`.
     pub node: String,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// The address that it had, or would have had.
+    /// The address that the node used, or would have used had it started.
     pub address: String,
     /// The reason, usually followed by advice.
     pub why: String,
-    /// The time since.
+    /// Milliseconds since the node exited.
     pub ms_ago: u64,
 }
 
-/// All that a node reports.
+/// A node's diagnostic report.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SelfReport {
-    /// Its present problems.
+    /// The node's current problems.
     pub problems: Vec<NodeProblem>,
-    /// The last words of nodes that have not come back.
+    /// The exit reports of nodes that have not come back.
     pub departures: Vec<Departure>,
 }

@@ -34,7 +34,7 @@ fn good(queues: &QueuesObservation) -> Option<Check> {
         }
         (None, 0) => return None,
         (Some(queue), _) => format!("; there was no time to check {queue} and those after it"),
-        (None, _) if *more => "; the doctor does not check more of them".to_owned(),
+        (None, _) if *more => "; the remaining queues exceed the doctor's limit".to_owned(),
         (None, _) => String::new(),
     };
     let text = format!("the counts of queues match their jobs: {audited} checked{left}");

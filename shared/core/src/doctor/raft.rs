@@ -12,7 +12,8 @@ use crate::vec_map::VecMap;
 /// A leader without the acknowledgement of a majority for this long does not count.
 const FRESH_MS: u64 = 1_500;
 /// The fix for nodes with `JOIN` that have found no cluster.
-const INIT: &str = "if the cluster exists, start its nodes; to found it, start every node in JOIN, and run dsctl cluster init";
+const INIT_FIX: &str = "if the cluster exists, start its nodes; to create it, start every node \
+    in JOIN, and run dsctl cluster init";
 
 /// The Raft nodes of one type and one cluster.
 pub(super) struct Group<'a> {
@@ -82,7 +83,7 @@ impl<'a> Group<'a> {
     }
 
     fn awaits_init(&self) -> bool {
-        self.forming() && self.nodes.iter().all(|(node, _)| node.joins())
+        self.forming() && self.nodes.iter().all(|(node, _)| node.uses_join())
     }
 
     pub(super) fn missing(&self) -> Vec<String> {
@@ -171,11 +172,13 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
         format!("{}: {}, term {}{why}", node.node, raft.state, raft.term)
     });
     let fix = if group.awaits_init() {
-        INIT.to_owned()
+        INIT_FIX.to_owned()
     } else if group.forming() {
         "start every node in PEER_ADDRESSES".to_owned()
     } else if group.has_majority() {
-        format!("wait for the election; if it lasts, restart the {role} nodes one by one")
+        format!(
+            "wait for the election; if the problem persists, restart the {role} nodes one by one"
+        )
     } else {
         format!("start {}", list(&group.missing()))
     };
@@ -213,9 +216,12 @@ fn enough(group: &Group<'_>) -> Option<Check> {
         return Some(Check::pass("DS-RAFT-003", format!("{all} {} nodes vote", group.role)));
     }
     let (first, _) = group.nodes.first()?;
-    let masked = first.peers().is_empty() && !first.joins();
+    let masked = first.peers().is_empty() && !first.uses_join();
     let nodes = if all == 1 { "node is" } else { "nodes are" };
-    let text = format!("only {all} {} {nodes} to vote: losing one stops the service", group.role);
+    let text = format!(
+        "only {all} {} {nodes} configured to vote: losing one stops the service",
+        group.role
+    );
     let mut check = Check::warn("DS-RAFT-003", text).at(&first.node);
     if masked {
         let key = if first.setting("NODE_TYPE") == crate::node::ALL_ROLES {
@@ -237,7 +243,7 @@ fn formation(group: &Group<'_>) -> Option<Check> {
     for (node, raft) in &group.nodes {
         for peer in node.peers() {
             if let Some(dial) = node.dials.get(&peer).filter(|dial| dial.class != DialClass::Ok) {
-                evidence.push(format!("{} has not heard {peer}: {}", node.node, dial.detail));
+                evidence.push(format!("{} has not heard from {peer}: {}", node.node, dial.detail));
                 silent.insert(peer);
             }
         }
@@ -258,7 +264,7 @@ fn formation(group: &Group<'_>) -> Option<Check> {
     }
     let silent: Vec<String> = silent.into_iter().collect();
     let fix = if group.awaits_init() {
-        INIT.to_owned()
+        INIT_FIX.to_owned()
     } else if differ {
         "PEER_ADDRESSES of each node must name all other nodes of its type".to_owned()
     } else if silent.is_empty() {
@@ -346,7 +352,7 @@ fn two_leaders(group: &Group<'_>) -> Option<Check> {
         let fix = format!("stop {} and keep its DATA_DIR; then report this bug", old.node);
         return Some(Check::fail("DS-RAFT-007", text).at(&old.node).evidence(said).fix(fix));
     }
-    // A node whose disk hangs cannot save the new term. That has its own finding.
+    // A node whose disk hangs cannot save the new term, and DS-RAFT-011 already reports the disk.
     if old.problems.iter().any(|problem| problem.check == "DS-RAFT-011") {
         return None;
     }

@@ -53,7 +53,7 @@ fn passed(users: &[&NodeObservation]) -> Option<Check> {
     let late: Vec<String> = late.map(|node| node.node.clone()).collect();
     if !late.is_empty() {
         let text = format!(
-            "the Redis of {} was not examined: no answer in time, or no right to ask",
+            "the Redis of {} was not examined: the request timed out or was not permitted",
             list(&late)
         );
         return Some(Check::unknown("DS-REDIS-001", text));
@@ -103,7 +103,7 @@ fn blamed(observed: &Observations, node: &NodeObservation, check: Check) -> Chec
         // It has read the file after the others, which still have what was in it before.
         "DS-REDIS-003" if !file.is_empty() && node.uptime_ms < other.uptime_ms => format!(
             "if the password in {file} was changed, restart Redis, so that it loads its users \
-             again; if not, copy that file from {usual} to {name}, and start it anew"
+             again; if not, copy that file from {usual} to {name}, and restart that node"
         )
         .into(),
         // Most nodes have it, so the others will soon.
@@ -143,14 +143,14 @@ fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
 
 fn refused(at: &str, known: KnownError, said: &str) -> Check {
     let check = Check::fail(known.check(), format!("Redis at {at} {}: {said}", known.what()));
-    // Any other finding about that server says more than that it does not answer.
-    Check { is_vague: known == KnownError::Silent, ..check }.fix(fix(known, at))
+    // "No answer" is marked as vague, so that any more specific finding about the server wins.
+    Check { is_vague: known == KnownError::Silent, ..check }.fix(fix_for_error(known, at))
 }
 
-/// The fix for an error of that server.
-pub(super) fn fix(known: KnownError, server: &str) -> Fix {
+/// Returns the fix for a known error of the Redis at `server`.
+pub(super) fn fix_for_error(known: KnownError, server: &str) -> Fix {
     if known == KnownError::Evicts {
-        return setting(server, "maxmemory-policy", "noeviction");
+        return config_set_fix(server, "maxmemory-policy", "noeviction");
     }
     let is_in_redis = matches!(
         known,
@@ -227,11 +227,11 @@ fn disk(redis: &RedisObservation) -> RedisFinding {
         "DS-REDIS-009",
         format!("the Redis at {} cannot write to its disk", redis.address),
     )
-    .fix(fix(KnownError::DiskFull, &redis.address));
+    .fix(fix_for_error(KnownError::DiskFull, &redis.address));
     Some((check, why))
 }
 
-fn setting(at: &str, name: &str, value: &str) -> Fix {
+fn config_set_fix(at: &str, name: &str, value: &str) -> Fix {
     let action = format!("{} CONFIG SET {name} {value}", redis_cli(at));
     Fix::new(FixKind::RedisSetting { name: name.to_owned(), value: value.to_owned() }, action)
 }
@@ -243,18 +243,19 @@ fn keeping(redis: &RedisObservation) -> RedisFinding {
             "DS-REDIS-011",
             format!("the Redis at {at} evicts data when its memory is full"),
         )
-        .fix(fix(KnownError::Evicts, at));
+        .fix(fix_for_error(KnownError::Evicts, at));
         return Some((check, format!("maxmemory_policy:{policy}")));
     }
     if is_unsynced(redis) {
         let text = format!("the Redis at {at} does not flush its append-only file");
-        let check = Check::warn("DS-REDIS-010", text).fix(setting(at, "appendfsync", "everysec"));
+        let check =
+            Check::warn("DS-REDIS-010", text).fix(config_set_fix(at, "appendfsync", "everysec"));
         return Some((check, "appendfsync no".to_owned()));
     }
     (redis.aof == Some(false)).then(|| {
         let check =
             Check::warn("DS-REDIS-010", format!("the Redis at {at} keeps no append-only file"))
-                .fix(setting(at, "appendonly", "yes"));
+                .fix(config_set_fix(at, "appendonly", "yes"));
         (check, "aof_enabled:0".to_owned())
     })
 }

@@ -39,7 +39,8 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
     let role = group.role;
     if sound >= group.majority() && pairs.iter().all(|(one, other)| is_odd(one) || is_odd(other)) {
         let finding = |node: &str| {
-            let text = format!("{node} has another state than the majority of the {role} nodes");
+            let text =
+                format!("{node} has a different state than the majority of the {role} nodes");
             Check::fail("DS-RAFT-015", text)
                 .at(node)
                 .evidence(evidence.clone())
@@ -50,8 +51,8 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
     let names: Vec<String> = all.into_iter().map(str::to_owned).collect();
     let text = format!("the states of {} differ, and none has a majority", list(&names));
     let fix = format!(
-        "start the {role} nodes that are down, and ask again; if all run, choose the state to keep: \
-         {MANUAL}"
+        "start the {role} nodes that are down, and run the doctor again; if all are running, \
+         choose the state to keep: {MANUAL}"
     );
     vec![Check::fail("DS-RAFT-015", text).evidence(evidence).fix(fix)]
 }

@@ -24,13 +24,14 @@ pub(super) fn finding(node: &NodeObservation, problem: &Problem) -> Check {
         seconds => format!(" (for {seconds} s)"),
     };
     let status = if problem.is_failure { Status::Fail } else { Status::Warn };
-    // Any other finding about that server says more than that it does not answer.
+    // "No answer" is marked as vague, so that any more specific finding about the server wins.
     Check { is_vague: condition == Condition::StoreSilent, ..Check::new(id, status, summary) }
         .at(name)
         .about(subject)
         .because(format!("{name}: {message}{since}"))
         .fix(fix.unwrap_or_else(|| {
-            format!("wait a few seconds; if it lasts, restart {name}: nothing is lost").into()
+            format!("wait a few seconds; if the problem persists, restart {name}: nothing is lost")
+                .into()
         }))
 }
 
@@ -41,7 +42,7 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
         for problem in node.problems.iter().filter(|problem| problem.about != About::Store) {
             let check = finding(node, problem);
             if category(&check) == Category::Work {
-                add_of_clients(check, problem, found);
+                add_workload_finding(check, problem, found);
                 continue;
             }
             let is_waiting = check.id == NOT_SERVING && problem.about == About::Group;
@@ -60,8 +61,9 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
     }
 }
 
-/// Adds a finding of which a node is only the witness. Several may have seen the same.
-fn add_of_clients(check: Check, problem: &Problem, found: &mut Vec<Check>) {
+/// Adds a finding about the workload, which the node only observed. Identical findings from several
+/// nodes are merged.
+fn add_workload_finding(check: Check, problem: &Problem, found: &mut Vec<Check>) {
     let Explanation { summary, fix, .. } = problem.what.clone();
     match found.iter_mut().find(|old| old.id == check.id && old.summary == summary) {
         Some(old) => old.evidence.extend(check.evidence),
@@ -104,10 +106,11 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         if let Some(failure) = first.fault.as_ref().and_then(Fault::redis)
             && !found.iter().any(is_known)
         {
-            found.push(finding(node, &Problem::of_redis(failure, message(first))));
+            found.push(finding(node, &Problem::from_redis_failure(failure, message(first))));
         }
         let names = list(&at_own.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>());
-        // The probe makes several commits in the time that a client has for one, so clients may still succeed.
+        // The probe makes several commits in the time that a client has for one. On a slow disk it
+        // can therefore time out while clients still succeed.
         let has_slow_disk = |check: &Check| check.id == "DS-RAFT-008" && check.is_finding();
         let timed_out = first.fault.as_ref().is_some_and(|fault| fault.code == Code::Timeout);
         let problem = if timed_out && found.iter().any(has_slow_disk) {
@@ -120,7 +123,7 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         let hint = first.fault.as_ref().and_then(|fault| fault.hint.clone());
         let check = Check::fail("DS-WRITE-007", text).at(&first.by).about(Subject::Group(role));
         found.push(check.evidence(said).fix(hint.unwrap_or_else(|| {
-            format!("wait a few seconds; if it lasts, restart {names}: nothing is lost")
+            format!("wait a few seconds; if the problem persists, restart {names}: nothing is lost")
         })));
     }
 }

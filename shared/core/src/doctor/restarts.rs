@@ -1,17 +1,20 @@
-//! Decides whether a node keeps crashing. It looks healthy whenever it is up.
+//! Detects crash loops, which are easy to miss because the node looks healthy whenever it is up.
 
 use super::{Explanation, Problem};
 use crate::text::duration;
 
-/// This many restarts in a row are a crash loop, unless one run lasted longer than `RUN_MAX_MS`.
+/// The number of consecutive restarts that counts as a crash loop. A run longer than `RUN_MAX_MS`
+/// resets the count.
 const RESTARTS_MIN: usize = 3;
 const RUN_MAX_MS: u64 = 3_600_000;
-/// The shortest time for which the warning lasts.
+/// Minimum uptime before the warning clears.
 const WARN_MIN_MS: u64 = 60_000;
 
-/// `starts`: when the node has started since its last clean shutdown, including this run.
+/// Returns a warning if the node is in a crash loop.
+///
+/// `starts` holds the node's start times since its last clean shutdown, including this run.
 pub fn crash_loop(starts: &[u64], uptime_ms: u64) -> Option<Problem> {
-    // The first start followed no crash, and its run may have been long.
+    // Skip the first start: it did not follow a crash, and that run may have been long.
     let restarts = starts.get(1..)?;
     let runs = restarts.iter().zip(restarts.iter().skip(1)).map(|(a, b)| b.abs_diff(*a));
     let runs: Vec<u64> = runs.rev().take_while(|run| *run <= RUN_MAX_MS).collect();

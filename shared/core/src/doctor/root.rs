@@ -30,8 +30,8 @@ const RISKS: u8 = 55;
 const FIXES: usize = 3;
 /// Lines of evidence that a root cause repeats.
 const EVIDENCE: usize = 3;
-/// The way out if the nodes that a majority needs cannot be mended.
-const RECOVERY: &str = "only if a majority of the disks is lost for good: docs/operate/recovery.md, \"A majority is gone\"";
+/// The last-resort advice for when too few nodes can be repaired to form a majority.
+const RECOVERY_FIX: &str = "only if a majority of the disks is lost for good: docs/operate/recovery.md, \"A majority is gone\"";
 
 /// What a finding is about, which is not always the node that has seen it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,9 +42,9 @@ pub enum Subject {
     Store(String),
     /// The nodes of a role.
     Group(Role),
-    /// The queue of that name.
+    /// A queue, by name.
     Queue(Name),
-    /// The lock of that name.
+    /// A lock, by name.
     Lock(Name),
     /// Nothing in particular.
     Whole,
@@ -158,17 +158,17 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
     let is_alike = |check: &&Check| {
         check.id == root.id && check.status == root.status && check.node != root.node
     };
-    let mut too = Vec::new();
-    // A node with all roles has the same finding for each of them.
+    let mut other_nodes = Vec::new();
+    // List each node once: a node that runs all roles has the same finding for each role.
     for node in checks.iter().filter(is_alike).filter_map(|one| one.node.as_deref()) {
-        if !too.contains(&node) {
-            too.push(node);
+        if !other_nodes.contains(&node) {
+            other_nodes.push(node);
         }
     }
-    let summary = if too.is_empty() {
+    let summary = if other_nodes.is_empty() {
         root.summary.clone()
     } else {
-        format!("{}; likewise {}", root.summary, too.join(", "))
+        format!("{}; likewise {}", root.summary, other_nodes.join(", "))
     };
     let text = |check: &Check| check.fix.as_ref().map(ToString::to_string);
     // Mending only one of them can do harm: nodes that lack their data alike would then disagree.
@@ -179,9 +179,10 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
         }
     }
     let fails = |id: &str| checks.iter().any(|it| it.id == id && it.status == Status::Fail);
-    // A cluster that has not formed has nothing to recover, and the fix for empty disks names that page itself.
+    // Omit the recovery advice if the cluster never formed (DS-RAFT-004), or if the fix already
+    // links to that page (DS-RAFT-013).
     if fails("DS-RAFT-002") && !fails("DS-RAFT-004") && root.id != "DS-RAFT-013" {
-        fixes.push(RECOVERY.to_owned());
+        fixes.push(RECOVERY_FIX.to_owned());
     }
     let effects = checks.iter().filter(|check| explains(observed, root, check));
     Some(RootCause {

@@ -37,7 +37,7 @@ pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
                 )))
         }
         DialClass::Clock => {
-            Check::fail("DS-SEC-004", format!("{name} cannot be connected with: {}", dial.detail))
+            Check::fail("DS-SEC-004", format!("cannot connect to {name}: {}", dial.detail))
                 .fix("compare the clocks; if they are right, renew the certificate in TLS_CERT")
         }
         DialClass::Parse
@@ -59,7 +59,8 @@ pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
     Some(check)
 }
 
-/// A handshake tells only that a certificate and a clock disagree. The nodes may know which is wrong.
+/// Refines certificate findings with what the nodes report. A failed handshake alone does not show
+/// whether the certificate or the clock is wrong.
 pub(super) fn explain_certificates(observed: &Observations, checks: &mut [Check]) {
     let nodes = observed.nodes.iter();
     for check in checks.iter_mut().filter(|check| check.id == "DS-SEC-004") {
@@ -75,7 +76,7 @@ pub(super) fn explain_certificates(observed: &Observations, checks: &mut [Check]
             check.fix = stated.what.fix.clone().map(|fix| fix.at(&name));
         } else if is_off || are_self_made {
             check.summary =
-                format!("the clock of {name} is outside the validity of the certificates");
+                format!("the clock of {name} is outside the validity period of the certificates");
             check.fix =
                 Some(format!("correct the clock of {name}, for example with chrony").into());
         }
@@ -86,7 +87,8 @@ pub(super) fn explain_certificates(observed: &Observations, checks: &mut [Check]
 /// clock differs more.
 pub(super) fn odd<'a>(
     observed: &Observations,
-    (one, other): (&'a str, &'a str),
+    one: &'a str,
+    other: &'a str,
     class: DialClass,
 ) -> &'a str {
     let troubles = |name: &str| {

@@ -176,12 +176,13 @@ fn servers(observed: &Observations, role: Role) -> Vec<Check> {
     };
     let finding = |node: &NodeObservation| {
         let (name, other) = (&node.node, &usual.node);
-        let check = Check::fail("DS-REDIS-013", format!("{name} uses another Redis than {other}"))
-            .at(name)
-            .because(format!("{}; {}", said(node), said(usual)))
-            .fix(Fix::restart(format!(
-                "REDIS_HOST of {name} must lead to the same server as that of {other}"
-            )));
+        let check =
+            Check::fail("DS-REDIS-013", format!("{name} uses a different Redis than {other}"))
+                .at(name)
+                .because(format!("{}; {}", said(node), said(usual)))
+                .fix(Fix::restart(format!(
+                    "REDIS_HOST of {name} must lead to the same server as that of {other}"
+                )));
         unless_it_has_the_data(Settings::of(node).suspect(&Settings::of(usual), &["REDIS_"], check))
     };
     odd.into_iter().map(finding).collect()
@@ -199,8 +200,10 @@ fn versions(nodes: &[NodeObservation]) -> Option<Check> {
     )
 }
 
-/// The tokens that only some nodes accept. Nobody knows which list is the latest, so none is advised: a copy of an old
-/// one would undo a change by hand. Another check reports lists that cannot be read.
+/// Reports tokens that only some nodes accept.
+///
+/// The fix does not suggest copying a token list, because the latest list is unknown and an old one
+/// would undo a manual change. Another check reports unreadable lists.
 fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
     let has_list = |node: &&NodeObservation| {
         node.settings.contains_key(TOKENS_LISTED) && !node.settings.contains_key(TOKENS_FAILURE)
@@ -210,7 +213,7 @@ fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
     for node in &nodes {
         let marks = || node.setting(TOKENS_LISTED).split_whitespace();
         marks().for_each(|mark| accepted.entry(mark).or_default().push(*node));
-        // Earlier versions tell no names.
+        // Earlier versions do not report token names.
         named.extend(marks().zip(node.setting(TOKENS_NAMED).split_whitespace()));
     }
     accepted.retain(|_, by| by.len() < nodes.len());

@@ -9,7 +9,7 @@ pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
         let check =
             Check::fail("DS-NET-016", format!("a node has missed the upgrade of the {role} nodes"))
                 .because(format!(
-                    "format {in_force} is active, and a node that runs does not support it"
+                    "format {in_force} is active, and a running node does not support it"
                 ))
                 .evidence(behind)
                 .fix("start this version on that node, or stop it");

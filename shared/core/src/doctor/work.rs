@@ -1,4 +1,5 @@
-//! Findings on queues and locks. They are warnings: the cluster itself works.
+//! Reports stuck queues and locks. These findings are only warnings, because the cluster itself
+//! works.
 
 use super::observations::Observations;
 use super::{Check, Subject};
@@ -7,16 +8,23 @@ use crate::text::counted;
 use crate::work::Survey;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
-    let queues =
-        observed.work.queues.iter().map(|all| of(all, ("queue", "DS-WORK-001"), Subject::Queue));
-    let locks =
-        observed.work.locks.iter().map(|all| of(all, ("lock", "DS-WORK-006"), Subject::Lock));
+    let queues = observed
+        .work
+        .queues
+        .iter()
+        .map(|all| survey_checks(all, "queue", "DS-WORK-001", Subject::Queue));
+    let locks = observed
+        .work
+        .locks
+        .iter()
+        .map(|all| survey_checks(all, "lock", "DS-WORK-006", Subject::Lock));
     queues.chain(locks).flatten().collect()
 }
 
-fn of(
+fn survey_checks(
     survey: &Result<Survey, String>,
-    (noun, id): (&str, &'static str),
+    noun: &str,
+    id: &'static str,
     subject: fn(Name) -> Subject,
 ) -> Vec<Check> {
     let Survey { warnings, checked, unchecked, newer_warnings } = match survey {
@@ -24,16 +32,19 @@ fn of(
         Err(why) => return vec![Check::unknown(id, format!("no {noun} was checked: {why}"))],
     };
     let found = warnings.iter().chain(newer_warnings).map(|(name, obstacle)| {
-        Check::warn(obstacle.names().1, format!("{noun} {name}: {}", obstacle.summary()))
-            .about(subject(name.clone()))
-            .fix(obstacle.fix(name))
+        Check::warn(
+            obstacle.name_and_check_id().1,
+            format!("{noun} {name}: {}", obstacle.summary()),
+        )
+        .about(subject(name.clone()))
+        .fix(obstacle.fix(name))
     });
     let mut checks: Vec<Check> = found.collect();
     if *unchecked > 0 {
         let rest = counted(*unchecked, &format!("more {noun}"));
         checks.push(Check::unknown(
             id,
-            format!("this leaves out {rest}: see dsctl {noun} show NAME"),
+            format!("the report omits {rest}: see dsctl {noun} show NAME"),
         ));
     } else if checks.is_empty() && *checked > 0 {
         checks.push(Check::pass(id, format!("no {noun} is stuck: {checked} checked")));

@@ -26,7 +26,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
                     skip("no write was tried: that needs a token with more rights")
                 }
                 Some(_) => {
-                    let text = "no write was tried: the nodes took too long to answer before";
+                    let text =
+                        "no write was tried: the nodes took too long to answer the earlier checks";
                     Check::unknown("DS-WRITE-001", text)
                 }
                 None => skip("no write was tried"),

@@ -1,7 +1,7 @@
-//! The problems and exit reasons of released nodes, which send only texts.
+//! Parses the problems and exit reasons of nodes from earlier releases, which send only text.
 //!
-//! Released doctors read the same phrases in what today's nodes say. So the public constants here stay word for
-//! word, and so do the phrases of [`dial_class`].
+//! The doctor of those releases looks for the same phrases in the messages of current nodes. The
+//! public constants here and the phrases in [`dial_class`] must therefore not change.
 
 use crate::config::Key;
 use crate::doctor::{
@@ -11,37 +11,40 @@ use crate::doctor::{
 use crate::error::Fault;
 use crate::redis::errors::KnownError;
 
-/// Between what is wrong and its fix, in a message.
+/// The separator between the problem and its fix in a message.
 pub const BEFORE_FIX: &str = "; fix: ";
-/// Follows a `CONFIG SET`, which a restart of Redis undoes.
+/// The advice appended to a `CONFIG SET` command, because restarting Redis undoes the command.
 pub const PERSIST: &str = ", and the same in redis.conf or on its command line";
-/// The whole reason of [`Condition::Stopped`], in a notice to other nodes.
+/// The exit reason that a node sends to other nodes for [`Condition::Stopped`].
 pub const STOPPED: &str = "it was stopped";
-/// Begins the reason of [`Condition::CannotListen`].
+/// The start of the message for [`Condition::CannotListen`].
 pub const CANNOT_LISTEN: &str = "cannot listen on";
-/// In the reason of [`Condition::DataDirInUse`].
+/// The phrase that identifies a message as [`Condition::DataDirInUse`].
 pub const IN_USE: &str = "is in use by another process";
-/// Precedes the quoted name in the reason of [`Condition::DataDirOfNode`].
+/// The text before the quoted node name in the message for [`Condition::DataDirOfNode`].
 pub const BELONGS_TO: &str = "belongs to node ";
-/// Begins the reason of [`Condition::Diverged`].
+/// The start of the message for [`Condition::Diverged`].
 pub const CONTRADICTED: &str = "the leader contradicts entries that this node has committed";
-/// Ends the detail of an examination of Redis if it does not sync its file.
+/// The suffix of [`RedisObservation::detail`] when Redis does not sync its append-only file.
 pub const UNSYNCED: &str = "; appendfsync no";
-/// Follows the version of a server that is a Valkey.
+/// The suffix of the version string when the server is Valkey.
 pub const VALKEY: &str = " (Valkey)";
-/// Begins the line that may follow the reason in the log.
+/// The start of an optional log line that follows the exit reason.
 pub const NO_ENV_FILE: &str = "no --env-file";
-/// Begins the line with the fix of a refused setting.
+/// The start of the line that gives the fix for an invalid setting.
 pub const FIX_IN_LIST: &str = "fix: ";
-/// In the message of a node that does not use the store of another one.
+/// The phrase by which a node reports that it uses a different store than another node.
 pub const OTHER_STORE: &str = "another store";
-/// In the message of a node whose name another one has.
+/// The phrase by which a node reports that another node has the same NODE_ID.
 pub const UNIQUE_NODE_ID: &str = "unique NODE_ID";
-/// Begins the problem of a follower whose leader is silent. With these three, a node that serves is no finding.
+/// The start of the problem reported by a follower that does not hear from its leader.
+///
+/// This problem, [`MAJORITY_SILENT`] and [`NO_LEADER`] produce no finding while the node is
+/// serving.
 pub const LEADER_SILENT: &str = "heard nothing";
-/// Begins the problem of a leader whose majority is silent.
+/// The start of the problem reported by a leader that does not hear from a majority.
 pub const MAJORITY_SILENT: &str = "leads, but";
-/// The problem of a node without a leader.
+/// The problem reported by a node that has no leader.
 pub const NO_LEADER: &str = "knows no leader";
 
 const DIFFERS: (&str, &str) = ("its state differs from that of ", " after entry ");
@@ -50,24 +53,24 @@ const LOOK_UP_TOOK: &str = "the look-up of the name took ";
 const LOOK_UP_RUNNING: &str = "the look-up of the name has no answer after ";
 const LOOK_UP_FAILED: &str = "the look-up of the name failed after ";
 
-/// The message of [`Condition::StateDiffers`].
+/// Formats the message for [`Condition::StateDiffers`].
 pub fn state_differs(member: &str, index: u64) -> String {
     format!("{}{member}{}{index}", DIFFERS.0, DIFFERS.1)
 }
 
-/// What follows the error of a connection to a node that has said why it ended.
-pub fn ended(seconds_ago: u64, reason: &str) -> String {
+/// Formats the text appended to a connection error when the peer has reported why it exited.
+pub fn format_exit(seconds_ago: u64, reason: &str) -> String {
     format!("{}{seconds_ago}{}{reason}", ENDED.0, ENDED.1)
 }
 
-/// Reads [`ended`]: the milliseconds since, and the reason.
-pub fn ended_in(error: &str) -> Option<(u64, Explanation)> {
+/// Parses the output of [`format_exit`] into the milliseconds since the exit and the reason.
+pub fn parse_exit(error: &str) -> Option<(u64, Explanation)> {
     let (ago, why) = error.split_once(ENDED.0)?.1.split_once(ENDED.1)?;
     Some((ago.parse::<u64>().ok()?.saturating_mul(1_000), exit_reason(why)))
 }
 
-/// What follows the detail of a dial.
-pub fn look_up(look_up: &LookUp) -> String {
+/// Formats a DNS lookup result, to be appended to the detail of a connection attempt.
+pub fn format_look_up(look_up: &LookUp) -> String {
     match look_up {
         LookUp::Took(ms) => format!("{LOOK_UP_TOOK}{ms} ms"),
         LookUp::Running(ms) => format!("{LOOK_UP_RUNNING}{ms} ms"),
@@ -75,8 +78,8 @@ pub fn look_up(look_up: &LookUp) -> String {
     }
 }
 
-/// Reads [`look_up`].
-pub fn look_up_in(detail: &str) -> Option<LookUp> {
+/// Parses the output of [`format_look_up`].
+pub fn parse_look_up(detail: &str) -> Option<LookUp> {
     let after = |words: &str| {
         let (ms, rest) = detail.split_once(words)?.1.split_once(" ms")?;
         Some((ms.parse().ok()?, rest))
@@ -88,7 +91,7 @@ pub fn look_up_in(detail: &str) -> Option<LookUp> {
         .or_else(|| after(LOOK_UP_FAILED).map(|(ms, rest)| LookUp::Failed(ms, why(rest))))
 }
 
-/// The class of a failed connection with these details; `None`: they do not show it.
+/// Classifies a failed connection by its error text. Returns `None` if no known phrase matches.
 pub fn dial_class(detail: &str) -> Option<DialClass> {
     const PHRASES: [(&str, DialClass); 15] = [
         ("does not resolve", DialClass::Dns),
@@ -110,23 +113,24 @@ pub fn dial_class(detail: &str) -> Option<DialClass> {
     PHRASES.into_iter().find(|(words, _)| detail.contains(words)).map(|(_, class)| class)
 }
 
-/// True if that Redis does not sync its append-only file.
+/// Returns whether the Redis server is configured not to sync its append-only file.
 pub fn is_unsynced(redis: &RedisObservation) -> bool {
     redis.detail.ends_with(UNSYNCED)
 }
 
-/// Why an examination has failed whose class does not tell. Its detail quotes Redis or the system.
+/// Classifies a failed Redis check by its detail, which quotes Redis or the operating system. Used
+/// when the observation's class is not specific enough.
 pub fn examination_error(redis: &RedisObservation) -> KnownError {
     let in_our_words = super::redis_failure(&redis.detail).map(|failure| failure.kind);
     in_our_words.unwrap_or_else(|| KnownError::of(&redis.detail))
 }
 
-/// The version of that server, if it is a Valkey.
+/// Returns the server's version if the server is Valkey.
 pub fn valkey_version(redis: &RedisObservation) -> Option<&str> {
     redis.version.as_deref()?.strip_suffix(VALKEY)
 }
 
-/// The words with which the advice in a message begins, in lower case.
+/// The lowercase phrases that mark the start of the advice in a message.
 const ADVICE: [&str; 19] = [
     "mount ",
     "set ",
@@ -150,7 +154,7 @@ const ADVICE: [&str; 19] = [
 ];
 
 /// Splits a message into what is wrong and what to do.
-fn cause_and_advice(message: &str) -> (&str, Option<&str>) {
+fn split_cause_and_advice(message: &str) -> (&str, Option<&str>) {
     let marked = message.split_once(BEFORE_FIX);
     let split = marked.or_else(|| {
         message.char_indices().find_map(|(at, _)| {
@@ -169,8 +173,8 @@ fn cause_and_advice(message: &str) -> (&str, Option<&str>) {
     (cause.split(". ").next().unwrap_or(cause), advice)
 }
 
-/// The fix of a node that runs.
-fn fix(text: &str) -> Fix {
+/// Parses the advice of a running node, and infers the [`FixKind`] from its wording.
+fn parse_fix(text: &str) -> Fix {
     let restarts = ["; then restart it", ", and restart it"];
     if let Some(action) = restarts.iter().find_map(|words| text.strip_suffix(words)) {
         return Fix::restart(action);
@@ -193,7 +197,7 @@ fn fix(text: &str) -> Fix {
     if changes_setting && !text.contains("start") { Fix::restart(text) } else { text.into() }
 }
 
-fn condition(message: &str) -> Condition {
+fn parse_condition(message: &str) -> Condition {
     let owner = || message.split_once(BELONGS_TO)?.1.strip_prefix('"')?.split_once('"');
 
     if message == STOPPED {
@@ -213,77 +217,78 @@ fn condition(message: &str) -> Condition {
     }
 }
 
-/// A message of a node that runs.
-pub fn explanation(message: &str) -> Explanation {
-    let (summary, advice) = cause_and_advice(message);
+/// Parses a running node's message into its summary, condition and fix.
+pub fn parse_explanation(message: &str) -> Explanation {
+    let (summary, advice) = split_cause_and_advice(message);
     Explanation {
         message: message.to_owned(),
         summary: summary.to_owned(),
-        condition: condition(message),
-        fix: advice.map(fix),
+        condition: parse_condition(message),
+        fix: advice.map(parse_fix),
     }
 }
 
-/// The reason of a node that has ended.
+/// Parses the message with which a node exited.
 pub fn exit_reason(why: &str) -> Explanation {
-    let fix = cause_and_advice(why).1.map(|advice| {
+    let fix = split_cause_and_advice(why).1.map(|advice| {
         if advice.contains("start ") {
             advice.into()
         } else {
             Fix::start(advice.trim_end_matches('.'))
         }
     });
-    Explanation { fix, ..explanation(why) }
+    Explanation { fix, ..parse_explanation(why) }
 }
 
-/// The report of a node that has ended.
-pub fn exit(Departure { node, role, address, why, ms_ago }: Departure) -> ExitReport {
+/// Converts the text-only [`Departure`] of an earlier release into an [`ExitReport`].
+pub fn convert_departure(Departure { node, role, address, why, ms_ago }: Departure) -> ExitReport {
     ExitReport { node, role, address, ms_ago, reason: exit_reason(&why) }
 }
 
-/// Why a node of any version has ended, if that is the last thing in its log.
+/// Returns the exit reason at the end of a node's log, if there is one. Works for all versions.
 pub fn exit_in_log(log: &str) -> Option<Explanation> {
     let is_part = |line: &&str| ["dsd: ", " ", "warning: "].iter().any(|it| line.starts_with(it));
     let lines = log.lines().rev().take_while(is_part);
     let mut lines: Vec<&str> = lines.filter(|line| !line.contains(NO_ENV_FILE)).collect();
-    // Earlier starts have left the same lines.
+    // Keep only the last exit message, because earlier runs may have logged the same lines.
     lines.truncate(lines.iter().position(|line| line.starts_with("dsd: "))? + 1);
     let reason = lines.pop()?.strip_prefix("dsd: ")?;
     let after = |mark: &str| lines.iter().rev().find_map(|line| line.trim().strip_prefix(mark));
     Some(match after("1. ").zip(after(FIX_IN_LIST)) {
         Some((problem, fix)) => Explanation::new(problem)
-            .leading_to("its configuration is not valid")
+            .with_consequence("its configuration is not valid")
             .advise(Fix::start(fix)),
         None => exit_reason(reason),
     })
 }
 
-/// The layers above Redis only say that they depend on it.
-fn from_redis_on(mut what: Explanation) -> Explanation {
+/// Strips the part of the summary before "Redis at". That part only says that higher layers depend
+/// on Redis.
+fn trim_summary_to_redis_error(mut what: Explanation) -> Explanation {
     what.summary.drain(..what.summary.find(super::REDIS_AT).unwrap_or(0));
     what
 }
 
-/// The error of a probe through a node of format 3.
-pub fn probe_fault(fault: crate::Fault) -> Fault {
-    let advice = || cause_and_advice(&fault.message).1.map(str::to_owned);
+/// Fills in the cause and hint of a probe error from a format 3 node by parsing its message.
+pub fn convert_probe_fault(fault: crate::Fault) -> Fault {
+    let advice = || split_cause_and_advice(&fault.message).1.map(str::to_owned);
     let (cause, hint) = (super::cause_of(&fault).map(Box::new), fault.hint.clone().or_else(advice));
     Fault { hint, cause, ..fault.into() }
 }
 
-/// A problem as a node of format 3 reports it.
-fn reported_problem(problem: NodeProblem) -> Problem {
+/// Converts a problem reported by a format 3 node.
+fn convert_problem(problem: NodeProblem) -> Problem {
     let NodeProblem { check, about, is_failure, cause, fix: text, since_ms } = problem;
-    let mut what = explanation(&cause);
+    let mut what = parse_explanation(&cause);
     if !text.is_empty() {
-        what.fix = Some(fix(&text));
+        what.fix = Some(parse_fix(&text));
     }
     if about == About::Store {
-        what = from_redis_on(what);
-        // Such a node takes its Redis for silent.
+        what = trim_summary_to_redis_error(what);
+        // A format 3 node misreports a newer format in Redis as Redis not answering.
         let failure = super::redis_failure(&cause);
         if let Some(later) = failure.filter(|it| it.kind == KnownError::LaterFormat) {
-            return Problem { since_ms, ..Problem::of_redis(&later, what) };
+            return Problem { since_ms, ..Problem::from_redis_failure(&later, what) };
         }
         if text.starts_with("start Redis, or resume it") {
             what.condition = Condition::StoreSilent;
@@ -292,24 +297,24 @@ fn reported_problem(problem: NodeProblem) -> Problem {
     Problem { check, about, is_failure, since_ms, what }
 }
 
-/// The report of a node of format 3.
-pub fn report(report: SelfReport) -> NodeReport {
+/// Converts the report of a format 3 node.
+pub fn convert_report(report: SelfReport) -> NodeReport {
     NodeReport {
         supervisor: None,
-        problems: report.problems.into_iter().map(reported_problem).collect(),
-        exits: report.departures.into_iter().map(exit).collect(),
+        problems: report.problems.into_iter().map(convert_problem).collect(),
+        exits: report.departures.into_iter().map(convert_departure).collect(),
         ..NodeReport::default()
     }
 }
 
-/// The member with another state, if that is the problem in the status of a node.
+/// Extracts the other member's name from a message built by [`state_differs`].
 pub fn differing_member(message: &str) -> Option<&str> {
     message.strip_prefix(DIFFERS.0)?.rsplit_once(DIFFERS.1).map(|(member, _)| member)
 }
 
-/// A problem in the status of a node.
-pub fn problem(message: &str, is_serving: bool) -> Problem {
-    let what = explanation(message);
+/// Parses one of the problem messages in a node's status.
+pub fn parse_status_problem(message: &str, is_serving: bool) -> Problem {
+    let what = parse_explanation(message);
     if message.contains(OTHER_STORE) {
         return Problem::other_store(what);
     }
@@ -320,7 +325,7 @@ pub fn problem(message: &str, is_serving: bool) -> Problem {
         return Problem::failure("DS-RAFT-015", what).about(About::Group);
     }
     if let Some(failure) = super::redis_failure(message) {
-        return Problem::of_redis(&failure, from_redis_on(what));
+        return Problem::from_redis_failure(&failure, trim_summary_to_redis_error(what));
     }
     if is_serving
         && ![LEADER_SILENT, MAJORITY_SILENT, NO_LEADER]
@@ -346,7 +351,7 @@ mod tests {
             ("f:1: X: set twice; fix: keep one", "f:1: X: set twice", Some("keep one")),
             ("größe: ändern", "größe: ändern", None),
         ] {
-            assert_eq!(cause_and_advice(message), (cause, advice));
+            assert_eq!(split_cause_and_advice(message), (cause, advice));
         }
     }
 
@@ -377,30 +382,30 @@ mod tests {
     fn what_released_doctors_read_stays_word_for_word() {
         assert_eq!(state_differs("a", 9), "its state differs from that of a after entry 9");
         let member = "a".to_owned();
-        assert_eq!(condition(&state_differs("a", 9)), Condition::StateDiffers { member });
-        assert_eq!(ended(4, "why"), "it ended 4 s ago: why");
-        assert_eq!(ended_in("refused; it ended 4 s ago: why"), Some((4_000, "why".into())));
+        assert_eq!(parse_condition(&state_differs("a", 9)), Condition::StateDiffers { member });
+        assert_eq!(format_exit(4, "why"), "it ended 4 s ago: why");
+        assert_eq!(parse_exit("refused; it ended 4 s ago: why"), Some((4_000, "why".into())));
         for (one, text) in [
             (LookUp::Took(3), "the look-up of the name took 3 ms"),
             (LookUp::Running(3), "the look-up of the name has no answer after 3 ms"),
             (LookUp::Failed(3, "x".into()), "the look-up of the name failed after 3 ms (x)"),
         ] {
-            assert_eq!(look_up(&one), text);
-            assert_eq!(look_up_in(&format!("lock node a; {text}")), Some(one));
+            assert_eq!(format_look_up(&one), text);
+            assert_eq!(parse_look_up(&format!("lock node a; {text}")), Some(one));
         }
     }
 
     #[test]
     fn fixes_of_released_nodes_get_their_kinds() {
         assert_eq!(
-            fix("correct that setting, and restart it"),
+            parse_fix("correct that setting, and restart it"),
             Fix::restart("correct that setting")
         );
-        assert_eq!(fix("raise MAX_CLIENTS, or stop it").kind, FixKind::Restart);
-        assert_eq!(fix("free space on the disk of its DATA_DIR").kind, FixKind::Complete);
+        assert_eq!(parse_fix("raise MAX_CLIENTS, or stop it").kind, FixKind::Restart);
+        assert_eq!(parse_fix("free space on the disk of its DATA_DIR").kind, FixKind::Complete);
         let text = format!("redis-cli CONFIG SET appendonly yes{PERSIST}");
         let (name, value) = ("appendonly".to_owned(), "yes".to_owned());
-        assert_eq!(fix(&text).kind, FixKind::RedisSetting { name, value });
-        assert_eq!(fix(&text).to_string(), text);
+        assert_eq!(parse_fix(&text).kind, FixKind::RedisSetting { name, value });
+        assert_eq!(parse_fix(&text).to_string(), text);
     }
 }

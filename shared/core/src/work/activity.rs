@@ -1,5 +1,6 @@
-//! What producers and consumers have done lately, in the memory of the node that served them. It is not replicated:
-//! a poll must not cost a write.
+//! Tracks recent producer and consumer activity in the memory of the node that served the requests.
+//!
+//! The data is not replicated, because a poll must not cost a write.
 
 use std::collections::BTreeMap;
 
@@ -11,39 +12,40 @@ use crate::name::Name;
 use crate::queue::{Command, Delivery, JobId, NewJob, Outcome, Pushed, Receipt, Settled};
 use crate::record::Record;
 
-/// "Lately" is the current period and the one before.
+/// The length of a counting period. Recent counts cover the current period and the previous one.
 const PERIOD_MS: u64 = 300_000;
-/// Consumers may ask for queues that do not exist, so this is twice the number that can.
+/// Maximum number of tracked queues. This is twice the number that can exist, because consumers may
+/// also poll queues that do not exist.
 const QUEUES_MAX: usize = 20_000;
-/// Consumers of one queue. The one that was seen longest ago makes room.
+/// Maximum number of tracked consumers per queue. The least recently seen one is evicted first.
 const CONSUMERS_MAX: usize = 100;
-/// With more consumers in all, no queue gains any but its first.
+/// Limit on tracked consumers across all queues. A queue's first consumer is tracked regardless.
 const ALL_CONSUMERS_MAX: usize = 20_000;
-/// Deliveries whose end is waited for.
+/// Maximum number of tracked in-flight deliveries.
 const RUNNING_MAX: usize = 50_000;
-/// Queues without deliveries in a report.
+/// Maximum number of queues in [`ActivityReport::starved`].
 const STARVED_MAX: usize = 100;
 
 /// A consumer of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumer {
     pub name: Name,
-    /// Time since it asked for a job, or reported on one.
+    /// Time since the consumer last polled for a job or reported on one.
     pub seen_ms_ago: u64,
-    /// It waits for a job now.
+    /// Whether the consumer is currently waiting for a job.
     pub is_waiting: bool,
 }
 
-/// Events of one period, or of two.
+/// A queue's event counts for one period, or the sum of two periods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Counts {
     pub(super) pushed: u64,
     pub(super) refused: u64,
     pub(super) delivered: u64,
     pub(super) done: u64,
-    /// Jobs that were delivered again without a word of their last consumer.
+    /// Jobs that were redelivered because their previous consumer never reported a result.
     pub(super) expired: u64,
-    /// Acknowledgements after the end of their lease.
+    /// Acknowledgements that arrived after the lease had ended.
     pub(super) late: u64,
 }
 
@@ -60,10 +62,10 @@ impl Counts {
     }
 }
 
-/// How often something has happened since the last success, and what it was the last time.
+/// The number of occurrences since the last success, and the latest error message or job id.
 pub(super) type Streak = (u64, String);
 
-/// What is known of one queue without a time.
+/// The counters and durations of one queue, excluding timestamps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tally {
     earlier: Counts,
@@ -73,53 +75,58 @@ pub(super) struct Tally {
     pub(super) done_since_expiry: u64,
     pub(super) expired_lease_ms: u64,
     pub(super) last_lease_ms: u64,
-    /// The shortest delay with which a job was pushed: so much of its age is no wait.
+    /// The shortest delay of any pushed job. This part of a job's age does not count as waiting.
     pub(super) least_delay_ms: Option<u64>,
-    /// The longest that a job took which then succeeded. It fades while many jobs are done.
+    /// The longest run time of a successful job. The value decays as more jobs complete.
     pub(super) longest_run_ms: u64,
 }
 
 impl Tally {
-    pub(super) const fn lately(&self) -> Counts {
+    pub(super) const fn recent_counts(&self) -> Counts {
         self.earlier.plus(self.current)
     }
 
-    /// More came than left, in both periods: one large batch is no trend.
+    /// Returns whether pushes exceeded deliveries in both periods, so that a single large batch
+    /// does not count as growth.
     pub(super) fn is_growing(&self) -> bool {
         [self.earlier, self.current].iter().all(|period| period.pushed > period.delivered)
     }
 }
 
-/// The activity at one queue. No time in it is longer than the nodes have watched.
+/// The recent activity of one queue. Its `_ms` fields are capped at how long the nodes have been
+/// observing the queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Activity {
-    /// The latest one first.
+    /// The queue's consumers, most recently seen first.
     pub(super) consumers: Vec<Consumer>,
     pub(super) tally: Tally,
-    /// The time that the counts cover.
+    /// The length of the time window that the counts cover.
     pub span_ms: u64,
-    /// Time since a consumer reported on a job that another node had delivered: it may have been any of them.
+    /// Time since the last report from an unidentified consumer, such as one whose job another node
+    /// delivered. That report could have come from any consumer.
     unnamed_ms_ago: u64,
-    /// Time since a pop, since a delivery, since a pop that found nothing, and since an acknowledgement.
+    /// Time since the last pop. The next three fields hold the time since the last delivery, empty
+    /// pop and acknowledgement.
     pub(super) asked_ms_ago: u64,
     pub(super) delivered_ms_ago: u64,
     pub(super) drained_ms_ago: u64,
     pub(super) done_ms_ago: u64,
-    /// How many pushes have met the id of a dead letter, and the latest such id.
+    /// The number of pushes that collided with the id of a dead letter, and the latest such id.
     #[record(tag = 1, since = 5)]
     pub(super) dead_duplicates: Option<Streak>,
 }
 
 impl Activity {
-    /// Adds what another node has seen. The default stands for a node that may have seen anything.
+    /// Merges in the activity that another node observed. Pass the default value for a node whose
+    /// activity is unknown.
     pub fn merge(&mut self, other: Self) {
         self.consumers.extend(other.consumers);
         self.consumers.sort_by_key(|one| (one.name.clone(), !one.is_waiting, one.seen_ms_ago));
         self.consumers.dedup_by(|later, first| later.name == first.name);
         self.consumers.sort_by_key(|one| one.seen_ms_ago);
         let (own, theirs) = (std::mem::take(&mut self.tally), other.tally);
-        let weight = |tally: &Tally| (tally.lately().delivered, tally.duplicates.0);
+        let weight = |tally: &Tally| (tally.recent_counts().delivered, tally.duplicates.0);
         self.tally = Tally {
             earlier: own.earlier.plus(theirs.earlier),
             current: own.current.plus(theirs.current),
@@ -136,44 +143,45 @@ impl Activity {
         self.dead_duplicates = self.dead_duplicates.take().max(other.dead_duplicates);
     }
 
-    /// For how long a consumer has certainly been silent.
-    pub(super) fn silence_of(&self, consumer: &Name) -> u64 {
+    /// Returns a lower bound on the time since `consumer` was last active.
+    pub(super) fn inactive_for_ms(&self, consumer: &Name) -> u64 {
         let known = self.consumers.iter().find(|one| one.name == *consumer);
-        // One that has made room was seen before all that are left.
+        // An evicted consumer was last seen before all the consumers that are still tracked.
         let last = self.consumers.last().filter(|_| self.consumers.len() >= CONSUMERS_MAX);
         known.or(last).map_or(u64::MAX, |one| one.seen_ms_ago).min(self.unnamed_ms_ago)
     }
 }
 
-/// What one node has seen.
+/// The queue activity that one node has observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct ActivityReport {
-    /// In the order of the queues that were asked for.
+    /// The activity of each requested queue, in request order.
     #[record(nested)]
     pub queues: Vec<Activity>,
-    /// If none was asked for: those that have consumers, and have delivered nothing.
+    /// The queues that are being polled but have delivered nothing. Only filled in if the request
+    /// named no queues.
     pub starved: Vec<Name>,
 }
 
 /// A duration for the metrics, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Timing {
-    /// From the push of a job to its first delivery.
+    /// The time from a job's push to its first delivery.
     Waited(u64),
-    /// From a delivery until its consumer reported its end.
+    /// The time from a delivery until the consumer reported the result.
     Ran(u64),
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct ConsumerState {
     at_ms: u64,
     open_pops: u32,
 }
 
 #[derive(Debug, Default)]
-struct OfQueue {
-    consumers: BTreeMap<Name, Seen>,
+struct QueueState {
+    consumers: BTreeMap<Name, ConsumerState>,
     tally: Tally,
     used_ms: u64,
     asked_ms: u64,
@@ -185,44 +193,44 @@ struct OfQueue {
 }
 
 #[derive(Debug)]
-struct Running {
+struct InFlightDelivery {
     consumer: Name,
     since_ms: u64,
     attempt: u32,
     lease_ms: u64,
 }
 
-/// The activity at all queues of a node.
+/// Records the activity of all queues that a node serves.
 #[derive(Debug, Default)]
 pub struct ActivityLog {
-    /// Nothing has been missed since.
+    /// The time since which the log has recorded every event.
     since_ms: u64,
     period: u64,
-    queues: BTreeMap<Name, OfQueue>,
+    queues: BTreeMap<Name, QueueState>,
     consumers: usize,
-    /// By a hash of queue and job.
-    running: BTreeMap<u64, Running>,
+    /// In-flight deliveries, keyed by a hash of the queue name and the job id.
+    running: BTreeMap<u64, InFlightDelivery>,
 }
 
-fn key(queue: &Name, id: &JobId) -> u64 {
+fn delivery_key(queue: &Name, id: &JobId) -> u64 {
     xxh3_64_with_seed(id.as_str().as_bytes(), xxh3_64(queue.as_str().as_bytes()))
 }
 
 impl ActivityLog {
-    /// Until now, another node may have served these queues.
+    /// Restarts the observation at `now`, because another node may have served the queues so far.
     pub fn restart(&mut self, now: u64) {
         self.since_ms = now;
         self.running.clear();
         self.queues.values_mut().for_each(|queue| queue.dead_duplicates = None);
     }
 
-    fn advance(&mut self, now: u64) {
+    fn advance_period(&mut self, now: u64) {
         let passed = (now / PERIOD_MS).saturating_sub(self.period);
         if passed == 0 {
             return;
         }
         self.period += passed;
-        // While there is room, a consumer is remembered however long it has been gone.
+        // Evict idle queues and consumers only once half of either capacity is in use.
         if self.queues.len() >= QUEUES_MAX / 2 || self.consumers >= ALL_CONSUMERS_MAX / 2 {
             self.queues.retain(|_, queue| {
                 queue.consumers.retain(|_, seen| seen.at_ms + PERIOD_MS > now);
@@ -231,29 +239,31 @@ impl ActivityLog {
             self.consumers = self.queues.values().map(|queue| queue.consumers.len()).sum();
             self.since_ms = self.since_ms.max(now - PERIOD_MS);
         }
-        for OfQueue { tally, .. } in self.queues.values_mut() {
+        for QueueState { tally, .. } in self.queues.values_mut() {
             let last = std::mem::take(&mut tally.current);
             tally.longest_run_ms -= tally.longest_run_ms / 100 * last.done.min(50);
             tally.earlier = if passed == 1 { last } else { Counts::default() };
         }
     }
 
-    /// Makes the record of a queue, if there is room.
+    /// Marks a queue as used, and creates its entry if there is capacity.
     fn touch(&mut self, now: u64, queue: &Name) {
-        self.advance(now);
+        self.advance_period(now);
         if let Some(known) = self.queues.get_mut(queue) {
             known.used_ms = now;
         } else if self.queues.len() < QUEUES_MAX {
-            self.queues.insert(queue.clone(), OfQueue { used_ms: now, ..OfQueue::default() });
+            self.queues.insert(queue.clone(), QueueState { used_ms: now, ..QueueState::default() });
         } else {
             self.since_ms = now;
         }
     }
 
-    /// A pop begins or ends.
-    pub fn pop(&mut self, now: u64, (queue, consumer): (&Name, &Name), begins: bool) {
+    /// Records the start of a pop request if `begins` is true, and otherwise its end.
+    pub fn record_pop(&mut self, now: u64, queue: &Name, consumer: &Name, begins: bool) {
         self.touch(now, queue);
-        let Some(OfQueue { consumers, asked_ms, .. }) = self.queues.get_mut(queue) else { return };
+        let Some(QueueState { consumers, asked_ms, .. }) = self.queues.get_mut(queue) else {
+            return;
+        };
         *asked_ms = now;
         if !consumers.contains_key(consumer) {
             let is_full = consumers.len() >= CONSUMERS_MAX || self.consumers >= ALL_CONSUMERS_MAX;
@@ -265,61 +275,66 @@ impl ActivityLog {
         }
         let seen = consumers.entry(consumer.clone()).or_default();
         let open_pops = seen.open_pops.saturating_add_signed(if begins { 1 } else { -1 });
-        *seen = Seen { at_ms: now, open_pops };
+        *seen = ConsumerState { at_ms: now, open_pops };
     }
 
-    /// A command was executed.
-    pub fn note(
+    /// Records an executed command, and passes any job wait times and run times to `timed`.
+    pub fn record_command(
         &mut self,
-        (now, queue): (u64, &Name),
-        (command, outcome): (&Command, &Outcome),
+        now: u64,
+        queue: &Name,
+        command: &Command,
+        outcome: &Outcome,
         timed: &mut dyn FnMut(Timing),
     ) {
         self.touch(now, queue);
         let Some(known) = self.queues.get_mut(queue) else { return };
-        let mut step = Step { now, queue, known, running: &mut self.running, timed };
+        let mut recorder = CommandRecorder { now, queue, known, running: &mut self.running, timed };
         match (command, outcome) {
             (Command::Enqueue(push), Outcome::Pushed(all)) => {
-                push.submissions().zip(all).for_each(|(one, how)| step.pushed(&one.job, how));
+                push.submissions()
+                    .zip(all)
+                    .for_each(|(one, how)| recorder.record_push(&one.job, how));
             }
             (Command::Enqueue(push), Outcome::Awaited { pushed, .. }) => {
-                push.submissions().for_each(|one| step.pushed(&one.job, pushed));
+                push.submissions().for_each(|one| recorder.record_push(&one.job, pushed));
             }
             (Command::Pop { .. }, Outcome::Popped(popped)) if popped.jobs.is_empty() => {
-                step.known.drained_ms = now;
+                recorder.known.drained_ms = now;
             }
             (Command::Pop { consumer, ack, .. }, Outcome::Popped(popped)) => {
-                popped.jobs.iter().for_each(|job| step.delivered(consumer, job, *ack));
+                popped.jobs.iter().for_each(|job| recorder.record_delivery(consumer, job, *ack));
             }
-            (_, Outcome::Settled(all)) => step.settled(command, all),
-            (Command::Purge | Command::Delete, _) => step.known.tally = Tally::default(),
-            // If the dead letter is still there, the next push shows that again.
+            (_, Outcome::Settled(all)) => recorder.record_settlement(command, all),
+            (Command::Purge | Command::Delete, _) => recorder.known.tally = Tally::default(),
+            // If the dead letter still exists, the next push with its id records the collision
+            // again.
             (Command::Redrive { .. } | Command::PurgeDead { .. }, _) => {
-                step.known.dead_duplicates = None;
+                recorder.known.dead_duplicates = None;
             }
             _ => {}
         }
     }
 
-    /// What was seen of these queues.
+    /// Returns the activity of `queues`, or lists the starved queues if `queues` is empty.
     pub fn report(&mut self, now: u64, queues: &[Name]) -> ActivityReport {
-        self.advance(now);
-        let is_starved = |queue: &OfQueue| {
+        self.advance_period(now);
+        let is_starved = |queue: &QueueState| {
             queue.delivered_ms.is_none() && queue.drained_ms > now.saturating_sub(60_000)
         };
         let all = self.queues.iter().take_while(|_| queues.is_empty());
         let starved = all.filter(|(_, queue)| is_starved(queue)).map(|(name, _)| name.clone());
-        let unknown = OfQueue::default();
-        let of = |name| self.activity(now, self.queues.get(name).unwrap_or(&unknown));
+        let unknown = QueueState::default();
+        let of = |name| self.snapshot_queue(now, self.queues.get(name).unwrap_or(&unknown));
         ActivityReport {
             queues: queues.iter().map(of).collect(),
             starved: starved.take(STARVED_MAX).collect(),
         }
     }
 
-    fn activity(&self, now: u64, queue: &OfQueue) -> Activity {
+    fn snapshot_queue(&self, now: u64, queue: &QueueState) -> Activity {
         let ago = |at: u64| now.saturating_sub(at.max(self.since_ms));
-        let consumer = |(name, seen): (&Name, &Seen)| {
+        let consumer = |(name, seen): (&Name, &ConsumerState)| {
             let is_waiting = seen.open_pops > 0;
             let seen_ms_ago = if is_waiting { 0 } else { now.saturating_sub(seen.at_ms) };
             Consumer { name: name.clone(), seen_ms_ago, is_waiting }
@@ -341,17 +356,17 @@ impl ActivityLog {
     }
 }
 
-/// One command at one queue.
-struct Step<'a> {
+/// Records the effects of one command in the activity of its queue.
+struct CommandRecorder<'a> {
     now: u64,
     queue: &'a Name,
-    known: &'a mut OfQueue,
-    running: &'a mut BTreeMap<u64, Running>,
+    known: &'a mut QueueState,
+    running: &'a mut BTreeMap<u64, InFlightDelivery>,
     timed: &'a mut dyn FnMut(Timing),
 }
 
-impl Step<'_> {
-    fn pushed(&mut self, NewJob { id, delay_ms, .. }: &NewJob, how: &Pushed) {
+impl CommandRecorder<'_> {
+    fn record_push(&mut self, NewJob { id, delay_ms, .. }: &NewJob, how: &Pushed) {
         let earlier = self.known.dead_duplicates.take_if(|(_, dead)| dead == id.as_str());
         if matches!(how, Pushed::Duplicate { state: crate::queue::State::Dead }) {
             self.known.dead_duplicates = Some((earlier.map_or(0, |it| it.0) + 1, id.to_string()));
@@ -366,7 +381,7 @@ impl Step<'_> {
         }
     }
 
-    fn delivered(&mut self, consumer: &Name, job: &Delivery, is_done: bool) {
+    fn record_delivery(&mut self, consumer: &Name, job: &Delivery, is_done: bool) {
         self.known.tally.current.delivered += 1;
         self.known.delivered_ms = Some(self.now);
         self.known.tally.last_lease_ms = job.lease_ms;
@@ -374,18 +389,21 @@ impl Step<'_> {
             (self.timed)(Timing::Waited(job.age_ms));
         }
         if is_done {
-            return self.done(0);
+            return self.record_success(0);
         }
-        // Jobs that were purged, or have died unheard, would stay for ever.
+        // Bound the map. Otherwise jobs that were purged or died unreported would stay forever.
         if self.running.len() >= RUNNING_MAX {
             self.running.pop_first();
         }
         let Delivery { attempt, lease_ms, .. } = *job;
-        let run = Running { consumer: consumer.clone(), since_ms: self.now, attempt, lease_ms };
-        let before = self.running.insert(key(self.queue, &job.receipt.id), run);
-        let has_expired = |run: &Running| run.attempt < attempt && job.last_error.is_some();
+        let run =
+            InFlightDelivery { consumer: consumer.clone(), since_ms: self.now, attempt, lease_ms };
+        let before = self.running.insert(delivery_key(self.queue, &job.receipt.id), run);
+        let has_expired =
+            |run: &InFlightDelivery| run.attempt < attempt && job.last_error.is_some();
         if let Some(run) = before.filter(has_expired).filter(|run| {
-            // Else another node has heard its end. The answer to a pop comes a moment after its lease began.
+            // A quicker redelivery means that another node received the result. Allow some margin,
+            // because a pop is answered slightly after its lease begins.
             self.now.saturating_sub(run.since_ms) >= run.lease_ms / 2
         }) {
             let tally = &mut self.known.tally;
@@ -394,7 +412,7 @@ impl Step<'_> {
         }
     }
 
-    fn done(&mut self, ran_ms: u64) {
+    fn record_success(&mut self, ran_ms: u64) {
         let tally = &mut self.known.tally;
         tally.current.done += 1;
         tally.done_since_expiry += 1;
@@ -403,39 +421,44 @@ impl Step<'_> {
         self.known.done_ms = self.now;
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command tells of a consumer")]
-    fn settled(&mut self, command: &Command, all: &[Settled]) {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command shows consumer activity")]
+    fn record_settlement(&mut self, command: &Command, all: &[Settled]) {
         let is_valid = |(_, how): &(&Receipt, &Settled)| **how != Settled::Stale;
         match command {
             Command::Finish(ack) if !ack.is_late => {
                 for one in ack.receipts.iter().zip(all) {
                     if is_valid(&one) {
-                        let ran_ms = self.ended(one.0);
-                        self.done(ran_ms);
+                        let ran_ms = self.finish_delivery(one.0);
+                        self.record_success(ran_ms);
                     } else {
                         self.known.tally.current.late += 1;
                     }
                 }
             }
             Command::Nack { receipts, error, .. } | Command::Reject { receipts, error } => {
-                // A consumer that names the time of the next try has expected this.
+                // A nack with an explicit delay is a planned retry, so it is not counted as a
+                // failure.
                 let is_failure = !matches!(command, Command::Nack { delay_ms: Some(1..), .. });
                 for (receipt, _) in receipts.iter().zip(all).filter(is_valid) {
-                    self.ended(receipt);
+                    self.finish_delivery(receipt);
                     self.known.tally.failures.0 += u64::from(is_failure);
                 }
-                self.known.tally.failures.1 = failure::masked(error);
+                self.known.tally.failures.1 = failure::masked_summary(error);
             }
             Command::Extend { receipts, .. } => {
-                receipts.iter().zip(all).filter(is_valid).for_each(|(one, _)| self.heard(one));
+                receipts
+                    .iter()
+                    .zip(all)
+                    .filter(is_valid)
+                    .for_each(|(one, _)| self.mark_consumer_seen(one));
             }
-            Command::Progress { receipt, .. } => self.heard(receipt),
+            Command::Progress { receipt, .. } => self.mark_consumer_seen(receipt),
             _ => {}
         }
     }
 
-    fn heard(&mut self, receipt: &Receipt) {
-        let run = self.running.get(&key(self.queue, &receipt.id));
+    fn mark_consumer_seen(&mut self, receipt: &Receipt) {
+        let run = self.running.get(&delivery_key(self.queue, &receipt.id));
         if let Some(seen) = run.and_then(|run| self.known.consumers.get_mut(&run.consumer)) {
             seen.at_ms = self.now;
         } else {
@@ -443,10 +466,13 @@ impl Step<'_> {
         }
     }
 
-    /// Returns how long the job has run; 0 if another node has delivered it.
-    fn ended(&mut self, receipt: &Receipt) -> u64 {
-        self.heard(receipt);
-        let Some(run) = self.running.remove(&key(self.queue, &receipt.id)) else { return 0 };
+    /// Records the end of a delivery. Returns the job's run time, or 0 if the delivery is not
+    /// tracked, as when another node delivered the job.
+    fn finish_delivery(&mut self, receipt: &Receipt) -> u64 {
+        self.mark_consumer_seen(receipt);
+        let Some(run) = self.running.remove(&delivery_key(self.queue, &receipt.id)) else {
+            return 0;
+        };
         let ran_ms = self.now.saturating_sub(run.since_ms);
         (self.timed)(Timing::Ran(ran_ms));
         ran_ms

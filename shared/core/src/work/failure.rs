@@ -1,7 +1,7 @@
-//! The summary of a failure, by which dead jobs are listed and grouped.
+//! Extracts the one-line error summary by which dead jobs are listed and grouped.
 //!
-//! A worker states it as a commit message has its subject: one line, then an empty one, then the details. Only in
-//! other texts, such as what a program has printed, the line must be looked for.
+//! Workers format errors like commit messages: a summary line, a blank line, then the details. For
+//! other text, such as a program's output, the summary line is chosen heuristically.
 
 use crate::logs::mask;
 use crate::queue::JobView;
@@ -9,10 +9,10 @@ use crate::text::abridged;
 
 /// Maximum size of a summary.
 const SUMMARY_MAX: usize = 240;
-/// What Node prints after any failure.
+/// Prefixes of the boilerplate lines that Node.js prints after a failure.
 const TRAILERS: [&str; 2] = ["Node.js v", "(Use `node "];
 
-/// The summary of an error.
+/// Returns the one-line summary of an error.
 pub fn summary(error: &str) -> String {
     let stated = error.split_once("\n\n").map(|(first, _)| first);
     main_line(
@@ -20,22 +20,24 @@ pub fn summary(error: &str) -> String {
     )
 }
 
-/// The summary without passwords. They are masked first, because a cut could remove what marks them.
-pub(super) fn masked(error: &str) -> String {
+/// Returns the summary with passwords masked. Masking comes first, because truncation could remove
+/// the text that identifies a password.
+pub(super) fn masked_summary(error: &str) -> String {
     summary(&error.lines().map(mask).collect::<Vec<_>>().join("\n"))
 }
 
-/// The summary of the last error of a job, if it has one.
-pub fn of_job(job: &JobView) -> Option<String> {
+/// Returns the summary of a job's last error, if there is one.
+pub fn last_error_summary(job: &JobView) -> Option<String> {
     job.errors.last().map(|error| summary(error)).filter(|line| !line.is_empty())
 }
 
-/// The last line that names an error; else the last one that is no frame of a stack; else the whole text.
+/// Returns the last line that names an error. Falls back to the last line that is not a stack
+/// frame, and then to the whole text.
 pub fn main_line(output: &str) -> String {
     let output = without_colours(output);
     let is_no_frame =
         |line: &&str| !line.starts_with([' ', '\t', '#']) && line.contains(char::is_alphabetic);
-    // Python draws a box around a group of exceptions.
+    // Strip the box that Python draws around an exception group.
     let unboxed = output.lines().map(|line| line.trim_start().strip_prefix("| ").unwrap_or(line));
     let mut lines =
         unboxed.filter(is_no_frame).filter(|line| !TRAILERS.iter().any(|it| line.starts_with(it)));
@@ -43,7 +45,8 @@ pub fn main_line(output: &str) -> String {
     abridged(&line.unwrap_or(&output).split_whitespace().collect::<Vec<_>>().join(" "), SUMMARY_MAX)
 }
 
-/// Such as `TypeError: …`, `PHP Fatal error: …`, `app.NotFound: …`, or `… (RuntimeError)`.
+/// Returns whether the line looks like `TypeError: …`, `PHP Fatal error: …`, `app.NotFound: …` or
+/// `… (RuntimeError)`.
 fn names_an_error(line: &str) -> bool {
     const MARKS: [&str; 7] =
         ["error: ", "error [", "error)", "exception:", "fatal:", "panic:", "panicked at"];

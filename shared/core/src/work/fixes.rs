@@ -1,24 +1,30 @@
-//! What removes each obstacle.
+//! The suggested fix for each obstacle.
 //!
-//! Names that users have chosen appear only as arguments of [`dsctl_command`], so they cannot pose as a command.
+//! User-chosen names appear only as command arguments (see [`dsctl_command`]), so a name cannot be
+//! mistaken for a suggested command.
 
 use super::{Holder, Obstacle};
 use crate::name::Name;
 use crate::text::{dsctl_command, shell_word};
 
 impl Holder {
-    /// How to free its place, followed by a word that leads to another fix.
+    /// Returns advice on freeing the slot that this job occupies. Unless it is empty, the text ends
+    /// with "otherwise ", so that the caller can append an alternative.
     fn fix(&self, queue: &str) -> String {
         let job =
             |verb, flags| dsctl_command(&format!("queue job {verb}"), &[queue, &self.id], flags);
         let cancel = job("cancel", "");
         match &self.consumer {
             Some(_) => format!(
-                "if the job's consumer is gone or hangs, {}, after {cancel} if the job would hang again; else ",
+                "if the job's consumer is gone or hangs, run {} (first run {cancel} if the job \
+                 would hang again); otherwise ",
                 job("force-release", "--reason stuck")
             ),
             None if self.left_ms > 0 => {
-                format!("{} tries it now, and {cancel} gives it up; else ", job("run", ""))
+                format!(
+                    "retry the job now with {}, or cancel it with {cancel}; otherwise ",
+                    job("run", "")
+                )
             }
             None => String::new(),
         }
@@ -26,7 +32,7 @@ impl Holder {
 }
 
 impl Obstacle {
-    /// What to do about it at the queue or lock of that name.
+    /// Returns advice on removing this obstacle from the queue or lock called `name`.
     #[expect(clippy::too_many_lines, reason = "a table with a sentence for each obstacle")]
     pub fn fix(&self, name: &Name) -> String {
         let name = name.as_str();
@@ -64,11 +70,11 @@ impl Obstacle {
                 format!("raise the rate, or remove it: {}", queue("limit", "--rate 0"))
             }
             Self::Group { limit, holders, .. } => format!(
-                "{}wait or, if jobs of a group may run side by side, {}",
+                "{}wait or, if jobs of a group may run concurrently, {}",
                 free(holders),
                 raise("max-per-group", (*limit).into())
             ),
-            Self::SilentConsumer { holder, .. } => holder.fix(name) + "wait for it",
+            Self::SilentConsumer { holder, .. } => holder.fix(name) + "wait for the consumer",
             Self::Full { limit, .. } => {
                 format!("start more workers, or {}", raise("max-jobs", *limit))
             }
@@ -79,7 +85,8 @@ impl Obstacle {
                 queue("dlq purge", "--all")
             ),
             Self::JobsFail { .. } => format!(
-                "fix the worker or the service that it needs; until then, {} saves the attempts of its jobs",
+                "fix the worker or the service that it needs; until then, {} keeps jobs from \
+                 using up their attempts",
                 queue("pause", "")
             ),
             Self::LeasesRunOut { lease_ms, late, .. } => {
@@ -87,16 +94,16 @@ impl Obstacle {
                 let first = if *late > 0 {
                     ""
                 } else {
-                    "check that consumers acknowledge, and do not crash; else "
+                    "check that consumers acknowledge, and do not crash; otherwise "
                 };
                 format!(
-                    "{first}give consumers a lease that outlasts their work (SQS: the visibility timeout); for those \
-                     that name none: {}",
+                    "{first}give consumers a lease that outlasts their work (SQS: the visibility \
+                     timeout); to change the default lease: {}",
                     queue("defaults", &format!("--lease {seconds}s"))
                 )
             }
             Self::Duplicates { .. } => {
-                "if they are different jobs, give each an id of its own, or none".to_owned()
+                "if they are different jobs, give each a unique id, or omit the id".to_owned()
             }
             Self::DeadDuplicates { id, .. } => format!(
                 "run the dead letter again with {}, or delete it with {}",
@@ -106,10 +113,11 @@ impl Obstacle {
             Self::NotDue { id, .. } => format!("wait, or {}", item("job run", id)),
             Self::SchedulePaused { schedule } => item("cron resume", schedule),
             Self::ScheduleOverdue { problem: Some(_), .. } => {
-                "remove that cause, and it goes on by itself".to_owned()
+                "fix that error; the schedule then resumes automatically".to_owned()
             }
             Self::ScheduleOverdue { .. } => {
-                "it goes on once the queue nodes can write; `dsctl doctor` checks them".to_owned()
+                "the schedule resumes once the queue nodes can write; `dsctl doctor` checks them"
+                    .to_owned()
             }
             Self::ScheduleAhead { schedule, .. } => format!(
                 "note its definition ({}); then {}, and add it again",
@@ -117,12 +125,13 @@ impl Obstacle {
                 item("cron delete", schedule)
             ),
             Self::LockSkipped { token, .. } => format!(
-                "if the lock was forgotten or its holder hangs, {}; a holder with --max-hold counts as holding on purpose",
+                "if the lock was forgotten or its holder hangs, run {}; a holder with --max-hold \
+                 does not cause this warning",
                 force_release(token)
             ),
             Self::LockHeld { token, .. } => format!(
-                "if its holder hangs, end it, or {}; a holder with --note or --max-hold counts as \
-                 holding on purpose",
+                "if the holder hangs, stop it or run {}; a holder with --note or --max-hold does \
+                 not cause this warning",
                 force_release(token)
             ),
         }

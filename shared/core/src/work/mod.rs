@@ -1,10 +1,12 @@
-//! Why work does not get done: the [`Obstacle`]s of a queue, a job or a lock.
+//! Explains why a queue, a job or a lock is stuck, as a list of [`Obstacle`]s.
 //!
-//! A store tells the [facts](crate::queue::QueueFacts) of a queue, and nodes remember what its consumers did lately
-//! (`activity`). `queues` and `locks` decide from these, and `wording` and `fixes` make the text last. The verbs, the doctor, the
-//! metrics and the page all show the result.
+//! The store reports the [facts](crate::queue::QueueFacts) of a queue, and nodes track recent
+//! consumer activity (`activity`). `queues` and `locks` derive the obstacles, and `wording` and
+//! `fixes` turn them into text. The verbs, the doctor, the metrics and the web page all show the
+//! result.
 //!
-//! Most obstacles are ordinary for a moment. One becomes a *warning* when work has stood still for [`WARN_AFTER_MS`].
+//! Most obstacles are normal if they are brief. An obstacle becomes a *warning* when work has been
+//! stalled for [`WARN_AFTER_MS`].
 
 mod activity;
 pub mod failure;
@@ -21,40 +23,44 @@ mod wording;
 use serde::{Deserialize, Serialize};
 
 pub use self::activity::{Activity, ActivityLog, ActivityReport, Consumer, Timing};
-pub use self::locks::of_lock;
-pub use self::queues::{explain, of_job, of_schedule};
+pub use self::locks::explain_lock;
+pub use self::queues::{explain, explain_job, explain_schedule};
 pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;
 use crate::name::Name;
 use crate::queue::{QueueMemory, Rate, Stats};
 use crate::record::Record;
 
-/// How long work may stand still before that is a warning, unless its queue has another time.
+/// How long work may be stalled before a warning is raised, unless the queue overrides this.
 pub const WARN_AFTER_MS: u64 = 120_000;
 
-/// What is in the way. Append only: these are sent, and their names are in JSON and in metrics.
+/// A reason why a queue, a job or a lock is not making progress.
+///
+/// Only append variants: this enum is sent over the wire, and the variant names appear in JSON and
+/// in metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
-    /// Earlier versions have not recorded by whom and when.
+    /// The queue is paused. `by` and `for_ms` are `None` if an earlier version paused it.
     Paused {
         reason: String,
         by: Option<Name>,
         for_ms: Option<u64>,
         waiting: u64,
     },
-    /// Deliveries have overrun the memory of the nodes, so only retries are delivered.
+    /// Deliveries have exhausted the nodes' memory budget, so only retries are delivered.
     MemoryFull {
         waiting: u64,
     },
-    /// Nobody has asked for at least so long. `unused_queues` have consumers, and have never had a job.
+    /// No consumer has polled for at least `for_ms`. `unused_queues` lists queues that have
+    /// consumers but have never had a job.
     NoConsumer {
         for_ms: u64,
         waiting: u64,
         last: Option<Name>,
         unused_queues: Vec<Name>,
     },
-    /// The consumers are at work on other jobs.
+    /// The consumers are busy with other jobs.
     Busy {
         waiting: u64,
         oldest_ms: u64,
@@ -71,49 +77,50 @@ pub enum Obstacle {
         waiting: u64,
         oldest_ms: u64,
     },
-    /// `waiting` counts the jobs of all groups.
+    /// A group has reached the per-group limit. `waiting` counts the waiting jobs of all groups.
     Group {
         group: Name,
         limit: u32,
         waiting: u64,
         holders: Vec<Holder>,
     },
-    /// A job is leased to a consumer that has not been heard of for so long.
+    /// A job is leased to a consumer that has been inactive for `for_ms`.
     SilentConsumer {
         for_ms: u64,
         holder: Holder,
     },
-    /// `refused`: pushes of the last minutes.
+    /// The queue is at its job limit. `refused` counts the pushes refused in the last few minutes.
     Full {
         limit: u64,
         drops_oldest: bool,
         refused: u64,
     },
-    /// Of the dead letters, the last one has this cause and this error.
+    /// The queue has dead letters. `cause` and `error` describe the most recent one.
     JobsDie {
         dead: u64,
         last_ms_ago: u64,
         cause: String,
         error: Option<String>,
     },
-    /// So many deliveries have failed since one has succeeded.
+    /// `in_a_row` deliveries have failed since the last success.
     JobsFail {
         in_a_row: u64,
         error: String,
     },
-    /// `late`: acknowledgements that came after their lease.
+    /// Jobs are redelivered because their leases expire. `late` counts the acknowledgements that
+    /// arrived after the lease had ended.
     LeasesRunOut {
         expired: u64,
         delivered: u64,
         late: u64,
         lease_ms: u64,
     },
-    /// So many pushes have added no job since one has, because their id was taken.
+    /// `in_a_row` consecutive pushes added no job, because their ids were already in use.
     Duplicates {
         in_a_row: u64,
         id: String,
     },
-    /// A job waits for its time, or for a retry after so many attempts.
+    /// A job is not due yet: it is delayed, or is waiting for a retry after `attempts` attempts.
     NotDue {
         id: String,
         due_ms: u64,
@@ -127,12 +134,13 @@ pub enum Obstacle {
         for_ms: u64,
         problem: Option<String>,
     },
-    /// Its next time was computed while the clocks were ahead.
+    /// The schedule's next run time was computed while the clocks were ahead.
     ScheduleAhead {
         schedule: String,
         next_in_ms: u64,
     },
-    /// Requests wait for a lock. The token is a text, as some callers cannot hold 64 bits in a number.
+    /// Requests are waiting for a lock. The token is a string because some clients cannot represent
+    /// 64-bit integers.
     LockHeld {
         owner: Name,
         token: String,
@@ -141,7 +149,8 @@ pub enum Obstacle {
         first_waiter: Name,
         waited_ms: u64,
     },
-    /// Dead letters are near their limit of number or age, or `dropped` of them have passed it.
+    /// The dead letters are close to their count or age limit, or `dropped` of them were already
+    /// deleted for exceeding it.
     DeadLetterLimit {
         dead: u64,
         oldest_ms: u64,
@@ -162,72 +171,74 @@ pub enum Obstacle {
     },
 }
 
-/// A job that has one of the places under a limit.
+/// A job that occupies a slot under a concurrency limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
     pub id: String,
-    /// `None`: it is not leased, but ready, or waits for a retry.
+    /// The consumer that holds the lease, or `None` if the job is ready or waiting for a retry.
     pub consumer: Option<Name>,
-    /// Time since its delivery.
+    /// Time since the job was delivered.
     pub leased_for_ms: u64,
-    /// Time until its lease ends, or until its retry.
+    /// Time until the job's lease expires, or until the job is retried.
     pub left_ms: u64,
 }
 
-/// An obstacle, and whether somebody should look at it.
+/// An obstacle, and whether it needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     pub obstacle: Obstacle,
     pub is_warning: bool,
 }
 
-/// How a queue stands.
+/// The statistics, obstacles and consumers of one queue.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct QueueReport {
     pub stats: Stats,
-    /// Those of its delayed jobs that wait for their group.
+    /// The number of delayed jobs that are waiting for a slot in their group.
     pub waiting_for_group: u64,
     /// Age of the oldest job that is ready, or waits for its group.
     pub oldest_ms: Option<u64>,
-    /// Its own threshold; 0: it has no warnings.
+    /// The queue's own warning threshold, if set. Zero disables warnings.
     pub warn_after_ms: Option<u64>,
-    /// Warnings first.
+    /// The queue's findings, with warnings first.
     pub findings: Vec<Finding>,
-    /// Those that were seen last.
+    /// The most recently seen consumers.
     pub consumers: Vec<Consumer>,
     #[record(tag = 1, since = 5)]
     pub memory: QueueMemory,
-    /// On the wire, the findings that clients of format 4 cannot decode. Empty elsewhere.
+    /// The findings that format 4 clients cannot decode. Only used on the wire, and otherwise
+    /// empty.
     #[record(tag = 2, since = 5)]
     pub newer_findings: Vec<Finding>,
 }
 
 impl QueueReport {
-    /// Moves findings to where older clients skip them.
+    /// Moves the findings that older clients cannot decode to `newer_findings`, which they skip.
     #[must_use]
     pub fn for_wire(mut self) -> Self {
-        self.newer_findings.extend(self.findings.extract_if(.., |it| it.obstacle.is_newer()));
+        self.newer_findings
+            .extend(self.findings.extract_if(.., |it| it.obstacle.is_newer_than_format_4()));
         self
     }
 
     /// Reverses [`for_wire`](Self::for_wire).
     #[must_use]
-    pub fn received(mut self) -> Self {
+    pub fn merge_newer_findings(mut self) -> Self {
         self.findings.append(&mut self.newer_findings);
         self.findings.sort_by_key(|finding| !finding.is_warning);
         self
     }
 }
 
-/// The queues that have warnings.
+/// The result of checking many queues or locks for warnings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Survey {
     pub warnings: Vec<(Name, Obstacle)>,
-    /// Number of queues that were looked at.
+    /// The number of queues or locks that were checked.
     pub checked: u64,
-    /// Number of those for which there was no time, or no room in the reply.
+    /// The number of queues or locks omitted because time ran out or the reply was full.
     pub unchecked: u64,
     /// The warnings that clients of format 4 cannot decode.
     #[record(tag = 1, since = 5)]
@@ -237,22 +248,27 @@ pub struct Survey {
 impl Survey {
     /// Adds a warning.
     pub fn warn(&mut self, name: Name, obstacle: Obstacle) {
-        let list = if obstacle.is_newer() { &mut self.newer_warnings } else { &mut self.warnings };
+        let list = if obstacle.is_newer_than_format_4() {
+            &mut self.newer_warnings
+        } else {
+            &mut self.warnings
+        };
         list.push((name, obstacle));
     }
 }
 
 impl Obstacle {
-    /// Whether it was added after format 4.
-    const fn is_newer(&self) -> bool {
+    /// Returns whether this variant was added after format 4.
+    const fn is_newer_than_format_4(&self) -> bool {
         matches!(
             self,
             Self::DeadLetterLimit { .. } | Self::DeadDuplicates { .. } | Self::LockSkipped { .. }
         )
     }
 
-    /// Its name in JSON and in metrics, and the check of the doctor that reports it.
-    pub const fn names(&self) -> (&'static str, &'static str) {
+    /// Returns the obstacle's name in JSON and metrics, and the id of the doctor check that reports
+    /// it.
+    pub const fn name_and_check_id(&self) -> (&'static str, &'static str) {
         match self {
             Self::Paused { .. } => ("paused", "DS-WORK-001"),
             Self::MemoryFull { .. } => ("memory_full", "DS-WORK-001"),
@@ -278,7 +294,7 @@ impl Obstacle {
         }
     }
 
-    const fn warns_if(self, is_warning: bool) -> Finding {
+    const fn warning_if(self, is_warning: bool) -> Finding {
         Finding { obstacle: self, is_warning }
     }
 }

@@ -1,4 +1,4 @@
-//! The obstacles of queues, jobs and schedules, and when each is a warning.
+//! Finds the obstacles of queues, jobs and schedules, and decides which of them are warnings.
 
 use super::activity::Activity;
 use super::{Finding, Holder, Obstacle, QueueReport, WARN_AFTER_MS, failure};
@@ -7,50 +7,53 @@ use crate::queue::{
 };
 use crate::schedule::{Calendar, GRACE_MS, Record};
 
-/// A queue that has had fewer jobs, and has no schedule, is somebody's first try, which has an hour to get its worker.
-const FIRST_JOBS: u64 = 10;
+/// A queue with fewer pushes than this and no schedule is treated as an experiment: the warning
+/// about a missing consumer is delayed for an hour.
+const TRIAL_QUEUE_JOBS: u64 = 10;
 const HOUR_MS: u64 = 3_600_000;
-/// How long a job may keep its consumer busy while no run time is known.
+/// How long a job may keep its consumer busy without a warning, if no run time is known yet.
 const FIRST_RUN_MS: u64 = 600_000;
-/// Fewer failures than these are no pattern.
-const SEVERAL: u64 = 3;
-/// So many in a row are one.
+/// Minimum number of failures that counts as a pattern.
+const PATTERN_MIN: u64 = 3;
+/// The number of consecutive failures or successes that counts as a trend.
 const STREAK: u64 = 10;
-/// A consumer that has asked within this time is still there.
+/// A consumer that has polled within this time is considered active.
 const POLL_MS: u64 = 5_000;
-/// Schedules in a report.
-const LISTED: usize = 20;
+/// Maximum number of schedule findings in a report.
+const SCHEDULE_FINDINGS_MAX: usize = 20;
 
-/// Whether it happens several times, and to a fifth of all.
+/// Returns whether `count` is at least `PATTERN_MIN` and at least a fifth of `all`.
 const fn is_frequent(count: u64, all: u64) -> bool {
-    count >= SEVERAL && count.saturating_mul(5) >= all
+    count >= PATTERN_MIN && count.saturating_mul(5) >= all
 }
 
-/// The report on a queue. `of_schedules`: the findings on those; `is_memory_full`: the nodes hold deliveries back.
+/// Builds the report for a queue, including the given findings for its schedules.
+///
+/// `is_memory_full` is true if the nodes are holding back deliveries for lack of memory.
 pub fn explain(
     facts: &QueueFacts,
     activity: &Activity,
-    mut of_schedules: Vec<Finding>,
+    mut schedule_findings: Vec<Finding>,
     is_memory_full: bool,
 ) -> QueueReport {
-    let queue = Examined { facts, stats: &facts.stats, activity };
+    let queue = QueueChecker { facts, stats: &facts.stats, activity };
     let found = [
-        queue.paused().or_else(|| queue.holds_ready_jobs(is_memory_full)),
-        queue.group(),
-        queue.leases_run_out(),
-        queue.jobs_die(),
-        queue.dead_letter_limit(),
-        queue.jobs_fail(),
-        queue.full(),
-        queue.dead_duplicates().or_else(|| queue.duplicates()),
-        facts.next_due.as_ref().filter(|_| facts.stats.ready == 0).map(not_due),
+        queue.check_paused().or_else(|| queue.check_ready_jobs(is_memory_full)),
+        queue.check_group_limit(),
+        queue.check_expired_leases(),
+        queue.check_dead_letters(),
+        queue.check_dead_letter_limit(),
+        queue.check_failure_streak(),
+        queue.check_job_limit(),
+        queue.check_dead_duplicates().or_else(|| queue.check_duplicates()),
+        facts.next_due.as_ref().filter(|_| facts.stats.ready == 0).map(not_due_finding),
     ];
     let mut findings: Vec<Finding> = found.into_iter().flatten().collect();
     if !findings.iter().any(|one| one.is_warning) {
-        findings.extend(queue.silent_consumer());
+        findings.extend(queue.check_silent_consumer());
     }
-    of_schedules.sort_by_key(|one| !one.is_warning);
-    findings.extend(of_schedules.into_iter().take(LISTED));
+    schedule_findings.sort_by_key(|one| !one.is_warning);
+    findings.extend(schedule_findings.into_iter().take(SCHEDULE_FINDINGS_MAX));
     for finding in &mut findings {
         finding.is_warning &= facts.warn_after_ms != Some(0);
     }
@@ -68,8 +71,8 @@ pub fn explain(
     }
 }
 
-/// Why a job waits, given the findings on its queue and on its group.
-pub fn of_job(job: &JobDetails, of_queue: Vec<Finding>) -> Vec<Finding> {
+/// Returns the reasons why a job is waiting, given the findings for its queue and group.
+pub fn explain_job(job: &JobDetails, queue_findings: Vec<Finding>) -> Vec<Finding> {
     let is_due = job.view.state == State::Ready || job.waits_for_group;
     let is_early = job.view.state == State::Delayed && !is_due;
     let concerns = |finding: &Finding| match &finding.obstacle {
@@ -95,36 +98,38 @@ pub fn of_job(job: &JobDetails, of_queue: Vec<Finding>) -> Vec<Finding> {
         | Obstacle::LockSkipped { .. }
         | Obstacle::LockHeld { .. } => false,
     };
-    let own = is_early.then(|| not_due(job));
-    own.into_iter().chain(of_queue.into_iter().filter(concerns)).collect()
+    let own = is_early.then(|| not_due_finding(job));
+    own.into_iter().chain(queue_findings.into_iter().filter(concerns)).collect()
 }
 
-/// Why a schedule pushes no jobs at that time of day.
-pub fn of_schedule(
-    (name, record): (&JobId, &Record),
+/// Returns the reason why a schedule is not pushing jobs at wall-clock time `now_ms`, if any.
+pub fn explain_schedule(
+    name: &JobId,
+    record: &Record,
     now_ms: u64,
     calendar: Calendar<'_>,
 ) -> Option<Finding> {
     let schedule = name.to_string();
     if record.is_paused {
-        return Some(Obstacle::SchedulePaused { schedule }.warns_if(false));
+        return Some(Obstacle::SchedulePaused { schedule }.warning_if(false));
     }
     let next = record.next_ms?;
     let (for_ms, problem) = (now_ms.saturating_sub(next), record.problem.clone());
     if for_ms > GRACE_MS || problem.is_some() {
-        return Some(Obstacle::ScheduleOverdue { schedule, for_ms, problem }.warns_if(true));
+        return Some(Obstacle::ScheduleOverdue { schedule, for_ms, problem }.warning_if(true));
     }
     let soon = now_ms + GRACE_MS;
     let is_ahead = next > soon && next > calendar(soon)?;
-    is_ahead.then(|| Obstacle::ScheduleAhead { schedule, next_in_ms: next - now_ms }.warns_if(true))
+    is_ahead
+        .then(|| Obstacle::ScheduleAhead { schedule, next_in_ms: next - now_ms }.warning_if(true))
 }
 
-fn not_due(job: &JobDetails) -> Finding {
+fn not_due_finding(job: &JobDetails) -> Finding {
     let (id, due_ms, attempts) = (job.view.id.to_string(), job.view.time_ms, job.view.attempts);
-    Obstacle::NotDue { id, due_ms, attempts }.warns_if(false)
+    Obstacle::NotDue { id, due_ms, attempts }.warning_if(false)
 }
 
-fn holder(job: &JobDetails) -> Holder {
+fn to_holder(job: &JobDetails) -> Holder {
     Holder {
         id: job.view.id.to_string(),
         consumer: job.view.consumer.clone().filter(|_| job.view.state == State::Leased),
@@ -133,201 +138,224 @@ fn holder(job: &JobDetails) -> Holder {
     }
 }
 
-struct Examined<'a> {
+struct QueueChecker<'a> {
     facts: &'a QueueFacts,
     stats: &'a Stats,
     activity: &'a Activity,
 }
 
-impl Examined<'_> {
-    const fn is_first_try(&self) -> bool {
-        self.stats.totals.pushed < FIRST_JOBS && self.facts.schedules == 0
+impl QueueChecker<'_> {
+    const fn is_trial_queue(&self) -> bool {
+        self.stats.totals.pushed < TRIAL_QUEUE_JOBS && self.facts.schedules == 0
     }
 
-    fn threshold(&self) -> u64 {
+    fn warning_threshold_ms(&self) -> u64 {
         self.facts.warn_after_ms.unwrap_or(WARN_AFTER_MS)
     }
 
-    /// The threshold for a wait behind running jobs, which may be known to take long.
-    fn patience(&self) -> u64 {
+    /// Returns the warning threshold for waiting behind running jobs. By default it is higher if
+    /// the queue's jobs are known to take long.
+    fn busy_threshold_ms(&self) -> u64 {
         let usual = self.activity.tally.longest_run_ms.saturating_mul(3);
         self.facts.warn_after_ms.unwrap_or(WARN_AFTER_MS.max(usual))
     }
 
-    fn paused(&self) -> Option<Finding> {
+    fn check_paused(&self) -> Option<Finding> {
         let reason = self.stats.paused.clone()?;
         let (by, for_ms) = (self.facts.paused_by.clone(), self.facts.paused_for_ms);
         let waiting = self.stats.ready + self.facts.waiting_for_group;
         let waited = self.stats.oldest_ms.map(|oldest| for_ms.unwrap_or(oldest));
-        let is_forgotten = waited.is_some_and(|waited| waited >= self.threshold());
-        Some(Obstacle::Paused { reason, by, for_ms, waiting }.warns_if(is_forgotten))
+        let is_forgotten = waited.is_some_and(|waited| waited >= self.warning_threshold_ms());
+        Some(Obstacle::Paused { reason, by, for_ms, waiting }.warning_if(is_forgotten))
     }
 
-    /// Why the ready jobs are not delivered now.
-    fn holds_ready_jobs(&self, is_memory_full: bool) -> Option<Finding> {
+    /// Returns the reason why ready jobs are not being delivered, or `None` if no job is ready.
+    fn check_ready_jobs(&self, is_memory_full: bool) -> Option<Finding> {
         let Self { facts, stats, activity } = self;
         let (waiting, oldest_ms) = (stats.ready, stats.oldest_ms?);
         if is_memory_full {
-            return Some(Obstacle::MemoryFull { waiting }.warns_if(true));
+            return Some(Obstacle::MemoryFull { waiting }.warning_if(true));
         }
-        let holders: Vec<Holder> = facts.leased.iter().map(holder).collect();
-        // A backlog that shrinks is healthy, unless the operator has said how long jobs may wait.
-        let is_growing = activity.tally.is_growing() && activity.asked_ms_ago < self.patience();
+        let holders: Vec<Holder> = facts.leased.iter().map(to_holder).collect();
+        // A shrinking backlog is healthy, unless the operator has set how long jobs may wait.
+        let is_growing =
+            activity.tally.is_growing() && activity.asked_ms_ago < self.busy_threshold_ms();
         let is_late = |age: u64, still_ms: u64| {
-            let waited = self.without_delay(age);
-            age.min(still_ms) >= self.patience()
-                || waited >= self.patience() && (is_growing || facts.warn_after_ms.is_some())
+            let waited = self.age_excluding_delay(age);
+            age.min(still_ms) >= self.busy_threshold_ms()
+                || waited >= self.busy_threshold_ms()
+                    && (is_growing || facts.warn_after_ms.is_some())
         };
         let is_held_long = is_late(oldest_ms, activity.delivered_ms_ago);
         let limit = stats.limits.max_in_flight;
         if limit > 0 && stats.leased >= u64::from(limit) {
             return Some(
-                Obstacle::InFlightLimit { limit, waiting, holders }.warns_if(is_held_long),
+                Obstacle::InFlightLimit { limit, waiting, holders }.warning_if(is_held_long),
             );
         }
         let last = activity.consumers.first();
         if stats.leased == 0 && last.is_none_or(|last| last.seen_ms_ago > POLL_MS) {
-            return Some(self.no_consumer(oldest_ms));
+            return Some(self.no_consumer_finding(oldest_ms));
         }
         let is_asked = activity.consumers.iter().any(|one| one.is_waiting);
         if let Some(rate) = Settings::rate(facts.settings.as_ref(), &stats.limits)
             && (is_asked || activity.drained_ms_ago < POLL_MS || stats.leased == 0)
         {
-            // The pause between two deliveries is meant, unless the backlog will take hours at that rate.
+            // Gaps between deliveries are intended under a rate limit. They only count as a stall
+            // if the backlog will take hours at that rate.
             let is_slow =
                 waiting.saturating_mul(rate.per_ms) / u64::from(rate.jobs.max(1)) > 3 * HOUR_MS;
             let is_warning =
                 is_late(oldest_ms, if is_slow { activity.delivered_ms_ago } else { 0 });
-            return Some(Obstacle::RateLimit { rate, waiting, oldest_ms }.warns_if(is_warning));
+            return Some(Obstacle::RateLimit { rate, waiting, oldest_ms }.warning_if(is_warning));
         }
-        // The age of a job includes its delay, during which consumers found nothing.
+        // A job's age includes its delay, so cap the age at the time since the last empty pop.
         let age = oldest_ms.min(activity.drained_ms_ago);
         let is_known = activity.tally.longest_run_ms > 0 || activity.asked_ms_ago >= FIRST_RUN_MS;
         let is_warning = is_late(age, if is_known { activity.asked_ms_ago } else { 0 });
-        Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.warns_if(is_warning))
+        Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.warning_if(is_warning))
     }
 
-    /// How long a ready job of that age has waited. One that is younger than its delay was made to run early.
-    fn without_delay(&self, age_ms: u64) -> u64 {
+    /// Estimates how long a ready job has waited by subtracting the push delay from its age. A job
+    /// younger than the delay was run early, so its whole age counts.
+    fn age_excluding_delay(&self, age_ms: u64) -> u64 {
         age_ms.checked_sub(self.activity.tally.least_delay_ms.unwrap_or(0)).unwrap_or(age_ms)
     }
 
-    fn no_consumer(&self, oldest_ms: u64) -> Finding {
+    fn no_consumer_finding(&self, oldest_ms: u64) -> Finding {
         let (last, waiting) = (self.activity.consumers.first(), self.stats.ready);
         let unasked = self.activity.asked_ms_ago;
         let for_ms = last.map_or(unasked, |last| last.seen_ms_ago.min(unasked));
-        let usual = if self.is_first_try() { HOUR_MS } else { WARN_AFTER_MS };
-        let waited = self.without_delay(oldest_ms);
+        let usual = if self.is_trial_queue() { HOUR_MS } else { WARN_AFTER_MS };
+        let waited = self.age_excluding_delay(oldest_ms);
         let is_warning = for_ms.min(waited) >= self.facts.warn_after_ms.unwrap_or(usual);
         let (last, unused_queues) = (last.map(|last| last.name.clone()), Vec::new());
-        Obstacle::NoConsumer { for_ms, waiting, last, unused_queues }.warns_if(is_warning)
+        Obstacle::NoConsumer { for_ms, waiting, last, unused_queues }.warning_if(is_warning)
     }
 
-    fn group(&self) -> Option<Finding> {
+    fn check_group_limit(&self) -> Option<Finding> {
         let QueueFacts { first_waiting, group, in_group, settings, .. } = self.facts;
-        let stands_still = |job: &JobDetails| match job.view.state {
-            State::Leased => job.leased_for_ms.is_some_and(|ms| ms >= self.patience()),
+        let is_stalled = |job: &JobDetails| match job.view.state {
+            State::Leased => job.leased_for_ms.is_some_and(|ms| ms >= self.busy_threshold_ms()),
             State::Delayed => {
-                job.view.time_ms >= self.threshold() || u64::from(job.view.attempts) >= SEVERAL
+                job.view.time_ms >= self.warning_threshold_ms()
+                    || u64::from(job.view.attempts) >= PATTERN_MIN
             }
-            // Another obstacle says why it is not delivered.
+            // A different obstacle explains why a ready job is not delivered.
             State::Ready | State::Dead | State::Done => false,
         };
-        let is_warning = first_waiting.as_ref()?.view.age_ms >= self.threshold()
-            && in_group.iter().all(stands_still);
+        let is_warning = first_waiting.as_ref()?.view.age_ms >= self.warning_threshold_ms()
+            && in_group.iter().all(is_stalled);
         let obstacle = Obstacle::Group {
             group: group.clone()?,
             limit: settings.unwrap_or_default().max_per_group,
             waiting: self.facts.waiting_for_group,
-            holders: in_group.iter().map(holder).collect(),
+            holders: in_group.iter().map(to_holder).collect(),
         };
-        Some(obstacle.warns_if(is_warning))
+        Some(obstacle.warning_if(is_warning))
     }
 
-    /// A consumer with a long lease need not say anything while it works, so this warns only once a renewal is overdue.
-    fn silent_consumer(&self) -> Option<Finding> {
-        self.facts.leased.iter().map(holder).find_map(|holder| {
-            let silence = self.activity.silence_of(holder.consumer.as_ref()?);
+    /// Reports a leased job whose consumer is inactive. A consumer with a long lease may be silent
+    /// while it works, so by default this only warns once a renewal is overdue.
+    fn check_silent_consumer(&self) -> Option<Finding> {
+        self.facts.leased.iter().map(to_holder).find_map(|holder| {
+            let silence = self.activity.inactive_for_ms(holder.consumer.as_ref()?);
             let for_ms = silence.min(holder.leased_for_ms);
             let is_overdue =
                 for_ms >= holder.left_ms.min(HOUR_MS) || self.facts.warn_after_ms.is_some();
-            (for_ms >= self.patience().max(POLL_MS) && holder.left_ms >= WARN_AFTER_MS)
-                .then(|| Obstacle::SilentConsumer { for_ms, holder }.warns_if(is_overdue))
+            (for_ms >= self.busy_threshold_ms().max(POLL_MS) && holder.left_ms >= WARN_AFTER_MS)
+                .then(|| Obstacle::SilentConsumer { for_ms, holder }.warning_if(is_overdue))
         })
     }
 
-    const fn live(&self) -> u64 {
+    const fn live_job_count(&self) -> u64 {
         self.stats.ready + self.stats.delayed + self.stats.leased
     }
 
-    fn leases_run_out(&self) -> Option<Finding> {
-        let (tally, lately) = (&self.activity.tally, self.activity.tally.lately());
+    fn check_expired_leases(&self) -> Option<Finding> {
+        let (tally, lately) = (&self.activity.tally, self.activity.tally.recent_counts());
         let (expired, delivered, late) = (lately.expired, lately.delivered, lately.late);
-        // After a crash, the same jobs succeed at another consumer.
-        let goes_on =
-            tally.done_since_expiry < expired.min(if self.live() == 0 { 1 } else { STREAK });
-        // No crash explains a late acknowledgement, so one delivery in a hundred is enough.
+        // Expiries followed by successes suggest a one-off crash, after which another consumer
+        // completed the jobs.
+        let is_ongoing = tally.done_since_expiry
+            < expired.min(if self.live_job_count() == 0 { 1 } else { STREAK });
+        // A crash cannot cause a late acknowledgement, so warn even if only 1% of deliveries are
+        // affected.
         let is_too_short = is_frequent(late.min(expired), delivered / 20);
         let lease_ms = tally.expired_lease_ms;
-        let default = self.facts.settings.and_then(|all| all.lease_ms).filter(|_| self.live() == 0);
+        let default =
+            self.facts.settings.and_then(|all| all.lease_ms).filter(|_| self.live_job_count() == 0);
         let was_raised = default.unwrap_or(0).max(tally.last_lease_ms) > lease_ms;
-        ((is_frequent(expired, delivered) && goes_on || is_too_short) && !was_raised)
-            .then(|| Obstacle::LeasesRunOut { expired, delivered, late, lease_ms }.warns_if(true))
+        ((is_frequent(expired, delivered) && is_ongoing || is_too_short) && !was_raised)
+            .then(|| Obstacle::LeasesRunOut { expired, delivered, late, lease_ms }.warning_if(true))
     }
 
-    fn jobs_die(&self) -> Option<Finding> {
+    fn check_dead_letters(&self) -> Option<Finding> {
         let (last, dead) = (&self.facts.last_dead.as_ref()?.view, self.stats.dead);
-        let (lately, done) = (self.facts.died_lately, self.activity.tally.lately().done);
-        // Such as the job of last night, in a queue that has one a day.
-        let is_last_word = (self.threshold()..self.activity.done_ms_ago).contains(&last.time_ms)
-            && !self.is_first_try();
+        let (lately, done) = (self.facts.died_lately, self.activity.tally.recent_counts().done);
+        // Also warn if no job has succeeded since the last one died. This catches low-volume
+        // queues, such as one with a single nightly job.
+        let is_latest_outcome = (self.warning_threshold_ms()..self.activity.done_ms_ago)
+            .contains(&last.time_ms)
+            && !self.is_trial_queue();
         let is_warning = is_frequent(lately, lately + done)
             || is_frequent(dead, dead + self.stats.totals.acked)
-            || is_last_word;
+            || is_latest_outcome;
         let obstacle = Obstacle::JobsDie {
             dead,
             last_ms_ago: last.time_ms,
-            cause: failure::masked(last.cause.as_deref().unwrap_or_default()),
-            // The output of the doctor ends up in tickets.
-            error: last.errors.last().map(|it| failure::masked(it)).filter(|it| !it.is_empty()),
+            cause: failure::masked_summary(last.cause.as_deref().unwrap_or_default()),
+            // Mask secrets, because users paste the doctor's output into support tickets.
+            error: last
+                .errors
+                .last()
+                .map(|it| failure::masked_summary(it))
+                .filter(|it| !it.is_empty()),
         };
-        Some(obstacle.warns_if(is_warning))
+        Some(obstacle.warning_if(is_warning))
     }
 
-    fn dead_letter_limit(&self) -> Option<Finding> {
+    fn check_dead_letter_limit(&self) -> Option<Finding> {
         let (dead, oldest_ms) = (self.stats.dead, self.facts.oldest_dead_ms);
         let dropped = self.facts.memory.discarded.dead_letters;
         let are_many = usize::try_from(dead).unwrap_or(usize::MAX) >= DEAD_MAX / 10 * 8;
         let is_near = are_many || oldest_ms >= DEAD_MS / 10 * 9;
         (is_near || dropped > 0 && dead > 0)
-            .then(|| Obstacle::DeadLetterLimit { dead, oldest_ms, dropped }.warns_if(is_near))
+            .then(|| Obstacle::DeadLetterLimit { dead, oldest_ms, dropped }.warning_if(is_near))
     }
 
-    fn jobs_fail(&self) -> Option<Finding> {
+    fn check_failure_streak(&self) -> Option<Finding> {
         let (in_a_row, error) = self.activity.tally.failures.clone();
-        (in_a_row >= SEVERAL && self.live() > 0 && self.activity.tally.lately().delivered > 0)
-            .then(|| Obstacle::JobsFail { in_a_row, error }.warns_if(in_a_row >= STREAK))
+        (in_a_row >= PATTERN_MIN
+            && self.live_job_count() > 0
+            && self.activity.tally.recent_counts().delivered > 0)
+            .then(|| Obstacle::JobsFail { in_a_row, error }.warning_if(in_a_row >= STREAK))
     }
 
-    fn full(&self) -> Option<Finding> {
-        let (limit, refused) = (self.stats.limits.max_jobs, self.activity.tally.lately().refused);
+    fn check_job_limit(&self) -> Option<Finding> {
+        let (limit, refused) =
+            (self.stats.limits.max_jobs, self.activity.tally.recent_counts().refused);
         let drops_oldest = self.stats.limits.overflow == Overflow::DropOldest;
-        let loses_jobs = refused >= SEVERAL || drops_oldest && self.facts.died_lately >= SEVERAL;
-        // While it is worked off, it has a free place now and then.
-        let is_full = self.live() >= if loses_jobs { limit - limit / 10 } else { limit };
+        let loses_jobs =
+            refused >= PATTERN_MIN || drops_oldest && self.facts.died_lately >= PATTERN_MIN;
+        // A queue that is losing jobs counts as full from 90%, because consumers keep freeing slots
+        // briefly.
+        let is_full = self.live_job_count() >= if loses_jobs { limit - limit / 10 } else { limit };
         (limit > 0 && is_full)
-            .then(|| Obstacle::Full { limit, drops_oldest, refused }.warns_if(loses_jobs))
+            .then(|| Obstacle::Full { limit, drops_oldest, refused }.warning_if(loses_jobs))
     }
 
-    /// A dead letter keeps its id, so no job with that id runs until somebody acts.
-    fn dead_duplicates(&self) -> Option<Finding> {
+    /// Reports pushes that collide with a dead letter's id. This is a warning, because no job with
+    /// that id can run until an operator intervenes.
+    fn check_dead_duplicates(&self) -> Option<Finding> {
         let (count, id) = self.activity.dead_duplicates.clone().filter(|_| self.stats.dead > 0)?;
-        Some(Obstacle::DeadDuplicates { count, id }.warns_if(true))
+        Some(Obstacle::DeadDuplicates { count, id }.warning_if(true))
     }
 
-    /// Never a warning: producers use ids for just that.
-    fn duplicates(&self) -> Option<Finding> {
+    /// Reports pushes that were ignored as duplicates. This is never a warning, because producers
+    /// set ids in order to deduplicate.
+    fn check_duplicates(&self) -> Option<Finding> {
         let (in_a_row, id) = self.activity.tally.duplicates.clone();
-        (in_a_row > 0).then(|| Obstacle::Duplicates { in_a_row, id }.warns_if(false))
+        (in_a_row > 0).then(|| Obstacle::Duplicates { in_a_row, id }.warning_if(false))
     }
 }

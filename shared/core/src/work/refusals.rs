@@ -1,4 +1,5 @@
-//! Whom a node refuses, and why. Many programs swallow such errors, so what keeps happening is a finding.
+//! Tracks the requests that a node refuses. Many clients swallow such errors, so repeated refusals
+//! are reported as a finding.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +8,30 @@ use crate::doctor::{Explanation, Problem};
 use crate::logs::{mask, mask_tokens};
 use crate::text::{abridged, duration};
 
-/// The check of the doctor.
+/// The id of the doctor check that reports repeated refusals.
 pub const REFUSED: &str = "DS-WORK-007";
-/// Kinds of refusals that a node remembers, and that it reports.
-const KEPT: usize = 64;
-const REPORTED: usize = 5;
-/// So many within seconds are no typing error; nor are a few that go on for a while.
-const BURST: u64 = 20;
-const FEW: u64 = 5;
-const WHILE_MS: u64 = 10_000;
-/// A finding ends when three refusals in a row have not come, but not sooner than this.
+/// Maximum number of distinct kinds of refusal that a node tracks.
+const TRACKED_MAX: usize = 64;
+/// Maximum number of kinds of refusal that a node reports.
+const REPORTED_MAX: usize = 5;
+/// A series is reported after `BURST_COUNT` refusals, or after `SUSTAINED_COUNT` refusals that span
+/// at least `SUSTAINED_MS`. Anything less could be a typing mistake.
+const BURST_COUNT: u64 = 20;
+const SUSTAINED_COUNT: u64 = 5;
+const SUSTAINED_MS: u64 = 10_000;
+/// Minimum quiet time before a finding clears. The quiet time must also reach three times the
+/// average interval between refusals.
 const QUIET_MS: u64 = 60_000;
-/// After so long without one, counting begins anew.
-const FORGOTTEN_MS: u64 = 20 * 60_000;
-/// Maximum size of each text: strangers choose them.
+/// A series is discarded after this long without a refusal.
+const EXPIRY_MS: u64 = 20 * 60_000;
+/// Maximum size of each stored string, since untrusted clients control the content.
 const TEXT_MAX: usize = 240;
 
-/// One refusal.
+/// A request that the node refused.
 #[derive(Debug, Clone, Copy)]
 pub struct Refused<'a> {
-    /// `dsync`, `http`, `sqs` or `resp`; `connection` if it did not get that far.
+    /// `dsync`, `http`, `sqs` or `resp`, or `connection` if the client was refused before a
+    /// request.
     pub protocol: &'static str,
     pub code: Code,
     /// The command or route, without names and values.
@@ -34,7 +39,7 @@ pub struct Refused<'a> {
     /// The lock or queue. Cache keys are left out, because they may be secret.
     pub name: Option<&'a str>,
     pub why: &'a str,
-    /// What would let it in, if that is known.
+    /// The change that would get the request accepted, if known.
     pub fix: Option<&'a str>,
 }
 
@@ -43,23 +48,23 @@ struct Series {
     count: u64,
     first_ms: u64,
     last_ms: u64,
-    /// Of the last one: who, why, and the fix.
+    /// The client, the reason and the fix of the most recent refusal.
     texts: [String; 3],
     name: Option<String>,
     has_other_names: bool,
 }
 
 impl Series {
-    fn goes_on(&self, now: u64) -> bool {
+    fn is_recurring(&self, now: u64) -> bool {
         let span = self.last_ms - self.first_ms;
-        (self.count >= BURST || self.count >= FEW && span >= WHILE_MS)
+        (self.count >= BURST_COUNT || self.count >= SUSTAINED_COUNT && span >= SUSTAINED_MS)
             && now.saturating_sub(self.last_ms) < QUIET_MS.max(3 * span / self.count)
     }
 }
 
-/// An error without the input that it quotes, which may be a value or a password. Of HTTP, one short word stays: that
-/// is a parameter or a host.
-fn without_input(why: &str, protocol: &str) -> String {
+/// Removes quoted input from an error message, because it may be a value or a password. For HTTP, a
+/// single short word is kept, because it is a parameter name or a host.
+fn redact_quoted_input(why: &str, protocol: &str) -> String {
     const WORD_MAX: usize = 32;
     let opens = |(at, _): &(usize, &str)| {
         !why.get(..*at).is_some_and(|it| it.ends_with(char::is_alphabetic))
@@ -76,70 +81,80 @@ fn without_input(why: &str, protocol: &str) -> String {
     if is_word { why.to_owned() } else { format!("{before}…{quote}{after}") }
 }
 
-/// The refusals of a node.
+/// Counts the requests that a node has refused.
 #[derive(Debug, Default)]
 pub struct RefusalLog {
     series: BTreeMap<(&'static str, &'static str, String), Series>,
-    /// Since the start, by protocol and code.
+    /// The number of refusals since the node started, by protocol and error code.
     pub totals: BTreeMap<(&'static str, &'static str), u64>,
 }
 
 impl RefusalLog {
-    /// Counts a refusal of `who`.
-    pub fn note(&mut self, now: u64, who: &str, refused: Refused<'_>) {
+    /// Records a refused request from the client `who`.
+    pub fn record(&mut self, now: u64, who: &str, refused: Refused<'_>) {
         let Refused { protocol, code, asked, name, why, fix } = refused;
         *self.totals.entry((protocol, code.as_str())).or_default() += 1;
-        self.series.retain(|_, series| series.last_ms + FORGOTTEN_MS > now);
-        // Masked first: half a secret would not be recognised.
+        self.series.retain(|_, series| series.last_ms + EXPIRY_MS > now);
+        // Mask before truncating, because a truncated secret would not be recognised.
         let shown = |text: &str| abridged(&mask(text), TEXT_MAX);
         let key = (protocol, code.as_str(), shown(asked));
-        if self.series.len() >= KEPT && !self.series.contains_key(&key) {
-            let least = self.series.iter().min_by_key(|(_, one)| (one.goes_on(now), one.last_ms));
+        if self.series.len() >= TRACKED_MAX && !self.series.contains_key(&key) {
+            let least =
+                self.series.iter().min_by_key(|(_, one)| (one.is_recurring(now), one.last_ms));
             if let Some(least) = least.map(|(key, _)| key.clone()) {
                 self.series.remove(&least);
             }
         }
         let series = self.series.entry(key).or_default();
-        // A flood that is over does not make the next single mistake a finding.
+        // Reset a series that has ended. Otherwise a single new refusal would revive the finding.
         if series.count == 0
-            || series.count >= FEW && !series.goes_on(now) && now >= series.last_ms + QUIET_MS
+            || series.count >= SUSTAINED_COUNT
+                && !series.is_recurring(now)
+                && now >= series.last_ms + QUIET_MS
         {
             *series = Series { first_ms: now, ..Series::default() };
         }
         (series.count, series.last_ms) = (series.count + 1, now.max(series.last_ms));
-        let fix = abridged(&mask_tokens(fix.unwrap_or("correct that client")), TEXT_MAX);
-        series.texts = [shown(who), shown(&without_input(why, protocol)), fix];
+        let fix = abridged(
+            &mask_tokens(fix.unwrap_or("fix the client that sends these requests")),
+            TEXT_MAX,
+        );
+        series.texts = [shown(who), shown(&redact_quoted_input(why, protocol)), fix];
         let name = name.map(shown);
         series.has_other_names |= series.name.is_some() && series.name != name;
         series.name = name;
     }
 
-    /// What keeps happening, the most frequent first.
+    /// Returns warnings for the refusals that keep recurring, most frequent first.
     pub fn problems(&self, now: u64) -> Vec<Problem> {
-        let mut lasting: Vec<_> = self.series.iter().filter(|(_, one)| one.goes_on(now)).collect();
+        let mut lasting: Vec<_> =
+            self.series.iter().filter(|(_, one)| one.is_recurring(now)).collect();
         lasting.sort_by_key(|(_, series)| std::cmp::Reverse(series.count));
-        let problems = lasting.into_iter().take(REPORTED).map(|((protocol, _, asked), series)| {
-            let Series { count, first_ms, last_ms, texts: [who, why, fix], name, .. } = series;
-            let others = if series.has_other_names { " and others" } else { "" };
-            let name = name.as_ref().map(|name| format!(" for {name}{others}")).unwrap_or_default();
-            let ago = duration(now.saturating_sub(*last_ms));
-            let what =
-                Explanation::new(format!("{asked}{name} from {who} keeps being refused: {why}"))
-                    .detail(&format!("{count} times ({protocol}), last {ago} ago"));
-            let since_ms = now.saturating_sub(*first_ms);
-            Problem { since_ms, ..Problem::warning(REFUSED, what.fix(fix.as_str())) }
-        });
+        let problems =
+            lasting.into_iter().take(REPORTED_MAX).map(|((protocol, _, asked), series)| {
+                let Series { count, first_ms, last_ms, texts: [who, why, fix], name, .. } = series;
+                let others = if series.has_other_names { " and others" } else { "" };
+                let name =
+                    name.as_ref().map(|name| format!(" for {name}{others}")).unwrap_or_default();
+                let ago = duration(now.saturating_sub(*last_ms));
+                let what = Explanation::new(format!(
+                    "{asked}{name} from {who} keeps being refused: {why}"
+                ))
+                .detail(&format!("{count} times ({protocol}), last {ago} ago"));
+                let since_ms = now.saturating_sub(*first_ms);
+                Problem { since_ms, ..Problem::warning(REFUSED, what.fix(fix.as_str())) }
+            });
         problems.collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::without_input;
+    use super::redact_quoted_input;
 
     #[test]
     fn a_host_is_shown_and_the_value_of_a_header_is_not() {
-        assert_eq!(without_input("no 'web.local:80' here", "http"), "no 'web.local:80' here");
-        assert_eq!(without_input("no 'X-Key:hunter9' here", "http"), "no '…' here");
+        assert_eq!(redact_quoted_input("no 'web.local:80' here", "http"), "no 'web.local:80' here");
+        assert_eq!(redact_quoted_input("no 'X-Key:hunter9' here", "http"), "no '…' here");
     }
 }

@@ -10,18 +10,20 @@ use crate::name::Name;
 
 /// Maximum number of locks that are tracked.
 const CAPACITY: usize = 1_024;
-/// Tries are a pattern if there are this many, over at least this time. A cron job on several machines makes
-/// several at once.
+/// A finding needs this many failed attempts, spread over at least `SPAN_MIN_MS`. The span is
+/// required because a cron job on several machines makes several attempts simultaneously.
 const TRIES_MIN: u64 = 3;
 const SPAN_MIN_MS: u64 = 10_000;
-/// How long a holder that renews a short lease may run. It is alive, and skipping beside a slow run is normal.
+/// How long a holder that renews a short lease may hold the lock without a warning. Such a holder
+/// is alive, and it is normal to skip runs while a slow one is in progress.
 const LIVE_HOLDER_MS: u64 = 3_600_000;
-/// A lock with at most this much of its lease left is either renewed, or ends soon by itself.
+/// A lock with at most this much lease time left is not considered forgotten: it is either being
+/// renewed or will expire soon.
 const SHORT_LEASE_MS: u64 = 600_000;
 
 #[derive(Debug)]
 struct Tries {
-    /// The grant that was in the way.
+    /// The fencing token of the grant that blocked the attempts.
     token: Token,
     count: u64,
     first_ms: u64,
@@ -29,13 +31,14 @@ struct Tries {
     longest_gap_ms: u64,
 }
 
-/// The requests that have found each lock held, since its current grant.
+/// Counts, for each lock, the requests that its current grant has blocked.
 #[derive(Debug, Default)]
 pub struct SkippedLocks(BTreeMap<Name, Tries>);
 
 impl SkippedLocks {
-    /// Counts a request that the grant with `token` has blocked. `is_held` tells which grants still exist.
-    pub fn count(
+    /// Records a request that was blocked by the grant with `token`. `is_held` returns whether a
+    /// grant still exists.
+    pub fn record_blocked(
         &mut self,
         now: u64,
         lock: &Name,
@@ -48,7 +51,8 @@ impl SkippedLocks {
             return;
         }
         if self.0.len() >= CAPACITY {
-            // Free at least half, so that this is rare. The oldest grants are the likeliest to be forgotten.
+            // Evict at least half of the entries, so that eviction is rare. Keep the oldest grants,
+            // which are the most likely to be forgotten locks.
             let mut tokens: Vec<_> = self.0.values().map(|tries| tries.token).collect();
             let median = *tokens.select_nth_unstable(CAPACITY / 2).1;
             self.0.retain(|lock, tries| tries.token < median && is_held(lock, tries.token));
@@ -59,12 +63,12 @@ impl SkippedLocks {
         );
     }
 
-    /// The locks that may have a finding.
+    /// Returns the names of the tracked locks.
     pub fn locks(&self) -> impl Iterator<Item = &Name> {
         self.0.keys()
     }
 
-    /// Returns the finding for a lock that has this holder now.
+    /// Returns a finding if the current holder, described by `details`, keeps blocking requests.
     pub fn finding(&self, now: u64, details: &HolderDetails) -> Option<Finding> {
         let HolderDetails { lock, holder, note, held_ms, hold_left_ms } = details;
         let tries = self.0.get(lock).filter(|tries| tries.token == holder.token)?;
@@ -80,7 +84,7 @@ impl SkippedLocks {
         let (owner, token) = (holder.owner.clone(), holder.token.0.to_string());
         let obstacle =
             Obstacle::LockSkipped { owner, token, held_ms, tries: tries.count, last_ms_ago };
-        is_pattern.then(|| obstacle.warns_if(is_warning))
+        is_pattern.then(|| obstacle.warning_if(is_warning))
     }
 }
 
@@ -89,14 +93,20 @@ mod tests {
     use super::*;
     use crate::lock::{Holder, Mode, SessionId};
 
-    /// Whether a lock that was granted at second 0 has a warning at `now`, after tries at these seconds.
+    /// Returns whether a lock granted at time 0 has a warning at `now`, after failed attempts at
+    /// the times in `tries`. All times are in seconds.
     fn warns(tries: &[u64], now: u64, lease: u64, note: Option<&str>) -> Option<bool> {
         let name = |text: &str| Name::parse("lock", text).unwrap();
         let (lock, token, mut skipped) = (name("nightly"), Token(1), SkippedLocks::default());
         for at in tries {
-            skipped.count(at * 1_000, &lock, token, |_, _| true);
+            skipped.record_blocked(at * 1_000, &lock, token, |_, _| true);
             for other in 2..2_000 {
-                skipped.count(at * 1_000, &name(&other.to_string()), Token(other), |_, _| true);
+                skipped.record_blocked(
+                    at * 1_000,
+                    &name(&other.to_string()),
+                    Token(other),
+                    |_, _| true,
+                );
             }
         }
         assert!(skipped.locks().count() <= CAPACITY);

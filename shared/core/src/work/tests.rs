@@ -37,7 +37,7 @@ impl Work {
         let at = LogPosition { index: self.index, term: 1, t_ms: self.now };
         let requests = vec![Request { queue: name("q"), command: command.clone() }];
         let outcome = self.machine.apply(at, &Batch { requests }).outcomes.remove(0);
-        self.log.note((self.now, &name("q")), (command, &outcome), &mut |_| ());
+        self.log.record_command(self.now, &name("q"), command, &outcome, &mut |_| ());
         outcome
     }
 
@@ -61,7 +61,7 @@ impl Work {
 
     fn pop(&mut self, max: u32, lease_ms: u64) -> Vec<Receipt> {
         for begins in [true, false] {
-            self.log.pop(self.now, (&name("q"), &name("w")), begins);
+            self.log.record_pop(self.now, &name("q"), &name("w"), begins);
         }
         let pop = Command::Pop {
             request: self.index.into(),
@@ -94,7 +94,11 @@ impl Work {
             return vec!["no queue"];
         };
         let findings = explain(&facts, &activity, Vec::new(), false).findings;
-        findings.iter().filter(|one| one.is_warning).map(|one| one.obstacle.names().0).collect()
+        findings
+            .iter()
+            .filter(|one| one.is_warning)
+            .map(|one| one.obstacle.name_and_check_id().0)
+            .collect()
     }
 }
 
@@ -198,7 +202,7 @@ fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
         let (holder, note, held_ms) =
             (holder.clone(), note.map(str::to_owned), Some(minutes * MINUTE));
         let details = HolderDetails { lock: name("l"), holder, note, held_ms, hold_left_ms: None };
-        of_lock(&view, Some(&details)).unwrap().is_warning
+        explain_lock(&view, Some(&details)).unwrap().is_warning
     };
     assert_eq!([warns(1, None), warns(2, None), warns(600, Some("at a:1"))], [false, true, false]);
 }
@@ -217,18 +221,18 @@ fn refusals_are_a_finding_while_they_go_on() {
     };
     for round in 0..5 {
         assert_eq!(log.problems(round * 5_000), []);
-        log.note(round * 5_000, "a", refused);
+        log.record(round * 5_000, "a", refused);
     }
     // A scanner does not push it out.
     for path in 0..1_000 {
-        log.note(21_000, "b", Refused { asked: &path.to_string(), ..refused });
+        log.record(21_000, "b", Refused { asked: &path.to_string(), ..refused });
     }
     let [problem] = log.problems(MINUTE).try_into().unwrap();
     assert!(
         problem.what.summary.starts_with("GET / from a")
             && !problem.what.message.contains("hunter2")
     );
-    log.note(2 * MINUTE, "a", refused);
+    log.record(2 * MINUTE, "a", refused);
     assert_eq!(log.problems(2 * MINUTE), []);
 }
 
@@ -236,7 +240,7 @@ fn refusals_are_a_finding_while_they_go_on() {
 fn a_cache_that_turns_over_warns_only_if_that_is_quick_and_nobody_reads() {
     for (reads, step_ms, warns) in [(0, 1_000, true), (3, 1_000, false), (0, MINUTE, false)] {
         let mut turnover = Turnover::default();
-        (0..10).for_each(|step| turnover.note(step * step_ms, &[reads, 0], 10, 100));
+        (0..10).for_each(|step| turnover.record_eviction(step * step_ms, &[reads, 0], 10, 100));
         assert_eq!(turnover.problem(10 * step_ms).is_some(), warns);
     }
 }

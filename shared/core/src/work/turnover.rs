@@ -1,31 +1,34 @@
-//! Whether the cache throws its values away before anybody reads them.
+//! Detects when the cache evicts values before they are read.
 
 use crate::doctor::Problem;
 use crate::text::duration;
 
-/// A cache that evicts all that it holds within this time is too small, unless its keys are read meanwhile.
-const QUICK_MS: u64 = 300_000;
+/// A cache that evicts its entire contents within this time is too small, unless the keys are read
+/// before they are evicted.
+const FAST_TURNOVER_MS: u64 = 300_000;
 
-/// What a node has evicted since it last made room for its whole share of the cache.
+/// A node's eviction statistics for the current round. A round ends when the node has evicted as
+/// many bytes as its share of the cache.
 #[derive(Debug, Default)]
 pub struct Turnover {
     since_ms: u64,
     bytes: u64,
     sampled: usize,
     unread: usize,
-    /// When the last wasteful round ended, and how long it took.
+    /// The end time and duration of the last round, if at least 90% of its sampled keys were
+    /// unread.
     last: Option<(u64, u64)>,
 }
 
 impl Turnover {
     /// Records an eviction that freed `bytes`. `uses` has the access count of each sampled key.
-    pub fn note(&mut self, now: u64, uses: &[u32], bytes: u64, share: u64) {
-        if self.bytes == 0 || now > self.since_ms + QUICK_MS {
+    pub fn record_eviction(&mut self, now: u64, uses: &[u32], bytes: u64, share: u64) {
+        if self.bytes == 0 || now > self.since_ms + FAST_TURNOVER_MS {
             *self = Self { since_ms: now, last: self.last, ..Self::default() };
         }
         self.bytes += bytes;
         self.sampled += uses.len();
-        // The write of a key is its first use.
+        // Writing a key counts as one use, so a key with at most one use is unread.
         self.unread += uses.iter().filter(|uses| **uses <= 1).count();
         if self.bytes >= share {
             let is_wasted = self.unread * 10 >= self.sampled * 9;
@@ -33,15 +36,17 @@ impl Turnover {
         }
     }
 
-    /// The finding, while it goes on.
+    /// Returns a warning if a recent round found almost all sampled keys unread.
     pub fn problem(&self, now: u64) -> Option<Problem> {
         let (_, took) = self.last.filter(|(end, took)| now < end + (2 * took).max(60_000))?;
         let mut problem =
             Problem::warning("DS-WORK-008", "the cache evicts its values before they are read");
-        problem.what =
-            problem.what.detail(&format!("It has replaced all of them within {}", duration(took)));
+        problem.what = problem
+            .what
+            .detail(&format!("The entire contents were replaced within {}", duration(took)));
         Some(problem.fix(
-            "raise CACHE_MEMORY_BYTES, or find the program that writes what nobody reads: `dsctl cache keys`",
+            "raise CACHE_MEMORY_BYTES, or find the program that writes keys that are never read: \
+             `dsctl cache keys`",
         ))
     }
 }

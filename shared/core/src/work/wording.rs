@@ -1,4 +1,4 @@
-//! An obstacle as a sentence.
+//! Describes each obstacle in one sentence.
 
 use std::fmt;
 
@@ -7,25 +7,26 @@ use crate::name::Name;
 use crate::queue::{DEAD_MAX, DEAD_MS};
 use crate::text::{counted, duration};
 
-/// "1 job waits", "2 jobs wait".
-fn wait(count: u64, noun: &str) -> String {
+/// Formats a count with its noun and verb, such as "1 job waits" or "2 jobs wait".
+fn format_waiting(count: u64, noun: &str) -> String {
     format!("{} wait{}", counted(count, noun), if count == 1 { "s" } else { "" })
 }
 
-fn dead_letter_limit(dead: u64, oldest_ms: u64, dropped: u64) -> String {
+fn describe_dead_letter_limit(dead: u64, oldest_ms: u64, dropped: u64) -> String {
     let loss = match dropped {
         0 => "its oldest dead letters will be deleted when more jobs die".to_owned(),
-        _ => format!("it has lost {}", counted(dropped, "dead letter")),
+        _ => format!("the queue has lost {}", counted(dropped, "dead letter")),
     };
     format!(
-        "{loss}: a queue keeps at most {DEAD_MAX} for {}, and it has {dead}, the oldest for {}",
+        "{loss}: a queue keeps at most {DEAD_MAX} dead letters for {}; this one has {dead}, and \
+         the oldest is {} old",
         duration(DEAD_MS),
         duration(oldest_ms)
     )
 }
 
-/// A value after some words, or nothing.
-fn after(words: &str, value: Option<impl fmt::Display>) -> String {
+/// Returns `words` followed by `value`, or an empty string if `value` is `None`.
+fn with_prefix(words: &str, value: Option<impl fmt::Display>) -> String {
     value.map(|value| format!("{words}{value}")).unwrap_or_default()
 }
 
@@ -37,7 +38,7 @@ impl fmt::Display for Holder {
                 write!(f, "{name} has had job {id} for {held}, with {left} of its lease left")
             }
             None if self.left_ms > 0 => {
-                write!(f, "job {id} has failed, and is tried again in {left}")
+                write!(f, "job {id} has failed, and will be retried in {left}")
             }
             None => write!(f, "job {id} is next"),
         }
@@ -45,17 +46,20 @@ impl fmt::Display for Holder {
 }
 
 impl Obstacle {
-    /// One sentence, without the name of the queue or lock.
+    /// Describes the obstacle in one sentence, without the name of the queue or lock.
     #[expect(clippy::too_many_lines, reason = "a table with a sentence for each obstacle")]
     pub fn summary(&self) -> String {
-        let jobs = |count: &u64| wait(*count, "job");
+        let jobs = |count: &u64| format_waiting(*count, "job");
         let time = |ms: &u64| duration(*ms);
-        let first = |holders: &[Holder]| after("; ", holders.first());
+        let first = |holders: &[Holder]| with_prefix("; ", holders.first());
         match self {
             Self::Paused { reason, by, for_ms, waiting } => {
                 let (by, since) =
-                    (after(" by ", by.as_ref()), after(" for ", for_ms.map(duration)));
-                format!("{}: it has been paused{since}{by} (reason: {reason})", jobs(waiting))
+                    (with_prefix(" by ", by.as_ref()), with_prefix(" for ", for_ms.map(duration)));
+                format!(
+                    "{}: the queue has been paused{since}{by} (reason: {reason})",
+                    jobs(waiting)
+                )
             }
             Self::MemoryFull { waiting } => {
                 format!(
@@ -67,77 +71,82 @@ impl Obstacle {
                 let names: Vec<&str> = unused_queues.iter().map(Name::as_str).collect();
                 let names = (!names.is_empty()).then(|| names.join(", "));
                 format!(
-                    "{}, and no consumer has asked{}{}{}",
+                    "{}, and no consumer has polled{}{}{}",
                     jobs(waiting),
                     if *for_ms < 1_000 {
-                        " that the nodes know of".to_owned()
+                        " as far as the nodes know".to_owned()
                     } else {
                         format!(" for at least {}", time(for_ms))
                     },
-                    after("; the last one was ", last.as_ref()),
-                    after("; consumers wait where no job was ever pushed: ", names)
+                    with_prefix("; the last one was ", last.as_ref()),
+                    with_prefix("; consumers are polling queues that never had a job: ", names)
                 )
             }
             Self::Busy { waiting, oldest_ms, is_growing, holders } => format!(
                 "{} for a free consumer, the oldest for {}{}{}",
                 jobs(waiting),
                 time(oldest_ms),
-                if *is_growing { ", and more come than are taken" } else { "" },
+                if *is_growing { ", and jobs arrive faster than they are consumed" } else { "" },
                 first(holders)
             ),
             Self::InFlightLimit { limit, waiting, holders } => {
-                format!("{} behind max in flight {limit}{}", jobs(waiting), first(holders))
+                format!(
+                    "{} because of the max-in-flight limit of {limit}{}",
+                    jobs(waiting),
+                    first(holders)
+                )
             }
             Self::RateLimit { rate, waiting, oldest_ms } => format!(
-                "{} behind the rate limit of {} in {}, the oldest for {}",
+                "{} because of the rate limit of {} in {}, the oldest for {}",
                 jobs(waiting),
                 rate.jobs,
                 duration(rate.per_ms),
                 time(oldest_ms)
             ),
             Self::Group { group, limit, waiting, holders } => format!(
-                "{} behind max per group {limit}; in group {group}, {}",
+                "{} because of the max-per-group limit of {limit}; in group {group}, {}",
                 jobs(waiting),
                 holders
                     .first()
                     .map_or_else(|| "a lease has not ended yet".to_owned(), Holder::to_string)
             ),
             Self::SilentConsumer { for_ms, holder } => {
-                format!("{holder}, and has not been heard of for {}", time(for_ms))
+                format!("{holder}, and has been inactive for {}", time(for_ms))
             }
             Self::Full { limit, drops_oldest: true, .. } => {
                 format!(
-                    "it is full at max jobs {limit}: each push makes its oldest job a dead letter"
+                    "the queue is full (max jobs {limit}): each push turns the oldest job into a \
+                     dead letter"
                 )
             }
             Self::Full { limit, refused, .. } => format!(
-                "it is full at max jobs {limit}, and has refused {} lately",
+                "the queue is full (max jobs {limit}), and has refused {} recently",
                 counted(*refused, "job")
             ),
             Self::JobsDie { dead, last_ms_ago, cause, error } => format!(
-                "it has {}; the last one died {} ago ({cause}){}",
+                "the queue has {}; the last one died {} ago ({cause}){}",
                 counted(*dead, "dead job"),
                 time(last_ms_ago),
-                after(": ", error.as_ref())
+                with_prefix(": ", error.as_ref())
             ),
             Self::DeadLetterLimit { dead, oldest_ms, dropped } => {
-                dead_letter_limit(*dead, *oldest_ms, *dropped)
+                describe_dead_letter_limit(*dead, *oldest_ms, *dropped)
             }
             Self::JobsFail { in_a_row, error } => format!(
                 "the last {in_a_row} deliveries have all failed{}",
-                after(": ", Some(error).filter(|error| !error.is_empty()))
+                with_prefix(": ", Some(error).filter(|error| !error.is_empty()))
             ),
             Self::LeasesRunOut { expired, delivered, late, lease_ms } => format!(
                 "{expired} of the last {delivered} deliveries repeat a job whose lease of {} ran out: {}",
                 time(lease_ms),
                 if *late > 0 {
-                    "consumers finish after its end"
+                    "consumers finish after the lease has expired"
                 } else {
                     "no consumer acknowledged the job or reported a failure"
                 }
             ),
             Self::Duplicates { in_a_row, id } => format!(
-                "{} added nothing, because the id was taken; the last id was {id}",
+                "{} had no effect, because the id was already in use; the last id was {id}",
                 counted(*in_a_row, "pushed job")
             ),
             Self::DeadDuplicates { count, id } => format!(
@@ -145,7 +154,8 @@ impl Obstacle {
                 counted(*count, "new job")
             ),
             Self::LockSkipped { owner, held_ms, tries, last_ms_ago, .. } => format!(
-                "{owner} has held it for {}, and {} did not get it, the last one {} ago",
+                "{owner} has held the lock for {}, and {} failed to acquire it, the last one {} \
+                 ago",
                 time(held_ms),
                 counted(*tries, "request"),
                 time(last_ms_ago)
@@ -154,7 +164,7 @@ impl Obstacle {
                 format!("job {id} is due in {}", time(due_ms))
             }
             Self::NotDue { id, due_ms, attempts } => format!(
-                "job {id} is tried again in {}, after {}",
+                "job {id} will be retried in {}, after {}",
                 time(due_ms),
                 counted((*attempts).into(), "attempt")
             ),
@@ -163,17 +173,18 @@ impl Obstacle {
                 format!(
                     "schedule {schedule} is overdue by {}{}",
                     time(for_ms),
-                    after(": ", problem.as_ref())
+                    with_prefix(": ", problem.as_ref())
                 )
             }
             Self::ScheduleAhead { schedule, next_in_ms } => format!(
-                "schedule {schedule} skips its times for another {}, because the clocks were once ahead",
+                "schedule {schedule} will not run for another {}, because its next run was \
+                 computed while the clocks were ahead",
                 time(next_in_ms)
             ),
             Self::LockHeld { owner, held_ms, waiters, first_waiter, waited_ms, .. } => format!(
-                "{owner} has held it{}, and {}, for up to {}; {first_waiter} is next",
-                after(" for ", held_ms.map(duration)),
-                wait(*waiters, "request"),
+                "{owner} has held the lock{}, and {}, for up to {}; {first_waiter} is next",
+                with_prefix(" for ", held_ms.map(duration)),
+                format_waiting(*waiters, "request"),
                 time(waited_ms)
             ),
         }

@@ -9,7 +9,8 @@ use dsync_core::doctor::{Departure, ExitReport, Explanation};
 use dsync_core::released_texts::doctor as released;
 use serde::{Deserialize, Serialize};
 
-/// The file of a node that has ended. Released programs write and read only its first part.
+/// The contents of the file that a node writes when it exits. Earlier releases read and write only
+/// `departure`.
 #[derive(Serialize, Deserialize)]
 struct ExitNote {
     #[serde(flatten)]
@@ -44,19 +45,21 @@ pub fn path(name: &str) -> Option<PathBuf> {
     is_own.then(|| folder.join(name))
 }
 
-/// The content of the [`file()`] of a node that ends.
+/// Serializes an exit report for storing in [`file()`].
 pub fn encode(exit: ExitReport) -> Option<Vec<u8>> {
     serde_json::to_vec(&ExitNote { reason: exit.reason.encode(), departure: exit.into() }).ok()
 }
 
 fn decode(bytes: &[u8]) -> Option<ExitReport> {
     let ExitNote { departure, reason } = serde_json::from_slice(bytes).ok()?;
-    let Some(reason) = Explanation::decode(&reason) else { return Some(released::exit(departure)) };
+    let Some(reason) = Explanation::decode(&reason) else {
+        return Some(released::convert_departure(departure));
+    };
     let Departure { node, role, address, ms_ago, .. } = departure;
     Some(ExitReport { node, role, address, ms_ago, reason })
 }
 
-/// Why the node that had this port has ended, if that was recently.
+/// Returns the exit report of the node that used `port`, if the node exited within the last hour.
 pub fn read(port: u16) -> Option<ExitReport> {
     let file = file(port)?;
     let age = fs::metadata(&file).ok()?.modified().ok()?.elapsed().unwrap_or_default();

@@ -39,8 +39,10 @@ pub fn raft(status: RaftStatus) -> RaftObservation {
 /// Time after its start in which a node may not have been greeted yet.
 const GREETED_MS: u64 = 5_000;
 
-/// Adds the report of a node, and returns the exits in it. Without a reply, the texts in its information
-/// stand in. `all` are the nodes that answered.
+/// Adds a node's report to its observation, and returns the exit reports that it contains.
+///
+/// If there is no `reply`, the report is reconstructed from the messages in `info`. `all` lists the
+/// nodes that answered.
 pub fn add_report(
     node: &mut NodeObservation,
     reply: Option<AdminReply>,
@@ -49,25 +51,26 @@ pub fn add_report(
 ) -> Vec<ExitReport> {
     let report = match reply {
         Some(AdminReply::Report(report)) => *report,
-        earlier => released_report(earlier, info, node),
+        earlier => legacy_node_report(earlier, info, node),
     };
-    greetings(node, info, &report.peers, all);
+    add_dials_from_greetings(node, info, &report.peers, all);
     let look_ups = report.peers.into_iter().filter_map(|peer| Some((peer.address, peer.look_up?)));
     node.look_ups = look_ups.collect();
     node.supervisor = report.supervisor;
-    let weighed = |problem: Problem| {
-        // Nothing more is known of it than that the node serves all the same.
+    let downgrade_hidden = |problem: Problem| {
+        // The details are hidden, but the node is still serving, so downgrade this to a warning.
         if problem.what.condition == Condition::Hidden && info.state == "serving" {
             return Problem { is_failure: false, ..problem.about(About::Node) };
         }
         problem
     };
-    node.problems = report.problems.into_iter().chain(report.local_problems).map(weighed).collect();
+    node.problems =
+        report.problems.into_iter().chain(report.local_problems).map(downgrade_hidden).collect();
     report.exits
 }
 
-/// What a node of format 3 or lower would report.
-fn released_report(
+/// Builds a report for a node of format 3 or lower by parsing its messages.
+fn legacy_node_report(
     reply: Option<AdminReply>,
     info: &NodeInfo,
     node: &NodeObservation,
@@ -80,21 +83,23 @@ fn released_report(
             look_up: node
                 .dials
                 .get(&peer.address)
-                .and_then(|dial| released::look_up_in(&dial.detail)),
+                .and_then(|dial| released::parse_look_up(&dial.detail)),
         }
     };
     let peers = info.peers.iter().map(peer).collect();
     if let Some(AdminReply::SelfReport(report)) = reply {
-        return NodeReport { peers, ..released::report(report) };
+        return NodeReport { peers, ..released::convert_report(report) };
     }
     let exit = |peer: &PeerView| {
-        let (ms_ago, reason) = released::ended_in(peer.last_error.as_ref()?)?;
+        let (ms_ago, reason) = released::parse_exit(peer.last_error.as_ref()?)?;
         let node = peer.node.clone().unwrap_or_else(|| UNNAMED.to_owned());
         Some(ExitReport { node, role: info.role, address: peer.address.clone(), ms_ago, reason })
     };
     let texts = info.problems.iter().filter(|text| format_pending_in(text).is_none());
     NodeReport {
-        problems: texts.map(|text| released::problem(text, info.state == "serving")).collect(),
+        problems: texts
+            .map(|text| released::parse_status_problem(text, info.state == "serving"))
+            .collect(),
         local_problems: Vec::new(),
         supervisor: None,
         load: dsync_core::doctor::NodeLoad::default(),
@@ -103,9 +108,14 @@ fn released_report(
     }
 }
 
-/// Adds the last greetings of a node for addresses to which it did not connect again, because the
-/// caller may not ask for that, or there was no time.
-fn greetings(node: &mut NodeObservation, info: &NodeInfo, peers: &[PeerReport], all: &[&NodeInfo]) {
+/// Uses the node's last greeting as the connection result for each peer that it did not dial,
+/// either because the caller may not request that or because time ran out.
+fn add_dials_from_greetings(
+    node: &mut NodeObservation,
+    info: &NodeInfo,
+    peers: &[PeerReport],
+    all: &[&NodeInfo],
+) {
     for peer in &info.peers {
         let reported = peers.iter().find(|one| one.address == peer.address);
         let class = reported.and_then(|one| DialClass::parse(one.failure.as_ref()?));
@@ -170,7 +180,7 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
 }
 
 /// Adds what a node sees around itself; it was asked and has answered at these times of the clock here.
-pub fn around(node: &mut NodeObservation, around: NodeEnvironment, (asked, answered): (u64, u64)) {
+pub fn around(node: &mut NodeObservation, around: NodeEnvironment, asked: u64, answered: u64) {
     node.clock_ahead_ms = Some(ahead(around.wall_ms, asked, answered));
     node.container = Some(around.container);
     node.disk_free = around.disk.map(|(free, _)| free);

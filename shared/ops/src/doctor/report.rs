@@ -50,10 +50,10 @@ struct DoctorResult {
     evidence: Vec<String>,
     /// How to fix it.
     fix: Option<String>,
-    /// The queue that it is about.
+    /// The queue that the finding is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     queue: Option<String>,
-    /// The lock that it is about.
+    /// The lock that the finding is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     lock: Option<String>,
     #[serde(skip)]

@@ -12,34 +12,34 @@ use crate::lock::{Holders, List};
 use crate::queue::service::{explain, if_supported};
 use crate::{Backend, Error, Result};
 
-/// Time limit for each role: the whole doctor takes five seconds at most.
-const WITHIN: Duration = Duration::from_secs(2);
-/// Warnings about locks: those with the most waiters.
+/// The timeout for each role, chosen so that the whole doctor run takes at most five seconds.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of lock warnings. The locks with the most waiters are reported first.
 const LOCKS_MAX: usize = 20;
 
-/// Asks the roles that some of these nodes serve.
+/// Searches for stuck queues and locks, skipping a role if none of `nodes` serves it.
 pub async fn observe(backend: &dyn Backend, nodes: &[&NodeInfo]) -> WorkObservation {
     backend.renew_time();
     let serves = |role| nodes.iter().any(|node| node.role == role && node.state == "serving");
     let (queues, locks) = tokio::join!(
-        ask(serves(Role::Queue), queues(backend)),
-        ask(serves(Role::Lock), locks(backend))
+        run_survey(serves(Role::Queue), survey_queues(backend)),
+        run_survey(serves(Role::Lock), survey_locks(backend))
     );
     WorkObservation { queues, locks }
 }
 
-async fn ask(
+async fn run_survey(
     is_served: bool,
     survey: impl Future<Output = Result<Survey>>,
 ) -> Option<std::result::Result<Survey, String>> {
     is_served.then_some(())?;
-    let Ok(found) = tokio::time::timeout(WITHIN, survey).await else {
-        return Some(Err("there was no answer in time".to_owned()));
+    let Ok(found) = tokio::time::timeout(SURVEY_TIMEOUT, survey).await else {
+        return Some(Err("the request timed out".to_owned()));
     };
     if_supported(found).map_err(|error| error.into_fault().message).transpose()
 }
 
-async fn queues(backend: &dyn Backend) -> Result<Survey> {
+async fn survey_queues(backend: &dyn Backend) -> Result<Survey> {
     let found = explain(backend, Explain::All { prefixes: None }).await?;
     if let Explained::All(survey) = found.reply {
         Ok(survey)
@@ -48,7 +48,7 @@ async fn queues(backend: &dyn Backend) -> Result<Survey> {
     }
 }
 
-async fn locks(backend: &dyn Backend) -> Result<Survey> {
+async fn survey_locks(backend: &dyn Backend) -> Result<Survey> {
     let (mut awaited, _) = List { waiting: true, ..List::default() }.many(backend).await?;
     awaited.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
     let holders = Holders::first_of(backend, &awaited).await;

@@ -53,8 +53,8 @@ pub(super) const CHECKS: &[Entry] = &[
         12,
         "every node has its own name",
         "Two processes use the same NODE_ID. Give each node its own NODE_ID and DATA_DIR, or use \
-         NODE_ID=auto. A node that has run beside a voter of its name gets that seat only by \
-         `dsctl raft replace`.",
+         NODE_ID=auto. A node that has run at the same time as a voter with the same name can \
+         take over that membership only with `dsctl raft replace`.",
     ),
     check(
         "DS-NET-007",
@@ -71,8 +71,8 @@ pub(super) const CHECKS: &[Entry] = &[
         "PEER_ADDRESSES must list the other nodes of the same type and cluster. Nodes of other \
          types belong in CLUSTER_ADDRESSES. Nodes with empty PEER_ADDRESSES each form a cluster \
          of their own, and a node that is started with the DATA_DIR of another cluster belongs to \
-         that one. Two clusters of one type grant the same locks. Nodes of other types stay with \
-         the one that they have served, until `dsctl cluster accept`.",
+         that one. Two clusters of one type grant the same locks. Nodes of other types keep using \
+         the cluster that they already serve, until you run `dsctl cluster accept`.",
     ),
     check(
         "DS-NET-009",
@@ -148,9 +148,10 @@ pub(super) const CHECKS: &[Entry] = &[
         Network,
         28,
         "no node has stopped because of an error",
-        "A node has stopped or cannot start, and has reported the reason: its configuration is not \
-         valid, its port or DATA_DIR is in use, its disk is full, or its data is damaged. Fix that \
-         before you start it again. A member that was removed belongs in no list but JOIN.",
+        "A node has stopped or cannot start, and has reported the reason: its configuration is \
+         not valid, its port or DATA_DIR is in use, its disk is full, or its data is damaged. Fix \
+         that before you start it again. Delete the address of a removed member from every list \
+         except JOIN.",
     ),
     check(
         "DS-NET-018",
@@ -165,9 +166,9 @@ pub(super) const CHECKS: &[Entry] = &[
         "DS-NET-019",
         Network,
         48,
-        "nodes have room for more clients",
-        "A node has nearly as many connections of clients as it accepts, and will refuse further \
-         ones. The limit is MAX_CLIENTS, or less if the process may not open enough files.",
+        "nodes can accept more clients",
+        "A node is close to its limit of client connections, and will then refuse new ones. The \
+         limit is MAX_CLIENTS, or less if the process may not open enough files.",
     ),
     check(
         "DS-RAFT-001",
@@ -198,8 +199,9 @@ pub(super) const CHECKS: &[Entry] = &[
         Raft,
         44,
         "the cluster has formed",
-        "A new cluster forms once all nodes in PEER_ADDRESSES have answered, and all of them list \
-         the same nodes; with JOIN, at `dsctl cluster init`. Until then there is no leader.",
+        "A new cluster forms once all nodes in PEER_ADDRESSES have answered, and all of them \
+         list the same nodes. With JOIN, it forms when you run `dsctl cluster init`. Until then \
+         there is no leader.",
     ),
     check(
         "DS-RAFT-005",
@@ -293,21 +295,21 @@ pub(super) const CHECKS: &[Entry] = &[
         Raft,
         21,
         "replicas have the same state",
-        "Nodes compare hashes of their states after the same log entry, and these differ: clients \
-         get other answers when another node leads. The cause is a member that was restored from \
-         a disk image, faulty memory, or a bug. Save the data of the node that differs from the \
-         majority, and let it copy the state of the others.",
+        "Nodes compare hashes of their states after the same log entry, and these differ: \
+         clients get different answers when another node leads. The cause is a member that was \
+         restored from a disk image, faulty memory, or a bug. Save the data of the node that \
+         differs from the majority, and let it copy the state of the others.",
     ),
     check(
         "DS-RAFT-016",
         Raft,
         26,
-        "no change of members is under way",
-        "`dsctl cluster add` or `cluster remove` has not ended. That is a warning while it goes \
-         on, and a failure while it needs a node that does not answer or gets no \
-         entries. Start that node, or mend its link; or give a \
-         newcomer up by `dsctl cluster remove`. A change that is half done needs a majority of \
-         the old and of the new voters, and cannot be taken back.",
+        "no membership change is in progress",
+        "`dsctl cluster add` or `cluster remove` has not finished. This is a warning while the \
+         change makes progress, and a failure while it waits for a node that does not answer or \
+         receives no entries. Start that node or fix its connection, or cancel the addition of a \
+         new node with `dsctl cluster remove`. A change that is half done needs a majority of the \
+         old and of the new voters, and cannot be rolled back.",
     ),
     check(
         "DS-RAFT-017",
@@ -324,10 +326,10 @@ pub(super) const CHECKS: &[Entry] = &[
         Raft,
         34,
         "nodes have memory for their data",
-        "Every member keeps all locks, jobs or keys in memory. When they reach what \
-         MAX_MEMORY_BYTES allows at a majority, new ones are refused; a member that has less may \
-         be killed before that. Start consumers, purge what is not needed, or give the nodes more \
-         memory.",
+        "Every member keeps all locks, jobs or keys in memory. When they reach the \
+         MAX_MEMORY_BYTES limit on a majority of the members, new ones are refused; a member with \
+         less memory may be killed before that. Start consumers, purge what is not needed, or \
+         give the nodes more memory.",
     ),
     check(
         "DS-SEC-001",
@@ -362,8 +364,8 @@ pub(super) const CHECKS: &[Entry] = &[
         "certificates are valid now",
         "Nodes create their own certificates, which are valid for a week, and renew them \
          automatically. If one is not valid yet or has expired, the clock of a machine is wrong. \
-         Of your own certificates (TLS_CERT) a node warns 14 days before they expire, or in the last \
-         quarter of a shorter life.",
+         If you provide the certificates (TLS_CERT), a node warns 14 days before they expire, or \
+         in the last quarter of their lifetime if that is shorter.",
     ),
     check(
         "DS-SEC-005",
@@ -404,9 +406,10 @@ pub(super) const CHECKS: &[Entry] = &[
         74,
         "all nodes accept the same tokens",
         "A token was created or removed in a TOKENS_FILE that some nodes do not use, or nodes \
-         have not reached each other since a change. `dsctl token revoke NAME` ends it at all \
-         nodes, and a token that is created without `--file` needs no file. A node with a hard \
-         link or a mount of the single file does not see a new one: mount the folder.",
+         have not reached each other since a change. `dsctl token revoke NAME` revokes the token \
+         on all nodes, and a token that is created without `--file` needs no file. If the file is \
+         hard-linked or mounted on its own, the node does not notice when it is replaced: mount \
+         the folder instead.",
     ),
     check(
         "DS-SEC-010",

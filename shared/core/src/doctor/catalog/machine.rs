@@ -250,10 +250,10 @@ pub(super) const CHECKS: &[Entry] = &[
         "DS-DOCK-051",
         Docker,
         49,
-        "the containers of nodes are alike",
-        "The container of a node differs from the others: it has another volume with the secret, \
-         none or another node's for its data, another user, very little memory, or a NODE_PORT \
-         that is not the advertised one.",
+        "node containers are configured consistently",
+        "The container of a node differs from the others: it has a different volume for the \
+         secret, a missing or shared data volume, a different user, very little memory, or a \
+         NODE_PORT that is not the advertised one.",
     ),
     check(
         "DS-HOST-001",
@@ -267,7 +267,8 @@ pub(super) const CHECKS: &[Entry] = &[
         Host,
         30,
         "the limit of open files is high enough",
-        "Each connection is an open file. dsd raises its soft limit to the hard limit by itself.",
+        "Each connection is an open file. dsd raises its soft limit to the hard limit \
+         automatically.",
     ),
     check(
         "DS-HOST-003",
@@ -296,7 +297,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "DS-HOST-006",
         Host,
         95,
-        "no warning keeps coming",
+        "no warning is logged repeatedly",
         "A node has logged the same warning at least five times over 15 s or more, and still does. \
          The finding has its text; `dsctl logs --level warn` has all of them.",
     ),
@@ -305,7 +306,8 @@ pub(super) const CHECKS: &[Entry] = &[
         Host,
         45,
         "no node keeps crashing",
-        "A node has restarted three times in a row without a clean shutdown, less than an hour apart. The finding \
-         ends when the node has run twice as long as between those restarts, and at least a minute.",
+        "A node has restarted three times in a row without a clean shutdown, less than an hour \
+         apart. The finding clears once the node has stayed up for twice the interval between \
+         those restarts, and for at least a minute.",
     ),
 ];

@@ -126,17 +126,17 @@ pub(super) const CHECKS: &[Entry] = &[
         Redis,
         29,
         "Redis has its data",
-        "A node found nothing of what this server had: it was emptied, started without its files, \
-         or is a different server. Restore a backup. The finding ends when that server is \
-         restarted.",
+        "A node found that all its data in Redis is gone: the server was emptied, started \
+         without its files, or is a different server. Restore a backup. The finding clears when \
+         that server is restarted.",
     ),
     check(
         "DS-REDIS-017",
         Redis,
         79,
         "the nodes follow the Sentinels",
-        "A node cannot subscribe to a Sentinel, so it learns late of a failover that this one \
-         leads: writes that the old master acknowledges meanwhile are lost.",
+        "A node cannot subscribe to a Sentinel, so it learns late of a failover that this \
+         Sentinel leads: writes that the old master acknowledges meanwhile are lost.",
     ),
     check(
         "DS-WRITE-001",
@@ -197,10 +197,10 @@ pub(super) const CHECKS: &[Entry] = &[
         "DS-WRITE-008",
         Write,
         57,
-        "the cache has room, or makes it",
-        "The cache is nearly full and cannot evict: its policy is to refuse writes, or half of it is \
-         possible locks and fences, or the maxmemory of its Redis is below CACHE_MEMORY_BYTES. \
-         `dsctl cache policy` shows the figures.",
+        "the cache has free space or can evict keys",
+        "The cache is nearly full and cannot evict: its policy is to refuse writes, or pinned \
+         keys (possible locks) and fences use half of it, or the maxmemory of its Redis is below \
+         CACHE_MEMORY_BYTES. `dsctl cache policy` shows the figures.",
     ),
     check(
         "DS-WRITE-009",

@@ -86,7 +86,7 @@ fn has_port(address: &str, port: u16) -> bool {
 pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
     let mut found: Vec<Check> = nodes.iter().flat_map(|node| of_other_types(nodes, node)).collect();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
-        // Nodes with a Redis find each other there, and those with JOIN by their cluster.
+        // Skip nodes that discover their peers through Redis or, with JOIN, through their cluster.
         let group = nodes.iter().filter(|node| node.config.role == role);
         let group: Vec<&Node> =
             group.filter(|node| node.config.store == Store::Raft && !node.config.joins()).collect();
@@ -167,8 +167,8 @@ fn mapped(node: &Node) -> Option<Check> {
     let (id, port) = (&node.config.node_id, node.config.port);
     (!node.tells && !has_port(address, port)).then(|| {
         let text = format!(
-            "the other nodes look for {id} at {address}, but {} has NODE_PORT={port}: correct if \
-             that port leads there",
+            "the other nodes look for {id} at {address}, but {} has NODE_PORT={port}: this works \
+             only if the port is forwarded",
             node.file
         );
         Check::unknown("DS-CONF-005", text).at(id)

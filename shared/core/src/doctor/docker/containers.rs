@@ -60,7 +60,8 @@ impl ContainerObservation {
             || is_loopback(address) && self.published.iter().any(|one| one == port)
     }
 
-    /// Why its node has ended; for any other program that has failed, its last line.
+    /// Returns the exit reason that the node logged or, failing that, the last log line of a
+    /// program that exited with an error.
     fn exit_reason(&self) -> Option<Explanation> {
         let has_failed = ![0, KILLED].contains(&self.exit_code);
         let last = self.log.lines().rfind(|line| has_failed && !line.trim().is_empty());
@@ -98,7 +99,7 @@ impl ContainerObservation {
         let anew = format!("docker compose up -d {}", self.service);
         let stopped = |what: String| match self.exit_reason() {
             Some(Explanation { summary, fix, .. }) => {
-                let advice = fix.as_ref().map_or("correct what it says", |fix| &fix.action);
+                let advice = fix.as_ref().map_or("fix that error", |fix| &fix.action);
                 (format!("{what}: {summary}"), format!("{advice}; then {anew}"))
             }
             None if self.state == "exited" || self.state == "created" => {

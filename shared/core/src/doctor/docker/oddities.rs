@@ -38,7 +38,7 @@ impl Oddity {
             Effect::Silence => ["DS-NET-002", "DS-NET-009", "DS-NET-012"].contains(&check.id),
             Effect::Files { at, is_shared } => {
                 let is_of_access = check.id.starts_with("DS-SEC") || check.id == "DS-REDIS-003";
-                // Paths and the names of keys, which no wording changes.
+                // The summary is searched for paths and setting names, which survive rewording.
                 let said = &check.summary;
                 said.contains(at) || *is_shared && (is_of_access || said.contains("_FILE"))
             }
@@ -149,7 +149,10 @@ fn mount(one: &ContainerObservation, others: &[&ContainerObservation], at: &str)
             format!("mount {usual} at {at} of {service}"),
         ),
         (None, _) if is_each_own => (
-            format!("{service} has no volume at {at}, so its data ends with its container"),
+            format!(
+                "{service} has no volume at {at}, so its data is lost when the container is \
+                 removed"
+            ),
             format!("mount a volume of its own at {at} of {service}"),
         ),
         (Some(mine), Some(twin))

@@ -125,7 +125,7 @@ fn of_dial(name: &str, address: &str, dial: &Dial) -> Check {
         DialClass::Timeout => links::lost(name, &where_, address),
         DialClass::Unreachable => links::none(name, &where_, address),
         class if class.is_mute() => {
-// Nobody has ever met a node there.
+// If no node name is known for the address, another program may be listening there.
 let doubt = if name == address { "check that this is the address of a dsd, and not of another program; if so, " } else { "" };
             Check::fail("DS-NET-012", format!("{name}{where_} is running but does not answer")).fix(
                 format!(

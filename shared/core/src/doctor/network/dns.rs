@@ -11,7 +11,8 @@ use super::super::observations::{NodeObservation, Observations};
 const SLOW_MS: u64 = 300;
 
 /// The result of a DNS lookup, with its duration in milliseconds.
-/// Append only: it is sent.
+///
+/// This enum is sent over the wire, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LookUp {
     /// It has found addresses.
@@ -32,7 +33,7 @@ fn fix(node: &NodeObservation, address: &str) -> String {
 }
 
 /// A running node whose name `node` cannot resolve.
-pub(super) fn unresolved(node: &NodeObservation, (peer, name): (&str, &str)) -> Check {
+pub(super) fn unresolved(node: &NodeObservation, peer: &str, name: &str) -> Check {
     let text = format!("{} cannot resolve the host name of {name}, which is running", node.node);
     Check::fail("DS-NET-013", text).at(&node.node).fix(fix(node, peer))
 }
@@ -54,8 +55,11 @@ pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
                 }
             };
             let text = format!("DNS {how} at {}, which uses the last known addresses", node.node);
-            let said =
-                format!("{} connected to {address}: {}", node.node, released::look_up(look_up));
+            let said = format!(
+                "{} connected to {address}: {}",
+                node.node,
+                released::format_look_up(look_up)
+            );
             let check = Check::warn("DS-NET-013", text).at(&node.node);
             checks.push(check.because(said).fix(fix(node, address)));
         }

@@ -26,15 +26,15 @@ pub(super) fn of<'a>(
     // Another node has tried to take this port, which says nothing of its owner.
     let is_intruder = |one: &ExitReport| {
         let has_other_role = missing.is_some_and(|node| node.role != one.role);
-        (one.reason.condition.is_displaced() || has_other_role)
+        (one.reason.condition.is_address_or_data_dir_unavailable() || has_other_role)
             && !is_running(one)
             && ![address, &one.node].contains(&name)
     };
-    // The address of a removed member may be another node's by now.
+    // Another node may have reused the address of a removed member.
     let is_former = |one: &ExitReport| is_removal(one) && ![address, &one.node].contains(&name);
     latest(&|one| spelt(&one.address) == spelt(address) && !is_intruder(one) && !is_former(one))
         .or_else(|| latest(&|one| one.node == name))
-        .or_else(|| stray(observed, missing?, (name, address)))
+        .or_else(|| stray(observed, missing?, name, address))
 }
 
 /// With a wrong port, a node has told of another address. Then it is one that `node` misses, if as many have
@@ -42,7 +42,8 @@ pub(super) fn of<'a>(
 fn stray<'a>(
     observed: &'a Observations,
     node: &NodeObservation,
-    (name, address): (&str, &str),
+    name: &str,
+    address: &str,
 ) -> Option<&'a ExitReport> {
     let is_stray = |one: &&ExitReport| {
         let is_listed = observed.nodes.iter().any(|node| node.dials.contains_key(&one.address));
@@ -70,14 +71,16 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
     let logged = container.and_then(|one| exit_in_log(&one.log));
     let words = of(observed, name, address);
     if let Some(words) = words.filter(|words| is_removal(words)) {
-        return Some(still_listed(observed, &words.node, address));
+        return Some(removed_member_finding(observed, &words.node, address));
     }
     let reason = words.map(|words| &words.reason).or(logged.as_ref())?;
     let told = words.map(|words| words.node.as_str()).filter(|told| *told != UNNAMED);
     let ago = words.map_or(String::new(), |words| format!(" {} s ago", words.ms_ago / 1_000));
     let said = format!("the node at {address} ended{ago}: {reason}");
     let is_twin = |told: &&str| observed.nodes.iter().any(|node| node.node == *told);
-    if let Some(told) = told.filter(is_twin).filter(|_| reason.condition.is_displaced()) {
+    if let Some(told) =
+        told.filter(is_twin).filter(|_| reason.condition.is_address_or_data_dir_unavailable())
+    {
         return Some(twins::finding(told, address).because(said));
     }
     let name = told.filter(|told| name == address && !is_twin(told)).unwrap_or(name);
@@ -87,10 +90,10 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
         (Condition::Diverged, ..) => replicas::renew(name).into(),
         // Its own advice is to take the name in the folder, which is taken.
         (Condition::DataDirOfNode { node }, ..) if is_twin(&node.as_str()) => Fix::from(format!(
-            "give {name} a DATA_DIR of its own; if this one is a copy of the other node's, move it \
-             away, and start {name} without: it gets its data from the leader"
+            "give {name} a DATA_DIR of its own; if this one is a copy of the other node's, move \
+             it away, and start {name} with an empty one: it gets its data from the leader"
         )),
-        (condition, Some(other), _) if condition.is_displaced() => {
+        (condition, Some(other), _) if condition.is_address_or_data_dir_unavailable() => {
             let port = address.rsplit(':').next().unwrap_or_default();
             Fix::from(format!(
                 "{name} has the port of {}: start it with NODE_PORT={port} (a variable overrides its file)",
@@ -98,7 +101,7 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
             ))
         }
         (.., Some(fix)) => fix.at(name),
-        (.., None) => format!("correct that, then start {name}").into(),
+        (.., None) => format!("fix that error, then start {name}").into(),
     };
     let where_ = if name == address { String::new() } else { format!(" ({address})") };
     let check = Check::fail("DS-NET-017", format!("{name}{where_} is down: {}", reason.summary));
@@ -109,21 +112,23 @@ fn is_removal(words: &ExitReport) -> bool {
     words.reason.condition == Condition::Removed
 }
 
-/// The finding for an address of a member that was removed: starting it cannot work.
-fn still_listed(observed: &Observations, name: &str, address: &str) -> Check {
+/// Returns the finding for a removed member whose address is still listed. The fix is to remove the
+/// address, because starting the member again cannot work.
+fn removed_member_finding(observed: &Observations, name: &str, address: &str) -> Check {
     let lists =
         |key: &str, node: &NodeObservation| node.addresses(key).iter().any(|one| one == address);
     let files = ["PEER_ADDRESSES", "CLUSTER_ADDRESSES"].into_iter().filter_map(|key| {
-        // Members go by their log, and their old PEER_ADDRESSES keeps that machine from founding a cluster.
+        // Members take their peers from the Raft log. An outdated entry in their PEER_ADDRESSES can
+        // stay, because it keeps the removed machine from founding a cluster.
         let counts = |node: &&NodeObservation| {
             key != "PEER_ADDRESSES" || node.peers().iter().any(|it| it == address)
         };
         let nodes = observed.nodes.iter().filter(|node| lists(key, node)).filter(counts);
         let names: Vec<String> = nodes.map(|node| node.node.clone()).collect();
-        (!names.is_empty()).then(|| format!("{key} of {}, and out of ", list(&names)))
+        (!names.is_empty()).then(|| format!("{key} of {}, and from ", list(&names)))
     });
     let fix = format!(
-        "take {address} out of {}the endpoints and node files of dsctl",
+        "remove {address} from {}the endpoints and node files of dsctl",
         files.collect::<String>()
     );
     Check::warn("DS-NET-017", format!("{name} ({address}) was removed from its cluster"))

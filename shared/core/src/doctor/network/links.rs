@@ -10,7 +10,8 @@ use super::is_loopback;
 pub(super) fn closed(
     observed: &Observations,
     node: &NodeObservation,
-    (peer, name): (&str, &str),
+    peer: &str,
+    name: &str,
 ) -> Option<Check> {
     let others =
         || observed.nodes.iter().filter(|other| other.node != node.node && other.node != name);

@@ -35,9 +35,10 @@ pub(super) fn elsewhere(
     peer: &str,
     dial: &Dial,
 ) -> Option<Check> {
-    // The list of such a member is its log.
-    let has_no_list = node.joins() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
-    let key = if node.joins() { "JOIN" } else { "PEER_ADDRESSES" };
+    // A member that uses JOIN takes its peers from the Raft log, so it has no list to correct.
+    let has_no_list =
+        node.uses_join() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
+    let key = if node.uses_join() { "JOIN" } else { "PEER_ADDRESSES" };
     if has_no_list || !dial.class.is_nobody() || last_words::of(observed, peer, peer).is_some() {
         return None;
     }
@@ -159,7 +160,7 @@ pub(super) fn agreement(observed: &Observations) -> Vec<Check> {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let nodes = observed.nodes.iter().filter(|node| node.role == role);
         let nodes: Vec<&NodeObservation> =
-            nodes.filter(|node| !is_found_by_redis(node) && !node.joins()).collect();
+            nodes.filter(|node| !is_found_by_redis(node) && !node.uses_join()).collect();
         let members = |node: &&NodeObservation| Members {
             own: vec![node.node.clone()],
             peers: node.peers().iter().filter_map(|peer| member(observed, node, peer)).collect(),
@@ -179,7 +180,7 @@ fn differs(
     let known = |member: &str| nodes.iter().find(|other| other.node == member);
     let is_forming =
         |one: &NodeObservation| one.raft_now().is_some_and(|raft| raft.voters.is_empty());
-    // A newcomer needs one member, and `cluster add`.
+    // A new node only needs to list one existing member, and is then added with `cluster add`.
     let is_member =
         |other: &&NodeObservation| other.raft_now().is_some_and(|raft| !raft.voters.is_empty());
     if is_forming(node) && nodes.iter().any(|other| is_member(other) && lists(node, other)) {

@@ -26,8 +26,10 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         let has_name = |other: &&&DialResult| other.node == one.node && other.dial.node == one.node;
         let first = files.iter().find(has_name).filter(|_| one.dial.class.is_nobody());
         if let Some((name, first)) = one.node.as_ref().zip(first) {
-            let said =
-                format!("the node files for {} and {} both have it", first.address, one.address);
+            let said = format!(
+                "the node files for {} and {} have the same NODE_ID",
+                first.address, one.address
+            );
             found.push(finding(name, &one.address).because(said));
         }
     }

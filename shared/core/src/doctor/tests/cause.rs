@@ -304,7 +304,7 @@ fn a_fourth_node_is_no_reason_to_wipe_three() {
 #[test]
 fn an_own_certificate_that_has_expired_is_not_blamed_on_a_clock() {
     const DAY: u64 = 86_400;
-    let at = |day| Problem::of_certificate("n.pem", "DATE", (0, 90 * DAY), day * DAY);
+    let at = |day| Problem::certificate_expiry("n.pem", "DATE", 0, 90 * DAY, day * DAY);
     assert_eq!(at(70), None);
     let mut observed = healthy();
     observed.nodes.iter_mut().for_each(|node| set(node, "TLS_CERT", "n.pem"));

@@ -263,7 +263,7 @@ fn a_fix_says_how_a_changed_setting_takes_effect() {
 fn that_redis_does_not_answer_gives_way_to_its_reason() {
     let mut observed = with(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
     observed.nodes[3].problems =
-        vec![Problem::of_redis(&KnownError::Silent.at("redis:6379"), "silence")];
+        vec![Problem::from_redis_failure(&KnownError::Silent.at("redis:6379"), "silence")];
     observed.containers = vec![container("redis", "running")];
     let fix = root(&observed, "DS-REDIS-011", "queue-1").fix;
     assert!(fix.starts_with("set --maxmemory-policy noeviction in the command of redis"), "{fix}");
@@ -306,15 +306,16 @@ fn an_exit_gets_its_fix_by_its_condition_and_its_kind() {
     assert!(of(Condition::Diverged).starts_with("save what lock-3 has"));
     let owned_by = |node: &str| of(Condition::DataDirOfNode { node: node.to_owned() });
     assert!(owned_by("lock-1").starts_with("give lock-3 a DATA_DIR of its own"));
-    assert_eq!(owned_by("gone"), "correct that, then start lock-3");
+    assert_eq!(owned_by("gone"), "fix that error, then start lock-3");
 }
 
 #[test]
 fn a_problem_keeps_its_finding_on_the_way_through_a_released_node() {
-    let silent = Problem::of_redis(&KnownError::Silent.at("r:1"), "Redis at r:1 did not answer");
-    let evicts = Problem::of_redis(&KnownError::Evicts.at("r:1"), "it evicts");
+    let silent =
+        Problem::from_redis_failure(&KnownError::Silent.at("r:1"), "Redis at r:1 did not answer");
+    let evicts = Problem::from_redis_failure(&KnownError::Evicts.at("r:1"), "it evicts");
     let near = Problem::warning("DS-NET-019", "it is full").fix(Fix::restart("raise MAX_CLIENTS"));
     let problems = vec![silent, evicts, near, Problem::name_taken("a", "h:1")];
     let report = NodeReport { problems, ..NodeReport::default() };
-    assert_eq!(released::report(report.clone().into()), report);
+    assert_eq!(released::convert_report(report.clone().into()), report);
 }

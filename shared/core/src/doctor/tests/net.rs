@@ -110,7 +110,7 @@ fn the_endpoint_of_a_removed_member_is_not_to_be_started() {
     assert_eq!(findings(&report), [("DS-NET-017", Some("lock-4"))]);
     assert_eq!(
         fix(&report, "DS-NET-017"),
-        "take h:8004 out of the endpoints and node files of dsctl"
+        "remove h:8004 from the endpoints and node files of dsctl"
     );
 }
 

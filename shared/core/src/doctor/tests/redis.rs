@@ -251,7 +251,7 @@ fn a_redis_that_does_not_tell() {
 fn what_nodes_report_of_their_sentinels() {
     let mut observed = with(|_| {});
     observed.nodes[4].problems =
-        vec![released::problem("cannot follow the Sentinel at s:26379: NOPERM", true)];
+        vec![released::parse_status_problem("cannot follow the Sentinel at s:26379: NOPERM", true)];
     let root = root_is(&observed, Verdict::Degraded, "DS-REDIS-017", Some("queue-2")).root_cause;
     assert!(root.unwrap().summary.contains("Sentinel at s:26379"));
 
