@@ -20,8 +20,8 @@ use dsync_core::tunable_limit::TunableLimit;
 use dsync_ops::raft::Restored;
 use tokio::time::Instant;
 
-use self::taken::{Taken, memory_of};
-pub(super) use self::taken::{whole, with_memory};
+use self::taken::{EncodedBackup, memory_needed_for};
+pub(super) use self::taken::{with_header_and_checksum, with_memory_trailer};
 use self::transfer_slots::{TransferSlot, TransferSlots};
 use super::chunks::Chunks;
 use super::engine::{Core, ProposeError};
@@ -52,7 +52,7 @@ pub struct Upload {
 /// Backups that are being transferred.
 #[derive(Debug, Default)]
 pub struct Transfers {
-    out: TransferSlots<Arc<Taken>>,
+    out: TransferSlots<Arc<EncodedBackup>>,
     into: TransferSlots<Chunks>,
 }
 
@@ -106,16 +106,16 @@ impl Transfers {
         within: Duration,
     ) -> Result<AdminReply, Fault> {
         if id == 0 {
-            // First of all, because a backup takes space as soon as it is being encoded.
+            // Take the slot first, because a backup uses space as soon as its encoding starts.
             let slot = self.out.take(rand::random::<u64>() | 1).await?;
             return take(engine, role, slot, within).await;
         }
         let taken = self.out.with(id, |taken| Arc::clone(taken)).ok_or_else(|| {
-            let why = "the node was restarted, or nobody asked for the backup for a while";
+            let why = "the node was restarted, or the download was idle for too long";
             Fault::new(Code::Unavailable, format!("this node no longer has the backup: {why}"))
                 .hint("run the command again")
         })?;
-        let reply = engine.run_blocking(move || taken.piece(id, offset)).await;
+        let reply = engine.run_blocking(move || taken.read_piece(id, offset)).await;
         let reply = reply.map_err(|error| failed(&error))??;
         if let AdminReply::Snapshot { total, data, .. } = &reply
             && offset + u64::try_from(data.len()).unwrap_or(0) >= *total
@@ -129,8 +129,8 @@ impl Transfers {
     ///
     /// # Errors
     /// `InvalidArgument`: it is not a backup, is damaged, or belongs to another role or a later
-    /// format; `LimitReached`: the disks or the memory have no room for it; `Unavailable`: the transfer was
-    /// interrupted. Then nothing was changed.
+    /// format; `LimitReached`: the disks or the memory have no room for it; `Unavailable`: the
+    /// transfer was interrupted. Then nothing was changed.
     pub async fn write(
         &self,
         engine: &Core,
@@ -156,9 +156,10 @@ impl Transfers {
     ) -> Result<String, Fault> {
         let (id, done, until) = (upload.id, upload.done, Instant::now() + within);
         if upload.offset == 0 {
-            let slot = self.into.take_alone(id).await?;
-            if engine.has_pieces() {
-                // Those of an interrupted restore would stay in memory beside this whole backup.
+            let slot = self.into.take_exclusive(id).await?;
+            if engine.has_unfinished_restore() {
+                // Drop the pieces of an interrupted restore. Otherwise they would stay in memory in
+                // addition to this whole backup.
                 before_the_end(until, engine.restore(Piece::default())).await?;
             }
             slot.begin(Chunks::default());
@@ -170,7 +171,7 @@ impl Transfers {
         let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
         let opened = engine.run_blocking(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| failed(&error))??;
-        engine.check_memory_for(memory_of(&state.pieces))?;
+        engine.check_memory_for(memory_needed_for(&state.pieces))?;
         let count = replicate(engine, state, until).await?;
         let text = Restored { role, count }.report(header.index);
         tracing::warn!(event = %NodeEvent::SnapshotRestored, "{text}");
@@ -188,7 +189,7 @@ impl Transfers {
             is_next.then(|| size(pieces))
         });
         added.flatten().ok_or_else(|| {
-            interrupted("the leader has changed since it began, or no piece came for a while")
+            interrupted("the leader has changed since the upload began, or the upload was idle for too long")
         })
     }
 }
@@ -231,8 +232,9 @@ async fn before_the_end<T>(
         .map_err(|error| interrupted_by(&error))
 }
 
-/// Keeps a backup for its other pieces. If it fits in the first one, the transfer is complete.
-fn begin(slot: TransferSlot<Arc<Taken>>, taken: Taken) {
+/// Stores the backup in its slot so that the client can fetch the remaining pieces. A backup that
+/// fits in one piece is not stored, because its transfer is already complete.
+fn begin_download(slot: TransferSlot<Arc<EncodedBackup>>, taken: EncodedBackup) {
     if !taken.is_one_piece() {
         slot.begin(Arc::new(taken));
     }
@@ -242,22 +244,24 @@ fn begin(slot: TransferSlot<Arc<Taken>>, taken: Taken) {
 async fn take(
     engine: &Core,
     role: Role,
-    slot: TransferSlot<Arc<Taken>>,
+    slot: TransferSlot<Arc<EncodedBackup>>,
     within: Duration,
 ) -> Result<AdminReply, Fault> {
     engine.catch_up(within.min(CONFIRMED_WITHIN)).await.map_err(|e| not_done(&e))?;
     let (index, t_ms, state) = engine.backup();
-    let (backup, core) =
-        (whole(&Header { format: FORMAT, role, index, t_ms }, state), engine.clone());
+    let (backup, core) = (
+        with_header_and_checksum(&Header { format: FORMAT, role, index, t_ms }, state),
+        engine.clone(),
+    );
     // Encoding a large state takes long, so it must block neither the state nor the runtime. The
     // slot stays taken until that ends, even if the client has gone.
     let encode = move || {
-        let taken = Taken::new(&core, backup)?;
-        Ok::<_, Fault>((taken.piece(slot.id(), 0)?, slot, taken))
+        let taken = EncodedBackup::new(&core, backup)?;
+        Ok::<_, Fault>((taken.read_piece(slot.id(), 0)?, slot, taken))
     };
     let (first, slot, taken) =
         engine.run_blocking(encode).await.map_err(|error| failed(&error))??;
-    begin(slot, taken);
+    begin_download(slot, taken);
     Ok(first)
 }
 
@@ -315,7 +319,7 @@ mod tests {
 
     fn sample() -> Vec<u8> {
         let header = Header { format: FORMAT, role: Role::Lock, index: 9, t_ms: 5 };
-        encode::to_vec(&whole(&header, encode::encode_later(*b"state"))).unwrap()
+        encode::to_vec(&with_header_and_checksum(&header, encode::encode_later(*b"state"))).unwrap()
     }
 
     /// As it arrives, in pieces of that size.
@@ -346,8 +350,8 @@ mod tests {
     #[test]
     fn a_backup_tells_the_memory_of_its_state_unless_an_earlier_version_took_it() {
         let state = || encode::encode_later([7_u8; 30]);
-        let of = |state| memory_of(&pieces(&encode::to_vec(&state).unwrap(), 7));
-        assert_eq!([of(with_memory(state(), 900)), of(state())], [900, 120]);
+        let of = |state| memory_needed_for(&pieces(&encode::to_vec(&state).unwrap(), 7));
+        assert_eq!([of(with_memory_trailer(state(), 900)), of(state())], [900, 120]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -355,10 +359,13 @@ mod tests {
         let out = TransferSlots::default();
         let slots = u64::try_from(SLOTS).unwrap();
         for id in 0..=slots {
-            begin(out.take(id).await.unwrap(), Taken::InMemory(vec![7; PIECE]));
+            begin_download(out.take(id).await.unwrap(), EncodedBackup::InMemory(vec![7; PIECE]));
         }
         for id in 0..slots {
-            begin(out.take(id).await.unwrap(), Taken::InMemory(vec![8; PIECE + 1]));
+            begin_download(
+                out.take(id).await.unwrap(),
+                EncodedBackup::InMemory(vec![8; PIECE + 1]),
+            );
         }
         assert!((0..slots).all(|id| out.end(id).is_some()));
     }

@@ -68,13 +68,13 @@ impl Chunks {
         hash.digest()
     }
 
-    /// To be decoded. Chunks that are not shared are freed as they are read.
+    /// Converts the chunks into a source for decoding. Unshared chunks are freed as they are read.
     pub(super) fn into_source(mut self) -> Source {
         Source::new(move || Ok(self.take(usize::MAX)))
     }
 
-    /// The last `N` bytes, if there are so many.
-    pub(super) fn end<const N: usize>(&self) -> Option<[u8; N]> {
+    /// Returns the last `N` bytes, or `None` if there are fewer than `N`.
+    pub(super) fn last_bytes<const N: usize>(&self) -> Option<[u8; N]> {
         self.clone().take_end()
     }
 

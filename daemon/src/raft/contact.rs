@@ -1,23 +1,27 @@
-//! What a node knows of the answers of one peer.
+//! Tracks the reachability and replication progress of one peer.
 
 use tokio::time::Instant;
 
-/// The recent answers of a peer.
+/// The results of recent calls to a peer.
 #[derive(Debug, Clone)]
 pub struct Contact {
-    /// When it last answered.
+    /// When the peer last answered a call.
     pub last_success: Option<Instant>,
     /// The last error, with its time.
     pub last_failure: Option<(Instant, String)>,
-    /// It was alive at or after this time: the start of the latest call that it has answered.
+    /// The start time of the latest call that the peer answered. The peer was alive at or after
+    /// this time.
     pub(super) alive_at: Option<Instant>,
-    /// Why entries or a snapshot did not reach it, unless some have since. Heartbeats may pass all the same.
+    /// Why entries or a snapshot failed to reach the peer; cleared when replication makes progress.
+    /// Heartbeats may still succeed while this is set.
     pub(super) stall: Option<String>,
-    /// When it last got more of the log, or its link was tested.
+    /// When replication to the peer last made progress, or its link was last tested.
     pub(super) quiet_since: Instant,
-    /// The most bytes of a snapshot that it has taken: a transfer that begins again makes no progress up to there.
+    /// The highest snapshot offset that the peer has accepted. A restarted transfer counts as
+    /// progress only beyond this offset.
     snapshot_bytes: usize,
-    /// The latest term in which it has acknowledged an entry to this node, and the highest index of those.
+    /// The latest term in which the peer acknowledged an entry to this node, and the highest index
+    /// acknowledged in that term.
     pub(super) acked: Option<(u64, u64)>,
 }
 
@@ -43,26 +47,26 @@ impl Contact {
         }
     }
 
-    /// It has answered a call that began at that time.
-    pub(super) fn answered(&mut self, asked_at: Instant) {
+    /// Records that the peer answered a call that started at `asked_at`.
+    pub(super) fn record_success(&mut self, asked_at: Instant) {
         self.last_success = Some(Instant::now());
         self.alive_at = self.alive_at.max(Some(asked_at));
     }
 
-    /// A call has failed. Returns whether that begins an outage.
-    pub(super) fn failed(&mut self, why: &str) -> bool {
+    /// Records a failed call. Returns `true` if this is the first failure of an outage.
+    pub(super) fn record_failure(&mut self, why: &str) -> bool {
         let is_first = !self.failed_last();
         self.last_failure = Some((Instant::now(), why.to_owned()));
         is_first
     }
 
-    /// It has taken entries, or a whole snapshot.
-    pub(super) fn advanced(&mut self) {
+    /// Records that the peer accepted entries or a complete snapshot.
+    pub(super) fn record_progress(&mut self) {
         (self.stall, self.quiet_since, self.snapshot_bytes) = (None, Instant::now(), 0);
     }
 
-    /// It has taken a snapshot up to that byte.
-    pub(super) fn received(&mut self, bytes: usize) {
+    /// Records that the peer has accepted the first `bytes` bytes of a snapshot.
+    pub(super) fn record_snapshot_progress(&mut self, bytes: usize) {
         if bytes > self.snapshot_bytes {
             (self.stall, self.quiet_since, self.snapshot_bytes) = (None, Instant::now(), bytes);
         }

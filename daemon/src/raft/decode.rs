@@ -1,4 +1,4 @@
-//! Bytes become a state piece by piece, so that a snapshot or a backup needs no copy in memory.
+//! Streaming decoder, which reads a snapshot or backup without holding a full copy in memory.
 
 use std::{fmt, io};
 
@@ -6,15 +6,16 @@ use bytes::Bytes;
 use postcard::de_flavors::Flavor;
 use serde::de::DeserializeOwned;
 
-/// Bytes in postcard's format that come in pieces. Each is dropped when it has been read.
+/// A stream of postcard-encoded bytes. Each piece is dropped once it has been read.
 pub struct Source {
-    /// Gives an empty piece at the end.
+    /// Returns the next piece, or an empty piece at the end of the stream.
     next: Box<dyn FnMut() -> io::Result<Bytes> + Send>,
     piece: Bytes,
     at: usize,
-    /// A value that lies in several pieces.
+    /// Buffer for a value that spans several pieces.
     joined: Vec<u8>,
-    /// postcard's errors cannot carry it, and a broken disk must be told from a later version.
+    /// The underlying I/O error, which postcard's error type cannot carry. It distinguishes a
+    /// broken disk from data written by a later version.
     failure: Option<io::Error>,
 }
 
@@ -35,10 +36,10 @@ impl Source {
         Self { next: Box::new(next), piece: Bytes::new(), at: 0, joined: Vec::new(), failure: None }
     }
 
-    /// Reads the next value; `what` it is stands before an error.
+    /// Decodes the next value. `what` is the prefix for the message of a decoding error.
     ///
     /// # Errors
-    /// `InvalidData`, or that of the disk.
+    /// `InvalidData` if the value cannot be decoded, or the underlying I/O error.
     pub fn decode<T: DeserializeOwned>(&mut self, what: &str) -> io::Result<T> {
         let read = T::deserialize(&mut postcard::Deserializer::from_flavor(&mut *self));
         let invalid =
@@ -46,7 +47,7 @@ impl Source {
         read.map_err(|error| self.failure.take().unwrap_or_else(|| invalid(error)))
     }
 
-    /// The next bytes, at most `most`; empty only at the end.
+    /// Consumes and returns up to `most` bytes. The result is empty only at the end of the stream.
     pub(super) fn take(&mut self, most: usize) -> io::Result<&[u8]> {
         if self.at == self.piece.len() {
             (self.piece, self.at) = ((self.next)()?, 0);
@@ -56,15 +57,16 @@ impl Source {
         Ok(self.piece.get(start..self.at).unwrap_or_default())
     }
 
-    /// Reads to the end, where the checksum of a file is.
+    /// Reads the rest of the stream, because a file's checksum is verified only at its end.
     pub(super) fn finish(&mut self) -> io::Result<()> {
         while !self.take(usize::MAX)?.is_empty() {}
         Ok(())
     }
 
-    /// It grows with what arrives, because a length in a backup can be anything.
+    /// Reads `length` bytes that span several pieces. The buffer is not preallocated, because a
+    /// length read from a backup cannot be trusted.
     #[cold]
-    fn join(&mut self, length: usize) -> postcard::Result<&[u8]> {
+    fn read_across_pieces(&mut self, length: usize) -> postcard::Result<&[u8]> {
         let mut joined = Vec::new();
         while joined.len() < length {
             match self.take(length - joined.len()) {
@@ -89,7 +91,8 @@ impl<'de> Flavor<'de> for &'de mut Source {
         self.try_take_n_temp(1)?.first().copied().ok_or(postcard::Error::DeserializeUnexpectedEnd)
     }
 
-    /// Nothing can be borrowed: types must ask for `String` or `Vec<u8>`, and get a slice all the same.
+    /// Always fails, because decoded values cannot borrow from a stream. Types must request a
+    /// `String` or `Vec<u8>`, and are then given a temporary slice.
     fn try_take_n(&mut self, _: usize) -> postcard::Result<&'de [u8]> {
         Err(postcard::Error::WontImplement)
     }
@@ -99,7 +102,7 @@ impl<'de> Flavor<'de> for &'de mut Source {
         'de: 'a,
     {
         if length > self.piece.len() - self.at {
-            return self.join(length);
+            return self.read_across_pieces(length);
         }
         self.at += length;
         Ok(self.piece.get(self.at - length..self.at).unwrap_or_default())

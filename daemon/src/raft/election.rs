@@ -96,7 +96,7 @@ impl Elections {
         if round.said.elapsed() > LOG_INTERVAL && !round.answers.is_empty() {
             round.said = Instant::now();
             let (term, text) = (round.term, round.text());
-            tracing::warn!(node = self.node, term, "no majority would follow: {text}");
+            tracing::warn!(node = self.node, term, "cannot get votes from a majority: {text}");
         }
     }
 
@@ -132,13 +132,14 @@ impl Elections {
         }
     }
 
-    /// Whether this node is a candidate of that term, and still waits for a voter.
+    /// Returns whether this node is a candidate in `term` and still has vote requests in flight.
     pub(super) fn awaits_votes(&self, term: u64) -> bool {
         let inner = self.inner.lock();
         inner.round.as_ref().is_some_and(|it| !it.pre && it.term == term && it.in_flight > 0)
     }
 
-    /// Records that this node is stopping. If it won an election now, the others would need another one.
+    /// Records that this node is stopping. If it won an election now, the others would need another
+    /// one.
     pub(super) fn stop_campaigning(&self) {
         self.inner.lock().is_stopping = true;
     }

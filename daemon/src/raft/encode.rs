@@ -1,4 +1,4 @@
-//! A frozen state becomes bytes piece by piece, so that a file or a hash of it needs no copy in memory.
+//! Streaming encoder, which writes or hashes a frozen state without holding a full copy in memory.
 
 use std::io::{self, Write};
 
@@ -6,13 +6,13 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3Default;
 
-/// Writes the state as it was when this was created, even if the machine has changed since.
+/// A function that writes the state as of its creation, even if the machine has changed since.
 pub type Encode = Box<dyn Fn(&mut dyn Write) -> io::Result<()> + Send>;
 
-/// Bytes that are collected before they are written, because most fields have only a few.
+/// Size of the write buffer. Writes are buffered because most fields are only a few bytes long.
 const PIECE: usize = 256 << 10;
 
-/// Creates a function that encodes that state later.
+/// Returns a function that encodes `state` when it is called.
 pub fn encode_later(state: impl Serialize + Send + 'static) -> Encode {
     Box::new(move |to| write(&state, to))
 }
@@ -25,38 +25,38 @@ pub(super) fn write(value: &impl Serialize, to: &mut dyn Write) -> io::Result<()
         .map_err(|error| failure.unwrap_or_else(|| io::Error::other(error)))
 }
 
-/// All bytes of a state, for what needs them at once.
+/// Encodes the whole state into one vector, for callers that cannot stream it.
 pub(super) fn to_vec(state: &Encode) -> io::Result<Vec<u8>> {
-    // A vector that grows step by step needs up to three times as much.
+    // Allocate the exact size, because a growing vector needs up to three times as much memory.
     let mut bytes = Vec::with_capacity(usize::try_from(length(state)?).map_err(io::Error::other)?);
     state(&mut bytes)?;
     Ok(bytes)
 }
 
-/// The number of its bytes.
+/// Returns the encoded size of the state in bytes.
 pub(super) fn length(state: &Encode) -> io::Result<u64> {
     let mut bytes = 0;
-    state(&mut Each(|piece: &[u8]| {
+    state(&mut FnWriter(|piece: &[u8]| {
         bytes += piece.len();
         Ok(())
     }))?;
     u64::try_from(bytes).map_err(io::Error::other)
 }
 
-/// The xxh3 of its bytes.
+/// Returns the xxh3 hash of the encoded state.
 pub(super) fn hash(state: &Encode) -> io::Result<u64> {
     let mut sum = Xxh3Default::new();
-    state(&mut Each(|piece: &[u8]| {
+    state(&mut FnWriter(|piece: &[u8]| {
         sum.update(piece);
         Ok(())
     }))?;
     Ok(sum.digest())
 }
 
-/// Gives each piece that is written to a function.
-pub(super) struct Each<F>(pub(super) F);
+/// A writer that passes each written slice to a closure.
+pub(super) struct FnWriter<F>(pub(super) F);
 
-impl<F: FnMut(&[u8]) -> io::Result<()>> Write for Each<F> {
+impl<F: FnMut(&[u8]) -> io::Result<()>> Write for FnWriter<F> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
         (self.0)(piece).map(|()| piece.len())
     }
@@ -69,12 +69,13 @@ impl<F: FnMut(&[u8]) -> io::Result<()>> Write for Each<F> {
 struct Pieces<'a> {
     to: &'a mut dyn Write,
     piece: Vec<u8>,
-    /// postcard's errors cannot carry it, and a full disk must be told from a broken one.
+    /// The underlying I/O error, which postcard's error type cannot carry. It distinguishes a full
+    /// disk from a broken one.
     failure: &'a mut Option<io::Error>,
 }
 
 impl Pieces<'_> {
-    fn pass_on(&mut self) -> postcard::Result<()> {
+    fn flush_buffer(&mut self) -> postcard::Result<()> {
         let written = self.to.write_all(&self.piece);
         self.piece.clear();
         written.map_err(|error| {
@@ -93,11 +94,11 @@ impl Flavor for Pieces<'_> {
 
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         self.piece.extend_from_slice(bytes);
-        if self.piece.len() >= PIECE { self.pass_on() } else { Ok(()) }
+        if self.piece.len() >= PIECE { self.flush_buffer() } else { Ok(()) }
     }
 
     fn finalize(mut self) -> postcard::Result<()> {
-        self.pass_on()
+        self.flush_buffer()
     }
 }
 
@@ -117,7 +118,7 @@ mod tests {
             assert_eq!(to_vec(&later).unwrap(), whole);
             assert_eq!(length(&later).unwrap(), u64::try_from(whole.len()).unwrap());
             assert_eq!(hash(&later).unwrap(), xxhash_rust::xxh3::xxh3_64(&whole));
-            let mut small = Each(|piece: &[u8]| {
+            let mut small = FnWriter(|piece: &[u8]| {
                 assert!(piece.len() < PIECE + 100);
                 Ok(())
             });
@@ -128,7 +129,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_still_known_as_such() {
         for records in [1, 50_000] {
-            let mut full = Each(|_: &[u8]| Err(io::ErrorKind::StorageFull.into()));
+            let mut full = FnWriter(|_: &[u8]| Err(io::ErrorKind::StorageFull.into()));
             let error = encode_later(state(records))(&mut full).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         }

@@ -87,7 +87,9 @@ impl<M: Machine> Engine<M> {
     ) -> io::Result<Self> {
         let cluster = transport.watch_cluster();
         let shared = Arc::new(Shared::new(machine, snapshots, cluster, log.is_simulated()));
-        let core = Core::open(Arc::<Shared<M>>::clone(&shared), log, transport, on).await?;
+        let (timers, options) = on;
+        let core =
+            Core::open(Arc::<Shared<M>>::clone(&shared), log, transport, timers, options).await?;
         Ok(Self { core, shared })
     }
 
@@ -96,11 +98,15 @@ impl<M: Machine> Engine<M> {
         look(&mut self.shared.machine.lock().machine)
     }
 
-    /// The same for a request that has waited, and must not mistake a state that is being replaced for an empty one.
+    /// Like [`peek`](Self::peek), but fails while the state is being replaced. A request that has
+    /// waited could otherwise mistake that state for an empty one.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`]: this node reads a snapshot or a backup.
-    pub fn peek_again<R>(&self, look: impl FnOnce(&mut M) -> R) -> Result<R, ProposeError> {
+    /// [`ProposeError::NotLeader`] if this node is loading a snapshot or a backup.
+    pub fn peek_unless_loading<R>(
+        &self,
+        look: impl FnOnce(&mut M) -> R,
+    ) -> Result<R, ProposeError> {
         let mut replica = self.shared.machine.lock();
         if replica.is_loading {
             Err(ProposeError::NotLeader(None))

@@ -256,24 +256,24 @@ impl Fs for RealFs {
     }
 }
 
-/// The file system of a folder, or of its nearest existing parent.
-fn file_system(folder: &Path) -> Option<rustix::fs::StatVfs> {
+/// Returns statistics for the file system of `folder`, or of its nearest existing ancestor.
+fn file_system_stats(folder: &Path) -> Option<rustix::fs::StatVfs> {
     let there = folder.ancestors().find(|one| one.exists()).unwrap_or(Path::new("."));
     let there = if there.as_os_str().is_empty() { Path::new(".") } else { there };
     rustix::fs::statvfs(there).ok()
 }
 
-/// What to do if hardly any more files can be made there, however many bytes are free.
-pub(crate) fn lack_of_inodes(folder: &Path) -> Option<&'static str> {
+/// Returns a suggested fix if the file system of `folder` has almost no free inodes.
+pub(crate) fn inode_shortage_fix(folder: &Path) -> Option<&'static str> {
     const INODES_MIN: u64 = 32;
-    // File systems without a fixed number report none.
-    file_system(folder).filter(|stat| stat.f_files > 0 && stat.f_favail < INODES_MIN)?;
+    // File systems without a fixed inode count report a total of zero.
+    file_system_stats(folder).filter(|stat| stat.f_files > 0 && stat.f_favail < INODES_MIN)?;
     Some("free inodes on that disk (df -i): delete files there, but none in DATA_DIR")
 }
 
-/// The disk space of a folder.
+/// Returns the free and total space of the disk that holds `folder`.
 pub(crate) fn space(folder: &Path) -> Option<Space> {
-    let stat = file_system(folder)?;
+    let stat = file_system_stats(folder)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     let space = Space { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) };
     // Some file systems do not report it.

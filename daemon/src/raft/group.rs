@@ -54,17 +54,19 @@ impl RaftGroup {
     pub fn new<M: Machine>(
         engine: &Engine<M>,
         identity: &Arc<Mutex<Identity>>,
-        (leadership, role): (watch::Receiver<Leadership>, Role),
+        leadership: watch::Receiver<Leadership>,
+        role: Role,
         seed: u64,
         noop: &M::Command,
     ) -> Self {
         let (engine, noop) = (Core::clone(engine), encode(Kind::Command, noop));
-        engine.peer_reports().keep_in(identity);
+        engine.peer_reports().attach_identity(identity);
         Self {
             members: Arc::new(Members::new(
                 engine.clone(),
                 Arc::clone(identity),
-                (role, seed),
+                role,
+                seed,
                 noop.clone(),
             )),
             service: RaftService::new(engine.clone(), Arc::clone(identity)),
@@ -76,22 +78,22 @@ impl RaftGroup {
         }
     }
 
-    /// The engine.
+    /// Returns the Raft engine of this group.
     pub fn engine(&self) -> &Core {
         &self.engine
     }
 
-    /// True while this node leads.
+    /// Returns whether this node is the leader.
     pub fn leads(&self) -> bool {
         self.engine.leader_time().is_some()
     }
 
-    /// The leader as known here; may be this node.
+    /// Returns the leader known to this node, which may be the node itself.
     pub fn leader(&self) -> Option<(RaftId, RaftNode)> {
         self.engine.leader()
     }
 
-    /// True if this node leads with a quorum, or hears a leader.
+    /// Returns whether this node is a leader with a quorum, or has recently heard from a leader.
     pub fn has_leader(&self) -> bool {
         let known = self.leadership.borrow().clone();
         if known.mine {
@@ -100,23 +102,23 @@ impl RaftGroup {
         known.leader.is_some() && self.engine.hears_leader()
     }
 
-    /// Whether this node has the log that it missed while it was down or cut off.
+    /// Returns whether this node has applied the entries that it missed while down or partitioned.
     pub fn has_caught_up(&self) -> bool {
         let (_, applied) = self.engine.covered();
         self.leads() || applied >= self.engine.transport().owed()
     }
 
-    /// The cluster of this node.
+    /// Returns a receiver that watches the id of this node's cluster.
     pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         self.engine.transport().watch_cluster()
     }
 
-    /// Names of voters and learners.
+    /// Returns the names of all voters and learners.
     pub fn names(&self) -> Vec<String> {
         self.members.names().collect()
     }
 
-    /// Voters, by raft id.
+    /// Returns the voters, keyed by raft id.
     pub fn voters(&self) -> VecMap<RaftId, RaftNode> {
         self.members.voters()
     }
@@ -126,12 +128,13 @@ impl RaftGroup {
         self.members.initialized().await
     }
 
-    /// Why this node is not a member yet; empty if it is.
+    /// Returns why this node is not a member yet; empty if it is.
     pub fn waiting_for(&self) -> String {
         self.members.waiting_for()
     }
 
-    /// Called after each round of greetings.
+    /// Exchanges log positions and rosters with the peers, then advances cluster formation and
+    /// membership changes. Called after each round of greetings.
     pub async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
         let formats = peers
             .iter()
@@ -141,37 +144,39 @@ impl RaftGroup {
         self.members.step(me, peers).await;
     }
 
-    /// Returns when this node's disk has become nearly full, or has space again.
+    /// Waits until this node's disk becomes nearly full, or has enough space again.
     pub async fn space_changed(&self) {
         self.engine.peer_reports().space_changed.notified().await;
     }
 
-    /// Founds the cluster with these other founders, on request.
+    /// Creates a cluster of this node and `others`, at an operator's request.
     ///
     /// # Errors
-    /// `Conflict`: this node cannot.
+    /// `Conflict` if a peer's format is too old, or the cluster id cannot be stored.
     pub async fn found(&self, me: &Hello, others: &[PeerAnswer]) -> Result<ClusterId, Fault> {
         self.members.initialize(me, others).await.map_err(|why| Fault::new(Code::Conflict, why))
     }
 
-    /// The active format.
+    /// Returns the active format.
     pub fn format(&self) -> Format {
         self.engine.format()
     }
 
-    /// The status of Raft.
+    /// Returns this node's Raft status report.
     pub fn status(&self, me: &Hello) -> RaftStatus {
         status::status(&self.engine, me, &self.members.waiting_for())
     }
 
-    /// Current problems.
+    /// Returns the current problems of the engine and the membership.
     pub fn problems(&self) -> Vec<Problem> {
         let mut found = status::problems(&self.engine, &self.members.waiting_for());
-        found.extend(self.members.problem().into_iter().chain(self.members.rivals()));
+        found.extend(
+            self.members.problem().into_iter().chain(self.members.duplicate_name_problems()),
+        );
         found
     }
 
-    /// The state for metrics.
+    /// Returns the engine statistics that are exported as metrics.
     pub fn figures(&self, initialized: bool) -> EngineStats {
         let is_changing = self.members.pending().is_some();
         EngineStats { is_changing, ..self.engine.figures(initialized) }
@@ -185,15 +190,15 @@ impl RaftGroup {
         status::probe(&self.engine, self.noop.clone(), within).await
     }
 
-    /// Transfers leadership to that voter.
+    /// Transfers leadership to the voter named `node`.
     ///
     /// # Errors
-    /// The node is no voter, or did not take over in time.
+    /// Fails if `node` is not a voter, or does not take over in time.
     pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, Fault> {
         self.members.transfer(node, within).await
     }
 
-    /// Replaces the voter with that name by the node that now uses the name.
+    /// Replaces the voter named `node` with the new instance that now uses that name.
     ///
     /// # Errors
     /// The replacement is refused, or was not committed.
@@ -219,17 +224,17 @@ impl RaftGroup {
         self.members.change(wanted, me, peers).await
     }
 
-    /// The members by name, with their addresses in the log.
+    /// Returns each member's address as recorded in the log, keyed by name.
     pub fn addresses(&self) -> VecMap<String, String> {
         self.members.addresses()
     }
 
-    /// What operators have asked of the members.
+    /// Returns the roster, which records the membership changes that operators have requested.
     pub fn roster(&self) -> Arc<Roster> {
         self.engine.roster()
     }
 
-    /// Cancelled when this node learns that it was removed.
+    /// Returns a token that is cancelled when this node learns that it was removed.
     pub fn removal(&self) -> CancellationToken {
         self.engine.removal().clone()
     }
@@ -255,7 +260,7 @@ impl RaftGroup {
         self.backups.write(&self.engine, self.role, piece, within).await
     }
 
-    /// The progress of an upgrade, as known here.
+    /// Returns this node's view of the progress of an upgrade.
     pub fn upgrade(&self, heard: &Greeter) -> Upgrade {
         let members = self.members.addresses();
         let members = members.iter().map(|(node, at)| heard.announced(self.role, node, at));
@@ -269,7 +274,7 @@ impl RaftGroup {
         }
     }
 
-    /// A format above the active one that is in the log of this node, but not committed.
+    /// Returns the format of an upgrade that is in this node's log but not yet committed.
     pub async fn pending_format(&self) -> Option<Format> {
         self.engine.pending_format().await
     }
@@ -284,7 +289,7 @@ impl RaftGroup {
             .map_err(|error| Fault::unavailable(error.to_string()))
     }
 
-    /// Handles a call of a peer.
+    /// Handles a Raft call from a peer.
     ///
     /// # Errors
     /// The call is not meant for this node, or the engine has stopped.

@@ -1,5 +1,7 @@
-//! Why a node's data must never take part again. The reason is kept in `identity`: at the next start, the nodes that
-//! know it may be down.
+//! Permanently stops a node whose data must never be used in the cluster again.
+//!
+//! The reason is stored in the `identity` file, because the nodes that know it may be down at the
+//! next start.
 
 use std::fmt;
 
@@ -9,19 +11,20 @@ use dsync_core::released_texts::doctor::CONTRADICTED;
 use super::engine::Core;
 use super::fs::REJOIN;
 
-/// The reason, with its evidence in one line.
+/// Why a node was halted. Each variant holds one line of evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Halt {
-    /// It has less than it once had.
+    /// The node's data is older than the data that it is known to have had.
     OlderCopy(String),
-    /// A leader that has a majority without it contradicts entries that it has committed.
+    /// A leader that has a majority without this node contradicts this node's committed entries.
     Contradicted(String),
-    /// A majority has one state, and it has another.
+    /// A majority agrees on a state that differs from this node's.
     Outvoted(String),
 }
 
 impl Halt {
-    /// Reads the line in `identity`. A reason of a later version counts too.
+    /// Parses the reason stored in the `identity` file. An unknown reason, written by a later
+    /// version, still halts the node.
     pub(super) fn parse(line: &str) -> Self {
         match line.split_once(' ') {
             Some(("older-copy", evidence)) => Self::OlderCopy(evidence.to_owned()),
@@ -30,7 +33,7 @@ impl Halt {
         }
     }
 
-    /// What an operator is told.
+    /// Returns the error message and advice for the operator.
     pub(super) fn explanation(&self) -> Explanation {
         let diverged = |summary: String, cause: &str| {
             Explanation::new(summary).of(Condition::Diverged).detail(cause).advise(
@@ -51,14 +54,14 @@ impl Halt {
                  restored from a disk image",
             ),
             Self::Outvoted(evidence) => diverged(
-                format!("this node has another state than the majority: {evidence}"),
+                format!("this node's state differs from the majority's: {evidence}"),
                 "The cause is a disk image, faulty memory, or a bug",
             ),
         }
     }
 }
 
-/// The line in `identity`.
+/// Formats the reason as it is stored in the `identity` file.
 impl fmt::Display for Halt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, evidence) = match self {
@@ -71,14 +74,14 @@ impl fmt::Display for Halt {
 }
 
 impl Core {
-    /// Stops this node for good. Blocks while that is stored.
+    /// Stops this node permanently. Blocks while the reason is written to disk.
     pub(super) fn halt(&self, why: Halt) {
         if self.ended().is_some() {
             return;
         }
         let explanation = why.explanation();
         if let Some(Err(error)) = self.peer_reports().identity().map(|file| file.lock().halt(why)) {
-            tracing::warn!(%error, "cannot note in DATA_DIR that it must not be used again");
+            tracing::warn!(%error, "cannot mark DATA_DIR as unusable");
         }
         self.end(explanation);
     }

@@ -6,10 +6,10 @@ use dsync_core::raft::slow_disks::LeaderLag;
 
 use super::engine::Core;
 
-/// Interval of the checks.
+/// How often the leader checks whether its disk is falling behind.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Watches the disk whenever this node leads. It never returns.
+/// Transfers leadership whenever this node leads and its disk falls behind. Never returns.
 pub(super) async fn watch_own_disk(engine: Core) {
     let mut lag = LeaderLag::default();
     loop {

@@ -40,8 +40,8 @@ impl Hashes {
     pub(super) fn applied(&self, index: u64, before_ms: u64, machine: &dyn AnyMachine) {
         if begins_period(before_ms, machine.now_ms(), || machine.weight()) {
             let mut work = self.work.lock();
-            // Nothing is hashed during a start, so the state would stay in memory beside all that the rest of the
-            // log puts in its place.
+            // Do not freeze the state during startup. Nothing is hashed then, so the frozen copy
+            // would stay in memory alongside the newer state built by the rest of the log.
             if work.seen.is_some() {
                 (work.next, work.frozen) = (Some((index, machine.frozen())), index);
             }
@@ -62,8 +62,9 @@ impl Hashes {
         }
     }
 
-    /// Returns when no frozen state is in memory any more. This blocks.
-    pub(super) fn give_up(&self, in_place: bool) {
+    /// Drops the state that is queued for hashing, and blocks until any running hash has finished,
+    /// so that their memory is released.
+    pub(super) fn release_frozen_states(&self, in_place: bool) {
         let waiting = self.work.lock().next.take();
         drop(waiting);
         if !in_place {

@@ -92,7 +92,7 @@ pub enum IdentityError {
         /// The other cluster.
         wanted: ClusterId,
     },
-    /// An earlier run has found that its data must not be used.
+    /// An earlier run found that the data in this directory must not be used again.
     Halted(Halt),
     /// The identity file is not valid.
     Damaged {
@@ -241,12 +241,12 @@ impl Identity {
         self.stored.incarnation
     }
 
-    /// The log positions of other nodes that this one has stored, by raft id.
+    /// Returns the stored log positions of the other nodes, keyed by raft id.
     pub fn seen(&self) -> &VecMap<RaftId, LogRange> {
         &self.stored.seen
     }
 
-    /// What this node had committed when those were stored.
+    /// Returns this node's committed terms as of the last time the peers' positions were stored.
     pub(super) const fn terms(&self) -> &Terms {
         &self.stored.terms
     }
@@ -266,7 +266,7 @@ impl Identity {
         self.save(Stored { seen, terms, ..self.stored.clone() })
     }
 
-    /// Makes all later starts fail. Blocks.
+    /// Stores the reason for a halt, so that all later starts fail. Blocks.
     pub(super) fn halt(&mut self, why: Halt) -> Result<(), IdentityError> {
         self.save(Stored { halted: Some(why), ..self.stored.clone() })
     }

@@ -1,4 +1,5 @@
-//! Refuses a leader that contradicts this node's committed entries, and stops the node if that leader has a majority.
+//! Refuses a leader that contradicts this node's committed entries, and stops the node if that
+//! leader has a majority.
 //!
 //! Raft rules this out as long as disks keep what they acknowledged, so openraft takes any entry at or
 //! below the committed index for a match. But if a member is put back to an older image, it can help
@@ -17,15 +18,17 @@ use super::engine::Core;
 use super::halt::Halt;
 use super::types::log_id_to_peer;
 
-/// Timeout of a request.
-const WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for exchanging committed positions with a member.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Core {
-    /// Compares the committed entries of a member with those here. A candidate shows none of its own, and each side
-    /// can see only a conflict within its own log.
+    /// Exchanges the last committed entry with a member, and records any conflict.
+    ///
+    /// This exchange is needed because a vote request carries no committed entries, and each side
+    /// can only detect a conflict within the range of its own log.
     ///
     /// # Errors
-    /// It does not answer.
+    /// Fails if the member does not send a valid reply.
     pub(super) async fn compare_committed(
         &self,
         id: RaftId,
@@ -35,32 +38,39 @@ impl Core {
             return Ok(());
         }
         let call = RaftCall::Committed(self.last_committed());
-        let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
-        let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
-        let RaftReply::Committed { last, conflicts } = told else {
-            return Err("another answer".to_owned());
+        let reply = link.raft(self.transport().destination(id)?, call, REQUEST_TIMEOUT).await;
+        let reply = reply.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+        let RaftReply::Committed { last, conflicts } = reply else {
+            return Err("unexpected reply".to_owned());
         };
         let found_there =
             || conflicts.then(|| "has committed other entries than this node".to_owned());
-        if let Some(how) = self.conflict_with(last).or_else(found_there) {
-            self.note_conflict(id, how, 0, None);
+        if let Some(how) = self.find_conflict_with(last).or_else(found_there) {
+            self.record_conflict(id, how, 0, None);
         }
         Ok(())
     }
 
-    /// The other side of that.
-    pub(super) fn answer_committed(&self, from: RaftId, theirs: Option<Landmark>) -> RaftReply {
-        let conflicts =
-            self.conflict_with(theirs).map(|how| self.note_conflict(from, how, 0, None)).is_some();
+    /// Handles the request that a member sends in [`compare_committed`](Self::compare_committed).
+    pub(super) fn handle_compare_committed(
+        &self,
+        from: RaftId,
+        theirs: Option<Landmark>,
+    ) -> RaftReply {
+        let conflicts = self
+            .find_conflict_with(theirs)
+            .map(|how| self.record_conflict(from, how, 0, None))
+            .is_some();
         RaftReply::Committed { last: self.last_committed(), conflicts }
     }
 
-    /// Whether the committed entries of that member are known to conflict with those here.
+    /// Returns whether the committed entries of member `id` are known to conflict with this node's.
     pub(super) fn conflicts_with(&self, id: RaftId) -> bool {
         self.peer_reports().contradictions.lock().evidence_of(id).is_some()
     }
 
-    /// After a crash, a snapshot may cover more than the log knows to be committed.
+    /// Returns the last applied entry. After a crash this can be ahead of the log's committed
+    /// position, because a snapshot may cover more.
     pub(super) fn last_applied(&self) -> Option<LogId> {
         self.applied().borrow().last.as_ref().map(log_id_to_peer)
     }
@@ -71,13 +81,14 @@ impl Core {
         Some(self.log().landmark(last))
     }
 
-    fn conflict_with(&self, committed: Option<Landmark>) -> Option<String> {
+    fn find_conflict_with(&self, committed: Option<Landmark>) -> Option<String> {
         let Landmark { id, stamp } = committed?;
-        // An entry with the id of a committed one is that entry, even before its commit is known here.
+        // A local entry with the same id as a committed entry must be identical to it, even if this
+        // node does not know of the commit yet.
         if stamp.zip(self.log().landmark(id).stamp).is_some_and(|(theirs, own)| theirs != own) {
             return Some(format!("has another entry {} of term {}", id.index, id.term));
         }
-        let own = self.peer_reports().terms.lock().against((id.term, id.index));
+        let own = self.peer_reports().terms.lock().find_conflict((id.term, id.index));
         if let Some((term, index)) = own {
             return Some(format!(
                 "has entry {} of term {}, but entry {index} of term {term} is committed here",
@@ -85,21 +96,22 @@ impl Core {
             ));
         }
         let no_leader = Vote { term: 0, node: None, committed: false };
-        self.log().contradiction(self.last_applied(), &no_leader, (Some(id), None), &[])
+        self.log().contradiction(self.last_applied(), &no_leader, Some(id), None, &[])
     }
 
-    /// Remembers that of a member. Returns for how long it has led without this node.
-    fn note_conflict(&self, id: RaftId, how: String, term: u64, t_ms: Option<u64>) -> u64 {
+    /// Records a log conflict with member `id`. Returns how many milliseconds that member has been
+    /// leading without this node.
+    fn record_conflict(&self, id: RaftId, how: String, term: u64, t_ms: Option<u64>) -> u64 {
         if self.metrics().membership_config.get_node(&id).is_none() {
             return 0;
         }
-        self.peer_reports().contradictions.lock().refuse(id, how, term, t_ms)
+        self.peer_reports().contradictions.lock().record_refusal(id, how, term, t_ms)
     }
 
-    /// Compares what a call shows of its sender's log with the entries that are committed here.
+    /// Checks the log positions and entries in a call against the entries committed on this node.
     ///
     /// # Errors
-    /// The two logs conflict, as this call or an earlier one has shown.
+    /// Fails if this call or an earlier one has shown that the two logs conflict.
     pub(super) async fn check_history(&self, from: RaftId, call: &RaftCall) -> Result<(), String> {
         let (vote, committed, other, entries) = match call {
             RaftCall::Append { vote, prev, commit, entries, .. } => {
@@ -120,17 +132,17 @@ impl Core {
         };
         let known = self.peer_reports().contradictions.lock().evidence_of(from);
         let found =
-            || self.log().contradiction(self.last_applied(), vote, (committed, other), entries);
+            || self.log().contradiction(self.last_applied(), vote, committed, other, entries);
         let Some(how) = known.or_else(found) else { return Ok(()) };
         let evidence = format!("{} {how}", self.transport().name_of(from));
-        // The clock of a leader is 0 once it no longer leads.
+        // A sender that is no longer the leader reports a cluster time of 0.
         let t_ms =
             if let RaftCall::Append { t_ms: t_ms @ 1.., .. } = call { Some(*t_ms) } else { None };
-        let led_ms = self.note_conflict(from, how, vote.term, t_ms);
+        let led_ms = self.record_conflict(from, how, vote.term, t_ms);
         let member = self.metrics().membership_config.get_node(&from).cloned();
         if let Some(member) = member
             && led_ms > 2 * self.timers().election_max_ms
-            && !self.is_with_majority()
+            && !self.is_in_contact_with_majority()
             && !self.may_be_outdated(from, &member).await
         {
             self.halt(Halt::Contradicted(evidence.clone()));

@@ -101,9 +101,10 @@ pub(super) struct Shared<M: ?Sized = dyn AnyMachine> {
     origin_term: AtomicU64,
     /// How long the last entry took from its proposal until it was applied here.
     pub(super) commit_ms: AtomicU64,
-    /// Held while a snapshot is written, and while the state is replaced: that gives up the former state first, which
-    /// a snapshot must neither see nor keep in memory.
-    whole: Mutex<()>,
+    /// Held while a snapshot is written, and while the state is replaced. A replacement discards
+    /// the old state first, and a snapshot must neither see that gap nor keep the old state in
+    /// memory.
+    snapshot_lock: Mutex<()>,
     /// The last field, so that the type of the machine can be forgotten.
     pub(super) machine: Mutex<Replica<M>>,
 }
@@ -133,7 +134,7 @@ impl<M: Machine> Shared<M> {
             in_place,
             origin_term: AtomicU64::new(0),
             commit_ms: AtomicU64::new(0),
-            whole: Mutex::default(),
+            snapshot_lock: Mutex::default(),
             machine: Mutex::new(Replica::new(machine)),
         }
     }
@@ -173,7 +174,7 @@ impl Shared {
 
     fn apply(&self, entry: Entry) -> io::Result<()> {
         let id = entry.log_id;
-        let _whole = replica::ends_restore(&entry).then(|| self.whole.lock());
+        let _snapshot_guard = replica::ends_restore(&entry).then(|| self.snapshot_lock.lock());
         // Locked until the position is written too, so that a snapshot always sees both.
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
@@ -191,7 +192,8 @@ impl Shared {
                 let response = match machine.step(at, &data)? {
                     Step::Done(response) => response,
                     Step::Restore(backup) => {
-                        // The state can be read until it is replaced.
+                        // Release the lock while decoding, so that the old state stays readable
+                        // until it is replaced.
                         let read = MutexGuard::unlocked(&mut machine, || backup.read());
                         let (response, state) = machine.restored(at, read);
                         former = state;
@@ -243,28 +245,30 @@ fn formed_at(cluster: &watch::Receiver<Option<ClusterId>>) -> Format {
 
 /// What openraft needs.
 impl Shared {
-    /// Stores the state as the latest snapshot, if there is space. Calls `frozen` when nobody waits
-    /// for it any more.
+    /// Stores the state as the latest snapshot, if there is space. Calls `frozen` once the state is
+    /// frozen and the machine's lock is released.
     fn take_snapshot(&self, frozen: fn()) -> io::Result<SnapshotOf> {
-        let _whole = self.whole.lock();
+        let _snapshot_guard = self.snapshot_lock.lock();
         let state = self.freeze()?;
         frozen();
         // openraft ignores a snapshot that covers nothing, and keeps the log.
         let meta = if self.snapshots.keep(&state)? { state.meta } else { SnapshotMeta::default() };
-        // It asks for the bytes when it has to send them.
+        // The data can be empty, because openraft requests the snapshot again when it needs to send
+        // it.
         Ok(SnapshotOf { meta, snapshot: SnapshotData::InMemory(Vec::new()) })
     }
 
-    /// Replaces the state by a snapshot. If that fails, the node stops, and its disk is as it was.
+    /// Replaces the state with a received snapshot. If loading fails, the node stops and its stored
+    /// data is unchanged.
     fn install(&self, snapshot: Stored, written: Written) -> io::Result<()> {
-        let _whole = self.whole.lock();
+        let _snapshot_guard = self.snapshot_lock.lock();
         let meta = snapshot.meta.clone();
         let index = self.applied.borrow().last.as_ref().map_or(0, LogId::index);
         let (former, reader) = {
             let mut machine = self.machine.lock();
             (machine.take_state(index), machine.machine.reader())
         };
-        self.hashes.give_up(self.in_place);
+        self.hashes.release_frozen_states(self.in_place);
         drop(former);
         let read = replica::read(snapshot.into_source(), reader)?;
         let mut machine = self.machine.lock();
@@ -298,7 +302,7 @@ impl Shared {
             ProblemKind::Snapshot,
             error.explanation().leading_to("its disk returned corrupted data"),
         );
-        let _whole = self.whole.lock();
+        let _snapshot_guard = self.snapshot_lock.lock();
         let frozen = self.freeze()?;
         if self.snapshots.keep(&frozen)?
             && let Ok(Some(file)) = self.snapshots.store.open_current()
@@ -408,7 +412,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let SnapshotData::Received(file, written) = data else {
-            return self.note(Err(io::Error::other("only a received snapshot is installed")));
+            return self.note(Err(io::Error::other(
+                "cannot install a snapshot that was not received from the leader",
+            )));
         };
         let installed = self.run_blocking(|machine| machine.install(*file, written)).await;
         self.note(installed)

@@ -196,8 +196,8 @@ async fn a_follower_gets_the_state_though_the_file_is_damaged_and_the_disk_full(
     fs.flip_bit(&fs.files()[0], 20, 1).unwrap();
     fs.limit(40);
     let source = machine.get_current_snapshot().await.unwrap().unwrap().snapshot;
-    let (source, first) = source.piece(0, 1).await.unwrap();
-    let (_, rest) = source.piece(1, 1_000).await.unwrap();
+    let (source, first) = source.read_piece(0, 1).await.unwrap();
+    let (_, rest) = source.read_piece(1, 1_000).await.unwrap();
     assert_eq!([first, rest].concat(), whole);
 }
 

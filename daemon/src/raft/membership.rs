@@ -44,7 +44,7 @@ pub struct Members {
     identity: Arc<Mutex<Identity>>,
     role: Role,
     seed: u64,
-    /// An entry without effect.
+    /// The encoded no-op command.
     noop: Result<Vec<u8>, ProposeError>,
     said: Mutex<String>,
     /// Locked during a membership change: there is only one at a time.
@@ -61,7 +61,8 @@ impl Members {
     pub fn new(
         engine: Core,
         identity: Arc<Mutex<Identity>>,
-        (role, seed): (Role, u64),
+        role: Role,
+        seed: u64,
         noop: Result<Vec<u8>, ProposeError>,
     ) -> Self {
         let (said, changing) = (Mutex::new(String::new()), Arc::default());
@@ -71,7 +72,8 @@ impl Members {
 
     /// True once the log contains a membership.
     pub async fn initialized(&self) -> bool {
-        // Greetings need this, and openraft does not answer while it waits for the disk.
+        // Check the log first: greetings need this result, and openraft does not answer while it
+        // waits for the disk.
         let log = self.engine.log().status();
         log.last.is_some()
             || log.vote.is_some_and(|vote| vote.leader_id().term > 0)
@@ -113,13 +115,13 @@ impl Members {
             }
             Decision::Initialize if self.engine.transport().is_missed(MISSED) => {
                 self.say(format!(
-                    "a cluster has a member called {}: no second one is formed",
+                    "an existing cluster has a member called {}: not forming a second cluster",
                     me.node
                 ));
             }
             Decision::Initialize if peers.is_empty() && self.engine.uptime() < LISTENING => {
                 self.say(
-                    "this node has no JOIN and no peers: listening whether a cluster misses this node"
+                    "this node has no JOIN and no peers: waiting in case an existing cluster contacts it"
                         .to_owned(),
                 );
             }
@@ -131,10 +133,10 @@ impl Members {
         }
     }
 
-    /// Founds the cluster with these peers, unless that was done meanwhile.
+    /// Creates a cluster of this node and `peers`, unless it has been created in the meantime.
     ///
     /// # Errors
-    /// Why it cannot.
+    /// Fails if a peer's format is too old, or the cluster id cannot be stored.
     pub(super) async fn initialize(
         &self,
         me: &Hello,
@@ -159,7 +161,7 @@ impl Members {
         let stored = self.identity.lock().join(cluster);
         stored.map_err(|error| format!("cannot write the cluster's id to DATA_DIR: {error}"))?;
         self.engine.transport().set_cluster(cluster);
-        announce(me, cluster, &members, self.identity.lock().dir());
+        log_cluster_formation(me, cluster, &members, self.identity.lock().dir());
         self.say(String::new());
         // NotAllowed means that the cluster is already formed, which is fine.
         if let Err(error) = self.engine.raft().initialize(members).await {
@@ -246,16 +248,17 @@ impl Members {
         }
         self.can_take_over(to, node)?;
         let until = Instant::now() + within;
-        // A target whose disk hangs is refused before any proposal has to wait for it.
+        // Wait for the target before pausing proposals, so that a target with a hung disk is
+        // rejected without delaying any writes.
         let last = self.engine.metrics().last_log_index.unwrap_or(0);
         let caught_up = async {
-            while self.matched(to).is_some_and(|matched| matched < last) {
+            while self.matched_index(to).is_some_and(|matched| matched < last) {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
         tokio::time::timeout(within.min(WRITE_TIMEOUT) * 9 / 10, caught_up)
             .await
-            .map_err(|_| too_slow(node))?;
+            .map_err(|_| sync_timeout_error(node))?;
         self.transfer_now(to, node, until.saturating_duration_since(Instant::now())).await
     }
 
@@ -269,7 +272,7 @@ impl Members {
         let until = Instant::now() + within;
         let term = self.engine.metrics().current_term;
         let started = tokio::time::timeout(within.min(WRITE_TIMEOUT), self.start_transfer(to));
-        started.await.map_err(|_| too_slow(node))??;
+        started.await.map_err(|_| sync_timeout_error(node))??;
         while Instant::now() < until {
             let is_new_term = self.engine.metrics().current_term > term;
             match self.engine.leader() {
@@ -291,8 +294,8 @@ impl Members {
         )))
     }
 
-    /// Starts the transfer once the target has synced the whole log. The other voters campaign after one
-    /// election timeout, which is too short for a slow sync.
+    /// Starts the transfer once the target has synced the whole log. The other voters campaign
+    /// after one election timeout, which is too short for a slow sync.
     async fn start_transfer(&self, to: RaftId) -> Result<(), Fault> {
         let _paused = self.engine.pause_proposals().await;
         while self.entries_behind(to).is_some_and(|behind| behind > 0) {
@@ -302,14 +305,16 @@ impl Members {
         started.map_err(|error| Fault::unavailable(error.to_string()))
     }
 
-    /// How many entries that member has not acknowledged; `None` if this node does not lead.
+    /// Returns how many entries member `id` has not acknowledged, or `None` if this node is not the
+    /// leader.
     fn entries_behind(&self, id: RaftId) -> Option<u64> {
-        let matched = self.matched(id)?;
+        let matched = self.matched_index(id)?;
         Some(self.engine.metrics().last_log_index.unwrap_or(0).saturating_sub(matched))
     }
 
-    /// The last entry that this member has acknowledged; `None` if this node does not lead.
-    fn matched(&self, id: RaftId) -> Option<u64> {
+    /// Returns the last index that member `id` has acknowledged, or `None` if this node is not the
+    /// leader.
+    fn matched_index(&self, id: RaftId) -> Option<u64> {
         let metrics = self.engine.metrics();
         Some(
             metrics
@@ -382,12 +387,17 @@ impl Members {
     }
 }
 
-fn too_slow(node: &str) -> Fault {
+fn sync_timeout_error(node: &str) -> Fault {
     Fault::unavailable(format!("{node} did not sync the log in time; nothing was changed"))
         .hint("`dsctl doctor cluster health` shows whether its disk is slow")
 }
 
-fn announce(me: &Hello, cluster: ClusterId, members: &BTreeMap<RaftId, RaftNode>, dir: &Path) {
+fn log_cluster_formation(
+    me: &Hello,
+    cluster: ClusterId,
+    members: &BTreeMap<RaftId, RaftNode>,
+    dir: &Path,
+) {
     let names: Vec<&str> = members.values().map(|n| n.node.as_str()).collect();
     let members = names.join(", ");
     let (event, dir) = (NodeEvent::ClusterFormed, dir.display());

@@ -28,14 +28,14 @@ pub struct EngineStats {
     pub is_changing: bool,
     /// How long the current write to the log has been running.
     pub pending_write: Duration,
-    /// The memory of the replicated state, and its limits; `None`: it has none.
+    /// Memory usage and limits of the replicated state, or `None` if there is no limit.
     pub memory: Option<Usage>,
     /// The state of this node.
     pub state: RaftState,
 }
 
 impl EngineStats {
-    /// What the metrics show at a node without Raft.
+    /// The values reported by a node that does not run Raft.
     pub const NONE: Self = Self {
         term: 0,
         committed: 0,

@@ -10,7 +10,8 @@
 //! - A node stops if its disk fails; it never repeats a failed sync.
 //! - A node that lost its data gets a new raft id, so it never votes twice in a term.
 //! - A node that was removed stops once it reaches a member, and so does an old copy of a member.
-//! - A node whose log or state differs from that of a majority stops for good; the majority never does.
+//! - A node whose log or state differs from that of a majority stops for good; the majority never
+//!   does.
 
 mod appends;
 pub mod backup;

@@ -27,8 +27,8 @@ use openraft::raft::{
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 
-use self::line::{Line, first_index, unless_withdrawn};
-use self::timeouts::{PIECE_TIMEOUT, bytes_of, time_to_append, time_to_restore};
+use self::line::{AppendPipeline, first_index, unless_withdrawn};
+use self::timeouts::{PIECE_TIMEOUT, append_timeout, payload_bytes, snapshot_install_timeout};
 use super::appends::worth_sending;
 use super::contact::Contact;
 use super::log::LogWatch;
@@ -150,7 +150,8 @@ impl PeerNetwork {
             self.connection = None;
             self.transport.note_failure(self.target, &self.node, &why);
             if self.class == Class::Snapshot {
-                self.transport.note(self.target, |contact| contact.stall = Some(why.clone()));
+                self.transport
+                    .update_contact(self.target, |contact| contact.stall = Some(why.clone()));
             }
             unreachable(why)
         })
@@ -169,7 +170,7 @@ impl PeerNetwork {
             .await
             .map_err(|error| error.to_string())?
             .map_err(|fault| self.transport.refused(self.target, client.address(), &fault))?;
-        self.transport.note(self.target, |contact| contact.answered(asked_at));
+        self.transport.update_contact(self.target, |contact| contact.record_success(asked_at));
         Ok(reply)
     }
 
@@ -201,7 +202,7 @@ impl PeerNetwork {
         let id = self.transport.next_transfer();
         let mut offset = 0;
         loop {
-            let read = source.piece(offset, SNAPSHOT_PIECE.get()).await;
+            let read = source.read_piece(offset, SNAPSHOT_PIECE.get()).await;
             let (rest, data) = read.map_err(|error| unreachable(error.to_string()))?;
             let end = offset + data.len();
             let done = end == length;
@@ -216,11 +217,12 @@ impl PeerNetwork {
                 done,
             };
             // The last piece is answered only after the state is stored and restored.
-            let within =
-                PIECE_TIMEOUT + if done { time_to_restore(length) } else { Duration::ZERO };
+            let within = PIECE_TIMEOUT
+                + if done { snapshot_install_timeout(length) } else { Duration::ZERO };
             let reply = self.call(call, within).await?;
-            self.transport
-                .note(self.target, |it| if done { it.advanced() } else { it.received(end) });
+            self.transport.update_contact(self.target, |it| {
+                if done { it.record_progress() } else { it.record_snapshot_progress(end) }
+            });
             let RaftReply::Received(theirs) = reply else {
                 return Err(unreachable(format!("unexpected reply: {reply:?}")));
             };
@@ -256,7 +258,7 @@ fn answered(vote: &peer::Vote, own: u64) -> Result<Vote, Unreachable<TypeConfig>
     vote_from_peer(vote).map_err(|error| unreachable(error.to_string()))
 }
 
-/// The result of an append, by its reply.
+/// Converts a follower's reply to openraft's append result.
 fn appended(
     rpc: &AppendEntriesRequest<TypeConfig>,
     reply: &RaftReply,
@@ -265,7 +267,8 @@ fn appended(
     match reply {
         RaftReply::Appended => Ok(Ok(rpc.entries.last().map(|entry| entry.log_id).or(prev))),
         RaftReply::Conflict => {
-            // A conflict is about the previous entry; without one there is nothing to conflict with.
+            // A conflict is about the previous entry; without one there is nothing to conflict
+            // with.
             let log_id = prev.ok_or_else(|| unexpected(reply))?;
             Ok(Err(AppendError::Conflict { log_id, hint: None }))
         }
@@ -284,9 +287,11 @@ fn appended(
     }
 }
 
-/// If a follower lacks entries that it has acknowledged, it received two appends in the wrong order, or was started
-/// from an older copy: try again. openraft would assume that the follower has lost its log, and stop the leader.
-/// Replies must pass here in the order of their appends.
+/// Tracks acknowledged entries, and turns a conflict on one of them into a retryable error.
+///
+/// Such a conflict means that the follower received two appends out of order, or was started from
+/// an older copy of its data. openraft would assume that the follower has lost its log, and stop
+/// the leader. Replies must be passed in the order in which their appends were sent.
 fn in_order(
     contact: &mut Contact,
     term: u64,
@@ -296,7 +301,10 @@ fn in_order(
     match &result {
         Ok(matching) => contact.acked = contact.acked.max(matching.as_ref().map(place)),
         Err(AppendError::Conflict { log_id, .. }) if contact.acked >= Some(place(log_id)) => {
-            return Err(unreachable("it lacks entries that it has acknowledged".to_owned()).into());
+            return Err(unreachable(
+                "the follower lacks entries that it has acknowledged".to_owned(),
+            )
+            .into());
         }
         Err(_) => {}
     }
@@ -315,11 +323,12 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let within = match self.class {
             // A busy follower may need longer than the interval of heartbeats.
             Class::Heartbeat => Duration::from_millis(self.transport.timers().election_min_ms),
-            Class::Append | Class::Snapshot => time_to_append(bytes_of(&call)),
+            Class::Append | Class::Snapshot => append_timeout(payload_bytes(&call)),
         };
         let result = appended(&rpc, &self.call(call, within).await?)?;
-        self.transport
-            .note(self.target, |contact| in_order(contact, rpc.vote.leader_id().term, result))
+        self.transport.update_contact(self.target, |contact| {
+            in_order(contact, rpc.vote.leader_id().term, result)
+        })
     }
 
     /// Keeps several appends in flight: the next entry does not wait for the answer to the previous
@@ -344,15 +353,16 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         Box::pin(async move {
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             let log = self.log.clone();
-            let line = unless_withdrawn(&log, first_index(&first), Line::open(self)).await?;
+            let line =
+                unless_withdrawn(&log, first_index(&first), AppendPipeline::open(self)).await?;
             let (transport, peer, term) =
                 (Arc::clone(&self.transport), self.target, first.vote.leader_id().term);
             let appends = stream::iter([first]).chain(input);
             let appends =
                 worth_sending(appends).map(move |rpc| unconstrained(line.clone().append(rpc)));
-            let replies = appends
-                .buffered(PIPELINE)
-                .map(move |reply| transport.note(peer, |contact| in_order(contact, term, reply?)));
+            let replies = appends.buffered(PIPELINE).map(move |reply| {
+                transport.update_contact(peer, |contact| in_order(contact, term, reply?))
+            });
             Ok(replies.boxed())
         })
     }
@@ -362,7 +372,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_for_vote(rpc, false).await
+        self.request_vote(rpc, false).await
     }
 
     async fn pre_vote(
@@ -371,9 +381,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         if !self.may_campaign(rpc.vote.leader_id().term) {
-            return Err(unreachable("this node starts no election now".to_owned()).into());
+            return Err(unreachable("this node is postponing its next election".to_owned()).into());
         }
-        self.ask_for_vote(rpc, true).await
+        self.request_vote(rpc, true).await
     }
 
     async fn full_snapshot(
@@ -392,7 +402,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                     // openraft reads the whole snapshot from disk for each attempt.
                     sleep(SNAPSHOT_AGAIN).await;
                 } else {
-                    self.transport.note(self.target, |contact| contact.acked = contact.acked.max(covered));
+                    self.transport.update_contact(self.target, |contact| contact.acked = contact.acked.max(covered));
                 }
                 sent
             } => Ok(sent?),

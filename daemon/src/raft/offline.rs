@@ -10,7 +10,7 @@ use dsync_core::node::{ClusterId, Role};
 use dsync_core::raft::LogPosition;
 use openraft::entry::EntryPayload;
 
-use super::backup::{whole, with_memory};
+use super::backup::{with_header_and_checksum, with_memory_trailer};
 use super::encode::{self, Encode};
 use super::fs::Fs;
 use super::identity::Owner;
@@ -20,11 +20,11 @@ use super::replica::Replica;
 use super::snapshot::{self, Stored};
 use super::types::{Entry, LogId};
 
-/// The machine of a role, before its first entry.
+/// A role's state machine before any entry has been applied.
 pub struct EmptyMachine(Box<Replica>);
 
 impl EmptyMachine {
-    /// Hides the type of the machine.
+    /// Wraps `machine`, erasing its type.
     pub fn new<M: Machine>(machine: M) -> Self {
         Self(Box::new(Replica::new(machine)))
     }
@@ -79,7 +79,8 @@ pub fn backup(
     let state = held.replay(&mut machine_of(owner.role).0);
     let (index, t_ms, state) = state.map_err(|error| format!("{at}: {error}"))?;
     let header = Header { format: FORMAT, role: owner.role, index, t_ms };
-    let whole = encode::to_vec(&whole(&header, state)).map_err(|error| error.to_string())?;
+    let whole = encode::to_vec(&with_header_and_checksum(&header, state))
+        .map_err(|error| error.to_string())?;
     drop(lock);
     Ok((owner, whole))
 }
@@ -114,6 +115,6 @@ impl StoredData {
             last = id.index();
         }
         let machine = &replica.machine;
-        Ok((last, machine.now_ms(), with_memory(machine.frozen(), machine.memory())))
+        Ok((last, machine.now_ms(), with_memory_trailer(machine.frozen(), machine.memory())))
     }
 }

@@ -13,10 +13,10 @@ use openraft::{Config, SnapshotPolicy};
 pub const COMMAND_MAX: usize = 128 * 1024;
 /// Maximum size of the log, unless the snapshot is larger.
 const LOG_BYTES: usize = 64 << 20;
-/// Size that the log may always have.
+/// Log size up to which entries are kept even if a snapshot covers them.
 const KEPT_BYTES: usize = 4 << 20;
-/// Maximum number of entries in one append. It must be high, because a slow follower takes only a few
-/// appends for each sync. The log reader limits their size.
+/// Maximum number of entries in one append. It must be high, because a slow follower takes only a
+/// few appends for each sync. The log reader limits their size.
 static ENTRIES_PER_APPEND: TunableLimit = TunableLimit::new("raft: entries sent at once", 1, 4_096);
 /// Number of entries between two snapshots.
 static SNAPSHOT_EVERY: TunableLimit =
@@ -29,19 +29,19 @@ static SCRUB_EVERY: TunableLimit =
 /// Options of the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineOptions {
-    /// Least number of entries between two snapshots, unless they exceed `log_bytes`. A tenth as many are kept after a snapshot, for
-    /// followers that are slightly behind.
+    /// Minimum number of entries between two snapshots, unless they exceed `log_bytes`. A tenth as
+    /// many are kept after a snapshot, for followers that are slightly behind.
     pub snapshot_every: u64,
-    /// The log may have this size before the entries covered by a snapshot are removed, so that it
-    /// is still there when a follower has received the snapshot; `None`: they are removed at once,
-    /// and a snapshot is due by the number of entries alone, as a small test needs it.
+    /// Size that the log may reach before entries covered by a snapshot are removed, so that a
+    /// follower that has received the snapshot can continue from the log. With `None`, they are
+    /// removed immediately, and the entry count alone makes a snapshot due, which small tests need.
     pub kept_bytes: Option<usize>,
     /// Maximum size of a command.
     pub command_max: usize,
     /// A snapshot is taken when the log exceeds this size, whatever the number of
     /// entries.
     pub log_bytes: usize,
-    /// The memory that the state may take; `None`: any.
+    /// Memory limit for the state in bytes, or `None` for no limit.
     pub memory_bytes: Option<u64>,
     /// Interval of disk checks.
     pub scrub_every: Duration,
@@ -92,7 +92,8 @@ pub(super) fn raft_config(timers: &Timers, options: EngineOptions) -> io::Result
         backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         install_snapshot_timeout: 30_000,
         max_payload_entries: u64::try_from(ENTRIES_PER_APPEND.get()).unwrap_or(1),
-        // If a size is given, `keep_short` decides both.
+        // With `kept_bytes` set, `keep_short` triggers both snapshots and purges instead of
+        // openraft.
         snapshot_policy: match options.kept_bytes {
             Some(_) => SnapshotPolicy::Never,
             None => SnapshotPolicy::LogsSinceLast(options.snapshot_every),

@@ -40,7 +40,7 @@ impl Problems {
     /// The problem is solved.
     pub(super) fn clear(&self, about: ProblemKind) {
         if let Some(what) = self.0.lock().remove(&about) {
-            tracing::info!(was = what.message, "mended");
+            tracing::info!(was = what.message, "problem resolved");
         }
     }
 

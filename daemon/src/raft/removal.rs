@@ -139,7 +139,8 @@ impl Core {
         let known = self.transport().namesake(by);
         let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
         let lacks_changes = told.changes > self.roster().changes();
-        // Any other copy finds out when it reports to a member, which shows too whether it has served on.
+        // In all other cases, an outdated copy is detected when it reports its position to a
+        // member. That check also considers whether the copy has kept serving.
         let has = self.extents().0;
         let is_apart = lacks_changes || has.index == 0 || self.is_alone();
         if told.is_removed {

@@ -3,7 +3,8 @@
 //!
 //! Snapshots of the first format contain the pieces of the backup and the state of the machine.
 //! Since the second one, a preface with the format comes first. Since the third, they
-//! have the [`Origin`] and the [`Roster`] before the state, and since the fourth the roster's [`Appendix`].
+//! have the [`Origin`] and the [`Roster`] before the state, and since the fourth the roster's
+//! [`Appendix`].
 
 use std::any::Any;
 use std::io;
@@ -69,7 +70,7 @@ pub(super) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, Pro
     Ok([encode(Kind::Origin, &origin)?, entry].concat())
 }
 
-/// Whether [`with_origin`] has put an origin before this entry.
+/// Returns whether [`with_origin`] has prepended an origin to this entry.
 pub(super) fn starts_with_origin(entry: &[u8]) -> bool {
     matches!(postcard::take_from_bytes(entry), Ok((Kind::Origin, _)))
 }
@@ -106,7 +107,8 @@ pub(super) struct Replica<M: ?Sized = dyn AnyMachine> {
     /// there.
     is_told: bool,
     origin: Option<Origin>,
-    /// A part of the state was given up to make room for the one that is being read: it is not that of any index.
+    /// Whether part of the state was dropped to free memory for the state that is being loaded.
+    /// While this is set, the state does not correspond to any log index.
     pub(super) is_loading: bool,
     pub(super) roster: Arc<Roster>,
     pub(super) machine: M,
@@ -143,7 +145,7 @@ impl Replica {
             && (self.origin.is_some() || !self.format.has(Rule::Origin))
     }
 
-    /// The first origin that was applied.
+    /// Returns the first origin that was applied.
     pub(super) fn origin(&self) -> Option<Origin> {
         self.origin
     }
@@ -217,11 +219,13 @@ impl Replica {
             Kind::Restore => {
                 let PieceRef { id, offset, data, done } =
                     postcard::from_bytes(rest).map_err(unreadable)?;
-                // A slice would keep the whole buffer of the entry, which may be twice as large.
+                // Copy the data, because a slice would keep the entry's whole buffer alive, which
+                // may be twice as large.
                 let piece = Piece { id, offset, data: Bytes::copy_from_slice(data), done };
                 match self.take(at, piece) {
                     Ok(Some(backup)) => {
-                        // Its pieces are freed as they are read.
+                        // Drop this reference to the pieces, so that they are freed as they are
+                        // decoded.
                         (self.restoring, self.is_loading) = (Arc::default(), true);
                         return Ok(Step::Restore(backup));
                     }
@@ -325,24 +329,25 @@ impl Replica {
         })
     }
 
-    /// Approximate size of a snapshot in bytes.
+    /// Returns the approximate size of a snapshot in bytes.
     pub(super) fn weight(&self) -> u64 {
         let backup = u64::try_from(self.restoring.pieces.len()).unwrap_or(u64::MAX);
         self.machine.weight().saturating_add(backup)
     }
 
-    /// True if it has a part of a backup.
-    pub(super) fn has_pieces(&self) -> bool {
+    /// Returns whether the replica holds pieces of an unfinished restore.
+    pub(super) fn has_unfinished_restore(&self) -> bool {
         self.restoring.pieces.len() > 0
     }
 
-    /// The memory that it takes.
+    /// Returns the memory used by the machine and by the pieces of an unfinished restore.
     pub(super) fn memory(&self) -> u64 {
         let backup = u64::try_from(self.restoring.pieces.len()).unwrap_or(u64::MAX);
         self.machine.memory().saturating_add(backup)
     }
 
-    /// Gives up the state after that index, before a snapshot is read: a node has no memory for both.
+    /// Removes and returns the state, which is at log index `index`. Called before a snapshot is
+    /// loaded, because the node may not have enough memory for both states.
     pub(super) fn take_state(&mut self, index: u64) -> AnyState {
         (self.restoring, self.is_loading) = (Arc::default(), true);
         let former = self.machine.take_state(index);
@@ -394,9 +399,9 @@ pub(super) struct Snapshot {
 /// # Errors
 /// It is not a snapshot of that machine, or has an unsupported format.
 pub(super) fn read(mut from: Source, state: Read<AnyState>) -> io::Result<Snapshot> {
-    let (format, restore) = read_preface(&mut from)?;
+    let (format, (restore_id, restore_bytes)) = read_preface(&mut from)?;
     format.check().map_err(invalid)?;
-    let restoring = Restoring::read(restore, &mut from)?;
+    let restoring = Restoring::read(restore_id, restore_bytes, &mut from)?;
     let piece_ms = if format.has(Rule::RestoreTimeout) { from.decode("snapshot")? } else { 0 };
     let (origin, mut roster) =
         if format.has(Rule::Origin) { from.decode("snapshot")? } else { (None, Roster::default()) };

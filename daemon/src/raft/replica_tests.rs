@@ -127,9 +127,9 @@ fn an_empty_beginning_leaves_nothing_of_an_interrupted_restore() {
         let before = bytes_of(replica.frozen());
         let piece = Piece { id: 7, offset: 0, data: Bytes::from_static(b"abc"), done: None };
         apply(&mut replica, 0, Kind::Restore, &piece).unwrap();
-        assert!(replica.has_pieces());
+        assert!(replica.has_unfinished_restore());
         apply(&mut replica, 0, Kind::Restore, &Piece::default()).unwrap();
-        assert_eq!((replica.has_pieces(), bytes_of(replica.frozen())), (false, before));
+        assert_eq!((replica.has_unfinished_restore(), bytes_of(replica.frozen())), (false, before));
     }
 }
 

@@ -62,21 +62,22 @@ pub(super) struct PeerReports {
     in_vain: Mutex<Option<Instant>>,
     /// Since when this node's disk is nearly full.
     short: Mutex<Option<Instant>>,
-    /// Notified when that changes.
+    /// Notified when this node's disk becomes nearly full, or has enough space again.
     pub(super) space_changed: tokio::sync::Notify,
     /// The disk space of all voters, with the time of the last check.
     pub(super) disk_space: Mutex<Option<(Instant, VoterDiskSpace)>>,
     /// Cancelled when another node reports that this one was removed.
     pub(super) removal: CancellationToken,
-    /// Leaders whose logs conflict with this one.
+    /// Members whose logs conflict with this node's committed entries.
     pub(super) contradictions: Mutex<Contradictions>,
-    /// What this node has committed.
+    /// The entries that this node has seen committed in its latest terms.
     pub(super) terms: Mutex<Terms>,
-    /// Where the positions are stored. It holds the lock of DATA_DIR, which must end with the node.
+    /// The identity file, which stores the peers' positions. The reference is weak because
+    /// `Identity` holds the DATA_DIR lock, which must be released when the node stops.
     identity: OnceLock<Weak<Mutex<Identity>>>,
-    /// Locked while they are stored.
+    /// Held while the peers' positions are written to disk.
     storing: tokio::sync::Mutex<()>,
-    /// A task waits for that lock.
+    /// Whether a background task is already waiting to store the positions.
     is_queued: AtomicBool,
 }
 
@@ -90,8 +91,8 @@ fn most(one: LogRange, other: LogRange) -> LogRange {
 }
 
 impl PeerReports {
-    /// Reads the stored positions, and stores later ones there.
-    pub(super) fn keep_in(&self, identity: &Arc<Mutex<Identity>>) {
+    /// Loads the stored positions from `identity`, and uses it to store future updates.
+    pub(super) fn attach_identity(&self, identity: &Arc<Mutex<Identity>>) {
         self.identity.get_or_init(|| Arc::downgrade(identity));
         self.begin(identity.lock().seen());
         *self.terms.lock() = identity.lock().terms().clone();
@@ -116,7 +117,7 @@ impl PeerReports {
     /// Refuses a candidate or a voter whose log ends before a position that it has reported.
     ///
     /// # Errors
-    /// The reason.
+    /// Fails if the node's data is an older copy. The message contains both positions.
     pub(super) fn check_log_of(&self, id: RaftId, last: Option<peer::LogId>) -> Result<(), String> {
         let known = self.reports.lock().get(&id).map_or(0, |one| one.kept.index);
         let has = last.map_or(0, |last| last.index);
@@ -213,7 +214,7 @@ impl Core {
         let Some(identity) = peer_reports.identity().filter(|_| is_known) else { return };
         let seen = peer_reports.of(|id| membership.get_node(id).is_some());
         if let Some(last) = self.last_applied() {
-            peer_reports.terms.lock().note((last.term, last.index));
+            peer_reports.terms.lock().record_committed((last.term, last.index));
         }
         let terms = peer_reports.terms.lock().clone();
         if let Ok(Err(error)) =
@@ -223,8 +224,9 @@ impl Core {
         }
     }
 
-    /// The same without waiting: a slow disk must not delay an election.
-    fn store_positions_soon(&self) {
+    /// Stores the members' positions in a background task, so that a slow disk cannot delay an
+    /// election.
+    fn store_positions_in_background(&self) {
         if !self.peer_reports().is_queued.swap(true, Ordering::Relaxed) {
             let engine = self.clone();
             spawn(async move { engine.store_positions().await });
@@ -249,7 +251,7 @@ impl Core {
             let reports =
                 PeerReport { kept: most(kept, known), short: Some((short, Instant::now())) };
             self.peer_reports().reports.lock().insert(id, reports);
-            self.store_positions_soon();
+            self.store_positions_in_background();
         }
         known
     }
@@ -318,7 +320,7 @@ impl Core {
     /// `formats`: their announced formats.
     pub(super) async fn stand_before_all(&self, formats: &VecMap<String, Format>) {
         self.learn();
-        self.store_positions_soon();
+        self.store_positions_in_background();
         self.hash_state();
         let metrics = self.metrics();
         let me = self.transport().raft_id();
@@ -331,7 +333,7 @@ impl Core {
             let calls = async {
                 let link = self.stand_before(*id, member).await?;
                 self.compare_with(*id, &link).await?;
-                self.ask_for_memory(*id, &link).await
+                self.fetch_memory_limit(*id, &link).await
             };
             if let Err(why) = calls.await {
                 tracing::debug!(node = %member.node, why, "cannot compare logs and states");
@@ -340,10 +342,14 @@ impl Core {
         join_few(all).await;
     }
 
-    /// Whether a majority has gone on with this node, and without the one that takes it for an older copy. Then it is too late to stop
-    /// it: that would take their majority, and the node that knows better is the one that differs.
-    fn has_served_on(&self, without: RaftId) -> bool {
-        let serves = self.is_with_majority() && self.leader().is_none_or(|(id, _)| id != without);
+    /// Returns whether a majority has continued with this node and without member `without`, which
+    /// considers this node an older copy.
+    ///
+    /// It is then too late to halt this node: the others would lose their majority, and `without`
+    /// is now the node that differs.
+    fn majority_continued_without(&self, without: RaftId) -> bool {
+        let serves =
+            self.is_in_contact_with_majority() && self.leader().is_none_or(|(id, _)| id != without);
         (serves || self.conflicts_with(without)) && !self.is_alone()
     }
 
@@ -360,13 +366,15 @@ impl Core {
             let reports = link.raft(self.transport().destination(id)?, call, WITHIN).await;
             let reports =
                 reports.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
-            let RaftReply::Known(before) = reports else { return Err("another answer".to_owned()) };
+            let RaftReply::Known(before) = reports else {
+                return Err("unexpected reply".to_owned());
+            };
             // Entries may have been added and acknowledged while the request was in flight.
             let (has, _) = self.extents();
             if is_behind(has, before) || !self.peer_reports().confirmed_by.lock().contains(&id) {
                 self.compare_committed(id, &link).await?;
             }
-            if is_behind(has, before) && !self.has_served_on(id) {
+            if is_behind(has, before) && !self.majority_continued_without(id) {
                 self.halt(Halt::OlderCopy(format!(
                     "it ends at entry {} in term {}, but {} knows that it had entry {} in term {}",
                     has.index, has.term, member.node, before.index, before.term

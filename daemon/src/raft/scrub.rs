@@ -22,7 +22,8 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 /// replaced, and damaged log entries are made obsolete by a new snapshot.
 pub async fn scrub(
     engine: Core,
-    (fs, dir): (Arc<dyn Fs>, PathBuf),
+    fs: Arc<dyn Fs>,
+    dir: PathBuf,
     every: Duration,
     stop: CancellationToken,
 ) {
@@ -31,11 +32,16 @@ pub async fn scrub(
         while !stop.is_cancelled() {
             if tokio::time::timeout(pause, unreadable.changed()).await.is_ok() {
                 let error = unreadable.borrow_and_update().clone().map(|it| it.error.to_string());
-                tracing::warn!(error, "cannot read the log for a follower, which gets a snapshot");
+                tracing::warn!(
+                    error,
+                    "cannot read the log for a follower: sending a snapshot instead"
+                );
             }
-            // A follower waits for this, whatever the cause is.
-            let is_lacking =
-                engine.log().lacks(engine.log().status().purged.map_or(0, |id| id.index() + 1));
+            // Replace unreadable entries with a snapshot whatever the error was, because a follower
+            // is waiting for them.
+            let is_lacking = engine
+                .log()
+                .has_unreadable_from(engine.log().status().purged.map_or(0, |id| id.index() + 1));
             if is_lacking {
                 replace_log(&engine).await;
             }

@@ -128,7 +128,8 @@ impl RaftService {
                     vote_from_peer(&vote).map_err(unusable)?,
                     last.map(log_id_from_peer),
                 );
-                // The wire does not name the leader that hands over: it is that of the term before.
+                // The request does not name the leader that is handing over, so use the leader of
+                // the previous term.
                 let followed = transfer.then(|| self.engine.metrics().vote);
                 request.leadership_transfer_from =
                     followed.filter(|own| own.leader_id().term + 1 == vote.term);
@@ -161,7 +162,7 @@ impl RaftService {
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
             RaftCall::Compare(its) => Ok(RaftReply::Hashes(self.engine.compare(to.from, &its))),
             RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
-            RaftCall::Committed(last) => Ok(self.engine.answer_committed(to.from, last)),
+            RaftCall::Committed(last) => Ok(self.engine.handle_compare_committed(to.from, last)),
             RaftCall::Roster(told) => {
                 self.engine.is_told(to.from, told);
                 Ok(RaftReply::Roster(self.engine.knows(to.from)))
@@ -169,8 +170,8 @@ impl RaftService {
         }
     }
 
-    /// Handles a transfer of leadership. openraft gives the new leader only an election timeout to sync
-    /// its log, so this tries again while the disk is writing.
+    /// Handles a transfer of leadership. openraft gives the new leader only an election timeout to
+    /// sync its log, so this tries again while the disk is writing.
     async fn transfer(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
@@ -188,8 +189,8 @@ impl RaftService {
         }
     }
 
-    /// Refuses data that the disk cannot take now. The leader resends it after every timeout, and the
-    /// copies would pile up here.
+    /// Refuses data that the disk cannot take now. The leader resends it after every timeout, and
+    /// the copies would pile up here.
     fn check_capacity(&self, call: &RaftCall) -> Result<(), Fault> {
         let has_entries = matches!(call, RaftCall::Append { entries, .. } if !entries.is_empty());
         let starts_snapshot = matches!(call, RaftCall::Snapshot { offset: 0, .. });
@@ -208,7 +209,9 @@ impl RaftService {
     /// Refuses a node that this one must not follow.
     async fn check_sender(&self, from: u64, call: &RaftCall) -> Result<(), Fault> {
         if self.engine.transport().is_unfollowed(from) {
-            return Err(internal("no node can connect to yours: another one must lead"));
+            return Err(internal(
+                "no node can connect to the sender: another leader must be elected",
+            ));
         }
         let leads = matches!(call, RaftCall::Append { .. } | RaftCall::Snapshot { .. });
         if (leads || matches!(call, RaftCall::Vote { .. })) && self.engine.is_alone() {
@@ -311,8 +314,9 @@ impl RaftService {
         let committed = index_of(request.leader_commit.as_ref());
         self.commits.limit(&mut request, || self.engine.extents().0.index);
         let (raft, vote) = (self.engine.raft(), request.vote);
-        // openraft answers no heartbeat of a new leader until that leader's first append is on disk,
-        // and the leader gives up before a slow sync ends. So the first append is an empty one.
+        // openraft answers no heartbeat of a new leader until that leader's first append is on
+        // disk, and the leader gives up before a slow sync ends. So the first append is an empty
+        // one.
         let is_first = self.append_term.fetch_max(time.0, Ordering::Relaxed) < time.0;
         let empty = OptionFuture::from(is_first.then(|| {
             let empty = AppendEntriesRequest {
@@ -327,7 +331,7 @@ impl RaftService {
         let (_, reply) = unconstrained(join(empty, raft.append_entries(request))).await;
         let reply = reply.map_err(internal)?;
         if !matches!(reply, Err(AppendError::HigherVote(_))) {
-            self.engine.transport().heard_leader(from, time, committed);
+            self.engine.transport().heard_leader(from, time.0, time.1, committed);
         }
         Ok(match reply {
             Ok(_) => RaftReply::Appended,
@@ -363,20 +367,23 @@ impl RaftService {
                 || unusable(format!("snapshot piece at {at} of transfer {id} is not the next one"));
             Some(incoming.take_if(is_next).ok_or_else(stray)?.draft)
         };
-        let draft =
-            self.engine.receive(before, meta.clone(), piece.data).await.map_err(internal)?;
+        let draft = self
+            .engine
+            .write_snapshot_piece(before, meta.clone(), piece.data)
+            .await
+            .map_err(internal)?;
         if !piece.done {
             *incoming = Some(Incoming { from, id: piece.id, meta, draft });
             return Ok(RaftReply::Received(vote_to_peer(&vote)));
         }
         drop(incoming);
-        self.engine.transport().heard_leader(from, (piece.vote.term, 0), index_of(last.as_ref()));
+        self.engine.transport().heard_leader(from, piece.vote.term, 0, index_of(last.as_ref()));
         // On a slow disk, the leader may give up before this is finished. It continues
         // nevertheless, one at a time.
         let (engine, turn) = (self.engine.clone(), Arc::clone(&self.installing));
         let work = async move {
             let _turn = turn.lock().await;
-            let snapshot = engine.received(draft).await.map_err(internal)?;
+            let snapshot = engine.finish_received_snapshot(draft).await.map_err(internal)?;
             engine.raft().install_full_snapshot(vote, snapshot).await.map_err(internal)
         };
         let reply = spawn(work).await.map_err(internal)??;

@@ -22,7 +22,7 @@ use dsync_core::raft::disk_space::Space;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::encode::{Each, Encode};
+use super::encode::{Encode, FnWriter};
 use super::fs::Fs;
 use super::types::{
     LogId, SnapshotMeta, StoredMembership, Unusable, log_id_from_peer, log_id_to_peer,
@@ -204,10 +204,11 @@ impl SnapshotStore {
     /// [`SnapshotError::Damaged`] or [`SnapshotError::Format`] with the file; no older snapshot is
     /// used instead.
     pub fn current(&self) -> Result<Option<Snapshot>, SnapshotError> {
-        self.open_current()?.map(Stored::whole).transpose()
+        self.open_current()?.map(Stored::read_into_memory).transpose()
     }
 
-    /// The same, without its state in memory.
+    /// Like [`current`](Self::current), but returns the open file instead of loading the state into
+    /// memory.
     pub(super) fn open_current(&self) -> Result<Option<Stored>, SnapshotError> {
         let _publishing = self.publishing.lock();
         open_newest(self.fs.as_ref(), &self.dir)
@@ -260,8 +261,9 @@ impl SnapshotStore {
     /// Writes a state to a temporary file while it is encoded.
     pub(super) fn write_state(&self, meta: &SnapshotMeta, state: &Encode) -> io::Result<Written> {
         let mut draft = self.draft(meta)?;
-        state(&mut Each(|piece: &[u8]| -> io::Result<()> {
-            // Backups and other roles may have counted on the same space. A log that finds none stops the node.
+        state(&mut FnWriter(|piece: &[u8]| -> io::Result<()> {
+            // Recheck the free space for each piece, because backups and other roles may be using
+            // it too. If the log runs out of space, the node stops.
             let bytes = u64::try_from(piece.len()).unwrap_or(u64::MAX);
             if self.space().is_some_and(|space| !space.takes(bytes)) {
                 return Err(io::ErrorKind::StorageFull.into());

@@ -16,14 +16,15 @@ use super::types::SnapshotMeta;
 
 /// Pause after there was no space for a snapshot.
 const REST: Duration = Duration::from_secs(10);
-/// With this much space to spare beside four times its estimate, the size of a snapshot is not counted.
-const PLENTY: u64 = 1 << 30;
+/// If the disk has space for four times a snapshot's estimated size plus this margin, the exact
+/// size is not computed.
+const AMPLE_SPACE_MARGIN: u64 = 1 << 30;
 
-/// The state after the applied entries, to be encoded while the machine goes on.
+/// A point-in-time view of the state, which can be encoded while the machine keeps running.
 pub(super) struct Frozen {
     pub(super) meta: SnapshotMeta,
     pub(super) state: Encode,
-    /// Its approximate size in bytes.
+    /// Approximate encoded size in bytes.
     pub(super) estimate: u64,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct SnapshotMaintenance {
     retry_at: Mutex<Option<Instant>>,
 }
 
-fn is_full(error: &io::Error) -> bool {
+fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -58,8 +59,9 @@ impl SnapshotMaintenance {
         self.retry_at.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Writes so many bytes if there is space; `None`: there is not enough.
-    fn if_it_fits<T>(
+    /// Calls `write` if the disk has space for `bytes` bytes. Returns `None` if it does not, or if
+    /// the disk fills up during the write.
+    fn write_if_space<T>(
         &self,
         bytes: u64,
         write: impl FnOnce() -> io::Result<T>,
@@ -69,13 +71,14 @@ impl SnapshotMaintenance {
             return Ok(None);
         }
         match write() {
-            Err(error) if is_full(&error) => Ok(None),
+            Err(error) if is_disk_full(&error) => Ok(None),
             written => written.map(Some),
         }
     }
 
-    /// Reports a snapshot of this size that does not fit, and pauses.
-    fn put_off(&self, about: ProblemKind, bytes: u64) {
+    /// Reports that a snapshot of `bytes` bytes does not fit on the disk, and delays the next
+    /// attempt.
+    fn report_no_space(&self, about: ProblemKind, bytes: u64) {
         self.state.store(bytes, Ordering::Relaxed);
         *self.retry_at.lock() = Some(Instant::now() + REST);
         let (bytes, free) = (bytes >> 20, self.store.space().map_or(0, |space| space.free >> 20));
@@ -89,27 +92,29 @@ impl SnapshotMaintenance {
         self.active_problems.set(about, Explanation::new(what).advise("free some space"));
     }
 
-    /// Writes a state to a temporary file. `Err` inside: there is no space for so many bytes.
+    /// Writes a state to a temporary file. If the disk lacks space, the inner `Err` holds the size
+    /// of the state.
     pub(super) fn write(&self, frozen: &Frozen) -> io::Result<Result<Written, u64>> {
         let Frozen { meta, state, estimate } = frozen;
-        let ample = estimate.saturating_mul(4).saturating_add(PLENTY);
+        let ample = estimate.saturating_mul(4).saturating_add(AMPLE_SPACE_MARGIN);
         let is_tight = self.store.space().is_some_and(|space| !space.takes(ample));
         let bytes = if is_tight { encode::length(state)? } else { *estimate };
-        Ok(self.if_it_fits(bytes, || self.store.write_state(meta, state))?.ok_or(bytes))
+        Ok(self.write_if_space(bytes, || self.store.write_state(meta, state))?.ok_or(bytes))
     }
 
-    /// Stores a snapshot of this node's own state as the latest; false: there is no space.
+    /// Stores this node's own state as the latest snapshot. Returns `false` if the disk lacks
+    /// space.
     pub(super) fn keep(&self, frozen: &Frozen) -> io::Result<bool> {
         match self.write(frozen)? {
             Ok(written) => self.publish(written).map(|()| true),
             Err(bytes) => {
-                self.put_off(ProblemKind::Room, bytes);
+                self.report_no_space(ProblemKind::Room, bytes);
                 Ok(false)
             }
         }
     }
 
-    /// Makes a snapshot the latest, which also solves the problems of the previous one.
+    /// Makes `written` the latest snapshot, and clears the problems reported for earlier snapshots.
     pub(super) fn publish(&self, written: Written) -> io::Result<()> {
         self.state.store(written.bytes(), Ordering::Relaxed);
         self.store.publish(written)?;
@@ -119,10 +124,11 @@ impl SnapshotMaintenance {
         Ok(())
     }
 
-    /// Writes a piece of the leader's snapshot, next to the latest one. `draft` has those before it.
+    /// Appends a piece of the leader's snapshot to `draft`, or to a new temporary file next to the
+    /// latest snapshot.
     ///
     /// # Errors
-    /// `StorageFull`, or those of the system: the file is removed.
+    /// `StorageFull` or another I/O error. The temporary file is then removed.
     pub(super) fn receive(
         &self,
         draft: Option<Draft>,
@@ -136,8 +142,8 @@ impl SnapshotMaintenance {
             draft.write(before, piece)?;
             Ok(draft)
         };
-        self.if_it_fits(bytes, write)?.ok_or_else(|| {
-            self.put_off(ProblemKind::Received, before + bytes);
+        self.write_if_space(bytes, write)?.ok_or_else(|| {
+            self.report_no_space(ProblemKind::Received, before + bytes);
             io::ErrorKind::StorageFull.into()
         })
     }

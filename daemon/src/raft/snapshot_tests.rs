@@ -174,7 +174,7 @@ fn an_open_snapshot_is_read_to_its_end_though_a_later_one_replaces_it() {
     let mut fifth = store.open_current().unwrap().unwrap();
     assert_eq!(fifth.next(4).unwrap(), b"the ");
     store.save(&snapshot(6, b"six")).unwrap();
-    assert_eq!((fifth.left(), fifth.next(100).unwrap()), (5, b"fifth".to_vec()));
+    assert_eq!((fifth.remaining_bytes(), fifth.next(100).unwrap()), (5, b"fifth".to_vec()));
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn damage_after_the_check_keeps_the_last_piece_back() {
     let store = open(&fs);
     store.save(&snapshot(5, b"the fifth")).unwrap();
     let mut fifth = store.open_current().unwrap().unwrap();
-    let first = usize::try_from(store.size()).unwrap() - CHECKSUM - fifth.left();
+    let first = usize::try_from(store.size()).unwrap() - CHECKSUM - fifth.remaining_bytes();
     fs.flip_bit(&fs.files()[0], first, 1).unwrap();
     assert_ne!(fifth.next(4).unwrap(), b"the ");
     assert!(matches!(fifth.next(100), Err(SnapshotError::Damaged { .. })));

@@ -4,7 +4,8 @@
 //! so no follower would ever start an election. But slow disks, large entries and snapshots delay
 //! commits too, and an election would only add to that. So a leader that commits nothing sends each
 //! follower a message of a few packets that needs no disk, and resigns only if these are lost.
-//! A single follower that makes no progress gets the same message, so that the doctor can name its link.
+//! A single follower that makes no progress gets the same message, so that the doctor can name its
+//! link.
 
 use std::time::Duration;
 
@@ -97,7 +98,8 @@ impl Core {
         (membership.voter_ids().count(), answering.collect())
     }
 
-    /// The followers that answer heartbeats but lack committed entries, each with its last index.
+    /// Returns the followers that answer heartbeats but lack committed entries, each with its last
+    /// index.
     fn followers_behind(&self) -> Vec<(Member, u64)> {
         let (matched, committed) =
             (self.metrics().replication.unwrap_or_default(), self.reached().committed);
@@ -144,15 +146,16 @@ impl Core {
         .await
     }
 
-    /// Tests the links to those of these members that have got nothing for a while. A large append would take a
-    /// minute to fail.
+    /// Probes the links to the members in `behind` that have made no recent progress. Waiting for a
+    /// large append to time out would take a minute.
     pub(super) async fn test_links(&self, mut behind: Vec<Member>) {
         let transport = self.transport();
         behind.retain(|(id, _)| {
-            transport.note(*id, |it| it.stall.is_none() && it.quiet_since.elapsed() > AGAIN)
+            transport
+                .update_contact(*id, |it| it.stall.is_none() && it.quiet_since.elapsed() > AGAIN)
         });
         for ((id, _), sent) in self.send_large(behind).await {
-            transport.note(id, |contact| {
+            transport.update_contact(id, |contact| {
                 if sent != Sent::Answered && contact.quiet_since.elapsed() > AGAIN {
                     contact.stall = Some(format!("a message of {LARGE} bytes gets no answer"));
                 }

@@ -35,7 +35,8 @@ fn index(id: Option<&LogId>) -> u64 {
     id.map_or(0, LogId::index)
 }
 
-/// The metrics of openraft, corrected for a deposed leader that cannot publish them because its disk hangs.
+/// Returns the metrics of openraft, corrected for a deposed leader that cannot publish them because
+/// its disk hangs.
 fn current_metrics(engine: &Core) -> Metrics {
     let mut metrics = engine.metrics();
     if metrics.state == ServerState::Leader && engine.log().has_term_ended(metrics.current_term) {

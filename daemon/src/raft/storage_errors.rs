@@ -1,4 +1,4 @@
-//! The texts, conditions and fixes of the errors of DATA_DIR.
+//! Messages, conditions and suggested fixes for storage errors in DATA_DIR.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,7 @@ use super::snapshot::{self, SnapshotError};
 
 const NEWER: &str = "start the newer version";
 
-/// Explains any error of the storage.
+/// Converts a storage error into an explanation for the operator.
 pub fn explain(error: &io::Error) -> Explanation {
     let known = error.get_ref().and_then(|inner| {
         (inner.downcast_ref().map(IdentityError::explanation))
@@ -33,7 +33,7 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
     let what = Explanation::new(format!("cannot {doing} {}: {error}", path.display()))
         .of(Condition::FileError { is_denied });
     if kind == io::ErrorKind::StorageFull
-        && let Some(fix) = super::fs::lack_of_inodes(path)
+        && let Some(fix) = super::fs::inode_shortage_fix(path)
     {
         what.advise(Fix::start(fix))
     } else if matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
@@ -49,39 +49,38 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
     }
 }
 
-fn in_use(what: &str) -> Explanation {
+fn explain_in_use(what: &str) -> Explanation {
     Explanation::new(format!("{what} {IN_USE}"))
         .of(Condition::DataDirInUse)
         .advise(Fix::start("stop that one, or set another DATA_DIR"))
 }
 
-/// The advice for data that is damaged or missing.
-fn or_rejoin(first: &str) -> String {
+/// Appends the instructions for rejoining the cluster to advice about damaged or missing data.
+fn with_rejoin_advice(first: &str) -> String {
     format!("{first}. {REJOIN}")
 }
 
 impl IdentityError {
-    /// Why the node cannot start.
+    /// Explains why the node cannot start, and how to fix it.
     pub fn explanation(&self) -> Explanation {
         let of_dir =
             |dir: &Path, what: &str| Explanation::new(format!("DATA_DIR {} {what}", dir.display()));
         match self {
             Self::Io { doing, path, source } => explain_file_error(doing, path, source),
-            Self::InUse(dir) => in_use(&format!("DATA_DIR {}", dir.display())),
+            Self::InUse(dir) => explain_in_use(&format!("DATA_DIR {}", dir.display())),
             Self::Foreign { path, names } => {
                 of_dir(path, &format!("is not a data directory of dsync, it contains {names}"))
                     .advise(Fix::start("set DATA_DIR to an empty or new directory"))
             }
-            Self::Lost(dir) => {
-                of_dir(dir, "contains a log but no file `identity`").advise(or_rejoin("restore it"))
-            }
+            Self::Lost(dir) => of_dir(dir, "contains a log but no file `identity`")
+                .advise(with_rejoin_advice("restore it")),
             Self::LogLost { dir, cluster } => Explanation::new(format!(
                 "{} contains no log, but DATA_DIR {} belongs to a node of cluster {cluster}: this \
                  node has lost its votes and entries, and must not vote under its old raft id",
                 dir.join("log").display(),
                 dir.display()
             ))
-            .advise(or_rejoin("Restore the files of the folder (is their disk mounted?)")),
+            .advise(with_rejoin_advice("Restore the files of the folder (is their disk mounted?)")),
             Self::OtherNode { path, found, wanted } => {
                 of_dir(path, &format!("{BELONGS_TO}{found:?}, this is node {wanted:?}"))
                     .of(Condition::DataDirOfNode { node: found.clone() })
@@ -108,13 +107,13 @@ impl IdentityError {
                 "{} is damaged or was written by a later version ({why})",
                 path.display()
             ))
-            .advise(or_rejoin("restore a good copy")),
+            .advise(with_rejoin_advice("restore a good copy")),
         }
     }
 }
 
 impl LogError {
-    /// Why the log cannot be used.
+    /// Explains why the log cannot be used.
     pub fn explanation(&self) -> Explanation {
         let of_file =
             |file: &Path, what: String| Explanation::new(format!("{} {what}", file.display()));
@@ -126,24 +125,24 @@ impl LogError {
             )
             .detail("This was not caused by an interrupted write: the data had been synced to disk")
             .detail("Nothing was changed")
-            .advise(or_rejoin("Check the disk")),
+            .advise(with_rejoin_advice("Check the disk")),
             Self::Shorter { path, what, wanted } => of_file(
                 path,
                 format!("{what}: {wanted} bytes of it were on disk when this node stopped"),
             )
             .detail("Nothing was changed")
-            .advise(or_rejoin("Restore the file if there is a copy")),
+            .advise(with_rejoin_advice("Restore the file if there is a copy")),
             Self::Missing { path, first, last } => Explanation::new(format!(
                 "entries {first} to {last} are missing: no file before {} contains them",
                 path.display()
             ))
-            .advise(or_rejoin("Restore the removed files")),
+            .advise(with_rejoin_advice("Restore the removed files")),
             Self::Format { path, offset, format, known } => of_file(
                 path,
                 format!("has format {format} at byte {offset}, this version reads format {known}"),
             )
             .advise(NEWER),
-            Self::InUse { path } => in_use(&path.display().to_string()),
+            Self::InUse { path } => explain_in_use(&path.display().to_string()),
             Self::TooLarge { index, size, max } => Explanation::new(format!(
                 "entry {index} has {size} bytes, the limit of the log is {max}: send smaller commands"
             )),
@@ -156,14 +155,14 @@ impl LogError {
 }
 
 impl SnapshotError {
-    /// Why the snapshots cannot be used.
+    /// Explains why the snapshots cannot be used.
     pub fn explanation(&self) -> Explanation {
         match self {
             Self::Io { doing, path, source } => explain_file_error(doing, path, source),
             Self::Damaged { path, why } => {
                 Explanation::new(format!("snapshot {} is damaged: {why}", path.display()))
                     .detail("An older one cannot replace it, because the log starts after it")
-                    .advise(or_rejoin("Check the disk"))
+                    .advise(with_rejoin_advice("Check the disk"))
             }
             Self::Format { path, format } => Explanation::new(format!(
                 "snapshot {} has format {format}, this version reads format {}",
@@ -181,7 +180,7 @@ impl SnapshotError {
                      snapshot was removed",
                     dir.display()
                 ))
-                .advise(or_rejoin("Restore it"))
+                .advise(with_rejoin_advice("Restore it"))
             }
             Self::OutOfOrder { offset, expected } => {
                 format!("received a piece of a snapshot at {offset}, expected it at {expected}")

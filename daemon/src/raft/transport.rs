@@ -153,7 +153,7 @@ impl Transport {
     }
 
     /// Handles an append of the leader of a term, with its cluster time and what it has committed.
-    pub fn heard_leader(&self, leader: RaftId, (term, t_ms): (u64, u64), committed: u64) {
+    pub fn heard_leader(&self, leader: RaftId, term: u64, t_ms: u64, committed: u64) {
         let before = self.leader_heard.lock().replace((leader, Instant::now()));
         let silence = Duration::from_millis(2 * self.timers.election_max_ms);
         if before.is_none_or(|(_, at)| at.elapsed() > silence) {
@@ -272,7 +272,7 @@ impl Transport {
         self.missed.lock().is_some_and(|at| at.elapsed() < within)
     }
 
-    /// The nodes that this one knows.
+    /// Returns the directory of known nodes.
     pub(super) fn nodes(&self) -> &Nodes {
         &self.nodes
     }
@@ -282,7 +282,7 @@ impl Transport {
         &self.links
     }
 
-    /// What this node knows of the logs and disks of the others.
+    /// Returns the log positions and disk states that the other members have reported.
     pub(super) fn peer_reports(&self) -> &PeerReports {
         &self.peer_reports
     }
@@ -390,14 +390,18 @@ impl Transport {
         fault.to_string()
     }
 
-    /// Updates what is known of the answers of a peer.
-    pub(super) fn note<T>(&self, peer: RaftId, update: impl FnOnce(&mut Contact) -> T) -> T {
+    /// Calls `update` on the peer's [`Contact`], creating it if necessary.
+    pub(super) fn update_contact<T>(
+        &self,
+        peer: RaftId,
+        update: impl FnOnce(&mut Contact) -> T,
+    ) -> T {
         update(self.contacts.lock().get_or_insert_with(peer, Contact::new))
     }
 
     /// Records a failure, and logs it once per outage.
     pub(super) fn note_failure(&self, peer: RaftId, node: &RaftNode, why: &str) {
-        if self.note(peer, |contact| contact.failed(why)) {
+        if self.update_contact(peer, |contact| contact.record_failure(why)) {
             tracing::warn!(
                 node = self.own_greeting.node(),
                 peer = %node.node,

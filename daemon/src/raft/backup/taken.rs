@@ -1,4 +1,4 @@
-//! A backup that was taken, and waits for its client. Everything here blocks.
+//! An encoded backup that is waiting to be downloaded. All operations block.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::failed;
 use super::transfer_slots::SLOTS;
 use crate::raft::chunks::Chunks;
-use crate::raft::encode::{self, Each, Encode};
+use crate::raft::encode::{self, Encode, FnWriter};
 use crate::raft::engine::Core;
 use crate::raft::snapshot::Written;
 use crate::raft::snapshot_maintenance::Frozen;
@@ -20,26 +20,30 @@ use crate::raft::types::SnapshotMeta;
 
 /// Size of a piece on the network: well below the frame limit for clients.
 pub(super) const PIECE: usize = 256 * 1024;
-/// Stands before the memory of a state, at its end. Earlier versions ignore what follows a state.
-const MEMORY: [u8; 8] = *b"DSYNCMEM";
+/// Marks the trailer that records the memory usage of a state. Earlier versions ignore any bytes
+/// after the state.
+const MEMORY_TRAILER_MAGIC: [u8; 8] = *b"DSYNCMEM";
 
-/// Ends a state with the memory that it takes: a restore cannot tell that from its size.
-pub(in crate::raft) fn with_memory(state: Encode, memory: u64) -> Encode {
+/// Appends a trailer with the memory usage of the state, because a restore cannot derive that from
+/// the encoded size.
+pub(in crate::raft) fn with_memory_trailer(state: Encode, memory: u64) -> Encode {
     Box::new(move |to| {
         state(to)?;
-        to.write_all([MEMORY, memory.to_le_bytes()].as_flattened())
+        to.write_all([MEMORY_TRAILER_MAGIC, memory.to_le_bytes()].as_flattened())
     })
 }
 
-/// The memory that a state in a backup takes. If it does not tell, it may consist of small records.
-pub(super) fn memory_of(state: &Chunks) -> u64 {
-    let end = state.end::<16>();
-    let told = end.as_ref().and_then(|end| end.strip_prefix(&MEMORY)?.try_into().ok());
-    told.map_or_else(|| wide(state.len()).saturating_mul(4), u64::from_le_bytes)
+/// Returns the memory needed by the state in a backup. Without a trailer, assumes four times the
+/// encoded size, because the state may consist of small records.
+pub(super) fn memory_needed_for(state: &Chunks) -> u64 {
+    let end = state.last_bytes::<16>();
+    let recorded =
+        end.as_ref().and_then(|end| end.strip_prefix(&MEMORY_TRAILER_MAGIC)?.try_into().ok());
+    recorded.map_or_else(|| to_u64(state.len()).saturating_mul(4), u64::from_le_bytes)
 }
 
 /// Adds the header and the checksum to a state.
-pub(in crate::raft) fn whole(header: &Header, state: Encode) -> Encode {
+pub(in crate::raft) fn with_header_and_checksum(header: &Header, state: Encode) -> Encode {
     let header = header.write();
     Box::new(move |to| {
         let header = header.as_ref().ok_or_else(|| io::Error::other("cannot write the header"))?;
@@ -49,37 +53,38 @@ pub(in crate::raft) fn whole(header: &Header, state: Encode) -> Encode {
             to.write_all(piece)
         };
         both(header)?;
-        state(&mut Each(both))?;
+        state(&mut FnWriter(both))?;
         to.write_all(&sum.digest().to_le_bytes())
     })
 }
 
-fn wide(bytes: usize) -> u64 {
+fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// True if every slot can have this backup in memory. An estimate would lack headers, errors and schedules.
-fn fits(memory: Usage, backup: &Encode) -> io::Result<bool> {
-    Ok(memory.survives(encode::length(backup)?.saturating_mul(wide(SLOTS))))
+/// Returns whether there is enough memory for one copy of this backup per transfer slot. Measures
+/// the exact size, because an estimate would omit headers, errors and schedules.
+fn fits_in_memory(memory: Usage, backup: &Encode) -> io::Result<bool> {
+    Ok(memory.survives(encode::length(backup)?.saturating_mul(to_u64(SLOTS))))
 }
 
 /// The bytes of a backup.
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum EncodedBackup {
     OnDisk(Written),
-    /// The disk is full or broken, which is when a backup is wanted most.
+    /// The fallback for a full or broken disk, which is when a backup is needed most.
     InMemory(Vec<u8>),
 }
 
-impl Taken {
+impl EncodedBackup {
     pub(super) fn new(engine: &Core, state: Encode) -> Result<Self, Fault> {
-        let estimate = wide(engine.state_bytes());
+        let estimate = to_u64(engine.state_bytes());
         let backup = Frozen { meta: SnapshotMeta::default(), state, estimate };
-        if let Ok(Ok(written)) = engine.spool(&backup) {
+        if let Ok(Ok(written)) = engine.write_backup_file(&backup) {
             return Ok(Self::OnDisk(written));
         }
-        if !fits(engine.memory(), &backup.state).map_err(|error| failed(&error))? {
-            let text = "neither the disk nor the memory of the leader has room for a backup";
+        if !fits_in_memory(engine.memory(), &backup.state).map_err(|error| failed(&error))? {
+            let text = "the leader has neither enough disk space nor enough memory for a backup";
             return Err(Fault::new(Code::LimitReached, text).hint(
                 "free space on the disk of its DATA_DIR, or stop a node and use `--from DATA_DIR`",
             ));
@@ -90,16 +95,16 @@ impl Taken {
     fn len(&self) -> u64 {
         match self {
             Self::OnDisk(file) => file.data_bytes(),
-            Self::InMemory(bytes) => wide(bytes.len()),
+            Self::InMemory(bytes) => to_u64(bytes.len()),
         }
     }
 
     pub(super) fn is_one_piece(&self) -> bool {
-        self.len() <= wide(PIECE)
+        self.len() <= to_u64(PIECE)
     }
 
-    /// The piece at that offset, for the transfer with that id.
-    pub(super) fn piece(&self, id: u64, offset: u64) -> Result<AdminReply, Fault> {
+    /// Returns the reply that carries the piece at `offset` for transfer `id`.
+    pub(super) fn read_piece(&self, id: u64, offset: u64) -> Result<AdminReply, Fault> {
         let past_end =
             || Fault::new(Code::InvalidArgument, format!("offset {offset} is past the end"));
         let total = self.len();
@@ -125,7 +130,9 @@ mod tests {
     #[test]
     fn a_backup_in_memory_leaves_room_for_one_beside_it() {
         let memory = Usage { used: 400, own: 800, limit: 800 };
-        let of = |bytes: usize| fits(memory, &encode::encode_later(vec![7_u8; bytes])).unwrap();
+        let of = |bytes: usize| {
+            fits_in_memory(memory, &encode::encode_later(vec![7_u8; bytes])).unwrap()
+        };
         assert_eq!([of(290), of(400)], [true, false]);
     }
 }

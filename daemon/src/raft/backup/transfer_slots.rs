@@ -47,17 +47,18 @@ impl<T: Send + 'static> TransferSlots<T> {
     /// its transfer has been idle for a few seconds.
     pub(super) async fn take(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
         let busy = || Fault::unavailable(format!("{SLOTS} backups are already being transferred"));
-        self.take_one_of(SLOTS, id).await.ok_or_else(busy)
+        self.take_with_limit(SLOTS, id).await.ok_or_else(busy)
     }
 
-    /// The same for a restore: the memory has room for only one, and so has the log.
-    pub(super) async fn take_alone(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
-        self.take_one_of(1, id)
+    /// Like [`take`](Self::take), but allows only one transfer at a time. Restores use this,
+    /// because memory and the log can each hold only one restore.
+    pub(super) async fn take_exclusive(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
+        self.take_with_limit(1, id)
             .await
             .ok_or_else(|| Fault::unavailable("another restore is running"))
     }
 
-    async fn take_one_of(&self, slots: usize, id: u64) -> Option<TransferSlot<T>> {
+    async fn take_with_limit(&self, slots: usize, id: u64) -> Option<TransferSlot<T>> {
         let until = Instant::now() + PREEMPT_AFTER;
         loop {
             let now = Instant::now();
@@ -178,12 +179,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_restore_replaces_an_abandoned_one_and_no_running_one() {
         let slots = TransferSlots::default();
-        slots.take_alone(1).await.unwrap().begin(1);
-        slots.take_alone(2).await.unwrap().begin(2);
+        slots.take_exclusive(1).await.unwrap().begin(1);
+        slots.take_exclusive(2).await.unwrap().begin(2);
         assert!(slots.end(1).is_none());
         let replicated = slots.end(2).unwrap();
-        assert!(slots.take_alone(3).await.unwrap_err().message.contains("another restore"));
+        assert!(slots.take_exclusive(3).await.unwrap_err().message.contains("another restore"));
         drop(replicated);
-        slots.take_alone(3).await.unwrap();
+        slots.take_exclusive(3).await.unwrap();
     }
 }

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::ProposeError;
 use super::memory::Memory;
-use crate::raft::backup::with_memory;
+use crate::raft::backup::with_memory_trailer;
 use crate::raft::encode::{self, Encode};
 use crate::raft::log::{LogReader, LogStore, LogWatch};
 use crate::raft::machine::{AppliedState, Shared, StateMachine};
@@ -97,7 +97,8 @@ impl Core {
         shared: Arc<Shared>,
         mut log: LogStore,
         transport: Arc<Transport>,
-        (timers, options): (Timers, EngineOptions),
+        timers: Timers,
+        options: EngineOptions,
     ) -> io::Result<Self> {
         shared.load()?;
         let time = Arc::downgrade(&shared);
@@ -131,8 +132,8 @@ impl Core {
             memory: Mutex::new(Memory::new(options.memory_bytes)),
         };
         let core = Self { inner: Arc::new(inner) };
-        // Before the first request: the state may fill the memory already.
-        core.count_memory(&VecMap::default());
+        // Measure memory before the first request, because the loaded state may already fill it.
+        core.update_memory_usage(&VecMap::default());
         let clock = Arc::downgrade(&core.inner);
         core.inner.transport.set_clock(Box::new(move || {
             clock.upgrade().map_or(0, |inner| inner.leader_time().map_or(0, |(_, t)| t))
@@ -210,8 +211,8 @@ impl Core {
         heard.is_some_and(|(_, at)| at.elapsed() < patience)
     }
 
-    /// True if this node hears a leader, or leads with a quorum.
-    pub(in crate::raft) fn is_with_majority(&self) -> bool {
+    /// Returns whether this node has recently heard from a leader, or is a leader with a quorum.
+    pub(in crate::raft) fn is_in_contact_with_majority(&self) -> bool {
         self.hears_leader() || self.quorum_ack_age().is_some() && self.quorum_lost_for().is_none()
     }
 
@@ -291,7 +292,7 @@ impl Core {
         (
             self.reached().applied,
             machine.now_ms(),
-            with_memory(machine.backup(now_ms), machine.memory()),
+            with_memory_trailer(machine.backup(now_ms), machine.memory()),
         )
     }
 

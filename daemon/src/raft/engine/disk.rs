@@ -38,7 +38,7 @@ impl Core {
         usize::try_from(self.inner.shared.snapshots.store.size()).unwrap_or(usize::MAX)
     }
 
-    /// Approximate size of a snapshot that is taken now.
+    /// Returns the approximate size in bytes of a snapshot of the current state.
     pub(in crate::raft) fn state_bytes(&self) -> usize {
         usize::try_from(self.inner.shared.machine.lock().weight()).unwrap_or(usize::MAX)
     }
@@ -49,8 +49,8 @@ impl Core {
         total.and_then(|part| usize::try_from(part).ok()).unwrap_or(usize::MAX)
     }
 
-    /// Refuses new work while the memory or the disks of a majority are nearly full; commands that free
-    /// space are still accepted.
+    /// Refuses new work while the memory or the disks of a majority are nearly full; commands that
+    /// free space are still accepted.
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
@@ -59,10 +59,10 @@ impl Core {
         self.check_memory()
     }
 
-    /// The same for the disks alone.
+    /// Refuses new work while the disks of a majority are nearly full. Does not check memory.
     ///
     /// # Errors
-    /// `LimitReached`; nothing was done.
+    /// `LimitReached`, or `Unavailable` if the state of the other disks is not known yet.
     pub fn check_disks(&self) -> Result<(), Fault> {
         let last = *self.peer_reports().disk_space.lock();
         let disk_space = match last {
@@ -128,7 +128,7 @@ impl Core {
         let voters = membership.voter_ids();
         let voters: VecMap<_, _> =
             voters.filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect();
-        self.count_memory(&voters);
+        self.update_memory_usage(&voters);
         let disk_space = peer_reports.disk_space(self.transport().raft_id(), &voters);
         *peer_reports.disk_space.lock() = Some((Instant::now(), disk_space));
         disk_space
@@ -144,11 +144,12 @@ impl Core {
         self.inner.shared.snapshots.is_backing_off()
     }
 
-    /// Writes a piece of the leader's snapshot to disk, after those in `draft`.
+    /// Appends a piece of the leader's snapshot to `draft`, or to a new temporary file.
     ///
     /// # Errors
-    /// There is no space, or the disk fails: the pieces are dropped.
-    pub(in crate::raft) async fn receive(
+    /// Fails if the disk is full or returns an error. The pieces received so far are then
+    /// discarded.
+    pub(in crate::raft) async fn write_snapshot_piece(
         &self,
         draft: Option<Draft>,
         meta: SnapshotMeta,
@@ -158,11 +159,14 @@ impl Core {
         machine.run_blocking(move |it| it.snapshots.receive(draft, &meta, &piece)).await
     }
 
-    /// Completes that snapshot and reads it back, before anything depends on it.
+    /// Completes a received snapshot and verifies it by reading it back, before it is installed.
     ///
     /// # Errors
-    /// Same as [`receive`](Self::receive).
-    pub(in crate::raft) async fn received(&self, draft: Draft) -> io::Result<SnapshotOf> {
+    /// Same as [`write_snapshot_piece`](Self::write_snapshot_piece).
+    pub(in crate::raft) async fn finish_received_snapshot(
+        &self,
+        draft: Draft,
+    ) -> io::Result<SnapshotOf> {
         let check = || {
             let written = draft.close()?;
             let file = Box::new(written.open()?);
@@ -174,8 +178,12 @@ impl Core {
         self.run_blocking(check).await?
     }
 
-    /// Writes a backup to a temporary file; `Err`: the disk has no space for so many bytes. This blocks.
-    pub(in crate::raft) fn spool(&self, backup: &Frozen) -> io::Result<Result<Written, u64>> {
+    /// Writes a backup to a temporary file, blocking the thread. If the disk lacks space, the inner
+    /// `Err` holds the size of the backup.
+    pub(in crate::raft) fn write_backup_file(
+        &self,
+        backup: &Frozen,
+    ) -> io::Result<Result<Written, u64>> {
         self.inner.shared.snapshots.write(backup)
     }
 

@@ -36,14 +36,14 @@ impl Core {
         self.inner.shared.hashes.compared.lock().own().collect()
     }
 
-    /// Compares the hashes of a member with those of this node, and returns these.
+    /// Compares a member's state hashes with this node's, and returns this node's hashes.
     pub(in crate::raft) fn compare(&self, id: RaftId, theirs: &[StateHash]) -> Vec<StateHash> {
         let mut compared = self.inner.shared.hashes.compared.lock();
         let (news, own) = (compared.compare(id, theirs), compared.own().collect());
         drop(compared);
         if let Some(index) = news {
             let problem = state_differs(&self.transport().name_of(id), index);
-            tracing::error!("{problem}: `dsctl doctor cluster raft` names the node to mend");
+            tracing::error!("{problem}: `dsctl doctor cluster raft` shows which node to repair");
         }
         own
     }
@@ -60,7 +60,8 @@ impl Core {
         if !link.format().has(Rule::StateHashes) {
             return Ok(());
         }
-        // This node may stop at what it finds. The others must have found the same by then, or nobody could name it.
+        // Send our hashes too, because the comparison may halt this node. The others must have seen
+        // the mismatch by then, or none of them could report which node differs.
         let sent = self.hashes();
         let call = if link.format().has(Rule::HaltWhenOutvoted) {
             RaftCall::Compare(sent.clone())
@@ -69,7 +70,7 @@ impl Core {
         };
         let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
         let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
-        let RaftReply::Hashes(mut theirs) = told else { return Err("another answer".to_owned()) };
+        let RaftReply::Hashes(mut theirs) = told else { return Err("unexpected reply".to_owned()) };
         theirs.retain(|other| sent.iter().any(|own| own.index == other.index));
         self.compare(id, &theirs);
         let voters: Vec<RaftId> = self.metrics().membership_config.voter_ids().collect();
@@ -80,7 +81,8 @@ impl Core {
         Ok(())
     }
 
-    /// A problem for each member that had another state when it was last compared, or has another log.
+    /// Returns a problem for each member whose state differed at the last comparison, or whose log
+    /// conflicts with this node's.
     pub(in crate::raft) fn differences(&self) -> Vec<Explanation> {
         let (membership, transport) = (self.metrics().membership_config, self.transport());
         let compared = self.inner.shared.hashes.compared.lock();

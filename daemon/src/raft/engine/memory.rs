@@ -1,4 +1,5 @@
-//! The memory of the state against the limits of the members; [`dsync_core::memory`] decides.
+//! Tracks the memory usage of the state and the members' limits. The policy is in
+//! [`dsync_core::memory`].
 
 use std::time::Duration;
 
@@ -15,17 +16,17 @@ use dsync_core::vec_map::VecMap;
 use super::Core;
 use crate::raft::types::RaftNode;
 
-/// Timeout of a request for a member's limit.
-const WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for fetching a member's memory limit.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const ADD_MEMORY: &str =
     "give the nodes more memory (MAX_MEMORY_BYTES): docs/operate/sizing.md, \"Memory\"";
 
-/// What a node knows of the memory of its group.
+/// The memory usage of the state, and the limits of the group's members.
 #[derive(Debug)]
 pub(super) struct Memory {
-    /// As last counted.
+    /// The result of the latest measurement.
     usage: Usage,
-    /// The limits that the others have told.
+    /// The memory limits reported by the other members.
     limits: VecMap<RaftId, u64>,
 }
 
@@ -37,12 +38,12 @@ impl Memory {
 }
 
 impl Core {
-    /// The memory of the state, as it was a moment ago.
+    /// Returns the most recently measured memory usage of the state.
     pub fn memory(&self) -> Usage {
         self.inner.memory.lock().usage
     }
 
-    pub(super) fn count_memory(&self, voters: &VecMap<RaftId, RaftNode>) {
+    pub(super) fn update_memory_usage(&self, voters: &VecMap<RaftId, RaftNode>) {
         let used = self.inner.shared.machine.lock().memory();
         let mut memory = self.inner.memory.lock();
         memory.limits.retain(|id, _| voters.contains_key(id));
@@ -50,11 +51,11 @@ impl Core {
         memory.usage = Usage::new(used, memory.usage.own, limits);
     }
 
-    /// Asks a member for its limit, if its program has one.
+    /// Fetches and records a member's memory limit, if its version supports limits.
     ///
     /// # Errors
-    /// It does not tell it.
-    pub(in crate::raft) async fn ask_for_memory(
+    /// Fails if the member does not reply with its limit.
+    pub(in crate::raft) async fn fetch_memory_limit(
         &self,
         id: RaftId,
         link: &PeerConnection,
@@ -62,9 +63,10 @@ impl Core {
         if !link.format().has(Rule::MemoryBudgets) || self.memory().own == u64::MAX {
             return Ok(());
         }
-        let told = link.raft(self.transport().destination(id)?, RaftCall::Memory, WITHIN).await;
-        let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
-        let RaftReply::Memory(limit) = told else { return Err("another answer".to_owned()) };
+        let reply =
+            link.raft(self.transport().destination(id)?, RaftCall::Memory, REQUEST_TIMEOUT).await;
+        let reply = reply.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+        let RaftReply::Memory(limit) = reply else { return Err("unexpected reply".to_owned()) };
         self.inner.memory.lock().limits.insert(id, limit);
         Ok(())
     }
@@ -73,7 +75,7 @@ impl Core {
         if self.memory().is_full() { Err(self.out_of_memory()) } else { Ok(()) }
     }
 
-    /// The refusal of new work while the memory is full.
+    /// Returns the error with which new work is refused while memory is full.
     pub fn out_of_memory(&self) -> Fault {
         let LargestUse { what, fix } = self.largest_use();
         let limit = mib(self.memory().limit);
@@ -96,24 +98,24 @@ impl Core {
         }
     }
 
-    /// True if the state has a part of a backup.
-    pub(in crate::raft) fn has_pieces(&self) -> bool {
-        self.inner.shared.machine.lock().has_pieces()
+    /// Returns whether the state holds pieces of an unfinished restore.
+    pub(in crate::raft) fn has_unfinished_restore(&self) -> bool {
+        self.inner.shared.machine.lock().has_unfinished_restore()
     }
 
-    /// Refuses a backup whose state takes at least so much memory, unless that fits beside the running one.
+    /// Refuses a restore unless `backup` more bytes fit in memory alongside the current state.
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
     pub(in crate::raft) fn check_memory_for(&self, backup: u64) -> Result<(), Fault> {
-        // Without the pieces of an earlier restore, which this one replaces.
+        // Exclude the pieces of an earlier restore, because this restore replaces them.
         let usage =
             Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };
         if usage.survives(backup) {
             return Ok(());
         }
         let text = format!(
-            "the nodes have no memory for this restore: the backup needs at least {} MiB, and their data takes {} of {} MiB",
+            "the nodes do not have enough memory for this restore: the backup needs at least {} MiB, and their data takes {} of {} MiB",
             mib(backup),
             mib(usage.used),
             mib(usage.limit)
@@ -122,7 +124,7 @@ impl Core {
             .hint("empty the cluster first, or give the nodes more memory (MAX_MEMORY_BYTES)"))
     }
 
-    /// What an operator must know about this node's memory.
+    /// Returns the problem to report if this node is short of memory.
     pub(in crate::raft) fn memory_problem(&self) -> Option<Problem> {
         const CHECK: &str = "DS-RAFT-018";
         let usage = self.memory();
@@ -140,7 +142,7 @@ impl Core {
         };
         let smaller = || {
             format!(
-                "it has less memory than the majority, and may be killed: the data takes {used} of its {own} MiB, and may grow to {limit}"
+                "it has less memory than the majority, and may be killed: the data takes {used} of its {own} MiB, and may grow to {limit} MiB"
             )
         };
         let alike = "give it as much memory as the others, or lower their MAX_MEMORY_BYTES";

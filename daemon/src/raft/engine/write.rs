@@ -1,4 +1,4 @@
-//! Proposes log entries, no faster than the leader's own disk takes them.
+//! Proposes log entries, with backpressure from the leader's own disk.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -40,27 +40,27 @@ impl Core {
             .map_err(|fatal| ProposeError::Stopped(self.why(&fatal).message))?;
         // A deposed leader whose disk hangs never learns the outcome.
         let abandoned = async {
-            self.log().term_ended(leader).await;
+            self.log().wait_for_term_end(leader).await;
             tokio::time::sleep(WRITE_TIMEOUT).await;
         };
         let result = tokio::select! {
             biased;
-            result = first_of(applied, written) => result,
+            result = wait_for_response(applied, written) => result,
             () = abandoned => Err(ProposeError::NotLeader(None)),
         };
         drop(forget);
         result
     }
 
-    /// Waits until the log can take another entry. The followers may commit without this node's disk,
-    /// so nothing else keeps the entries from piling up in memory.
+    /// Waits until the log can take another entry. The followers may commit without this node's
+    /// disk, so nothing else keeps the entries from piling up in memory.
     async fn wait_for_capacity(&self) -> Result<(), ProposeError> {
         let (term, _) = self.inner.lead()?;
         let _turn = self.inner.proposal_order.lock().await;
         tokio::select! {
             biased;
-            () = self.log().capacity() => Ok(()),
-            () = self.log().term_ended(term) => Err(ProposeError::NotLeader(None)),
+            () = self.log().wait_for_capacity() => Ok(()),
+            () = self.log().wait_for_term_end(term) => Err(ProposeError::NotLeader(None)),
         }
     }
 
@@ -69,18 +69,19 @@ impl Core {
         self.inner.proposal_order.lock().await
     }
 
-    /// The time to add to a timeout that covers a commit. On fast disks it is a few milliseconds.
+    /// Returns the extra time to add to a timeout that covers a commit. On fast disks this is a few
+    /// milliseconds.
     pub fn commit_allowance(&self) -> Duration {
         commit_allowance(self.last_commit())
     }
 
-    /// How long the last entry took from its proposal until it was applied here.
+    /// Returns how long the last entry took from its proposal until it was applied here.
     pub fn last_commit(&self) -> Duration {
         Duration::from_millis(self.inner.shared.commit_ms.load(Ordering::Relaxed))
     }
 }
 
-/// Removes a proposal whose caller has gone or has its answer.
+/// Unregisters a pending proposal when its caller is cancelled or has received the response.
 struct ProposalGuard<'a> {
     shared: &'a Shared,
     nonce: u64,
@@ -96,7 +97,7 @@ type Written =
     Result<openraft::raft::ClientWriteResponse<TypeConfig>, ClientWriteError<TypeConfig>>;
 
 /// Waits for the response after the entry is applied, or for the reason why it will not be.
-async fn first_of(
+async fn wait_for_response(
     applied: oneshot::Receiver<Response>,
     written: impl Future<Output = Result<Written, impl std::error::Error>>,
 ) -> Result<Response, ProposeError> {
@@ -108,7 +109,7 @@ async fn first_of(
             response.map_err(|_| ProposeError::Stopped("the proposal was dropped".to_owned()))
         }
         outcome = written => match outcome {
-            // The entry was applied, and its response was sent before.
+            // The entry was applied, so its response has already been sent.
             Ok(Ok(_)) => applied.await.map_err(|_| ProposeError::NotLeader(None)),
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
                 Err(ProposeError::NotLeader(to.leader_id.zip(to.leader_node)))

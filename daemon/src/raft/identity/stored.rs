@@ -32,7 +32,8 @@ pub(super) struct Stored {
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
     pub(super) seen: VecMap<RaftId, LogRange>,
-    /// What it has committed. Programs before format 4 drop this line and the next.
+    /// The entries that this node has seen committed in its latest terms. Versions before format 4
+    /// drop this field and `halted`.
     pub(super) terms: Terms,
     /// Why this data must not be used.
     pub(super) halted: Option<Halt>,
@@ -101,7 +102,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
         incarnation: if value("incarnation").is_ok() { number("incarnation")? } else { 0 },
         log: value("log").ok().map(str::parse).transpose()?,
         seen: value("seen").map_or_else(|_| Ok(VecMap::new()), seen)?,
-        terms: value("terms").map_or_else(|_| Ok(Terms::default()), terms)?,
+        terms: value("terms").map_or_else(|_| Ok(Terms::default()), parse_terms)?,
         halted: value("halted").ok().map(Halt::parse),
     })
 }
@@ -116,7 +117,7 @@ fn seen(text: &str) -> Result<VecMap<RaftId, LogRange>, String> {
     all.ok_or_else(|| format!("its seen: {text:?}"))
 }
 
-fn terms(text: &str) -> Result<Terms, String> {
+fn parse_terms(text: &str) -> Result<Terms, String> {
     let hex = |number| u64::from_str_radix(number, 16).ok();
     let all = text
         .split(',')

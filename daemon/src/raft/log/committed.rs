@@ -8,19 +8,23 @@ use super::watch::LogWatch;
 use crate::raft::types::{entry_to_peer, log_id_to_peer, vote_to_peer};
 
 impl LogWatch {
-    /// What the leader with that vote has that cannot be. `ids`: a position that it has committed, and another one
-    /// of its log. `applied` is one more position that is committed here.
+    /// Describes how the log of `leader` conflicts with the entries committed here, if it does.
+    ///
+    /// `committed` is a position that the leader has committed, and `other` is any other position
+    /// in its log. `applied` is an additional position known to be committed on this node.
     pub(in crate::raft) fn contradiction(
         &self,
         applied: Option<LogId>,
         leader: &Vote,
-        ids: (Option<LogId>, Option<LogId>),
+        committed: Option<LogId>,
+        other: Option<LogId>,
         entries: &[Entry],
     ) -> Option<String> {
-        self.0.memory.read().contradiction(applied, leader, ids, entries)
+        self.0.memory.read().contradiction(applied, leader, committed, other, entries)
     }
 
-    /// That entry, as another node can compare it.
+    /// Returns the id and, if available, the stamp of an entry, for another node to compare with
+    /// its own log.
     pub(in crate::raft) fn landmark(&self, id: LogId) -> Landmark {
         let own = self.0.memory.read().range(&(id.index..=id.index)).next().map(entry_to_peer);
         let stamp = |own: Entry| match own.payload {
@@ -36,11 +40,13 @@ impl Memory {
         &self,
         applied: Option<LogId>,
         leader: &Vote,
-        (committed, other): (Option<LogId>, Option<LogId>),
+        committed: Option<LogId>,
+        other: Option<LogId>,
         entries: &[Entry],
     ) -> Option<String> {
-        // A vote is saved before anything that its leader commits. So a leader of that term or a later
-        // one has all that is committed here. Of an earlier one, only what it has committed must fit.
+        // A vote is saved before anything that its leader commits, so a leader of that term or a
+        // later one has every entry committed here. For a leader of an earlier term, only its
+        // committed entries must match.
         let own = self.vote.as_ref().map(vote_to_peer)?;
         let (other, entries) =
             if own.term <= leader.term { (other, entries) } else { (None, &[][..]) };
@@ -110,8 +116,9 @@ mod tests {
     }
 
     fn contradicts(memory: &Memory, term: u64, index: u64) -> bool {
-        let found =
-            |ids, entries: &[_]| memory.contradiction(None, &leader(6, 2), ids, entries).is_some();
+        let found = |(committed, other), entries: &[_]| {
+            memory.contradiction(None, &leader(6, 2), committed, other, entries).is_some()
+        };
         let named = found((None, Some(id(term, index))), &[]);
         assert_eq!(named, found((None, None), &[blank(id(term, index))]));
         named
@@ -145,14 +152,16 @@ mod tests {
         let mut memory = log();
         memory.committed = None;
         let found =
-            |applied| memory.contradiction(applied, &leader(6, 2), (None, Some(id(6, 6))), &[]);
+            |applied| memory.contradiction(applied, &leader(6, 2), None, Some(id(6, 6)), &[]);
         assert!(found(None).is_none() && found(Some(id(3, 5))).is_none());
         assert!(found(Some(id(3, 6))).is_some());
     }
 
     #[test]
     fn a_leader_of_an_earlier_term_may_have_other_entries_but_not_commit_them() {
-        let found = |vote, ids| log().contradiction(None, &vote, ids, &[]).is_some();
+        let found = |vote, (committed, other)| {
+            log().contradiction(None, &vote, committed, other, &[]).is_some()
+        };
         let other = Some(id(2, 6));
         assert!(!found(leader(4, 2), (None, other)) && found(leader(5, 1), (None, other)));
         assert!(found(leader(4, 2), (other, None)) && !found(leader(4, 2), (Some(id(3, 6)), None)));
@@ -164,13 +173,13 @@ mod tests {
         let other = |index| {
             let payload = Payload::Normal { t_ms: 1, nonce: 1, data: "x".into() };
             let entries = [Entry { id: id(3, index), payload }];
-            memory.contradiction(None, &leader(5, 1), (None, None), &entries)
+            memory.contradiction(None, &leader(5, 1), None, None, &entries)
         };
         assert!(other(7).is_some() && other(8).is_none());
-        assert!(memory.contradiction(None, &leader(5, 2), (None, None), &[]).is_some());
+        assert!(memory.contradiction(None, &leader(5, 2), None, None, &[]).is_some());
         memory.vote = vote_from_peer(&Vote { committed: false, ..leader(5, 1) }).ok();
         assert!(
-            memory.contradiction(None, &leader(5, 2), (None, None), &[]).is_none(),
+            memory.contradiction(None, &leader(5, 2), None, None, &[]).is_none(),
             "it only voted"
         );
     }

@@ -45,12 +45,13 @@ impl EndWriter {
         Self { file, is_simulated, stored, stored_at: Instant::now(), running: None }
     }
 
-    /// Whether there is a file, and its last update began at least that long ago.
+    /// Returns whether there is a file to update and its last update started at least `age` ago.
     pub(super) fn is_older_than(&self, age: Duration) -> bool {
         self.file.is_some() && self.stored_at.elapsed() >= age
     }
 
-    /// Starts an update, unless the previous one is still running. The earlier position then stays valid.
+    /// Starts writing `end` to the file. Does nothing if the previous update is still running,
+    /// which is safe because an earlier position stays valid.
     pub(super) fn store(&mut self, end: LogEnd) {
         let is_idle = self.running.as_ref().is_none_or(JoinHandle::is_finished);
         let Some(file) = self.file.as_ref().filter(|_| is_idle) else { return };

@@ -135,7 +135,7 @@ impl LogFailure {
         Self { kind, what: Box::new(what.leading_to("the Raft log has stopped")) }
     }
 
-    /// Why the node ends.
+    /// Returns the explanation that the node reports when it exits.
     pub fn explanation(&self) -> Explanation {
         (*self.what).clone()
     }

@@ -1,4 +1,5 @@
-//! The log in memory: its last entries and the places of the others, with the rules for changes.
+//! The in-memory part of the log: the latest entries, the disk locations of older ones, and the
+//! rules for changing them.
 
 use std::collections::VecDeque;
 use std::ops::{Bound, Range, RangeBounds};
@@ -19,10 +20,10 @@ pub(super) struct Memory {
     pub(super) purged: Option<LogId>,
     /// The last entry, or the last purged one.
     pub(super) last: Option<LogId>,
-    /// The entries before those in memory.
+    /// Disk locations of the older entries that were evicted from memory.
     pub(super) spans: Spans,
     entries: VecDeque<Entry>,
-    /// The places of those of them that are on disk.
+    /// Disk locations of the leading `entries` that have already been written.
     places: VecDeque<Place>,
     bytes: usize,
     /// According to the oldest segment, there were entries before it.
@@ -83,7 +84,7 @@ impl Memory {
             self.bytes -= self.entries.pop_back().as_ref().map_or(0, weight);
         }
         self.places.truncate(self.entries.len());
-        self.spans.keep(&(0..place.map_or(0, |p| p.index().saturating_add(1))));
+        self.spans.retain_range(&(0..place.map_or(0, |p| p.index().saturating_add(1))));
         let place = later(place, self.purged);
         if self.last.map(|last| last.index()) > place.map(|p| p.index()) {
             self.last = place;
@@ -100,24 +101,27 @@ impl Memory {
             self.bytes -= self.entries.pop_front().as_ref().map_or(0, weight);
             self.places.pop_front();
         }
-        self.spans.keep(&(place.index().saturating_add(1)..u64::MAX));
+        self.spans.retain_range(&(place.index().saturating_add(1)..u64::MAX));
         self.purged = Some(place);
         if self.last.is_none_or(|last| last.index() < place.index()) {
             self.last = Some(place);
         }
     }
 
-    /// Notes the record that has the entries up to this index. A truncation returns only after the writer has done
-    /// it, so the entry of an index is never another one than the writer means.
-    pub(super) fn placed(&mut self, last: u64, place: Place) {
+    /// Records `place` as the disk location of the entries up to index `last` that have none yet.
+    ///
+    /// A truncation returns only after the writer has performed it, so an index always refers to
+    /// the same entry here as in the writer.
+    pub(super) fn record_location(&mut self, last: u64, place: Place) {
         while self.entries.get(self.places.len()).is_some_and(|it| it.log_id.index() <= last) {
             self.places.push_back(place);
         }
     }
 
-    /// Keeps only the places of the oldest entries, until the others have at most `most` bytes. Those from index
-    /// `needed` on stay, and those that are not on disk.
-    pub(super) fn shorten(&mut self, most: usize, needed: u64) {
+    /// Evicts the oldest entries until at most `most` bytes remain, keeping only their disk
+    /// locations. Never evicts entries from index `needed` onward, or entries that are not on disk
+    /// yet.
+    pub(super) fn evict_oldest(&mut self, most: usize, needed: u64) {
         while self.bytes > most
             && let Some(place) = self.places.front().copied()
             && let Some(entry) = self.entries.front().filter(|it| it.log_id.index() < needed)
@@ -134,14 +138,14 @@ impl Memory {
         self.entries.front().map(|entry| entry.log_id.index())
     }
 
-    /// Number of entries in memory, and their approximate size.
+    /// Returns the number of entries in memory and their approximate size in bytes.
     pub(super) fn size(&self) -> (usize, usize) {
         (self.entries.len(), self.bytes)
     }
 
     /// The entries of a range that are in memory.
     pub(super) fn range(&self, range: &impl RangeBounds<u64>) -> impl Iterator<Item = &Entry> {
-        let (first, Range { start, end }) = (self.first().unwrap_or(0), indexes(range));
+        let (first, Range { start, end }) = (self.first().unwrap_or(0), to_index_range(range));
         let position = |index: u64| {
             let offset = usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX);
             offset.min(self.entries.len())
@@ -184,8 +188,8 @@ impl Memory {
     }
 }
 
-/// A range of any kind as a plain one.
-pub(super) fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
+/// Converts any range bounds to a half-open range.
+pub(super) fn to_index_range(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(index) => *index,
         Bound::Excluded(index) => index.saturating_add(1),

@@ -40,9 +40,10 @@
 //! and does not start: after a power failure, this could affect every node.
 //!
 //! # Limits
-//! Only the last entries are kept in memory ([`LogOptions::tail_bytes`]); older ones are read from their
-//! segments, and verified each time. One encoded entry has at most [`RECORD_MAX`] bytes. The queue holds
-//! [`QUEUE_MAX`] calls; further appends wait. A leader limits its bytes with [`LogWatch::capacity`].
+//! Only the last entries are kept in memory ([`LogOptions::tail_bytes`]); older ones are read from
+//! their segments, and verified each time. One encoded entry has at most [`RECORD_MAX`] bytes. The
+//! queue holds [`QUEUE_MAX`] calls; further appends wait. A leader limits its bytes with
+//! [`LogWatch::wait_for_capacity`].
 
 mod committed;
 mod end;

@@ -1,4 +1,4 @@
-//! Signals with which the rest of the node reacts to a log that is slow or too large.
+//! Backpressure signals for a log that is slow or too large.
 
 use std::time::Duration;
 
@@ -7,13 +7,14 @@ use tokio::sync::watch;
 
 use super::watch::LogWatch;
 
-/// A leader proposes nothing while this many bytes wait for its disk: two full batches of the writer.
+/// A leader stops proposing while this many bytes are waiting for its disk. This equals two full
+/// batches of the writer.
 const QUEUED_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
     pub(super) load: watch::Sender<Load>,
-    /// The term of the latest vote, from the moment at which it is queued.
+    /// The term of the latest vote, updated before the vote reaches the disk.
     pub(super) vote_term: watch::Sender<u64>,
     /// Followers get a snapshot instead of the entries before this index.
     first_replicated: watch::Sender<u64>,
@@ -27,24 +28,24 @@ pub(super) struct Load {
 }
 
 impl LogWatch {
-    /// Size of the entries that wait to be written or synced.
+    /// Returns the total size of the entries that are waiting to be written or synced.
     pub fn queued_bytes(&self) -> usize {
         self.0.pressure.load.borrow().queued_bytes
     }
 
-    /// How long the current write or sync has been running; zero if there is none.
+    /// Returns how long the current write or sync has been running; zero if there is none.
     pub fn busy_for(&self) -> Duration {
         self.0.disk.lock().syncing.map(|since| since.elapsed()).unwrap_or_default()
     }
 
     /// Waits until the log has capacity for another entry.
-    pub async fn capacity(&self) {
+    pub async fn wait_for_capacity(&self) {
         let has_capacity =
             |load: &Load| load.queued_bytes < QUEUED_BYTES_MAX && !load.awaits_compaction;
         drop(self.0.pressure.load.subscribe().wait_for(has_capacity).await);
     }
 
-    /// Whether the log must be compacted before it grows further.
+    /// Returns whether the log must be compacted before it grows further.
     pub fn awaits_compaction(&self) -> bool {
         self.0.pressure.load.borrow().awaits_compaction
     }
@@ -60,11 +61,11 @@ impl LogWatch {
     }
 
     /// Waits until the entry with this index is [withdrawn](Self::withdraw).
-    pub async fn withdrawn(&self, index: u64) {
+    pub async fn wait_until_withdrawn(&self, index: u64) {
         drop(self.0.pressure.first_replicated.subscribe().wait_for(|first| index < *first).await);
     }
 
-    /// Whether this node is saving, or has saved, a vote of a later term.
+    /// Returns whether this node is saving, or has saved, a vote of a later term.
     ///
     /// openraft publishes nothing while it saves a vote. On a disk that hangs, it would report a
     /// deposed leader as the leader forever.
@@ -73,16 +74,20 @@ impl LogWatch {
     }
 
     /// Waits until [`has_term_ended`](Self::has_term_ended) is true.
-    pub async fn term_ended(&self, term: u64) {
+    pub async fn wait_for_term_end(&self, term: u64) {
         drop(self.0.pressure.vote_term.subscribe().wait_for(|voted| *voted > term).await);
     }
 
-    /// Returns the open election, if any, and the time since this node's vote reached the disk.
+    /// Returns the election that is still in progress, if any, and the time since this node's vote
+    /// reached the disk.
     pub fn open_election(&self) -> Option<(OpenElection, Duration)> {
         let voted_at = self.0.disk.lock().voted_at?;
         let memory = self.0.memory.read();
         let committed = memory.committed.max(memory.purged);
         let committed_term = committed.map_or(0, |id| id.committed_leader_id().term);
-        Some((OpenElection::of(memory.vote?.leader_id().term, committed_term)?, voted_at.elapsed()))
+        Some((
+            OpenElection::from_terms(memory.vote?.leader_id().term, committed_term)?,
+            voted_at.elapsed(),
+        ))
     }
 }

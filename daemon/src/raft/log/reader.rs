@@ -11,7 +11,7 @@ use openraft::OptionalSend;
 use openraft::storage::RaftLogReader;
 
 use super::error::LogError;
-use super::memory::{indexes, weight};
+use super::memory::{to_index_range, weight};
 use super::spans::Span;
 use super::store::Shared;
 use crate::raft::types::{Entry, TypeConfig, Vote};
@@ -19,13 +19,13 @@ use crate::raft::types::{Entry, TypeConfig, Vote};
 /// Maximum size of a limited read, unless a single entry is larger.
 const READ_MAX: usize = 1 << 20;
 
-/// Entries that were wanted for a follower, and could not be read.
+/// A failure to read the entries that a follower needs.
 #[derive(Debug, Clone)]
 pub struct Unreadable {
-    /// The last of them.
+    /// Index of the last entry that could not be read.
     pub index: u64,
     pub(super) sequence: u64,
-    /// Why.
+    /// The error that the read returned.
     pub error: Arc<LogError>,
 }
 
@@ -34,7 +34,7 @@ pub struct Unreadable {
 pub struct LogReader(pub(super) Arc<Shared>);
 
 impl LogReader {
-    /// The entries of a range, or the first of them that have about `most` bytes.
+    /// Reads the entries in `range`, stopping after about `most` bytes.
     async fn read(
         &self,
         range: Range<u64>,
@@ -49,7 +49,7 @@ impl LogReader {
         };
         let (spans, tail): (Vec<Span>, Vec<Entry>) = {
             let memory = self.0.memory.read();
-            let spans = memory.spans.of(range.clone());
+            let spans = memory.spans.overlapping(range.clone());
             let spans =
                 spans.take_while(|it| fits(it.place.end - it.place.start)).cloned().collect();
             (spans, memory.range(&range).take_while(|it| fits(weight(it))).cloned().collect())
@@ -81,11 +81,12 @@ impl RaftLogReader<TypeConfig> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let read = self.read(indexes(&range), usize::MAX).await?;
+        let read = self.read(to_index_range(&range), usize::MAX).await?;
         read.map_err(|Unreadable { error, .. }| io::Error::new(error.kind(), error))
     }
 
-    /// The entries to apply. They were kept in memory until now, because a node could not go on without them.
+    /// Streams the entries to apply, and allows their eviction. Entries stay in memory until this
+    /// call, because the node could not continue if reading them from disk failed.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -108,7 +109,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
         Ok(self.0.memory.read().vote)
     }
 
-    /// The entries for a follower. An error would stop the leader: so it gets none, and soon a snapshot.
+    /// Reads entries for a follower. Returning a read error would stop the leader, so unreadable
+    /// entries yield an empty result, and the follower is soon sent a snapshot instead.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         Ok(self.read(start..end, READ_MAX).await?.unwrap_or_else(|unreadable| {
             self.0.unreadable.send_if_modified(|known| {

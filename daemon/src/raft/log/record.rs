@@ -200,7 +200,7 @@ pub(super) fn read(
     read_first(bytes.get(offset..).unwrap_or_default(), sequence, offset)
 }
 
-/// The same, of the bytes from that offset on.
+/// Like [`read`], but `bytes` starts at `offset` instead of at the start of the segment.
 pub(super) fn read_first(
     bytes: &[u8],
     sequence: u64,

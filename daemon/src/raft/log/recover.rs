@@ -244,7 +244,7 @@ pub(super) fn check_segment(file: &SegmentBytes) -> Result<(), LogError> {
 #[derive(Debug, Default)]
 struct Replay {
     memory: Memory,
-    /// So many bytes of the last entries stay in memory.
+    /// How many bytes of the latest entries to keep in memory.
     tail_bytes: usize,
     begun: bool,
     /// The end of the records in the last segment, and the reason.
@@ -273,8 +273,8 @@ impl Replay {
                     if let Some(index) = index {
                         let place =
                             Place { sequence: file.sequence, start: offset, end: found.end };
-                        self.memory.placed(index, place);
-                        self.memory.shorten(self.tail_bytes, u64::MAX);
+                        self.memory.record_location(index, place);
+                        self.memory.evict_oldest(self.tail_bytes, u64::MAX);
                     }
                     highest = highest.max(index);
                     offset = found.end;

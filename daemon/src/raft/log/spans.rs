@@ -1,6 +1,6 @@
-//! Where the entries are that have left memory, and how they are read back.
+//! Indexes the disk locations of entries that were evicted from memory, and reads them back.
 //!
-//! One span stands for many small entries, so that this index is tiny beside the log.
+//! One span covers many small entries, which keeps the index tiny compared with the log.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,10 +14,10 @@ use super::segment;
 use crate::raft::fs::Fs;
 use crate::raft::types::{Entry, entry_from_peer};
 
-/// A span of this size takes no further record.
+/// Records are merged into a span only up to this size in bytes.
 const SPAN_BYTES: usize = 16 << 10;
 
-/// Some whole records in a segment.
+/// A byte range of a segment that holds one or more complete records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) sequence: u64,
@@ -25,18 +25,19 @@ pub(super) struct Place {
     pub(super) end: usize,
 }
 
-/// Entries that follow each other, and the records that have them, among others.
+/// A run of consecutive entries and their location on disk, which may also hold other records.
 #[derive(Debug, Clone)]
 pub(super) struct Span {
     pub(super) indexes: Range<u64>,
     pub(super) place: Place,
-    /// The size of the entries.
+    /// Approximate total size of the entries in bytes.
     weight: usize,
 }
 
 impl Span {
-    /// Keeps only these entries, which count as equally large. Returns the size of the others.
-    fn cut(&mut self, to: Range<u64>) -> usize {
+    /// Shrinks the span to the indexes in `to`, and returns the size of the removed entries. All
+    /// entries are assumed to be the same size.
+    fn shrink_to(&mut self, to: Range<u64>) -> usize {
         let count = |of: &Range<u64>| usize::try_from(of.end.saturating_sub(of.start)).unwrap_or(0);
         let kept = self.indexes.start.max(to.start)..self.indexes.end.min(to.end);
         let gone = self.weight - self.weight * count(&kept) / count(&self.indexes).max(1);
@@ -44,7 +45,7 @@ impl Span {
         gone
     }
 
-    /// Reads and verifies its entries. This blocks.
+    /// Reads the span's entries from disk and verifies them. Blocks.
     pub(super) fn read(&self, fs: &dyn Fs, dir: &Path) -> Result<Vec<Entry>, LogError> {
         let Place { sequence, start, end } = self.place;
         let (path, mut bytes) = (dir.join(segment::name(sequence)), vec![0; end - start]);
@@ -59,7 +60,8 @@ impl Span {
                 record::read_first(rest, sequence, at).map_err(|bad| damaged(bad.describe()))?;
             if one.kind == Kind::Entries {
                 for entry in record::decode::<Vec<peer::Entry>>(one.payload).map_err(damaged)? {
-                    // After a truncation, an index comes a second time.
+                    // After a truncation an index can appear twice, and the later entry replaces
+                    // the earlier.
                     found.truncate(found.partition_point(|it| it.log_id.index() < entry.id.index));
                     found.push(entry_from_peer(entry).map_err(|why| damaged(why.to_string()))?);
                 }
@@ -70,7 +72,7 @@ impl Span {
         if found.iter().map(|entry| entry.log_id.index()).eq(self.indexes.clone()) {
             return Ok(found);
         }
-        Err(LogError::damaged(&path, start, "it has other entries than were written"))
+        Err(LogError::damaged(&path, start, "the entries differ from those that were written"))
     }
 }
 
@@ -99,34 +101,34 @@ impl Spans {
         }
     }
 
-    /// Removes all entries but these.
-    pub(super) fn keep(&mut self, kept: &Range<u64>) {
+    /// Removes all entries whose index is outside `kept`.
+    pub(super) fn retain_range(&mut self, kept: &Range<u64>) {
         while let Some(first) = self.list.front_mut().filter(|it| it.indexes.start < kept.start) {
-            self.weight -= first.cut(kept.clone());
+            self.weight -= first.shrink_to(kept.clone());
             if first.indexes.is_empty() {
                 self.list.pop_front();
             }
         }
         while let Some(last) = self.list.back_mut().filter(|it| it.indexes.end > kept.end) {
-            self.weight -= last.cut(kept.clone());
+            self.weight -= last.shrink_to(kept.clone());
             if last.indexes.is_empty() {
                 self.list.pop_back();
             }
         }
     }
 
-    /// Those that have entries of a range.
-    pub(super) fn of(&self, range: Range<u64>) -> impl Iterator<Item = &Span> {
+    /// Returns the spans that overlap `range`.
+    pub(super) fn overlapping(&self, range: Range<u64>) -> impl Iterator<Item = &Span> {
         let first = self.list.partition_point(|span| span.indexes.end <= range.start);
         self.list.range(first..).take_while(move |span| span.indexes.start < range.end)
     }
 
-    /// Index of the first entry.
+    /// Returns the index of the first entry.
     pub(super) fn first(&self) -> Option<u64> {
         self.list.front().map(|span| span.indexes.start)
     }
 
-    /// The size of all entries.
+    /// Returns the approximate total size of all entries in bytes.
     pub(super) const fn weight(&self) -> usize {
         self.weight
     }

@@ -57,7 +57,8 @@ pub struct LogOptions {
     pub segment_bytes: usize,
     /// Space is allocated in steps of this size.
     pub step_bytes: usize,
-    /// So many bytes of the last entries stay in memory, and all that are not applied.
+    /// How many bytes of the latest entries to keep in memory. Entries that are waiting to be
+    /// applied are kept even beyond this limit.
     pub tail_bytes: usize,
 }
 
@@ -77,11 +78,11 @@ impl Default for LogOptions {
 pub(super) struct Shared {
     pub(super) fs: Arc<dyn Fs>,
     pub(super) dir: PathBuf,
-    /// Files are read in place.
+    /// In a simulation, files are read on the calling task instead of a blocking thread.
     pub(super) is_simulated: bool,
     pub(super) memory: RwLock<Memory>,
     tail_bytes: usize,
-    /// The first entry that was not read to be applied.
+    /// Index of the first entry that has not yet been passed to the state machine.
     pub(super) needed: AtomicU64,
     pub(super) unreadable: watch::Sender<Option<Unreadable>>,
     pub(super) disk: Mutex<Disk>,
@@ -173,13 +174,13 @@ impl Shared {
         }
     }
 
-    /// Notes the places of entries that are on disk, and drops the oldest from memory.
-    pub(super) fn placed(&self, records: &[(u64, Place)]) {
+    /// Records the disk locations of written entries, and evicts the oldest entries from memory.
+    pub(super) fn record_locations(&self, records: &[(u64, Place)]) {
         let mut memory = self.memory.write();
         for (last, place) in records {
-            memory.placed(*last, *place);
+            memory.record_location(*last, *place);
         }
-        memory.shorten(self.tail_bytes, self.needed.load(Ordering::Relaxed));
+        memory.evict_oldest(self.tail_bytes, self.needed.load(Ordering::Relaxed));
     }
 
     pub(super) fn check(&self) -> io::Result<()> {
@@ -389,8 +390,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let saved = self.shared.memory.read().vote;
         if saved.is_some_and(|saved| saved.leader_id() == vote.leader_id()) && vote.is_committed() {
             // Raft needs only the term and the candidate on disk. openraft also records that the
-            // candidate has won, for lease reads and for resuming leadership after a restart, and we
-            // use neither. Waiting for that sync would silence a new leader until it is deposed.
+            // candidate has won, for lease reads and for resuming leadership after a restart, and
+            // we use neither. Waiting for that sync would silence a new leader until it is deposed.
             let permit = self.room().await?;
             self.shared.memory.write().vote = Some(*vote);
             permit.send(Command {

@@ -27,7 +27,7 @@ pub struct LogStatus {
     pub entries: usize,
     /// Their approximate memory size in bytes.
     pub memory_bytes: usize,
-    /// The same with those that are only on disk.
+    /// Approximate size in bytes of all entries, including those that are only on disk.
     pub bytes: usize,
     /// Number of files.
     pub segments: usize,
@@ -65,7 +65,8 @@ impl LogWatch {
         }
     }
 
-    /// Summarizes the durations of recent syncs, including the current one if it is slow. This sorts them.
+    /// Returns latency percentiles of recent syncs, including the current sync if it is slow. Each
+    /// call sorts the samples.
     pub fn sync_latency(&self) -> SyncLatency {
         let disk = self.0.disk.lock();
         let mut sync = disk.latencies.summary(Instant::now());
@@ -73,13 +74,13 @@ impl LogWatch {
         sync
     }
 
-    /// Changes when entries could not be read for a follower.
+    /// Returns a receiver that is updated when entries for a follower cannot be read.
     pub fn unreadable(&self) -> watch::Receiver<Option<Unreadable>> {
         self.0.unreadable.subscribe()
     }
 
-    /// True if a follower whose next entry has this index cannot get it, or a later one.
-    pub fn lacks(&self, index: u64) -> bool {
+    /// Returns whether the entry at `index`, or a later one, could not be read for a follower.
+    pub fn has_unreadable_from(&self, index: u64) -> bool {
         self.0.unreadable.borrow().as_ref().is_some_and(|it| index <= it.index)
     }
 

@@ -39,7 +39,7 @@ pub(super) enum Change {
     /// Entries, encoded as one record, and the position of the last one.
     Entries(Vec<u8>, peer::LogId),
     Vote(peer::Vote),
-    /// The saved vote again, after its candidate has won. It needs no sync of its own.
+    /// Rewrites the saved vote after its candidate has won. This record does not trigger a sync.
     Elected(peer::Vote),
     Truncate(Option<peer::LogId>),
     Purge(peer::LogId),
@@ -114,9 +114,9 @@ impl Drop for ExitGuard {
 /// Commands that were written together.
 struct Batch {
     done: Vec<Completion>,
-    /// Size of its entries.
+    /// Total size of the batch's entries in bytes.
     bytes: usize,
-    /// The records with entries, each with its last index.
+    /// The last index and the disk location of each record that contains entries.
     placed: Vec<(u64, Place)>,
     vote: Option<peer::Vote>,
     purge: bool,
@@ -263,11 +263,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the places of those with entries.
+    /// Writes the records, and returns the disk locations of those that contain entries.
     fn put_records(&mut self, payloads: &[(Kind, Vec<u8>)]) -> Result<Vec<Place>, LogError> {
         let size: usize = payloads.iter().map(|(_, payload)| record::HEADER + payload.len()).sum();
         let used = self.active.end > self.active.body;
-        // Only a complete segment can be removed.
+        // Start a new segment if the active one is damaged, because only a completed segment can be
+        // removed.
         let is_damaged = self
             .shared
             .unreadable
@@ -335,7 +336,7 @@ impl Writer {
             self.shared.synced(batch.written.elapsed(), self.state.last);
         }
         if !batch.placed.is_empty() {
-            self.shared.placed(&batch.placed);
+            self.shared.record_locations(&batch.placed);
             self.shared.pressure.load.send_modify(|load| load.queued_bytes -= batch.bytes);
         }
         if let Some(vote) = &batch.vote {

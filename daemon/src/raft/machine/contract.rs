@@ -43,15 +43,15 @@ pub trait Machine: Send + 'static {
     }
     /// Approximate size of the encoded state in bytes.
     fn weight(&self) -> u64;
-    /// The memory that the state takes.
+    /// Returns the memory used by the state, in bytes.
     fn memory(&self) -> u64 {
         self.weight()
     }
-    /// The part of that memory which is freed before new work is refused.
+    /// Returns how many bytes of the state can be freed before new work has to be refused.
     fn trimmable_memory(&self) -> u64 {
         0
     }
-    /// What takes most of the rest.
+    /// Describes the largest consumer of the memory that cannot be trimmed.
     fn largest_use(&self) -> Option<LargestUse> {
         None
     }
@@ -84,7 +84,8 @@ pub trait Machine: Send + 'static {
     /// Continues all numbers that must never be reused above the base of the origin. Called before
     /// the first command of its format, and again after each snapshot, whose state must not change.
     fn begin(&mut self, _origin: Origin) {}
-    /// Raises the counters to the base of a later origin. It may change only what a snapshot contains.
+    /// Raises the counters to the base of a later origin. Implementations may only change state
+    /// that is included in snapshots.
     fn raise_counters(&mut self, origin: Origin) {
         Machine::begin(self, origin);
     }
@@ -108,7 +109,7 @@ pub(in crate::raft) trait AnyMachine: Send + 'static {
     fn memory(&self) -> u64;
     fn trimmable_memory(&self) -> u64;
     fn largest_use(&self) -> Option<LargestUse>;
-    /// Replaces the state by an empty one, and returns it.
+    /// Replaces the state with an empty one, and returns the old state.
     fn take_state(&mut self, index: u64) -> AnyState;
     /// [`Machine::read`]
     fn reader(&self) -> Read<AnyState>;

@@ -14,8 +14,8 @@ use crate::raft::replica;
 use crate::telemetry::wall_ms;
 
 impl Shared {
-    /// The data of a log entry, with an origin before it unless one of this term was applied here. Every
-    /// entry has it until then, because any of them may become the first one.
+    /// Prepends an origin to the data of a log entry, unless an origin from this term has already
+    /// been applied. Until then every entry carries one, because any of them may end up first.
     ///
     /// # Errors
     /// [`ProposeError::Refused`]: it cannot be encoded.

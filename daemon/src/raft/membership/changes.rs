@@ -12,7 +12,7 @@ use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::raft::admission::Admission;
-use dsync_core::raft::change::{Hindrance, MemberList, Pending, Seat, Seats, Step};
+use dsync_core::raft::change::{Blocker, MemberList, Pending, Seat, Seats, Step};
 use dsync_core::raft::formation::PeerAnswer;
 use openraft::ChangeMembers;
 use openraft::raft::Precondition;
@@ -23,10 +23,10 @@ use crate::raft::engine::ProposeError;
 use crate::raft::types::{LogId, RaftNode};
 use crate::task::spawn;
 
-/// Time between two steps.
+/// Delay between two steps of a membership change.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Timeout of a transfer, and of the confirmation that this node leads. A member that takes no longer to get an
-/// entry has caught up.
+/// Timeout for a leadership transfer, and for confirming that this node is the leader. A member
+/// that receives an entry within this time counts as caught up.
 const WITHIN: Duration = Duration::from_secs(2);
 /// The check of the doctor that a change fails.
 const CHECK: &str = "DS-RAFT-016";
@@ -53,7 +53,7 @@ impl Members {
         let metrics = self.engine.metrics();
         let (membership, leader) = (metrics.membership_config.membership(), metrics.id);
         let contact = |id: &RaftId| self.engine.transport().contact(*id);
-        // On a busy machine, single heartbeats fail.
+        // Accept any recent answer, because individual heartbeats can fail on a busy machine.
         let lately = Duration::from_millis(self.engine.timers().election_max_ms);
         let was_heard = |id| contact(id)?.last_success.filter(|at| at.elapsed() < lately);
         let seat = |(id, member): (_, &RaftNode)| Seat {
@@ -80,19 +80,21 @@ impl Members {
         self.engine.metrics().last_log_index.unwrap_or(0)
     }
 
-    /// The entry of the latest membership.
-    pub(super) fn latest_change(&self) -> Option<LogId> {
+    /// Returns the log id of the latest membership entry.
+    pub(super) fn membership_log_id(&self) -> Option<LogId> {
         *self.engine.metrics().membership_config.log_id()
     }
 
-    /// The members, of which those have caught up that have all that is committed.
-    fn seats_now(&self) -> Seats {
+    /// Returns the current members, counting a member as caught up if it has all committed entries.
+    fn current_seats(&self) -> Seats {
         self.seats(self.engine.reached().committed)
     }
 
-    /// Commits an entry without effect, and returns an index that was new with it. Who has that is alive and
-    /// up to date: one that has just died still answered a moment ago.
-    async fn fresh_entry(&self) -> Result<u64, ProposeError> {
+    /// Commits a no-op entry, and returns a log index that did not exist before this call.
+    ///
+    /// A member that has this index is alive and up to date. A recent answer does not prove that,
+    /// because the member may have just died.
+    async fn commit_noop(&self) -> Result<u64, ProposeError> {
         let fresh = self.last_index() + 1;
         let written = tokio::time::timeout(2 * WITHIN, self.engine.write(self.noop.clone()?)).await;
         written.map_err(|_| {
@@ -119,7 +121,7 @@ impl Members {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
         } else if !format.has(Rule::MembershipChanges) {
             let text = format!(
-                "members can be changed from format {} on; this cluster has {format}",
+                "changing members requires format {} or later, but this cluster uses format {format}",
                 Rule::MembershipChanges.since()
             );
             return Err(Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"));
@@ -130,12 +132,15 @@ impl Members {
             advice = Admission { me, seats: &seats, roster: &roster, format }.advice(peers);
         }
         self.go_on();
-        Ok(MemberList { advice, ..self.seats_now().list(&self.engine.roster(), self.last_index()) })
+        Ok(MemberList {
+            advice,
+            ..self.current_seats().list(&self.engine.roster(), self.last_index())
+        })
     }
 
     async fn write(&self, wanted: Wanted<'_>, me: &Hello) -> Result<(), Fault> {
         let is_removal = matches!(wanted, Wanted::Removed(_));
-        let recent = if is_removal { self.fresh_entry().await.map_err(unavailable)? } else { 0 };
+        let recent = if is_removal { self.commit_noop().await.map_err(unavailable)? } else { 0 };
         let until = Instant::now() + WITHIN;
         let intent = loop {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
@@ -173,7 +178,7 @@ impl Members {
         if !roster.is_edited() || self.engine.leader_time().is_none() {
             return None;
         }
-        self.seats_now().pending(&roster)
+        self.current_seats().pending(&roster)
     }
 
     /// A change that is under way, stuck, or half done without a leader.
@@ -187,12 +192,13 @@ impl Members {
             }
             let fix = "wait: `dsctl cluster members` shows its progress";
             return Some(
-                Problem::warning(CHECK, format!("a change of members is under way: {what}"))
+                Problem::warning(CHECK, format!("a change of members is in progress: {what}"))
                     .fix(fix),
             );
         }
-        let replacing = self.engine.leader_time().and_then(|_| self.seats_now().lag_of_learners());
-        if let Some(Hindrance { why, fix: Some(fix) }) = replacing {
+        let replacing =
+            self.engine.leader_time().and_then(|_| self.current_seats().learner_lag_blocker());
+        if let Some(Blocker { why, fix: Some(fix) }) = replacing {
             return Some(
                 Problem::failure(CHECK, format!("a replacement is stuck: {why}")).fix(fix),
             );
@@ -210,7 +216,8 @@ impl Members {
         );
         let has_leader = self.engine.hears_leader() || self.engine.leader_time().is_some();
         (!has_leader).then(|| {
-            Problem::failure(CHECK, cause).fix("start those nodes; the change then ends by itself")
+            Problem::failure(CHECK, cause)
+                .fix("start those nodes; the change then completes automatically")
         })
     }
 
@@ -229,7 +236,7 @@ impl Members {
                 }
                 tokio::time::sleep(PAUSE).await;
                 if let Err(why) = members.take_step(recent).await {
-                    tracing::info!(why, "a change of members goes on later");
+                    tracing::info!(why, "membership change step failed and will be retried");
                     tokio::time::sleep(PAUSE * 5).await;
                 }
             }
@@ -241,7 +248,7 @@ impl Members {
         let Ok(_turn) = self.changing.try_lock() else { return Ok(()) };
         // A new leader may not have applied the latest request yet.
         self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
-        let (at, seats) = (self.latest_change(), self.seats(recent));
+        let (at, seats) = (self.membership_log_id(), self.seats(recent));
         let Some(Pending { what, step }) = seats.pending(&self.engine.roster()) else {
             return Ok(());
         };
@@ -263,7 +270,7 @@ impl Members {
             Step::Dismiss(ids) => self.change_from(at, ChangeMembers::RemoveNodes(ids)).await?,
             Step::Voters(ids) => self.change_voters(at, ids).await?,
         }
-        tracing::warn!(event = %NodeEvent::MembersChanged, "done with {what}");
+        tracing::warn!(event = %NodeEvent::MembersChanged, "finished {what}");
         // They get no more entries, so they would take seconds to find out.
         for Seat { id, node, address, .. } in seats.all {
             self.tell_if_removed(id, node, address);
@@ -271,25 +278,25 @@ impl Members {
         Ok(())
     }
 
-    /// Makes these the voters once a majority of them has a new entry on disk: a change that has begun cannot be
-    /// taken back. Adding, removing and replacing all pass here.
+    /// Switches to `voters` once a majority of them has stored a new entry, because a change cannot
+    /// be rolled back after it starts. Used for adding, removing and replacing members.
     pub(super) async fn change_voters(
         &self,
         at: Option<LogId>,
         voters: BTreeSet<RaftId>,
     ) -> Result<(), String> {
-        let fresh = self.fresh_entry().await.map_err(|error| error.to_string())?;
+        let fresh = self.commit_noop().await.map_err(|error| error.to_string())?;
         let until = Instant::now() + WITHIN;
-        while let Some(hindrance) = self.seats(fresh).hindrance(&voters) {
+        while let Some(blocker) = self.seats(fresh).voter_change_blocker(&voters) {
             if Instant::now() > until {
-                return Err(hindrance.why);
+                return Err(blocker.why);
             }
             tokio::time::sleep(PAUSE / 20).await;
         }
         self.change_from(at, ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
-    /// Finds out whether the members that answer, and are behind, can get entries at all.
+    /// Tests whether entries can reach the members that are responsive but lagging.
     pub(super) async fn test_links(&self, seats: &Seats) {
         let behind =
             seats.all.iter().filter(|seat| seat.is_live && seat.matched < Some(seats.recent));

@@ -23,24 +23,25 @@ use super::{ALIVE, Members};
 use crate::raft::types::RaftNode;
 use crate::task::spawn;
 
-/// A new member that is silent, or gets no entries, for this time is given up: other changes wait meanwhile.
-const CATCH_UP: Duration = Duration::from_secs(10);
+/// A replacement is abandoned if the new member does not answer, or receives no entries, for this
+/// long. Other membership changes are blocked in the meantime.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failed replacement.
-const TRY_AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A pending membership change.
 #[derive(Debug)]
 enum MembershipFix {
-    /// A change is only half done: both the old and the new voters decide. Finish it, so that only
-    /// these voters remain.
+    /// Finish a change that was left in joint consensus, so that only these voters remain.
     Finish(BTreeSet<RaftId>),
     /// Remove the old raft ids of replaced members.
     Remove(BTreeSet<RaftId>),
-    /// The node with this raft id and this address runs beside a living voter of its name.
+    /// Record that the node with this raft id and address has the same name as a live voter.
     Rival(RaftId, RaftNode),
     /// A voter lost its data: its node answers with another raft id.
     Replace(RaftId, Box<Hello>),
-    /// These members have new addresses. The raft id in each call keeps another node there from passing as one of them.
+    /// Update the addresses of these members. Each call carries a raft id, so another node at such
+    /// an address cannot be mistaken for the member.
     Move(BTreeMap<RaftId, RaftNode>),
 }
 
@@ -49,15 +50,15 @@ impl fmt::Display for MembershipFix {
         match self {
             Self::Finish(_) => write!(f, "finish the membership change"),
             Self::Remove(_) => write!(f, "remove the old raft ids of replaced members"),
-            Self::Rival(_, rival) => write!(f, "note that {rival} has the name of a voter"),
-            Self::Move(_) => write!(f, "note the new addresses of members"),
+            Self::Rival(_, rival) => write!(f, "record that {rival} has the name of a voter"),
+            Self::Move(_) => write!(f, "record the new addresses of members"),
             Self::Replace(_, hello) => write!(f, "replace the wiped node {}", hello.node),
         }
     }
 }
 
-/// A voter that is being replaced: the address and the raft id of its successor. The replacement is cancelled if
-/// that node loses its data again meanwhile.
+/// The address and raft id of the node that is replacing a voter. The replacement is cancelled if
+/// that node loses its data again in the meantime.
 #[derive(Debug, Default)]
 pub(super) struct PendingVoter(Mutex<Option<(String, RaftId, CancellationToken)>>);
 
@@ -68,8 +69,8 @@ impl PendingVoter {
         given_up
     }
 
-    /// Processes new greetings of the peers.
-    fn hear(&self, peers: &[PeerAnswer]) {
+    /// Cancels the replacement if the new node's address now answers with a different raft id.
+    fn cancel_if_wiped_again(&self, peers: &[PeerAnswer]) {
         let taken_in = self.0.lock();
         let Some((address, id, given_up)) = &*taken_in else { return };
         let mut answered = peers.iter().filter_map(|peer| peer.hello.as_ref().ok());
@@ -80,38 +81,41 @@ impl PendingVoter {
 }
 
 impl Members {
-    /// For the leader: finishes the changes of a previous leader, and replaces a voter that lost
-    /// its data; one at a time, and in parallel to the greetings.
+    /// On the leader, finishes the changes of a previous leader and replaces voters that lost their
+    /// data. Runs one fix at a time, in a background task so that greetings continue.
     pub(super) fn repair(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
         let leads = self.engine.leader_time().is_some() && self.engine.quorum_lost_for().is_none();
         if !leads {
             return;
         }
-        self.taken_in.hear(peers);
+        self.taken_in.cancel_if_wiped_again(peers);
         let Ok(turn) = Arc::clone(&self.changing).try_lock_owned() else { return };
-        let Some(what) = self.to_mend(me, peers) else { return self.tell_format(turn) };
+        let Some(what) = self.next_fix(me, peers) else { return self.tell_format(turn) };
         let members = Arc::clone(self);
         spawn(async move {
-            match members.mend(&what).await {
+            match members.apply_fix(&what).await {
                 Ok(text) => tracing::warn!(event = %NodeEvent::MembersChanged, "{text}"),
                 Err(why) => {
                     tracing::warn!(why, "cannot {what} yet");
-                    tokio::time::sleep(TRY_AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
             drop(turn);
         });
     }
 
-    fn to_mend(&self, me: &Hello, peers: &[PeerAnswer]) -> Option<MembershipFix> {
+    fn next_fix(&self, me: &Hello, peers: &[PeerAnswer]) -> Option<MembershipFix> {
         let membership = self.engine.metrics().membership_config;
-        // openraft leaves this to the leader that started the change, which may be gone.
+        // openraft leaves finishing a joint change to the leader that started it, which may be
+        // gone.
         if let [_, .., voters] = membership.get_joint_config().as_slice() {
             return Some(MembershipFix::Finish(voters.clone()));
         }
         let (members, roster) = (self.members(), self.engine.roster());
-        let mut rivals =
-            self.namesakes().into_iter().filter(|one| one.is_proven && !roster.is_rival(one.id));
+        let mut rivals = self
+            .nodes_with_voter_names()
+            .into_iter()
+            .filter(|one| one.is_proven && !roster.is_rival(one.id));
         if let Some(rival) = rivals.next().filter(|_| self.engine.format().has(Rule::Rivals)) {
             return Some(MembershipFix::Rival(rival.id, rival.node));
         }
@@ -128,7 +132,8 @@ impl Members {
         let wiped = formation::wiped(me, &members, peers);
         let dead =
             wiped.into_iter().filter(|(old, hello)| !self.is_alive(*old) && may_follow(hello));
-        // In turn, or one that cannot catch up would keep the others out.
+        // Try the candidates round-robin. Otherwise one that cannot catch up would block the
+        // others.
         let last = self.taken_in.0.lock().as_ref().map(|(_, id, _)| *id);
         let dead = dead.min_by_key(|(_, hello)| (Some(hello.raft_id) <= last, hello.raft_id));
         let replace = dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())));
@@ -137,8 +142,8 @@ impl Members {
         })
     }
 
-    /// The running nodes that have the name of a voter, and no vote in their own log.
-    fn namesakes(&self) -> Vec<Namesake> {
+    /// Returns the running nodes that share a voter's name but are not voters in their own log.
+    fn nodes_with_voter_names(&self) -> Vec<Namesake> {
         let (transport, voters) = (self.engine.transport(), self.voters());
         let running = transport.nodes().running(self.role);
         let others = running.into_iter().filter(|(one, _)| one.standing == Standing::Waiting);
@@ -157,8 +162,8 @@ impl Members {
         namesakes.collect()
     }
 
-    /// A problem for each running node that has claimed the name of a living voter.
-    pub fn rivals(&self) -> Vec<Problem> {
+    /// Returns a problem for each running node that has claimed the name of a live voter.
+    pub fn duplicate_name_problems(&self) -> Vec<Problem> {
         let (roster, members) = (self.engine.roster(), self.members());
         let is_rival = |one: &Namesake| {
             (one.is_proven || roster.is_rival(one.id)) && !members.learners.contains_key(&one.id)
@@ -168,18 +173,18 @@ impl Members {
                 format!("two nodes have the NODE_ID {node}: a voter, and a newer one at {address}");
             Problem::of_twin(Explanation::new(what).fix(format!(
                 "give the node at {address} its own NODE_ID and an empty DATA_DIR; if it is to replace the voter, \
-                 stop that, and run dsctl raft replace {node}"
+                 stop the voter, and run dsctl raft replace {node}"
             )))
         };
-        self.namesakes().into_iter().filter(is_rival).map(problem).collect()
+        self.nodes_with_voter_names().into_iter().filter(is_rival).map(problem).collect()
     }
 
-    async fn mend(&self, what: &MembershipFix) -> Result<String, String> {
+    async fn apply_fix(&self, what: &MembershipFix) -> Result<String, String> {
         let ids = |ids: &BTreeSet<RaftId>| {
             let ids: Vec<String> = ids.iter().map(|id| format!("{id:016x}")).collect();
             ids.join(", ")
         };
-        let at = self.latest_change();
+        let at = self.membership_log_id();
         match what {
             MembershipFix::Finish(voters) => {
                 self.change_from(at, ChangeMembers::ReplaceAllVoters(voters.clone())).await?;
@@ -204,14 +209,14 @@ impl Members {
         }
     }
 
-    /// Replaces the voter with that name by the node that now uses the name.
+    /// Replaces the voter named `node` with the new instance that now uses that name.
     ///
     /// # Errors
-    /// `NotFound`: no such voter; `Conflict`: it still has its data, or that of another cluster, or two nodes claim
-    /// its name; `Unavailable`: it does not answer, or did not catch up in time.
+    /// `NotFound`: no such voter; `Conflict`: it still has its data, or that of another cluster, or
+    /// two nodes claim its name; `Unavailable`: it does not answer, or did not catch up in time.
     ///
     /// # Cancel safety
-    /// Once started, it continues without the caller.
+    /// Once started, the replacement continues even if the future is dropped.
     pub async fn replace_named(
         self: &Arc<Self>,
         node: &str,
@@ -219,7 +224,7 @@ impl Members {
         peers: &[PeerAnswer],
     ) -> Result<String, Fault> {
         let before = self.voter(node)?;
-        let hello = formation::successor(me, (node, before), peers)?.clone();
+        let hello = formation::find_replacement(me, node, before, peers)?.clone();
         if self.is_alive(before) {
             return Err(Fault::unavailable(format!(
                 "{node} answered under its raft id {before:016x} within the last {} s: it cannot \
@@ -230,7 +235,7 @@ impl Members {
         let turn = Arc::clone(&self.changing).lock_owned().await;
         let old = self.voter(node)?;
         if old == hello.raft_id {
-            // The leader has already done this by itself.
+            // The leader has already replaced the voter automatically.
             return Ok(format!("{node} votes again under a new raft id {old:016x}"));
         }
         let members = Arc::clone(self);
@@ -247,27 +252,27 @@ impl Members {
         done.map_err(|why| Fault::unavailable(failed(&why)))
     }
 
-    /// Adds the new instance of a voter, lets it catch up, and then lets it vote in place of the old
-    /// one.
+    /// Adds the new instance of a voter, lets it catch up, and then lets it vote in place of the
+    /// old one.
     async fn replace(&self, old: RaftId, hello: &Hello) -> Result<String, String> {
         let (from, to) = (format!("{old:016x}"), format!("{:016x}", hello.raft_id));
         tracing::warn!(node = %hello.node, from, to, "a member lost its data: it joins again");
         let given_up = self.taken_in.begin(hello);
         let caught_up = given_up.run_until_cancelled(self.catch_up(hello)).await;
         caught_up.ok_or("its data was lost again")??;
-        let at = self.latest_change();
+        let at = self.membership_log_id();
         let mut voters: BTreeSet<RaftId> = self.members().voters.into_keys().collect();
         if !voters.remove(&old) {
             return Err("it is no longer a voter".to_owned());
         }
         if self.is_alive(old) {
-            return Err("the voter of that name is back".to_owned());
+            return Err("the voter that it would replace is answering again".to_owned());
         }
         voters.insert(hello.raft_id);
         self.change_voters(at, voters).await?;
         let ghosts = formation::stale_learners(&self.members(), hello.node.as_str(), hello.raft_id);
         if !ghosts.is_empty() {
-            self.change_from(self.latest_change(), ChangeMembers::RemoveNodes(ghosts)).await?;
+            self.change_from(self.membership_log_id(), ChangeMembers::RemoveNodes(ghosts)).await?;
         }
         Ok(format!("{} votes again under a new raft id {to}", hello.node))
     }
@@ -275,8 +280,8 @@ impl Members {
     /// Adds a learner, and waits until it has all entries that existed at the start.
     async fn catch_up(&self, hello: &Hello) -> Result<(), String> {
         let node = RaftNode { node: hello.node.to_string(), address: hello.address.clone() };
-        let mut why = format!("it has not answered for {} s", CATCH_UP.as_secs());
-        let mut until = Instant::now() + CATCH_UP;
+        let mut why = format!("it has not answered for {} s", CATCH_UP_TIMEOUT.as_secs());
+        let mut until = Instant::now() + CATCH_UP_TIMEOUT;
         tokio::time::timeout_at(until, self.engine.raft().add_learner(hello.raft_id, node, false))
             .await
             .map_err(|_| why.clone())?
@@ -287,17 +292,17 @@ impl Members {
             let mut seats = self.seats(wanted);
             seats.all.retain(|seat| seat.votes || seat.id == hello.raft_id);
             let is_live = seats.all.iter().any(|seat| seat.id == hello.raft_id && seat.is_live);
-            match seats.lag_of_learners() {
+            match seats.learner_lag_blocker() {
                 None if is_live => return Ok(()),
                 None => {}
                 Some(stuck) if stuck.fix.is_some() => why = stuck.why,
-                // A large state takes longer than any limit.
-                Some(_) => until = Instant::now() + CATCH_UP,
+                // Extend the deadline while the learner is catching up, because a large state could
+                // exceed any fixed timeout.
+                Some(_) => until = Instant::now() + CATCH_UP_TIMEOUT,
             }
             if self.engine.leader_time().is_none() {
-                return Err(
-                    "this node no longer leads; the next leader continues by itself".to_owned()
-                );
+                return Err("this node no longer leads; the next leader continues the replacement"
+                    .to_owned());
             }
             if self.engine.roster().has_removed_node(hello.node.as_str()) {
                 return Err("it is being removed".to_owned());
@@ -315,6 +320,7 @@ impl Members {
 struct Namesake {
     id: RaftId,
     node: RaftNode,
-    /// The voter has been alive since this node was first heard.
+    /// Whether the voter was alive after this node was first seen, which proves that they are two
+    /// different processes.
     is_proven: bool,
 }

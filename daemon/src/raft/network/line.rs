@@ -9,19 +9,21 @@ use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::Instant;
 
-use super::timeouts::{CONNECT_TIMEOUT, bytes_of, time_to_append};
+use super::timeouts::{CONNECT_TIMEOUT, append_timeout, payload_bytes};
 use super::{PeerNetwork, append_call, appended, unreachable};
 use crate::raft::log::LogWatch;
 use crate::raft::transport::Transport;
 use crate::raft::types::{RaftNode, TypeConfig};
 
-/// The index of the first entry that the follower needs.
+/// Returns the index of the first entry that the follower needs.
 pub(super) fn first_index(rpc: &AppendEntriesRequest<TypeConfig>) -> u64 {
     rpc.prev_log_id.map_or(0, |id| id.index() + 1)
 }
 
-/// Fails a step of replication as soon as the entry at `index` has to be purged. openraft postpones
-/// the purge until then, however far behind the follower is. It sends a snapshot next.
+/// Runs a replication step, but fails it as soon as the entry at `index` has to be purged.
+///
+/// openraft postpones the purge until the step fails, however far behind the follower is, and then
+/// sends a snapshot.
 pub(super) async fn unless_withdrawn<T>(
     log: &LogWatch,
     index: u64,
@@ -29,27 +31,27 @@ pub(super) async fn unless_withdrawn<T>(
 ) -> Result<T, RPCError<TypeConfig>> {
     tokio::select! {
         biased;
-        () = log.withdrawn(index) => {
+        () = log.wait_until_withdrawn(index) => {
             Err(unreachable("the follower is too far behind, and needs a snapshot".to_owned()).into())
         }
         result = step => result,
     }
 }
 
-/// One connection on which appends follow each other without waiting.
+/// A connection on which appends are pipelined, without waiting for earlier replies.
 #[derive(Clone)]
-pub(super) struct Line {
+pub(super) struct AppendPipeline {
     transport: Arc<Transport>,
     log: LogWatch,
     connection: PeerConnection,
     to: Destination,
     node: RaftNode,
     broken: Arc<AtomicBool>,
-    /// Bytes of the appends that are not answered yet.
-    under_way: Arc<AtomicUsize>,
+    /// Total size in bytes of the appends that have not been answered yet.
+    bytes_in_flight: Arc<AtomicUsize>,
 }
 
-impl Line {
+impl AppendPipeline {
     pub(super) async fn open(peer: &mut PeerNetwork) -> Result<Self, RPCError<TypeConfig>> {
         if peer.broken.load(Ordering::Relaxed) {
             peer.connection = None;
@@ -67,7 +69,7 @@ impl Line {
             to,
             node: peer.node.clone(),
             broken: Arc::clone(&peer.broken),
-            under_way: Arc::default(),
+            bytes_in_flight: Arc::default(),
         })
     }
 
@@ -75,19 +77,22 @@ impl Line {
         self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        if rpc.entries.is_empty() && self.log.lacks(first_index(&rpc)) {
-            // openraft purges no entries that are on their way to a follower, until an append has failed.
-            return Err(
-                unreachable("this node cannot read the entries that it lacks".to_owned()).into()
-            );
+        if rpc.entries.is_empty() && self.log.has_unreadable_from(first_index(&rpc)) {
+            // Fail the append, because until then openraft does not purge entries that are being
+            // replicated to a follower.
+            return Err(unreachable(
+                "this node cannot read the log entries that the follower needs".to_owned(),
+            )
+            .into());
         }
         let call = append_call(&rpc, &self.transport)?;
-        let bytes = bytes_of(&call);
-        let within = time_to_append(self.under_way.fetch_add(bytes, Ordering::Relaxed) + bytes);
+        let bytes = payload_bytes(&call);
+        let within =
+            append_timeout(self.bytes_in_flight.fetch_add(bytes, Ordering::Relaxed) + bytes);
         let asked_at = Instant::now();
         let sending = async { Ok(self.connection.raft(self.to, call, within).await) };
         let sent = unless_withdrawn(&self.log, first_index(&rpc), sending).await?;
-        self.under_way.fetch_sub(bytes, Ordering::Relaxed);
+        self.bytes_in_flight.fetch_sub(bytes, Ordering::Relaxed);
         let (transport, peer) = (&self.transport, self.to.to);
         let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {
             reply.map_err(|fault| transport.refused(peer, self.connection.address(), &fault))
@@ -95,13 +100,13 @@ impl Line {
         let reply = reply.map_err(|why| {
             self.broken.store(true, Ordering::Relaxed);
             transport.note_failure(peer, &self.node, &why);
-            transport.note(peer, |contact| contact.stall = Some(why.clone()));
+            transport.update_contact(peer, |contact| contact.stall = Some(why.clone()));
             unreachable(why)
         })?;
-        transport.note(peer, |contact| {
-            contact.answered(asked_at);
+        transport.update_contact(peer, |contact| {
+            contact.record_success(asked_at);
             if reply == RaftReply::Appended && !rpc.entries.is_empty() {
-                contact.advanced();
+                contact.record_progress();
             }
         });
         appended(&rpc, &reply)

@@ -13,8 +13,8 @@ use super::{PeerNetwork, answered, unexpected, unreachable};
 use crate::raft::types::{TypeConfig, log_id_from_peer, log_id_to_peer, vote_to_peer};
 
 impl PeerNetwork {
-    /// Whether this node may start an election. openraft's timers are fixed, so a node backs off by
-    /// not sending its pre-votes; openraft tries again after another random timeout.
+    /// Returns whether this node may start an election. openraft's timers are fixed, so a node
+    /// backs off by not sending its pre-votes; openraft tries again after another random timeout.
     pub(super) fn may_campaign(&self, term: u64) -> bool {
         let timeout = Duration::from_millis(self.transport.timers().election_min_ms);
         let awaits_votes = self.transport.elections().awaits_votes(term.saturating_sub(1));
@@ -24,7 +24,7 @@ impl PeerNetwork {
                 .is_none_or(|(election, since)| election.may_restart(since, awaits_votes, timeout))
     }
 
-    pub(super) async fn ask_for_vote(
+    pub(super) async fn request_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         pre: bool,
@@ -37,7 +37,7 @@ impl PeerNetwork {
         };
         let term = rpc.vote.leader_id().term;
         let connect_timeout = Duration::from_millis(self.transport.timers().election_min_ms);
-        // Only a real vote is written to the voter's disk.
+        // A pre-vote needs no extra time, because only a real vote is written to the voter's disk.
         let within = match self.log.open_election() {
             _ if pre => connect_timeout,
             open => open
@@ -45,7 +45,8 @@ impl PeerNetwork {
                 .max(connect_timeout),
         };
         self.transport.elections().began(term, pre, || self.transport.why_elect());
-        // If the packets of a new connection are dropped, a vote has no time to wait for its failure.
+        // Also try the persistent connection after a short delay. If packets of new connections are
+        // dropped, the election cannot wait for the connect timeout.
         let (transport, target, again) = (Arc::clone(&self.transport), self.target, call.clone());
         let by_link = async move {
             sleep(connect_timeout / 3).await;
@@ -64,7 +65,8 @@ impl PeerNetwork {
             return Err(unexpected(&answer));
         };
         if granted {
-            // It votes by itself if it cannot ask anybody for its position.
+            // Check the voter's log here, because a node that cannot get its position confirmed by
+            // any member eventually votes anyway.
             self.transport.peer_reports().check_log_of(self.target, last).map_err(unreachable)?;
         }
         let vote = answered(&vote, term)?;

@@ -1,4 +1,4 @@
-//! The first bytes of a snapshot, which have its format.
+//! The preface of a snapshot, which identifies its format.
 
 use std::io;
 
@@ -7,23 +7,24 @@ use dsync_core::format::{Format, Rule};
 
 use super::{Chunks, Restoring, Source, invalid};
 
-/// Refuses a snapshot by its first bytes if its format is not supported.
+/// Checks from the first bytes of a snapshot that this version supports its format.
 ///
 /// # Errors
-/// The format, and what to do.
+/// Fails if the format is not supported. The message names the format and the fix.
 pub(in crate::raft) fn check_format(bytes: Bytes) -> io::Result<()> {
     // If it is not a snapshot at all, another check reports it.
     let format = read_preface(&mut bytes.into()).map_or(Format::FIRST, |(format, _)| format);
     format.check().map(drop).map_err(invalid)
 }
 
-/// An id that no restore uses: a preface starts with it.
+/// A reserved restore id that marks the start of a preface.
 pub(super) const NO_RESTORE: u64 = u64::MAX;
 /// Nodes of the first format read these zeros as an empty state of any machine.
 const EMPTY_STATE: [u8; 64] = [0; 64];
 
-/// The start of a snapshot, by which nodes of the first format refuse it. They read it as an empty
-/// restore, the version of the machine's snapshot, and an empty state, and ignore the rest.
+/// Encodes the preface, which makes nodes of the first format reject the snapshot. Those nodes
+/// parse it as an empty restore, the machine's snapshot version and an empty state, and ignore the
+/// rest.
 pub(super) fn preface(format: Format) -> io::Result<Vec<u8>> {
     if !format.has(Rule::FormatInLog) {
         return Ok(Vec::new());
@@ -36,7 +37,8 @@ pub(super) fn preface(format: Format) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The format of a snapshot, and the id and the size of the restore in it, whose pieces follow.
+/// Reads the format of a snapshot, and the id and size of its unfinished restore. The pieces of
+/// that restore come next in `from`.
 pub(super) fn read_preface(from: &mut Source) -> io::Result<(Format, (u64, usize))> {
     let first: (u64, usize) = from.decode("snapshot")?;
     if first.0 != NO_RESTORE {
@@ -46,6 +48,6 @@ pub(super) fn read_preface(from: &mut Source) -> io::Result<(Format, (u64, usize
     if first.1 != 0 || empty.as_flattened() != EMPTY_STATE {
         return Err(invalid("its beginning is damaged"));
     }
-    // What follows in a later format is unknown.
+    // Stop reading if the format is unsupported, because the remaining layout is unknown.
     Ok((format, if format.check().is_ok() { from.decode("snapshot")? } else { (0, 0) }))
 }

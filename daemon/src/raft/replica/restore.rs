@@ -1,4 +1,4 @@
-//! A backup that comes through the log, in pieces.
+//! Restores a backup that is replicated through the log in pieces.
 
 use std::io;
 use std::sync::Arc;
@@ -10,28 +10,29 @@ use serde::{Deserialize, Serialize};
 use super::{AnyState, Chunks, Kind, Read, Source, invalid, write};
 use crate::raft::types::{Entry, EntryPayload, Proposal};
 
-/// The id of a restore has so many random bits below the number of the clock.
+/// Number of random low bits in a restore id. The high bits come from the clock.
 pub(super) const RANDOM_BITS: u32 = 32 - SECOND_BITS;
 
-/// The id of a restore that begins `wall_ms` after 1970.
+/// Returns the id for a restore that starts at Unix time `wall_ms`.
 pub(in crate::raft) fn restore_id(wall_ms: u64, random: u64) -> u64 {
     unique_numbers::of_clock(wall_ms) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
 }
 
-/// A piece of a backup in the log. The default is an empty beginning, which drops all earlier pieces.
+/// A piece of a backup in the log. The default value starts an empty restore, which discards all
+/// earlier pieces.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Piece {
-    /// See `restore_id`. Before format 3, only its whole seconds are taken for the time.
+    /// The id from `restore_id`. Before format 3, only the whole seconds of its timestamp are used.
     pub id: u64,
-    /// Position of the piece; 0 starts a new restore.
+    /// Byte offset of the piece; 0 starts a new restore.
     pub offset: u64,
-    /// The piece.
+    /// The bytes of this piece.
     pub data: Bytes,
-    /// In the last piece: xxh3 of the whole backup.
+    /// The xxh3 checksum of all pieces together. Set only in the last piece.
     pub done: Option<u64>,
 }
 
-/// A [`Piece`] in a log entry.
+/// A [`Piece`] that borrows its data from a log entry.
 #[derive(Deserialize)]
 pub(super) struct PieceRef<'a> {
     pub(super) id: u64,
@@ -54,7 +55,7 @@ pub(super) fn is_piece(data: &[u8]) -> bool {
     matches!(postcard::take_from_bytes(data), Ok((Kind::Restore, _)))
 }
 
-/// The pieces received so far: replicated state, like the machine itself.
+/// The pieces of a restore received so far. They are part of the replicated state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Restoring {
     pub(super) id: u64,
@@ -62,14 +63,14 @@ pub(super) struct Restoring {
 }
 
 impl Restoring {
-    /// Appends the id, and all pieces as one byte string.
+    /// Writes the restore id, followed by all pieces as one byte string.
     pub(super) fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
         write(&(self.id, self.pieces.len()), to)?;
         self.pieces.iter().try_for_each(|piece| to.write_all(piece))
     }
 
-    /// Reads the pieces that follow an id and a size.
-    pub(super) fn read((id, bytes): (u64, usize), from: &mut Source) -> io::Result<Self> {
+    /// Reads `bytes` bytes of pieces for restore `id`.
+    pub(super) fn read(id: u64, bytes: usize, from: &mut Source) -> io::Result<Self> {
         let mut pieces = Chunks::default();
         while pieces.len() < bytes {
             match from.take(bytes - pieces.len())? {
@@ -81,7 +82,8 @@ impl Restoring {
     }
 }
 
-/// A backup whose last piece has arrived. It is read without the machine, which is in use meanwhile.
+/// A backup whose last piece has arrived. Decoding it does not need the machine, which stays in use
+/// in the meantime.
 pub(in crate::raft) struct Backup {
     pub(super) before: Arc<Restoring>,
     pub(super) last: Bytes,
@@ -90,7 +92,7 @@ pub(in crate::raft) struct Backup {
 }
 
 impl Backup {
-    /// Decodes its state, and counts the restored items.
+    /// Verifies and decodes the backup. Returns the state and the number of restored items.
     pub(in crate::raft) fn read(self) -> Result<(AnyState, u64), String> {
         let mut pieces = Arc::unwrap_or_clone(self.before).pieces;
         pieces.push(self.last);

@@ -8,9 +8,9 @@ use super::{Stored, Written};
 
 /// The bytes of a snapshot.
 pub(in crate::raft) enum SnapshotData {
-    /// Made for a follower while the disk has no room for it.
+    /// A snapshot built in memory for a follower, because the disk has no space for it.
     InMemory(Vec<u8>),
-    /// It is read on another thread, unless a simulation needs it `in_place`.
+    /// A snapshot file. It is read on a blocking thread, unless a simulation sets `in_place`.
     OnDisk { file: Box<Stored>, in_place: bool },
     /// Received from the leader, and not published yet.
     Received(Box<Stored>, Written),
@@ -20,12 +20,12 @@ impl SnapshotData {
     pub(in crate::raft) fn len(&self) -> usize {
         match self {
             Self::InMemory(bytes) => bytes.len(),
-            Self::OnDisk { file, .. } | Self::Received(file, _) => file.left(),
+            Self::OnDisk { file, .. } | Self::Received(file, _) => file.remaining_bytes(),
         }
     }
 
-    /// The piece at `offset`, of at most `most` bytes. Pieces must be asked for in their order.
-    pub(in crate::raft) async fn piece(
+    /// Reads up to `most` bytes at `offset`. Pieces must be requested in order.
+    pub(in crate::raft) async fn read_piece(
         self,
         offset: usize,
         most: usize,
@@ -36,7 +36,9 @@ impl SnapshotData {
                 let piece = Bytes::copy_from_slice(piece.unwrap_or_default());
                 Ok((Self::InMemory(bytes), piece))
             }
-            Self::Received(..) => Err(io::Error::other("only a published snapshot is sent")),
+            Self::Received(..) => {
+                Err(io::Error::other("cannot send a snapshot that is not published yet"))
+            }
             Self::OnDisk { mut file, in_place } => {
                 let read = move || {
                     let piece = file.next(most)?;

@@ -1,4 +1,4 @@
-//! The temporary file of a snapshot or a backup. Everything here blocks.
+//! The temporary file of a snapshot or a backup. All operations block.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,7 +9,8 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::{CHECKSUM, FORMAT, Header, MAGIC, SnapshotError, Stored, io_error, other};
 use crate::raft::fs::{Fs, FsFile};
 
-/// Bytes after which what was written is flushed: the log, on the same disk, waits for all that is not.
+/// Number of bytes written between syncs. Syncs of the log on the same disk have to wait for all
+/// unsynced data.
 const SYNC_EVERY: u64 = 4 << 20;
 
 /// A complete snapshot on disk that is not published yet; if it is dropped, the file is removed.
@@ -18,7 +19,7 @@ pub struct Written {
     fs: Arc<dyn Fs>,
     pub(super) path: PathBuf,
     pub(super) name: String,
-    /// Where the data begins.
+    /// File offset of the data, after the header.
     data_at: u64,
     bytes: u64,
 }
@@ -28,17 +29,17 @@ impl Written {
         self.bytes
     }
 
-    /// Opens and verifies it.
+    /// Opens the file and verifies its checksum.
     pub(in crate::raft) fn open(&self) -> Result<Stored, SnapshotError> {
         Stored::open(self.fs.as_ref(), self.path.clone(), &self.name)
     }
 
-    /// The size of its data.
+    /// Returns the size of the data, excluding the header and the checksum.
     pub(in crate::raft) fn data_bytes(&self) -> u64 {
         self.bytes - self.data_at - u64::try_from(CHECKSUM).unwrap_or_default()
     }
 
-    /// Some of its data, unverified.
+    /// Reads up to `length` bytes of data at `offset`, without verifying the checksum.
     pub(in crate::raft) fn read(
         &self,
         offset: u64,
@@ -64,10 +65,10 @@ impl Drop for Written {
 /// A snapshot that is being written; if it is dropped, the file is removed.
 pub struct Draft {
     file: Box<dyn FsFile>,
-    /// Removes the file, unless it is published.
+    /// Removes the file on drop, unless it has been published.
     written: Written,
     length: u64,
-    /// What of it was flushed.
+    /// Number of bytes that have been synced to disk.
     synced: u64,
     hash: Xxh3Default,
 }
@@ -100,15 +101,16 @@ impl Draft {
         Ok(draft)
     }
 
-    /// Number of data bytes so far: the position of the next piece.
+    /// Returns the number of data bytes written so far, which is the offset of the next piece.
     pub const fn written(&self) -> u64 {
         self.length - self.written.data_at
     }
 
-    /// Adds a piece.
+    /// Appends a piece of the snapshot's data.
     ///
     /// # Errors
-    /// [`SnapshotError::OutOfOrder`]: it does not follow; nothing was changed.
+    /// [`SnapshotError::OutOfOrder`] if `offset` is not the end of the data. Nothing is written
+    /// then.
     pub fn write(&mut self, offset: u64, piece: &[u8]) -> Result<(), SnapshotError> {
         let expected = self.written();
         if offset != expected {
@@ -129,7 +131,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Completes the file. Durable when this returns.
+    /// Appends the checksum and syncs the file.
     ///
     /// # Errors
     /// [`SnapshotError::Io`]: the file is removed.
