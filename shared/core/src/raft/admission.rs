@@ -1,6 +1,6 @@
 //! Whether a leader accepts a request to add or remove members. A refusal changes nothing.
 
-use super::change::{Hindrance, Seat, Seats};
+use super::change::{Blocker, Seat, Seats};
 use super::formation::PeerAnswer;
 use super::roster::{Intent, Newcomer, Roster};
 use crate::doctor::is_loopback;
@@ -43,7 +43,8 @@ impl Admission<'_> {
         let earlier = self.roster.joining().iter().filter(is_other).count();
         let voters = self.staying(&[]).len() + earlier + newcomers.len();
         if voters > VOTERS_MAX {
-            let text = format!("that would be {voters} voters, the limit is {VOTERS_MAX}");
+            let text =
+                format!("the cluster would have {voters} voters, but the limit is {VOTERS_MAX}");
             return Err(Fault::new(Code::LimitReached, text).hint("more nodes make writes slower"));
         }
         Ok((!newcomers.is_empty()).then_some(Intent::Add(newcomers)))
@@ -63,17 +64,20 @@ impl Admission<'_> {
         let (text, hint) = if hello.role != me.role {
             (
                 format!("{node} is a {} node, not a {} node", hello.role, me.role),
-                "name its own role".to_owned(),
+                "add it to the cluster of its own role".to_owned(),
             )
         } else if self.roster.has_removed_id(id) {
             (format!("{node} has the data of a member that was removed"), anew)
         } else if namesakes().any(|seat| seat.votes && seat.id == id) {
             return Ok(None);
         } else if namesakes().any(|seat| seat.leaves(self.roster)) {
-            (format!("a member called {node} is being removed"), "wait for that".to_owned())
+            (
+                format!("a member called {node} is being removed"),
+                "wait until the removal has finished".to_owned(),
+            )
         } else if namesakes().any(|seat| seat.votes) {
-            let hint = "if that one is lost, the new node replaces it by itself; else give it another NODE_ID";
-            (format!("a member is called {node} already"), hint.to_owned())
+            let hint = "if that member is lost, the new node replaces it automatically; otherwise give the new node another NODE_ID";
+            (format!("a member called {node} already exists"), hint.to_owned())
         } else if hello.initialized && hello.voters.is_empty() && hello.cluster != me.cluster {
             (format!("{node} keeps its data in Redis"), "start it with STORE=raft".to_owned())
         } else if hello.cluster.is_some() && hello.cluster != me.cluster {
@@ -81,11 +85,14 @@ impl Admission<'_> {
         } else if hello.initialized && !is_joining {
             (format!("{node} has the data of an earlier member"), anew)
         } else if answer.format < self.format {
-            let text = format!("{node} runs {}, which lacks format {}", hello.version, self.format);
+            let text = format!(
+                "{node} runs {}, which does not support format {}",
+                hello.version, self.format
+            );
             (text, "upgrade it".to_owned())
         } else if is_loopback(&me.address) != is_loopback(&address) {
             let text = format!(
-                "{} advertises {}, and {node} {address}: only one is local",
+                "{} advertises {}, and {node} advertises {address}: only one is a loopback address",
                 me.node, me.address
             );
             (
@@ -122,7 +129,7 @@ impl Admission<'_> {
             {
                 return Err(conflict(
                     format!("both {first} and {other} have the address {one}"),
-                    "name one of them",
+                    "specify the member by its NODE_ID",
                 ));
             }
             let found = exact.or_else(|| all.iter().find(|(_, node, _)| same_node(node, one)));
@@ -143,10 +150,13 @@ impl Admission<'_> {
             return Err(conflict("no voter would remain".to_owned(), "add other nodes first"));
         }
         let has_voter = staying.len() < self.staying(&[]).len();
-        let hindrance = self.seats.hindrance(&staying.iter().map(|seat| seat.id).collect());
-        if let Some(Hindrance { why, fix }) = hindrance.filter(|_| has_voter) {
-            let hint =
-                format!("nothing was changed; {}", fix.as_deref().unwrap_or("try again then"));
+        let blocker =
+            self.seats.voter_change_blocker(&staying.iter().map(|seat| seat.id).collect());
+        if let Some(Blocker { why, fix }) = blocker.filter(|_| has_voter) {
+            let hint = format!(
+                "nothing was changed; {}",
+                fix.as_deref().unwrap_or("try again when they have caught up")
+            );
             return Err(conflict(format!("the group would lose its majority: {why}"), hint));
         }
         let leaving = all.iter().filter(|(_, node, _)| nodes.contains(node));
@@ -173,7 +183,7 @@ impl Admission<'_> {
         let (count, mut advice) = (voters.len(), Vec::new());
         if count.is_multiple_of(2) {
             advice.push(format!(
-                "with {count} voters, {} can fail, just as with {}: add or remove one",
+                "with {count} voters, only {} can fail, the same as with {}: add or remove a voter",
                 (count / 2).saturating_sub(1),
                 count - 1
             ));
@@ -188,9 +198,10 @@ impl Admission<'_> {
 }
 
 /// The danger of a member whose file is from the time when it was alone.
-pub const NO_PEERS: &str = "it has no JOIN, and its PEER_ADDRESSES is empty, so with a lost disk it founds a second cluster if no member reaches it";
+pub const NO_PEERS: &str = "it has no JOIN, and its PEER_ADDRESSES is empty, so if it loses its disk and no member reaches it, it creates a second cluster";
 /// What to do about that.
-pub const NAME_PEERS: &str = "replace it by JOIN, with the addresses of the members";
+pub const NAME_PEERS: &str =
+    "replace PEER_ADDRESSES with JOIN, listing the addresses of the members";
 
 #[cfg(test)]
 mod tests {
@@ -239,15 +250,18 @@ mod tests {
         for (refused, why) in [
             (answer(Hello { role: Role::Queue, ..hello(4) }), "is a queue node"),
             (answer(hello(7)), "was removed"),
-            (answer(Hello { raft_id: 9, ..hello(2) }), "is called n2 already"),
+            (answer(Hello { raft_id: 9, ..hello(2) }), "called n2 already exists"),
             (answer(Hello { initialized: true, ..hello(4) }), "in Redis"),
             (answer(Hello { cluster: Some(ClusterId(8)), ..hello(4) }), "another cluster"),
             (
                 answer(Hello { initialized: true, cluster: ours, voters, ..hello(4) }),
                 "an earlier member",
             ),
-            (PeerAnswer { format: Format(2), ..answer(hello(4)) }, "lacks format 3"),
-            (answer(Hello { address: "localhost:1".to_owned(), ..hello(4) }), "only one is local"),
+            (PeerAnswer { format: Format(2), ..answer(hello(4)) }, "does not support format 3"),
+            (
+                answer(Hello { address: "localhost:1".to_owned(), ..hello(4) }),
+                "only one is a loopback address",
+            ),
             (
                 PeerAnswer { hello: Err("refused".to_owned()), ..answer(hello(4)) },
                 "cannot reach n4:1",

@@ -1,6 +1,7 @@
 //! Decides the next step by which a leader makes its members those of the [`Roster`].
 //!
-//! - M1 The voters change only to a set of which a majority has caught up ([`Seats::hindrance`]): a change that has begun cannot be undone.
+//! - M1 The voters change only to a set of which a majority has caught up ([`Seats::voter_change_blocker`]): a
+//!   change that has begun cannot be undone.
 //! - M2 Newcomers vote only after all of them have caught up, so that one node becomes three in one step.
 //! - M3 A leader hands its lead over before it is removed.
 
@@ -26,7 +27,7 @@ pub struct Seat {
     pub is_live: bool,
     /// The last entry that it is known to have.
     pub matched: Option<u64>,
-    /// Why the leader's entries do not reach it, if none has since a failure.
+    /// Why the leader's entries failed to reach this member, if none has arrived since.
     pub stall: Option<String>,
 }
 
@@ -56,7 +57,8 @@ pub enum Step {
     HandOver(String),
     /// Nothing: it goes on by itself.
     Wait,
-    /// Nothing: it needs a node that does not answer, or gets no entries. The text says what an operator can do.
+    /// No step is possible, because a required node does not answer or receives no entries. Holds
+    /// the suggested fix.
     Stuck(String),
 }
 
@@ -130,17 +132,17 @@ fn ids<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> BTreeSet<RaftId> {
     seats.into_iter().map(|seat| seat.id).collect()
 }
 
-/// Why a change of the voters cannot be made now.
+/// The reason why the voters cannot be changed yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hindrance {
-    /// The reason.
+pub struct Blocker {
+    /// A description of the cause, for the operator.
     pub why: String,
-    /// What an operator can do; `None`: it ends by itself.
+    /// The suggested fix, or `None` if the operator only has to wait.
     pub fix: Option<String>,
 }
 
-impl Hindrance {
-    fn of(self, what: &str) -> Pending {
+impl Blocker {
+    fn into_pending(self, what: &str) -> Pending {
         Pending {
             what: format!("{what}: {}", self.why),
             step: self.fix.map_or(Step::Wait, Step::Stuck),
@@ -159,7 +161,7 @@ impl Seats {
     pub fn pending(&self, roster: &Roster) -> Option<Pending> {
         if self.is_joint {
             let what =
-                "the voters are being changed: the old and the new ones both decide".to_owned();
+                "the voters are being changed: commits need a majority of both the old and the new voters".to_owned();
             return Some(Pending { what, step: Step::Wait });
         }
         let acts = |one: &Pending| !matches!(one.step, Step::Wait | Step::Stuck(_));
@@ -173,46 +175,50 @@ impl Seats {
         seat.is_live && seat.matched.is_some_and(|matched| matched >= self.recent)
     }
 
-    /// The rule for every change of the voters: why these could not commit by themselves.
-    pub fn hindrance(&self, voters: &BTreeSet<RaftId>) -> Option<Hindrance> {
+    /// Returns why `voters` could not commit entries on their own, or `None` if they could. Every
+    /// change of the voters must pass this check.
+    pub fn voter_change_blocker(&self, voters: &BTreeSet<RaftId>) -> Option<Blocker> {
         let seats = || self.all.iter().filter(|seat| voters.contains(&seat.id));
         let (live, all) = (seats().filter(|seat| seat.is_live).count(), voters.len());
         if 2 * live <= all {
             let silent = names(seats().filter(|seat| !seat.is_live));
-            let why =
-                format!("only {live} of the {all} voters that would remain answer; not {silent}");
-            let fix =
-                format!("start {silent}; remove what is gone for good: dsctl cluster remove NODE");
-            return Some(Hindrance { why, fix: Some(fix) });
+            let why = format!(
+                "only {live} of the {all} voters that would remain are reachable; no answer from {silent}"
+            );
+            let fix = format!(
+                "start {silent}; remove nodes that are permanently lost: dsctl cluster remove NODE"
+            );
+            return Some(Blocker { why, fix: Some(fix) });
         }
         let ready = seats().filter(|seat| self.has_caught_up(seat)).count();
-        self.lag_of(seats().filter(|seat| seat.is_live)).filter(|_| 2 * ready <= all)
+        self.lag_blocker(seats().filter(|seat| seat.is_live)).filter(|_| 2 * ready <= all)
     }
 
-    /// Why not all of these have caught up.
-    fn lag_of<'a>(&self, seats: impl Iterator<Item = &'a Seat>) -> Option<Hindrance> {
+    /// Returns why some of `seats` have not caught up, or `None` if all have.
+    fn lag_blocker<'a>(&self, seats: impl Iterator<Item = &'a Seat>) -> Option<Blocker> {
         let behind: Vec<&Seat> = seats.filter(|seat| !self.has_caught_up(seat)).collect();
         let Some((seat, stall)) = behind.iter().find_map(|seat| Some((seat, seat.stall.as_ref()?)))
         else {
             let why = format!("waiting for {} to catch up", names(behind.iter().copied()));
-            return (!behind.is_empty()).then_some(Hindrance { why, fix: None });
+            return (!behind.is_empty()).then_some(Blocker { why, fix: None });
         };
         let leader = names(self.all.iter().filter(|seat| seat.id == self.leader));
         let Seat { node, address, .. } = seat;
-        Some(Hindrance {
+        Some(Blocker {
             why: format!(
                 "{node} answers, but the log of {leader} does not reach it at {address}: {stall}"
             ),
             fix: Some(format!(
                 "check the link from {leader} to {address} (MTU, firewall, proxy), and the disk of {node}; or \
-                 give it up: dsctl cluster remove {node}"
+                 remove the node: dsctl cluster remove {node}"
             )),
         })
     }
 
-    /// Why the learners that answer have not caught up; also those that replace a voter, and are in no request.
-    pub fn lag_of_learners(&self) -> Option<Hindrance> {
-        self.lag_of(self.all.iter().filter(|seat| !seat.votes && seat.is_live))
+    /// Returns why the responsive learners have not caught up. This includes learners that replace
+    /// a voter, which no operator has requested.
+    pub fn learner_lag_blocker(&self) -> Option<Blocker> {
+        self.lag_blocker(self.all.iter().filter(|seat| !seat.votes && seat.is_live))
     }
 
     fn removing(&self, roster: &Roster) -> Option<Pending> {
@@ -225,12 +231,12 @@ impl Seats {
             return None;
         } else if !learners.is_empty() {
             Step::Dismiss(learners)
-        } else if let Some(hindrance) = self.hindrance(&ids(voters())) {
-            return Some(hindrance.of(&what));
+        } else if let Some(blocker) = self.voter_change_blocker(&ids(voters())) {
+            return Some(blocker.into_pending(&what));
         } else if leaving.iter().any(|seat| seat.id == self.leader) {
             let best =
                 voters().filter(|seat| self.has_caught_up(seat)).max_by_key(|seat| seat.matched);
-            what = format!("{what}: the lead is handed over");
+            what = format!("{what}: transferring leadership first");
             best.map_or(Step::Wait, |seat| Step::HandOver(seat.node.clone()))
         } else {
             Step::Voters(ids(voters()))
@@ -250,17 +256,18 @@ impl Seats {
         let learners = || self.all.iter().filter(joins).filter(|seat| !seat.votes);
         learners().next()?;
         let silent = names(learners().filter(|seat| !seat.is_live));
-        let is_silent = (!silent.is_empty()).then(|| Hindrance {
+        let is_silent = (!silent.is_empty()).then(|| Blocker {
             why: format!("no answer from {silent}"),
             fix: Some(format!(
-                "start {silent}; after a lost disk, add it once more; or give it up: dsctl cluster remove NODE"
+                "start {silent}; if a node has lost its disk, add it again; or remove the node: dsctl cluster remove NODE"
             )),
         });
         let voters = ids(self.all.iter().filter(|seat| seat.votes || joins(seat)));
-        let hindrance =
-            is_silent.or_else(|| self.lag_of(learners())).or_else(|| self.hindrance(&voters));
-        Some(match hindrance {
-            Some(hindrance) => hindrance.of(&what),
+        let blocker = is_silent
+            .or_else(|| self.lag_blocker(learners()))
+            .or_else(|| self.voter_change_blocker(&voters));
+        Some(match blocker {
+            Some(blocker) => blocker.into_pending(&what),
             None => Pending { what, step: Step::Voters(voters) },
         })
     }
@@ -292,7 +299,8 @@ pub(super) mod tests {
     use super::*;
 
     /// A letter for each member, from 1, which leads: a voter, a learner, or in upper case one that does not answer;
-    /// `b` is a learner that is behind, `s` one that gets no entries, and `c` a voter that catches up.
+    /// `b` is a learner that is behind, `s` one that gets no entries, and `c` a voter that catches
+    /// up.
     pub(in crate::raft) fn seats(letters: &str) -> Seats {
         let seat = |(letter, id): (char, RaftId)| Seat {
             id,

@@ -6,7 +6,8 @@
 //! - F2 No node initialises a cluster while any peer does not answer, is already initialised, has
 //!   another role, has the same name, or lists other members: all nodes must agree.
 //! - F3 If all agree, the node with the smallest name initialises the cluster with all of them.
-//! - F4 A node with `JOIN` does none of this: it waits for [`founding`](super::founding), or for a member.
+//! - F4 A node with `JOIN` does none of this: it waits for [`founding`](super::founding), or for a
+//!   member.
 //!
 //! So two nodes could both initialise only with the same list, and then only one of them has the
 //! smallest name.
@@ -139,13 +140,15 @@ pub fn wiped<'a>(
         .collect()
 }
 
-/// The node that an operator means to put in place of the voter with this name and raft id.
+/// Finds the node that should replace the voter with name `node` and raft id `id`.
 ///
 /// # Errors
-/// `Unavailable`: none of that name answers. `Conflict`: the voter itself does, or several, or one of another cluster.
-pub fn successor<'a>(
+/// `Unavailable` if no node with that name answers. `Conflict` if the voter itself answers, if
+/// several nodes do, or if the node belongs to another cluster.
+pub fn find_replacement<'a>(
     me: &'a Hello,
-    (node, id): (&str, RaftId),
+    node: &str,
+    id: RaftId,
     peers: &'a [PeerAnswer],
 ) -> Result<&'a Hello, Fault> {
     let answered = peers.iter().filter_map(|peer| peer.hello.as_ref().ok()).chain([me]);
@@ -156,7 +159,8 @@ pub fn successor<'a>(
             format!("{node} still has its data (raft id {id:016x}): nothing to replace")
         }
         [] => {
-            // An operator should see this immediately, and start the node before trying again.
+            // Not retryable: the operator should see this immediately, and start the node before
+            // trying again.
             return Err(Fault {
                 retryable: false,
                 ..Fault::unavailable(format!("{node} does not answer the leader"))
@@ -166,7 +170,7 @@ pub fn successor<'a>(
             None => return Ok(only),
             Some(other) => format!(
                 "{node} at {} has data of another cluster, {other}, and cannot replace the lost member: stop it, move \
-                 its DATA_DIR away and start it again; then it joins by itself",
+                 its DATA_DIR away and start it again; then it joins automatically",
                 only.address
             ),
         },
@@ -225,7 +229,7 @@ fn obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
     }
     if hello.joins() {
         return Some(format!(
-            "{who} at {at} has JOIN: give it to all nodes, and run `dsctl cluster init`"
+            "{who} at {at} has JOIN: give all nodes the same JOIN, and run `dsctl cluster init`"
         ));
     }
     if hello.fingerprint != me.fingerprint {

@@ -1,8 +1,8 @@
-//! Founds clusters on request, from the greetings of all addresses of `JOIN`.
+//! Plans the creation of clusters on request, using the greetings from all addresses in `JOIN`.
 //!
 //! - Every address must answer: one that cannot be reached may be the cluster.
 //! - The listed nodes of a role are its founders, if all are empty and have the same `JOIN`.
-//! - The founder with the smallest name does it, so two requests at once found one cluster.
+//! - Only the founder with the smallest name acts, so concurrent requests create a single cluster.
 
 use super::admission::VOTERS_MAX;
 use super::advertise::is_itself;
@@ -10,25 +10,27 @@ use super::formation::PeerAnswer;
 use crate::fault::{Code, Fault};
 use crate::node::{Hello, Role};
 
-/// The founders of one role.
+/// The initial members of one role's cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founders {
-    /// Their role.
+    /// The role of the new cluster.
     pub role: Role,
-    /// The one that founds the cluster.
+    /// The node that creates the cluster.
     pub first: PeerAnswer,
-    /// The others.
+    /// The remaining initial members.
     pub others: Vec<PeerAnswer>,
 }
 
-fn conflict(text: String, hint: &str) -> Fault {
+fn conflict_error(text: String, hint: &str) -> Fault {
     Fault::new(Code::Conflict, text).hint(format!("nothing was founded; {hint}"))
 }
 
-/// The roles that have no cluster yet, with their founders. `member`: a running voter of a role, wherever it is.
+/// Returns the founders for each role that has no cluster yet. `member` looks up a running voter of
+/// a role, whether or not it is listed in `JOIN`.
 ///
 /// # Errors
-/// `Conflict`: there is nothing to found, or the nodes do not agree. `Unavailable`: an address does not answer.
+/// `Conflict` if there is no cluster to create, or the nodes disagree. `Unavailable` if an address
+/// does not answer.
 pub fn plan(
     me: &Hello,
     answers: &[PeerAnswer],
@@ -41,7 +43,8 @@ pub fn plan(
         let mut listed: Vec<_> = hellos.filter(|(_, hello)| hello.role == role).collect();
         listed.sort_by_key(|(_, hello)| (&hello.node, hello.raft_id));
         listed.dedup_by(|(_, one), (_, other)| is_itself(one, other));
-        // The first may have stored its id, and crashed before it founded the cluster.
+        // A cluster id on the first founder does not count as data: that node may have stored the
+        // id and crashed before creating the cluster.
         let has_data = |(at, (_, hello)): &(usize, &(_, &Hello))| {
             hello.has_raft() && (hello.initialized || *at > 0 && hello.cluster.is_some())
         };
@@ -55,9 +58,9 @@ pub fn plan(
         }
     }
     if planned.is_empty() && !founded.is_empty() {
-        let hint = "a cluster is founded once: empty nodes join by `dsctl cluster add`. If it has never had a leader, \
+        let hint = "a cluster is founded only once: add empty nodes with `dsctl cluster add`. If the cluster has never had a leader, \
                     move the DATA_DIR of all its founders away, and try again";
-        return Err(conflict(founded.join("; "), hint));
+        return Err(conflict_error(founded.join("; "), hint));
     }
     let silent = answers
         .iter()
@@ -69,22 +72,27 @@ pub fn plan(
             .hint("nothing was founded; start all of them: one that is down may have data"));
     }
     if planned.is_empty() {
-        return Err(conflict(
+        return Err(conflict_error(
             "all nodes of JOIN keep their data in Redis".to_owned(),
-            "they serve without it",
+            "nodes that use Redis need no initialization",
         ));
     }
-    planned.into_iter().map(|(role, listed)| founders(me, role, &listed)).collect()
+    planned.into_iter().map(|(role, listed)| validate_founders(me, role, &listed)).collect()
 }
 
-/// `listed`: sorted by name.
-fn founders(me: &Hello, role: Role, listed: &[(&PeerAnswer, &Hello)]) -> Result<Founders, Fault> {
+/// Checks that the nodes in `listed` can form a cluster, and picks the first to create it. `listed`
+/// must be sorted by name.
+fn validate_founders(
+    me: &Hello,
+    role: Role,
+    listed: &[(&PeerAnswer, &Hello)],
+) -> Result<Founders, Fault> {
     for (answer, hello) in listed {
         let who = format!("{} at {}", hello.node, answer.address);
         if !hello.has_raft() {
-            return Err(conflict(
+            return Err(conflict_error(
                 format!("{who} keeps its data in Redis"),
-                "give all of its role the same STORE",
+                "give all nodes of that role the same STORE",
             ));
         }
         if hello.fingerprint != me.fingerprint {
@@ -95,7 +103,7 @@ fn founders(me: &Hello, role: Role, listed: &[(&PeerAnswer, &Hello)]) -> Result<
             };
             let text =
                 format!("{who} has {its}, and {} has JOIN={}", me.node, me.members.join(","));
-            return Err(conflict(text, "give all nodes the same JOIN"));
+            return Err(conflict_error(text, "give all nodes the same JOIN"));
         }
     }
     if let Some([(one, hello), (other, _)]) =
@@ -103,7 +111,7 @@ fn founders(me: &Hello, role: Role, listed: &[(&PeerAnswer, &Hello)]) -> Result<
     {
         let text =
             format!("both {} and {} have the NODE_ID {}", one.address, other.address, hello.node);
-        return Err(conflict(text, "give each its own"));
+        return Err(conflict_error(text, "give each node its own NODE_ID"));
     }
     for (at, (_, hello)) in listed.iter().enumerate() {
         if let Some((_, other)) =
@@ -111,14 +119,14 @@ fn founders(me: &Hello, role: Role, listed: &[(&PeerAnswer, &Hello)]) -> Result<
         {
             let text =
                 format!("both {} and {} advertise {}", other.node, hello.node, hello.address);
-            return Err(conflict(text, "correct NODE_ADVERTISE"));
+            return Err(conflict_error(text, "correct NODE_ADVERTISE"));
         }
     }
     let mut answers = listed.iter().map(|(answer, _)| (*answer).clone());
     let Some(first) = answers.next().filter(|_| listed.len() <= VOTERS_MAX) else {
         let text =
             format!("JOIN has {} {role} nodes, the limit is {VOTERS_MAX} voters", listed.len());
-        return Err(conflict(text, "list three or five"));
+        return Err(conflict_error(text, "list three or five nodes of that role in JOIN"));
     };
     Ok(Founders { role, first, others: answers.collect() })
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// A commit that takes this long has spent its time in syncs, which do not overlap as round trips do.
+/// A commit that takes this long is dominated by disk syncs, which cannot overlap the way network
+/// round trips do.
 const SLOW_COMMIT: Duration = Duration::from_millis(300);
 /// Maximum number of entries in progress: one being written, and the next one.
 const IN_FLIGHT: usize = 2;
@@ -27,8 +28,8 @@ impl Pipeline {
     /// every node as much, and save its few requests little time. Keep-alives and deadlines then wait
     /// with them, for one commit at most; an entry that has only these is not held back.
     ///
-    /// On a slow disk, a second entry would only wait for the sync of the first. Keeping it open until
-    /// then saves later requests a whole sync.
+    /// On a slow disk, a second entry would only wait for the sync of the first. Keeping it open
+    /// until then saves later requests a whole sync.
     pub fn has_room(self) -> bool {
         let should_grow = (1..self.last).contains(&self.waiting) || self.last_commit >= SLOW_COMMIT;
         self.in_flight == 0 || (self.in_flight < IN_FLIGHT && (self.is_full || !should_grow))

@@ -1,4 +1,4 @@
-//! What every state machine is told about the entry that it applies.
+//! The log position that is passed to a state machine with each entry.
 
 /// Position and time of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -29,16 +29,16 @@ pub fn fit_one_log(one: (u64, u64), other: (u64, u64)) -> bool {
     }
 }
 
-/// The first and the last entry that a node has seen committed in each of its latest terms, as term and index. They
-/// outlast the compaction of its log.
+/// The first and last entry that a node has seen committed in each of its latest terms, as
+/// `(term, index)`. These positions survive log compaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Terms(pub Vec<(u64, u64)>);
 
 impl Terms {
     const MAX: usize = 128;
 
-    /// Notes the latest committed entry.
-    pub fn note(&mut self, entry: (u64, u64)) {
+    /// Records the latest committed entry.
+    pub fn record_committed(&mut self, entry: (u64, u64)) {
         match &mut self.0[..] {
             [.., last] if entry.1 <= last.1 => {}
             [.., first, last] if first.0 == entry.0 => *last = entry,
@@ -47,8 +47,8 @@ impl Terms {
         self.0.drain(..self.0.len().saturating_sub(Self::MAX));
     }
 
-    /// One of them that cannot be in one log with that entry.
-    pub fn against(&self, entry: (u64, u64)) -> Option<(u64, u64)> {
+    /// Returns a recorded entry that cannot be in the same log as `entry`, if there is one.
+    pub fn find_conflict(&self, entry: (u64, u64)) -> Option<(u64, u64)> {
         self.0.iter().copied().find(|own| !fit_one_log(*own, entry))
     }
 }
@@ -119,8 +119,8 @@ impl Comparisons {
         other.map(|(id, (theirs, _))| (*id, theirs.index))
     }
 
-    /// The index at which a majority of these voters has one state, and this node another. No majority can
-    /// find that of itself.
+    /// Returns the index at which a majority of `voters` agrees on a state that differs from this
+    /// node's. This can never be true for a majority of the nodes.
     pub fn outvoted_at(&self, voters: &[RaftId]) -> Option<u64> {
         let differing =
             self.members.iter().filter(|(id, (_, equal))| !equal && voters.contains(id));
@@ -135,31 +135,39 @@ impl Comparisons {
     }
 }
 
-/// The members whose logs conflict with this node's committed entries. It follows none of them and votes for none.
+/// The members whose logs conflict with this node's committed entries. This node neither follows
+/// them nor votes for them.
 ///
-/// Both sides of such a conflict may have had a majority once, so no log says who must give way. But cluster time
-/// stands still without a quorum: a leader whose clock runs on while it is refused has a majority without this node.
+/// Both sides of a conflict may once have had a majority, so the logs cannot decide which side must
+/// stop. However, cluster time only advances with a quorum. If a leader's clock keeps advancing
+/// while this node refuses it, that leader has a majority without this node.
 #[derive(Debug, Default)]
 pub struct Contradictions(VecMap<RaftId, Contradiction>);
 
 #[derive(Debug)]
 struct Contradiction {
     evidence: String,
-    /// The term and the cluster time of the first refused call of its latest term.
+    /// The member's latest term, and the cluster time of its first refused call in that term.
     since: Option<(u64, u64)>,
 }
 
 impl Contradictions {
-    /// Notes a refused call with its term, and its cluster time if it has one. Returns for how long its sender has
-    /// led without this node.
-    pub fn refuse(&mut self, from: RaftId, evidence: String, term: u64, t_ms: Option<u64>) -> u64 {
+    /// Records a refused call with its term and, if present, its cluster time. Returns how many
+    /// milliseconds the sender has been leading without this node.
+    pub fn record_refusal(
+        &mut self,
+        from: RaftId,
+        evidence: String,
+        term: u64,
+        t_ms: Option<u64>,
+    ) -> u64 {
         let known = self.0.get_or_insert_with(from, || Contradiction { evidence, since: None });
         let Some(t_ms) = t_ms else { return 0 };
         known.since.take_if(|(of, _)| *of != term);
         t_ms.saturating_sub(known.since.get_or_insert((term, t_ms)).1)
     }
 
-    /// What that node has that cannot be, if anything.
+    /// Returns the description of the log conflict with member `id`, if there is one.
     pub fn evidence_of(&self, id: RaftId) -> Option<String> {
         self.0.get(&id).map(|known| known.evidence.clone())
     }
@@ -173,11 +181,11 @@ mod tests {
     fn the_ends_of_each_term_tell_another_history() {
         let mut terms = Terms::default();
         for entry in [(1, 2), (1, 50), (1, 100), (1, 90), (5, 101), (5, 200)] {
-            terms.note(entry);
+            terms.record_committed(entry);
         }
         assert_eq!(terms.0, [(1, 2), (1, 100), (5, 101), (5, 200)]);
         assert_eq!(
-            [(1, 34), (2, 34), (6, 300)].map(|it| terms.against(it)),
+            [(1, 34), (2, 34), (6, 300)].map(|it| terms.find_conflict(it)),
             [None, Some((1, 100)), None]
         );
     }
@@ -185,7 +193,8 @@ mod tests {
     #[test]
     fn a_refused_leader_shows_its_majority_by_its_clock_within_one_term() {
         let mut refused = Contradictions::default();
-        let mut call = |term, t_ms| refused.refuse(7, format!("in term {term}"), term, t_ms);
+        let mut call =
+            |term, t_ms| refused.record_refusal(7, format!("in term {term}"), term, t_ms);
         assert_eq!([call(2, Some(900)), call(2, None), call(2, Some(2_400))], [0, 0, 1_500]);
         assert_eq!([call(3, Some(9_000)), call(3, Some(9_100))], [0, 100]);
         assert_eq!([7, 8].map(|id| refused.evidence_of(id)), [Some("in term 2".to_owned()), None]);

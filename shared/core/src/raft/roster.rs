@@ -34,10 +34,11 @@ pub enum Intent {
         /// The raft ids that they have now.
         ids: Vec<RaftId>,
     },
-    /// `Remove` with their addresses. Since [`Rule::Rivals`], like the next.
+    /// Like `Remove`, but also records the members' addresses. This variant and `Rival` require
+    /// [`Rule::Rivals`].
     Retire(Vec<Newcomer>),
-    /// This node has run beside a living voter of its name, so only an operator can give it that seat. The leader
-    /// writes this by itself.
+    /// Marks a node that ran at the same time as a live voter with the same name, so that only an
+    /// operator can make it replace that voter. The leader writes this automatically.
     Rival(RaftId),
 }
 
@@ -131,7 +132,7 @@ impl Roster {
         self.removed_ids.contains(&id)
     }
 
-    /// The removed names, the latest first, each with its last address if that is known.
+    /// Returns the names of removed nodes, newest first, each with its last address if known.
     pub fn removed(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         self.removed_nodes.iter().rev().map(|node| {
             let last = self.last_addresses.iter().rfind(|(name, _)| name == node);
@@ -139,7 +140,7 @@ impl Roster {
         })
     }
 
-    /// Whether that node has run beside a living voter of its name.
+    /// Returns whether node `id` has run at the same time as a live voter with the same name.
     pub fn is_rival(&self, id: RaftId) -> bool {
         self.rivals.contains(&id)
     }

@@ -10,29 +10,30 @@ use std::time::Duration;
 pub const WRITE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A leader that keeps this many bytes waiting for its disk is about to delay writes.
 const BACKLOG_BYTES: usize = 3 << 20;
-/// How often the waits of an election double.
+/// Maximum number of times that the election backoff doubles.
 const DOUBLINGS_MAX: u64 = 3;
 
 /// An election in which this node has voted, and whose winner has not committed an entry yet.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenElection {
-    /// Doubles with each earlier term in a row that committed nothing.
+    /// Timeout multiplier, which doubles with each consecutive earlier term that committed nothing.
     backoff: u32,
 }
 
 impl OpenElection {
-    /// Returns the open election, given the terms of this node's vote and of its last committed entry.
-    pub fn of(voted_term: u64, committed_term: u64) -> Option<Self> {
+    /// Returns the open election, given the terms of this node's vote and of its last committed
+    /// entry.
+    pub fn from_terms(voted_term: u64, committed_term: u64) -> Option<Self> {
         let failed = voted_term.checked_sub(committed_term)?.checked_sub(1)?;
         Some(Self { backoff: 1 << failed.min(DOUBLINGS_MAX) })
     }
 
-    /// How long a candidate waits for a voter that it has reached.
+    /// Returns how long a candidate waits for the reply of a voter that it has connected to.
     pub fn vote_timeout(self) -> Duration {
         WRITE_TIMEOUT * self.backoff
     }
 
-    /// Whether this node may start another election, which would cancel this one.
+    /// Returns whether this node may start another election, which would cancel this one.
     ///
     /// `since_vote` counts from the end of the vote's sync, because the sync alone can outlast the
     /// election timeout.
@@ -44,13 +45,13 @@ impl OpenElection {
 /// Detects a leader whose disk cannot keep up with those of its followers.
 #[derive(Debug, Default)]
 pub struct LeaderLag {
-    /// A committed index that the leader's disk lacks, and since when.
+    /// A committed index that had not reached the leader's disk, and when that was first observed.
     missing: Option<(u64, Duration)>,
 }
 
 impl LeaderLag {
-    /// Returns true once an entry has been committed for [`WRITE_TIMEOUT`] without reaching the leader's disk,
-    /// or the disk has been behind the commits with a large backlog for that long.
+    /// Returns true once an entry has been committed for [`WRITE_TIMEOUT`] without reaching the
+    /// leader's disk, or the disk has been behind the commits with a large backlog for that long.
     ///
     /// Such a commit proves that the followers are a majority with faster disks. If all disks stall
     /// together, nothing is committed, and an election would not help.
@@ -68,7 +69,7 @@ impl LeaderLag {
     }
 }
 
-/// Detects entries that wait for their commit for longer than a slow sync explains.
+/// Detects when commits are stalled for longer than a slow sync can explain.
 #[derive(Debug, Default)]
 pub struct CommitStall {
     applied: u64,
@@ -76,7 +77,8 @@ pub struct CommitStall {
 }
 
 impl CommitStall {
-    /// Returns true if the log has had unapplied entries, and none was applied, for [`WRITE_TIMEOUT`].
+    /// Returns true if the log has had unapplied entries, and none was applied, for
+    /// [`WRITE_TIMEOUT`].
     pub fn is_stalled(&mut self, now: Duration, applied: u64, last: u64) -> bool {
         if applied != self.applied || applied >= last {
             *self = Self { applied, since: now };
@@ -85,16 +87,18 @@ impl CommitStall {
     }
 }
 
-/// The time to add to a timeout that covers a commit, given how long the last commit took.
+/// Returns the extra time for a timeout that covers a commit, given how long the last commit took.
 ///
 /// A request may wait for the entries in flight, then for a sync in progress, and then for its own.
 pub fn commit_allowance(last_commit: Duration) -> Duration {
     last_commit.saturating_mul(4).min(WRITE_TIMEOUT * 2)
 }
 
-/// How long a client should wait for a write before it tries another node, given how long its last write took.
+/// Returns how long a client should wait for a write before trying another node, given how long its
+/// last write took.
 ///
-/// A retry must be committed like the first attempt, so attempts that are shorter than a commit all fail.
+/// A retry must be committed like the first attempt, so attempts that are shorter than a commit all
+/// fail.
 pub fn attempt_timeout(usual: Duration, last_write: Duration) -> Duration {
     usual.max(last_write.saturating_mul(3).min(WRITE_TIMEOUT * 3 / 2))
 }
@@ -109,9 +113,9 @@ mod tests {
 
     #[test]
     fn only_failed_elections_delay_the_next_one() {
-        assert!(OpenElection::of(5, 5).is_none());
+        assert!(OpenElection::from_terms(5, 5).is_none());
         for (term, wait) in [(6, 300), (7, 600), (8, 1_200), (9, 2_400), (99, 2_400)] {
-            let election = OpenElection::of(term, 5).unwrap();
+            let election = OpenElection::from_terms(term, 5).unwrap();
             assert!(!election.may_restart(ms(wait - 1), false, ms(300)));
             assert!(election.may_restart(ms(wait), false, ms(300)));
             assert!(!election.may_restart(ms(wait), true, ms(300)));
