@@ -1,7 +1,7 @@
 //! Decides the next step by which a leader makes its members those of the [`Roster`].
 //!
-//! - M1 The voters change only to a set of which a majority has caught up ([`Seats::voter_change_blocker`]): a
-//!   change that has begun cannot be undone.
+//! - M1 The voters change only to a set of which a majority has caught up
+//!   ([`Seats::voter_change_blocker`]): a change that has begun cannot be undone.
 //! - M2 Newcomers vote only after all of them have caught up, so that one node becomes three in one step.
 //! - M3 A leader hands its lead over before it is removed.
 
