@@ -72,7 +72,7 @@ function ask(act) {
       dialog.close();
     } catch (error) {
       if (!(error instanceof Problem)) throw error;
-      if (error.outcome === "unknown") error.hint = "it may have been done: look before you try again";
+      if (error.outcome === "unknown") error.hint = "the action may have succeeded: check before you retry";
       else key = newKey();
       // Its hint is for a holder.
       if (error.status === 409 && act.call.route === "lock/force-release") error.hint = "nothing was released";
@@ -96,7 +96,7 @@ function ask(act) {
       h("h2", { id: "act-title" }, `${act.verb} ${act.what}?`),
       h("p", {}, act.effect),
       act.reason !== undefined && h("label", {}, "Reason, for the record", field),
-      h("details", {}, h("summary", {}, "The same with curl"), h("pre", {}, curl(call()))),
+      h("details", {}, h("summary", {}, "Equivalent curl command"), h("pre", {}, curl(call()))),
       h("div", { role: "alert" }, state.problem && trouble(state.problem)),
       h("div.buttons", {}, buttons),
     ];

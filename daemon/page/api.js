@@ -70,7 +70,7 @@ export function curl(call, body = call.body && JSON.stringify(call.body)) {
  */
 export async function send(method, call, control = new AbortController()) {
   if (call.name === "." || call.name === "..") {
-    throw new Problem(400, { detail: `a browser cannot ask for the name ${call.name}`, hint: "use dsctl" });
+    throw new Problem(400, { detail: `a browser cannot request the name ${call.name}`, hint: "use dsctl" });
   }
   const shown = token.get();
   const timer = setTimeout(() => control.abort(), PATIENCE_MS);

@@ -42,9 +42,9 @@ function gone(caller) {
   const link = (/** @type {NodeStatus} */ { node, address }) =>
     h("a", { href: `${location.protocol}//${address}/${location.hash}` }, node ?? address);
   return [
-    h("p", {}, h("b", { role: "alert" }, `${location.host} does not answer.`), " The page goes on trying."),
-    caller.data && h("p", {}, `The figures are ${duration(Date.now() - caller.at)} old.`),
-    others.length > 0 && h("p.others", {}, "The same view at: ", others.map(link)),
+    h("p", {}, h("b", { role: "alert" }, `${location.host} does not answer.`), " Retrying automatically."),
+    caller.data && h("p", {}, `The data is ${duration(Date.now() - caller.at)} old.`),
+    others.length > 0 && h("p.others", {}, "Open this view on another node: ", others.map(link)),
   ];
 }
 
@@ -82,7 +82,7 @@ function draw() {
   const viewKey = JSON.stringify([me?.token, place.section, place.name, place.query.job]);
   const links = SECTIONS.map(({ path, title }) => ({ text: title, to: href(path), isCurrent: path === place.section }));
   const brand = h("a.brand", { href: href("") }, h("img", { src: "page/icon.svg", alt: "" }), "dsync");
-  const missing = [heading("No such view"), note("The links above lead to those that there are.")];
+  const missing = [heading("No such view"), note("Choose a view from the links above.")];
   const waiting = refusal ? signIn(token.get() ? refusal : null) : loaded(caller, () => null);
   const absent = me && section?.role && lacking(section.role);
   const content = (/** @type {Caller} */ who) => (absent ? [heading(section.title), absent] : view?.(who, place));

@@ -80,7 +80,7 @@ function ceiling(value) {
  */
 function plot(title, all, lines) {
   const [first, last] = [all[0], all.at(-1)];
-  if (!first || !last) return h("div.plot.blank", {}, note("The first figures come in a few seconds."));
+  if (!first || !last) return h("div.plot.blank", {}, note("Data will appear in a few seconds."));
   const span = SPANS.find((one) => one >= first.ago_ms) ?? 60 * MINUTE;
   const steps = joined(all, span / POINTS);
   const top = ceiling(Math.max(...lines.flatMap((line) => steps.map(line.of))));
@@ -103,7 +103,7 @@ function plot(title, all, lines) {
     h("li", { class: line.tone }, `${line.name} `, h("b", {}, rate(line.of(last))));
   const labels = (/** @type {string[]} */ texts) => texts.map((text) => h("span", {}, text));
   const isOld = last.ago_ms > last.length_ms + OVERDUE_MS;
-  const age = isOld && h("p.age", {}, `no figures for ${duration(last.ago_ms)}`);
+  const age = isOld && h("p.age", {}, `no data for ${duration(last.ago_ms)}`);
   const drawn = h(
     "div.plot",
     {},

@@ -61,7 +61,7 @@ function nodeTable(stats) {
       ["size of the store", store && fill(store.bytes, store.bytes_max)],
     ]),
     table("Cache nodes", columns, stats.items, (one) => one.address),
-    note("A hit is a read that a node answers from its own copy. Each node counts since its start."),
+    note("A hit is a read that a node answers from its own copy. Counts reset when a node restarts."),
   ];
 }
 
@@ -82,7 +82,7 @@ export function cache(me, { query: { q, after } }) {
     ["Expires in", (one) => expiry(one.ttl_ms), "figure"],
   ];
   const sample = { route: "cache/set", name: `${me.prefixes?.[0] ?? ""}greeting` };
-  const nothing = q || after ? note("No key matches.") : parts.empty("There is no key. Set one:", sample, "hello");
+  const nothing = q || after ? note("No key matches.") : parts.empty("The cache is empty. Set one:", sample, "hello");
   const list = loaded(keys, ({ items, more }) => [
     items.length ? table("Keys", columns, items, (one) => one.key) : nothing,
     parts.pagesAfter(more && items.at(-1)?.key),
@@ -98,7 +98,7 @@ export function cache(me, { query: { q, after } }) {
 function lineState({ state, error, lapsed }) {
   if (error !== null) return [badge("bad", "down"), " ", muted(error)];
   const [tone, word] = STATES[state ?? ""] ?? ["later", `changing (${state})`];
-  return lapsed ? badge("muted", `${word}, lease over`) : badge(tone, word);
+  return lapsed ? badge("muted", `${word}, lease expired`) : badge(tone, word);
 }
 
 /**
@@ -109,7 +109,7 @@ export function key(_, { name }) {
   const draw = (/** @type {CacheInspection} */ one) => {
     /** @type {parts.Column<CacheLine>[]} */
     const columns = [
-      ["Node", (line) => [code(line.node), line.node === one.home && muted(" its home")]],
+      ["Node", (line) => [code(line.node), line.node === one.home && muted(" home node")]],
       ["Copy", lineState],
       ["Version", (line) => code(line.version ?? NONE), "figure"],
       ["Lease left", (line) => duration(line.lease_ms), "figure"],
@@ -119,7 +119,7 @@ export function key(_, { name }) {
       ["size", bytes(one.bytes)],
       ["expires in", expiry(one.ttl_ms)],
       ["tags", tags(one.tags)],
-      ["requests that wait", one.waiting > 0 && count(one.waiting)],
+      ["waiting requests", one.waiting > 0 && count(one.waiting)],
     ]);
     return [
       card("In the store", one.version === null ? note("The store has no such key.") : stored),

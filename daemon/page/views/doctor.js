@@ -51,7 +51,7 @@ export function diagnosis(me) {
       lines.length > 0 && [h("dt", {}, title), lines.map((line) => h("dd", {}, line))];
     // The overview lists the findings on the work by themselves.
     const isOfNodes = cause && !cause.id.startsWith("DS-WORK-");
-    const calm = cause ? "The cluster serves, but some work needs attention." : "The doctor finds nothing wrong.";
+    const calm = cause ? "The cluster is up, but some work needs attention." : "The doctor finds nothing wrong.";
     const summary = isOfNodes ? cause.summary : calm;
     const details = isOfNodes && [
       list("Fix", [fixText(cause.fix)]),

@@ -9,7 +9,7 @@ import { href } from "../place.js";
 import { obstacles } from "./obstacles.js";
 
 /** @param {Job} job */
-export const payloadOf = (job) => job.payload ?? `(${bytes(job.payload_bytes)} that are no text)`;
+export const payloadOf = (job) => job.payload ?? `(${bytes(job.payload_bytes)} of binary data)`;
 
 /** @param {Job} job */
 export const attempts = (job) => (job.max_attempts ? `${job.attempts}/${job.max_attempts}` : String(job.attempts));
@@ -25,7 +25,7 @@ export function deadActs(me, name, what, ids) {
   const redrive = button(me, {
     verb: "Redrive",
     what,
-    effect: "A job that is redriven is ready again, with all its tries. Workers will run it.",
+    effect: "A redriven job becomes ready again, with its attempts reset. Workers will run it.",
     needs: "writer",
     call: { route: "queue/dlq-redrive", name, body: { id: ids } },
     done: (/** @type {{jobs: number}} */ { jobs }) => `${plural(jobs, "job")} redriven.`,
@@ -33,7 +33,7 @@ export function deadActs(me, name, what, ids) {
   const remove = button(me, {
     verb: "Delete",
     what,
-    effect: "A job that is deleted is gone for good, with its payload and its errors.",
+    effect: "A deleted job is removed permanently, with its payload and its errors.",
     needs: "admin",
     isHarmful: true,
     call: { route: "queue/dlq-purge", name, body: { id: ids } },
@@ -52,7 +52,7 @@ export function jobActs(me, name, { id, state, attempts, waits_for, receipt, can
   const run = button(me, {
     verb: attempts ? "Retry now" : "Run now",
     what: `job ${id}`,
-    effect: "It is ready at once, and no longer waits for its time.",
+    effect: "The job becomes ready immediately and skips the rest of its delay.",
     needs: "writer",
     call: { route: "queue/job-run", name, query: { id } },
     done: () => `Job ${id} is ready.`,
@@ -60,19 +60,19 @@ export function jobActs(me, name, { id, state, attempts, waits_for, receipt, can
   const cancel = button(me, {
     verb: "Cancel",
     what: `job ${id}`,
-    effect: "A job that waits is removed for good. The worker of a leased one is told when it next renews its lease.",
+    effect: "A waiting job is removed permanently. A leased job's worker is notified when it next renews the lease.",
     needs: "writer",
     isHarmful: true,
     call: { route: "queue/job-cancel", name, query: { id } },
     answers: ["Keep the job", "Cancel the job"],
     done: (/** @type {{action: string}} */ { action }) =>
-      action === "cancelled" ? `Job ${id} is cancelled.` : `Job ${id} still runs: its worker is asked to stop.`,
+      action === "cancelled" ? `Job ${id} is cancelled.` : `Job ${id} is running: its worker is asked to stop.`,
   });
   const release = button(me, {
     verb: "Release",
     what: `job ${id}`,
     effect:
-      "Its lease ends, and its place is free. If its worker is still at it, the job may run twice at the same time.",
+      "This ends the job's lease and frees its slot. If its worker is still running, the job may run twice at once.",
     needs: "admin",
     isHarmful: true,
     reason: "its worker is gone",
@@ -104,7 +104,7 @@ function details(one, whole) {
   const block = (/** @type {string} */ text) => h("pre", { tabindex: 0 }, text);
   /** @type {(title: string, text?: string | null, base64?: string | null) => import("../dom.js").Content} */
   const content = (title, text, base64) => {
-    if (typeof text === "string") return card(title, text ? block(text) : note("It is empty."));
+    if (typeof text === "string") return card(title, text ? block(text) : note("Empty."));
     return base64 && card(title, block(base64), muted("in base64"));
   };
   const [errors, headers] = [one.errors ?? [], Object.entries(one.headers ?? {})];
@@ -129,7 +129,7 @@ function details(one, whole) {
   return [
     obstacles(one.obstacles),
     (one.cause || errors.length > 0) && card(one.cause ? "Why it died" : "Why it failed", why, order),
-    card("Job", summary.children.length ? summary : note("Only its id is remembered.")),
+    card("Job", summary.children.length ? summary : note("Only the job's id is retained.")),
     content("Result", one.result, one.result_base64),
     content("Payload, decoded", decoded(whole.payload)),
     content(whole.truncated ? "Beginning of the payload" : "Payload", whole.payload, whole.payload_base64),

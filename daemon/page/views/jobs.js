@@ -94,10 +94,10 @@ function matches(me, queue, state, contains) {
     note(
       `${count(found.size)} found among the ${state} jobs${range}, ${duration(Date.now() - at)} ago.`,
       first > 0 && [
-        " Jobs that have moved up since the last page were passed over.",
+        " Jobs that moved forward since the previous page were skipped.",
         link("Start again", nearby({ skip: null })),
       ],
-      next !== null && link("Search on", nearby({ skip: next })),
+      next !== null && link("Continue search", nearby({ skip: next })),
       found.size === 0 && others.map((other) => link(`Search the ${other} jobs`, nearby({ state: other, skip: null }))),
     ),
   ];
@@ -136,7 +136,7 @@ function errorGroups(me, { queue: name, dead, totals }) {
       ),
       list(items.slice(0, GROUPS)),
       rare.length > 0 && h("details", {}, h("summary", {}, plural(items.length - GROUPS, "rarer error")), list(rare)),
-      h("div.heading", {}, h("h3", {}, "One by one, oldest first")),
+      h("div.heading", {}, h("h3", {}, "Individual jobs, oldest first")),
     ];
   };
   // Each answer reads up to a thousand jobs, so it waits for a change.

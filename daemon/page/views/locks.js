@@ -41,10 +41,10 @@ function waitTable({ items, more }) {
     ["Who in turn waits for", ofHolder],
   ];
   const key = (/** @type {LockWait} */ wait) => JSON.stringify(wait);
-  if (items.length === 0) return note("Nobody waits for a lock.");
+  if (items.length === 0) return note("No lock has waiters.");
   return [
     table("Who waits for whom", columns, items.slice(0, parts.ROWS), key),
-    (more || items.length > parts.ROWS) && note("More owners wait than are shown here."),
+    (more || items.length > parts.ROWS) && note("There are more waiters than are shown here."),
   ];
 }
 
@@ -56,14 +56,14 @@ export function locks(me, { query: { q, waiting, after, sort } }) {
   const graph = waits(me);
   const filters = parts.tabs("Which locks", [
     { text: "All", to: nearby({ waiting: null, after: null, sort: null }), isCurrent: !waiting && !sort },
-    { text: "Waited for", to: nearby({ waiting: 1, after: null, sort: "waiters" }), isCurrent: Boolean(waiting) },
+    { text: "Contended", to: nearby({ waiting: 1, after: null, sort: "waiters" }), isCurrent: Boolean(waiting) },
     { text: "Held longest", to: nearby({ waiting: null, after: null, sort: "held" }), isCurrent: sort === "held" },
   ]);
   const sample = { route: "lock/acquire", name: `${me.prefixes?.[0] ?? ""}deploy`, query: { ttl: "2m" } };
   const nothing = q || waiting || after ? note("No lock matches.") : parts.empty("No lock is held. Take one:", sample);
   const draw = (/** @type {Routes["lock/list"]} */ { items, more }) => [
     items.length ? table("Locks", Object.values(LOCK), items, (lock) => lock.name) : nothing,
-    sort ? more && note("Only the first ones are shown.") : parts.pagesAfter(more && items.at(-1)?.name),
+    sort ? more && note("Only the first locks are shown.") : parts.pagesAfter(more && items.at(-1)?.name),
   ];
   return [
     heading("Locks"),
@@ -83,7 +83,7 @@ function holders(me, { name, holders, more_holders, delayed_until_ms, delay_reas
       verb: "Release by force",
       what: `${name} from ${owner}`,
       effect: [
-        ["This takes the lock from ", code(owner), ` (token ${token}), whose work may go on until it notices. `],
+        ["This takes the lock from ", code(owner), ` (token ${token}), whose work may continue until it notices. `],
         "After a short delay the next waiter gets it. If the lock has changed hands meanwhile, nothing happens.",
       ],
       needs: "admin",
@@ -108,9 +108,9 @@ function holders(me, { name, holders, more_holders, delayed_until_ms, delay_reas
   ];
   return [
     holders.length > 0 && table("Holders", columns, holders, (holder) => holder.token),
-    more_holders > 0 && note(`${count(more_holders)} more hold it.`),
+    more_holders > 0 && note(`${count(more_holders)} more not shown.`),
     delayed_until_ms !== null &&
-      note(`It cannot be granted for another ${duration(delayed_until_ms)}: ${delay_reason}`),
+      note(`The lock cannot be granted for another ${duration(delayed_until_ms)}: ${delay_reason}`),
   ];
 }
 
@@ -129,13 +129,13 @@ function waiters({ name, waiters, more_waiters }, graph) {
     ["Owner", (waiter) => code(waiter.owner)],
     ["Wants", (waiter) => [waiter.mode, waiter.upgrade && muted(", from shared")]],
     ["Together with", (waiter) => links(waiter.group)],
-    ["Holds up others at", blocked],
+    ["Blocks others on", blocked],
     ["Waiting for", (waiter) => duration(waiter.waiting_ms), "figure"],
   ];
-  if (waiters.length === 0) return note("Nobody waits for it.");
+  if (waiters.length === 0) return note("This lock has no waiters.");
   return [
     table("Waiters", columns, waiters, (waiter) => `${waiter.session} ${waiter.owner}`),
-    more_waiters > 0 && note(`${count(more_waiters)} more wait.`),
+    more_waiters > 0 && note(`${count(more_waiters)} more waiting.`),
   ];
 }
 
@@ -143,7 +143,7 @@ function waiters({ name, waiters, more_waiters }, graph) {
 export function lock(me, { name }) {
   const found = watch("lock/show", { name });
   const graph = waits(me)?.data?.items ?? [];
-  const free = card("Holders", note("It is free: nobody holds it or waits for it."));
+  const free = card("Holders", note("This lock is free: it has no holders or waiters."));
   const draw = (/** @type {LockView} */ one) => [
     obstacles(one.obstacles),
     card("Holders", holders(me, one, graph)),

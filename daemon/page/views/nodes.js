@@ -44,12 +44,12 @@ function group(me, role, all) {
     const name = one.node;
     if (me.prefixes || !name || peer(one)?.state !== "follower") return null;
     return button(me, {
-      verb: "Give the lead",
+      verb: "Transfer leadership",
       what: `to ${name}`,
-      effect: `It becomes the leader of the ${role} nodes. Requests wait for a moment; locks and jobs stay as they are.`,
+      effect: `This node becomes the leader of the ${role} nodes. Requests pause briefly; locks and jobs are unaffected.`,
       needs: "admin",
       call: { route: "raft/transfer", name, query: { role } },
-      done: () => `${name} leads.`,
+      done: () => `${name} is now the leader.`,
     });
   };
   /** @type {parts.Column<NodeStatus>[]} */
@@ -87,12 +87,12 @@ function machines(me, all) {
   const transfer = (/** @type {NodeProcess} */ { node, state }) => {
     if (me.prefixes || state !== "serving" || all.every((one) => one.node === node || !one.leads.length)) return null;
     return button(me, {
-      verb: "Give the lead",
+      verb: "Transfer leadership",
       what: `to ${node}`,
-      effect: "It becomes the leader of every role. Requests wait for a moment; locks and jobs stay as they are.",
+      effect: "This node becomes the leader of every role. Requests pause briefly; locks and jobs are unaffected.",
       needs: "admin",
       call: { route: "raft/transfer", name: node },
-      done: () => `${node} leads.`,
+      done: () => `${node} is now the leader.`,
     });
   };
   /** @type {parts.Column<NodeProcess>[]} */
@@ -128,7 +128,7 @@ function events() {
       .map(([name, value]) => `${name}=${value}`)
       .join(" ");
   // An action is logged before it is tried, so it may have been refused.
-  const message = (/** @type {NodeEvent} */ event) => event.message.replace(/^admin action:/, "asked for:");
+  const message = (/** @type {NodeEvent} */ event) => event.message.replace(/^admin action:/, "requested:");
   /** @type {parts.Column<NodeEvent>[]} */
   const columns = [
     ["When", (event) => h("span.whole", {}, clock(event.at_ms))],

@@ -71,7 +71,7 @@ function cacheTile(me) {
   return loaded(stats, (all) => {
     const { hitPercent, store } = sums(all);
     const small = store ? `${plural(store.keys, "key")}, ${bytes(store.bytes)}` : "its store does not answer";
-    return figures(percent(hitPercent), "hits", me.prefixes ? "of all who use the cache" : small, line);
+    return figures(percent(hitPercent), "hits", me.prefixes ? "across all cache clients" : small, line);
   });
 }
 
@@ -83,9 +83,7 @@ export function overview(me) {
   const worstLocks = loaded(contended, ({ items }) => {
     const rows = items.slice(0, FEW);
     const columns = [LOCK.name, LOCK.holder, LOCK.held, LOCK.waiters];
-    return rows.length
-      ? table("Contended locks", columns, rows, (lock) => lock.name)
-      : note("Nobody waits for a lock.");
+    return rows.length ? table("Contended locks", columns, rows, (lock) => lock.name) : note("No lock has waiters.");
   });
   const worstQueues = counted(queues, ({ items }) => {
     const rows = items.filter((queue) => queue.dead > 0);
@@ -110,7 +108,7 @@ export function overview(me) {
       "div.pair",
       { key: "worst" },
       card(
-        "Locks that are waited for",
+        "Locks with waiting clients",
         lacking("lock") ?? worstLocks,
         all(href("locks", "", { waiting: 1, sort: "waiters" })),
       ),

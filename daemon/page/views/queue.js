@@ -26,16 +26,16 @@ function pauseOrResume(me, { queue: name, paused }) {
     paused === null
       ? {
           verb: "Pause",
-          effect: "No job is delivered until it is resumed. Pushes still work, and leased jobs can be finished.",
+          effect: "No job is delivered until the queue is resumed. Pushes still work, and leased jobs can be finished.",
           reason: "maintenance",
           call: { route: "queue/pause", name },
           done: () => `${name} is paused.`,
         }
       : {
           verb: "Resume",
-          effect: "Its ready jobs are delivered again.",
+          effect: "The queue resumes delivering its ready jobs.",
           call: { route: "queue/resume", name },
-          done: () => `${name} delivers again.`,
+          done: () => `${name} is resumed.`,
         };
   return button(me, { ...act, what: name, needs: "admin" });
 }
@@ -50,7 +50,7 @@ function schedules(me, name, after) {
     button(me, {
       verb: "Run now",
       what: schedule,
-      effect: "This pushes one more job of the schedule. Its times stay as they are.",
+      effect: "This pushes one extra job now. The schedule's regular runs are unchanged.",
       needs: "writer",
       call: { route: "queue/cron-run", name, query: { schedule } },
       done: () => `A job of ${schedule} was pushed.`,
@@ -66,15 +66,15 @@ function schedules(me, name, after) {
       "Times",
       (one) => (one.expression ? [code(one.expression), muted(` ${one.tz}`)] : `every ${duration(one.every_ms)}`),
     ],
-    ["Next, in your zone", next],
-    ["Payload", (one) => code(one.payload ?? "(no text)"), "text"],
+    ["Next run (local time)", next],
+    ["Payload", (one) => code(one.payload ?? "(binary)"), "text"],
     ["Acts", run, "acts"],
   ];
   const sample = { route: "queue/cron-add", name, query: { schedule: "hourly", every: "1h" } };
   return loaded(watch("queue/cron-list", { name, query: { after }, every: 5_000 }), ({ items, more }) => [
     items.length
       ? table("Schedules", columns, items, (one) => one.schedule)
-      : parts.empty("It has no schedule. Add one:", sample, "hello"),
+      : parts.empty("This queue has no schedules. Add one:", sample, "hello"),
     parts.pagesAfter(more && items.at(-1)?.schedule),
   ]);
 }
@@ -138,7 +138,7 @@ function workers({ consumers }) {
   const list = (/** @type {Consumer[]} */ some) => table("Workers", columns, some, (one) => one.name);
   const [first, rest] = [consumers.slice(0, WORKERS), consumers.slice(WORKERS)];
   return card("Workers", [
-    first.length ? list(first) : note("None was seen."),
+    first.length ? list(first) : note("No workers seen."),
     rest.length > 0 && h("details", {}, h("summary", {}, `${rest.length} more`), list(rest)),
   ]);
 }
@@ -148,7 +148,7 @@ function totals({ totals, owner, store }) {
   const since = /** @type {const} */ (["pushed", "acked", "failed", "died", "redriven", "refused"]);
   /** @type {[string, string][]} */
   const counts = since.map((name) => [name === "acked" ? "done" : name, count(totals[name])]);
-  return card("Since it was made", parts.facts([...counts, ["store", store], ["node in charge", owner]]));
+  return card("Since creation", parts.facts([...counts, ["store", store], ["node in charge", owner]]));
 }
 
 /** @type {import("../main.js").View} */

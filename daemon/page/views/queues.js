@@ -92,7 +92,7 @@ export function queues(me, { query: { q, sort = "name" } }) {
     isCurrent: by === sort,
   }));
   const sample = { route: "queue/push", name: `${me.prefixes?.[0] ?? ""}mails` };
-  const nothing = q ? note("No queue matches.") : parts.empty("There is no queue. A push makes one:", sample, "hello");
+  const nothing = q ? note("No queue matches.") : parts.empty("No queues yet. A push creates one:", sample, "hello");
   const draw = (/** @type {QueueOverview} */ { items, queues }) => [
     queues ? table("Queues", columns, items, (queue) => queue.queue) : nothing,
     parts.pages(queues),

@@ -19,7 +19,7 @@ export function signIn(refusal) {
     forget();
   };
   // A header takes nothing else.
-  const only = { pattern: "\\s*[!-~]+\\s*", title: "A token has only ASCII characters, and no blanks" };
+  const only = { pattern: "\\s*[!-~]+\\s*", title: "A token has only ASCII characters, and no spaces" };
   const field = h("input", { ...only, type: "password", name: "token", required: true, autofocus: true });
   return h(
     "form.card.sign-in",
@@ -28,6 +28,6 @@ export function signIn(refusal) {
     h("label", {}, "Token", field),
     h("div", { role: "alert" }, refusal && h("p.trouble", {}, refusal.message)),
     h("button.main", {}, "Sign in"),
-    note(code("dsctl token create"), " makes tokens. This tab alone keeps it, until it is closed."),
+    note(code("dsctl token create"), " creates a token. It is stored only in this tab, until you close it."),
   );
 }

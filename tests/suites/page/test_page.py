@@ -37,7 +37,7 @@ class PageTest(unittest.TestCase):
         """It is one call, which is sent after the question, and which the dialog has shown."""
         before = self.posts()
         self.page.click(name)
-        self.page.click("The same with curl")
+        self.page.click("Equivalent curl command")
         shown = str(self.page.until("document.querySelector('dialog[open] pre').innerText"))
         assert self.posts() == before
         self.page.click(verb)
@@ -66,7 +66,7 @@ class Views(PageTest):
         self.show(node, "queues/reports?state=schedules", "sales 0 6 * * * Europe/Berlin", "stock every 1 min")
         self.show(node, "cache", "hit rate", "node-cache-3", "product/12")
         page.click("product/12")
-        page.sees("catalog", "its home")
+        page.sees("catalog", "home node")
         page.until("/shared|exclusive/.test(document.querySelector('table').innerText)")
         self.show(node, "nodes", "Lock nodes", "Queue nodes", "Cache nodes", "leader", "checks passed", "Latest events")
 
@@ -74,14 +74,14 @@ class Views(PageTest):
         node = self.enterContext(dev())
         for view, before, after in (
             ("locks", "No lock", "exclusive"),
-            ("queues", "no queue", "0 1 0 0 0"),
-            ("cache", "no key", "5 B"),
+            ("queues", "No queues yet", "0 1 0 0 0"),
+            ("cache", "The cache is empty", "5 B"),
         ):
             self.show(node, view, before)
             command = str(self.page.value("document.querySelector('.empty pre').innerText"))
             subprocess.run(["sh", "-c", f"{command} --noproxy '*' --fail"], check=True, capture_output=True)
             self.page.sees(after)
-        self.show(node, "locks/nothing", "It is free")
+        self.show(node, "locks/nothing", "This lock is free")
         self.show(node, "queues/nothing", "There is no queue of this name")
         self.show(node, "queues/mails?job=nothing", "no such job")
         self.show(node, "queues/..", "a browser cannot ask for the name ..")
@@ -110,7 +110,7 @@ class Lists(PageTest):
         page.enter("user2345.")
         page.sees("job-2345", "1 found among the ready jobs")
         self.show(node, "queues/mails?q=user1", "50 found among the ready jobs number 1 to 139")
-        page.click("Search on")
+        page.click("Continue search")
         page.sees("job-139")
         self.show(node, "queues/mails?q=c", "A job with this id is dead")
         self.show(node, "queues/mails?state=dead", "KeyError: order # 2", "HTTP 404 1", "HTTP 503 1")
@@ -180,7 +180,7 @@ class Acts(PageTest):
         node = self.enterContext(dev())
         follower = next(one["node"] for one in node.ask("raft/peers", role="queue")["items"] if one["state"] == "follower")
         self.show(node, "nodes")
-        self.act(f"Give the lead to {follower}", "Give the lead", f"{follower} leads")
+        self.act(f"Transfer leadership to {follower}", "Transfer leadership", f"{follower} is now the leader")
         assert node.ask("raft/status", node=follower)["state"] == "leader"
 
 
@@ -194,7 +194,7 @@ class Texts(PageTest):
         for section, clicks, texts in (
             ("locks", [name], [f"{MARKUP} {MARKUP} exclusive"]),
             ("queues", [name, "Dead", job], [f"error {MARKUP}", f"payload {MARKUP}", "Why it died"]),
-            ("cache", [name], ["<b>tag", "its home"]),
+            ("cache", [name], ["<b>tag", "home node"]),
         ):
             self.show(node, section)
             for click in clicks:
@@ -247,7 +247,7 @@ class Failures(PageTest):
         self.show(node, "locks/deploy", "ann")
         page.until("document.querySelector('.verdict')")
         nodes.processes["lock-1"].send_signal(signal.SIGSTOP)
-        page.sees(f"{node.address} does not answer", "The figures are", "s old", "no answer for", "ann")
+        page.sees(f"{node.address} does not answer", "The data is", "s old", "no answer for", "ann")
         nodes.processes["lock-1"].send_signal(signal.SIGCONT)
         page.until("!document.querySelector('.gone, .stale')")
         nodes.kill("lock-1")

@@ -1,5 +1,5 @@
-//! Lets a request in, by HTTP or SQS: origin, token and body. Its role and its prefixes are checked with each
-//! request to the node that it makes.
+//! Admits an HTTP or SQS request: checks its origin and token, and receives its body. The token's
+//! role and prefixes are checked later, on each request that the handler sends to the node.
 
 use std::sync::Arc;
 
@@ -18,18 +18,18 @@ use crate::gateways::node::Node;
 use crate::inbound::origin::{self, OriginError};
 use crate::inbound::web_token::token;
 
-/// Who may ask for something.
+/// The callers that may use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Audience {
-    /// Callers that are let in.
+    /// Only authenticated callers.
     Private,
-    /// Everybody.
+    /// Any caller; no token is required.
     Public,
-    /// Everybody, under any host name.
+    /// Any caller, with any `Host` header.
     Probe,
 }
 
-/// Refuses what a web page of another site may have sent.
+/// Rejects requests that a web page from another site may have sent through a browser.
 pub(super) fn check_origin(
     state: &HttpState,
     headers: &HeaderMap,
@@ -41,35 +41,40 @@ pub(super) fn check_origin(
     host.and_then(|()| origin::check_page(headers, audience != Audience::Private)).map_err(|why| {
         let problem = Problem::new(Code::Denied, why.to_string());
         match why {
-            OriginError::Page(_) => problem.hint("let the server of that page ask the node"),
+            OriginError::Page(_) => {
+                problem.hint("send the request from that page's server instead of the browser")
+            }
             OriginError::Name(_) => problem
                 .named(StatusCode::MISDIRECTED_REQUEST, "misdirected")
-                .hint("use its address, or a name in NODE_ADVERTISE or TLS_NAMES"),
+                .hint("use the node's address, or a name in NODE_ADVERTISE or TLS_NAMES"),
         }
     })
 }
 
-/// Whether the caller would be let in to a route that needs a token for all names.
+/// Returns whether the request passes the origin check and has access to all names.
 pub(super) fn is_trusted(state: &HttpState, headers: &HeaderMap) -> bool {
     let access = state.authenticator.admit(token(headers).as_deref());
     access.is_ok_and(|access| access.caller().admission.sees_all())
         && check_origin(state, headers, Audience::Private).is_ok()
 }
 
-/// A request that was let in, and has arrived.
-pub(super) struct Admitted {
+/// An authenticated request whose body has been received.
+pub(super) struct AdmittedRequest {
     pub(super) node: Node,
     pub(super) body: Bytes,
     is_read: bool,
     _space: Option<OwnedSemaphorePermit>,
 }
 
-impl Admitted {
-    /// Checks the origin and the token of a request, and receives its body of at most so many bytes.
+impl AdmittedRequest {
+    /// Checks the origin and token of a request, and receives a body of at most `max_bytes`.
     pub(super) async fn receive(
-        (state, progress): (&HttpState, &Progress),
-        (head, token): (&Parts, Option<String>),
-        (body, most): (Incoming, usize),
+        state: &HttpState,
+        progress: &Progress,
+        head: &Parts,
+        token: Option<String>,
+        body: Incoming,
+        max_bytes: usize,
     ) -> Result<Self> {
         check_origin(state, &head.headers, Audience::Private)?;
         let access = state.authenticator.admit(token.as_deref()).map_err(|refusal| {
@@ -77,21 +82,27 @@ impl Admitted {
             unauthorized(refusal.text)
         })?;
         let arrivals = state.intake.of(access.caller().admission.right);
-        let (body, space) = request::receive(&arrivals, &head.headers, body, most).await?;
+        let (body, space) = request::receive(&arrivals, &head.headers, body, max_bytes).await?;
         progress.request_received();
         let is_read = head.method == Method::GET || head.method == Method::HEAD;
-        // A node that was frozen finds requests whose callers have long gone on.
+        // After a pause, a node may read requests whose callers gave up long ago. Do not execute
+        // such writes.
         if progress.is_abandoned() && !is_read {
             return Err(abandoned());
         }
         let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
-        let node =
-            Node { access, authenticator, stop, kept: Some(Arc::new(state.replies.share())) };
+        let node = Node {
+            access,
+            authenticator,
+            stop,
+            reply_memory: Some(Arc::new(state.replies.share())),
+        };
         Ok(Self { node, body, is_read, _space: space })
     }
 
-    /// Does the work of the request while its token is valid. Then it ends as if the caller had disconnected.
-    pub(super) async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+    /// Runs `work` while the caller's token is valid. If the token is revoked or expires, `work` is
+    /// dropped, as if the caller had disconnected.
+    pub(super) async fn run_while_authorized<T>(&self, work: impl Future<Output = T>) -> Result<T> {
         let mut has_begun = false;
         let work = async {
             has_begun = true;
@@ -99,7 +110,7 @@ impl Admitted {
         };
         tokio::select! {
             biased;
-            () = self.node.token_ended() => {}
+            () = self.node.token_invalidated() => {}
             done = work => return Ok(done),
         }
         let mut problem = unauthorized("this token was revoked or has expired");

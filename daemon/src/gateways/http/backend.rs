@@ -26,7 +26,7 @@ pub(super) struct NodeBackend {
     pub(super) id: u128,
     /// The id follows from the caller's `Idempotency-Key`, so the caller may retry.
     pub(super) has_key: bool,
-    /// The request has the header `Dsync-Follow-Up`: a running job makes it.
+    /// Whether the `Dsync-Follow-Up` header is set, which marks requests made by a running job.
     pub(super) is_follow_up: bool,
     /// When the response is due.
     pub(super) until: Instant,

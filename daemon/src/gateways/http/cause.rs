@@ -1,4 +1,4 @@
-//! The cause of an error, as HTTP shows it. Programs compare these names.
+//! The JSON representation of an error's cause. Client programs match on these names.
 
 use dsync_core::error::Cause;
 use dsync_core::redis::errors::{KnownError, RedisFailure};
@@ -15,19 +15,19 @@ pub(super) enum CauseDocument<'a> {
         /// `lock`, `queue` or `cache`.
         role: &'a str,
     },
-    /// A node reaches no majority of its group: ask another one.
+    /// A node cannot reach a majority of its group. Retry on another node.
     CutOff {
-        /// Its NODE_ID.
+        /// The NODE_ID of the node that is cut off.
         node: &'a str,
     },
-    /// The node is stopping: ask another one.
+    /// The node is stopping. Retry on another node.
     Stopping,
     /// The node cannot use its Redis.
     Redis {
-        /// What is wrong, such as `unreachable` or `out_of_memory`.
+        /// The kind of failure, such as `unreachable` or `out_of_memory`.
         #[schemars(with = "String")]
         error: KnownError,
-        /// Usually `host:port`.
+        /// The Redis server, usually as `host:port`.
         server: &'a str,
     },
     /// An invalidation stopped halfway.
@@ -39,14 +39,14 @@ pub(super) enum CauseDocument<'a> {
     FormatInDoubt,
     /// A restore was interrupted, and changed nothing.
     RestoreInterrupted,
-    /// The route does not take this parameter.
+    /// The route does not accept this parameter.
     UnknownParameter {
-        /// Its name.
+        /// The name of the parameter.
         name: &'a str,
     },
     /// No route has this path.
     NoRoute {
-        /// The path, as the node got it.
+        /// The path that the node received.
         path: &'a str,
     },
 }

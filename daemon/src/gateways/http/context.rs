@@ -37,7 +37,7 @@ impl Context {
     pub(super) fn reply<A: Answer>(&self, answer: &A) -> Reply {
         if A::IS_FREQUENT
             && matches!(self.given.field(), Ok(None))
-            && let Some(reply) = Reply::if_short(answer)
+            && let Some(reply) = Reply::serialize_if_small(answer)
         {
             return reply.by(self.backend.served_by());
         }
@@ -56,9 +56,9 @@ impl Context {
         Arc::clone(&self.waits).try_acquire_owned().map(Some).map_err(|_| {
             Error::new(
                 Code::LimitReached,
-                "too many requests wait at this node (half of MAX_CLIENTS)",
+                "too many requests are waiting at this node (the limit is half of MAX_CLIENTS)",
             )
-            .hint("ask another node, or without a wait")
+            .hint("retry on another node, or without the wait parameter")
             .retryable()
         })
     }

@@ -14,7 +14,7 @@ pub(super) fn endpoints() -> [Endpoint; 3] {
     [
         Endpoint::public(
             Route::get("/").id("welcome"),
-            "Show what this is, and how to begin",
+            "Show a welcome message with example requests",
             Responses::text,
             |state, headers| Ok(welcome(state, headers)),
         ),
@@ -51,9 +51,9 @@ fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
 fn authorities(state: &HttpState, _: &HeaderMap) -> Result<Reply> {
     let authorities = state.authenticator.authorities().ok_or_else(|| {
         let why = if state.authenticator.is_open() {
-            "this node has no secret, so that there is nothing to verify: use http"
+            "this node has no secret, so it has no CA certificate: connect with plain http"
         } else {
-            "the nodes of this cluster have certificates of another authority: see their TLS_CA"
+            "this cluster's certificates are issued by an external CA: see TLS_CA on the nodes"
         };
         Error::new(Code::NotFound, why)
     })?;

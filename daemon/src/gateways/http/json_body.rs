@@ -1,7 +1,7 @@
-//! A JSON document as the body of a response.
+//! A response body that streams a JSON document.
 //!
-//! An escape takes up to six bytes for one. So long texts stay as they are until the client has read what comes before
-//! them, and are escaped piece by piece.
+//! JSON escaping can expand one byte to six. To limit memory use, long strings are kept unescaped
+//! and are escaped chunk by chunk as the client reads the response.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -12,35 +12,35 @@ use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use serde_json::Value;
 
-/// The length of text that is escaped at once.
-const PIECE: usize = 16 * 1024;
+/// Maximum number of bytes of a string that are escaped in one chunk.
+const CHUNK_BYTES: usize = 16 * 1024;
 
 enum Part {
     Json(Vec<u8>),
-    /// The inside of a string, from this position on.
+    /// The unescaped contents of a string, and the offset of the first unsent byte.
     Text(String, usize),
 }
 
-/// The body.
+/// A JSON response body whose long strings are escaped lazily.
 #[derive(Default)]
 pub(super) struct JsonBody {
     parts: VecDeque<Part>,
-    /// What follows them.
-    last: Vec<u8>,
-    /// The length of the parts, as JSON.
+    /// Serialized JSON that follows `parts`.
+    tail: Vec<u8>,
+    /// The serialized length of `parts`, in bytes.
     length: usize,
 }
 
 impl JsonBody {
-    pub(super) fn of(document: Value) -> Self {
-        let mut body = Self { last: Vec::with_capacity(512), ..Self::default() };
+    pub(super) fn from_value(document: Value) -> Self {
+        let mut body = Self { tail: Vec::with_capacity(512), ..Self::default() };
         body.add(document);
         body
     }
 
-    /// Appends text that is JSON already.
+    /// Appends text that is already serialized as JSON.
     pub(super) fn add_raw(&mut self, json: &str) {
-        self.last.extend(json.as_bytes());
+        self.tail.extend(json.as_bytes());
     }
 
     /// Appends a value.
@@ -66,35 +66,35 @@ impl JsonBody {
                 self.add_raw("}");
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {
-                serde_json::to_writer(&mut self.last, &value).unwrap_or_default();
+                serde_json::to_writer(&mut self.tail, &value).unwrap_or_default();
             }
         }
     }
 
     fn add_text(&mut self, text: String) {
         let length: usize = text.bytes().map(escaped_length).fold(0, usize::wrapping_add);
-        if text.len() <= PIECE && length <= text.len() * 3 / 2 + 128 {
-            return serde_json::to_writer(&mut self.last, &text).unwrap_or_default();
+        if text.len() <= CHUNK_BYTES && length <= text.len() * 3 / 2 + 128 {
+            return serde_json::to_writer(&mut self.tail, &text).unwrap_or_default();
         }
         self.add_raw("\"");
-        self.length += self.last.len() + length;
-        self.parts.extend([Part::Json(std::mem::take(&mut self.last)), Part::Text(text, 0)]);
+        self.length += self.tail.len() + length;
+        self.parts.extend([Part::Json(std::mem::take(&mut self.tail)), Part::Text(text, 0)]);
         self.add_raw("\"");
     }
 
-    /// The bytes that are still to come.
-    fn left(&self) -> usize {
-        self.length + self.last.len()
+    /// Returns the number of bytes that have not been sent yet.
+    fn remaining_bytes(&self) -> usize {
+        self.length + self.tail.len()
     }
 
-    fn next_piece(&mut self) -> Option<Bytes> {
+    fn next_chunk(&mut self) -> Option<Bytes> {
         let Some(part) = self.parts.pop_front() else {
-            return (!self.last.is_empty()).then(|| std::mem::take(&mut self.last).into());
+            return (!self.tail.is_empty()).then(|| std::mem::take(&mut self.tail).into());
         };
         let piece = match part {
             Part::Json(json) => Bytes::from(json),
             Part::Text(text, begin) => {
-                let end = (0..=text.len().min(begin + PIECE))
+                let end = (0..=text.len().min(begin + CHUNK_BYTES))
                     .rev()
                     .find(|end| text.is_char_boundary(*end))?;
                 let quoted = Bytes::from(serde_json::to_vec(text.get(begin..end)?).ok()?);
@@ -125,15 +125,15 @@ impl hyper::body::Body for JsonBody {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(self.next_piece().map(|piece| Ok(Frame::data(piece))))
+        Poll::Ready(self.next_chunk().map(|piece| Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.left() == 0
+        self.remaining_bytes() == 0
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(u64::try_from(self.left()).unwrap_or(u64::MAX))
+        SizeHint::with_exact(u64::try_from(self.remaining_bytes()).unwrap_or(u64::MAX))
     }
 }
 
@@ -149,10 +149,10 @@ mod tests {
         let (long, zeros) = (every.repeat(300), "\0".repeat(100));
         let document =
             json!({"a": [1, -2.5, null, true, [], {}, "", every], &zeros: [zeros, long]});
-        let mut body = JsonBody::of(document.clone());
-        let announced = body.left();
-        let pieces: Vec<_> = std::iter::from_fn(|| body.next_piece()).collect();
-        assert!(pieces.len() > 5 && pieces.iter().all(|piece| piece.len() <= 6 * PIECE));
+        let mut body = JsonBody::from_value(document.clone());
+        let announced = body.remaining_bytes();
+        let pieces: Vec<_> = std::iter::from_fn(|| body.next_chunk()).collect();
+        assert!(pieces.len() > 5 && pieces.iter().all(|piece| piece.len() <= 6 * CHUNK_BYTES));
         assert_eq!(pieces.concat(), document.to_string().as_bytes());
         assert_eq!(pieces.concat().len(), announced);
     }

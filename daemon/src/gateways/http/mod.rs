@@ -4,7 +4,8 @@
 //! - Whichever node a request reaches answers it, within 10 s plus its `wait`.
 //! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
 //! - A token with a prefix neither changes nor learns anything outside it: [`super::node`].
-//! - Web pages of other sites cannot use a node through a browser, and a request ends with its token: [`admission`].
+//! - Web pages from other sites cannot use a node through a browser, and a request is aborted when
+//!   its token becomes invalid: [`admission`].
 //! - The SDKs of AWS are answered as by Amazon SQS: [`sqs`].
 //! - Browsers get a page, which uses the same routes as everybody: [`page`].
 //!
@@ -88,7 +89,7 @@ pub(crate) struct HttpState {
     pub(crate) sqs: LastAttributes,
     /// Memory for long bodies, shared by all connections.
     pub(crate) intake: MessageBudget,
-    /// Memory for its replies.
+    /// The memory account for this connection's replies.
     pub(crate) replies: Arc<Account>,
     /// Whether further requests may follow the first one.
     pub(crate) keep_alive: bool,
@@ -139,7 +140,7 @@ fn abandoned() -> Problem {
     let fault = Fault { effect: Effect::Unknown, ..Fault::new(Code::InvalidArgument, text) };
     Problem::from(fault)
         .named(StatusCode::BAD_REQUEST, "connection_closed")
-        .hint("keep the connection open until the answer has come")
+        .hint("keep the connection open until the response arrives")
 }
 
 /// The answer to a client that is not served. `busy`: there may be room soon, but a denied caller stays denied.

@@ -19,7 +19,7 @@ const DESCRIPTION: &str = "Locks, job queues and a cache. Any node answers any r
     are in the query or, unless the body is a payload, in a JSON object as the body. Shell scripts \
     can add field=NAME, to get one field of a document as text; it is not listed, because generated \
     clients expect JSON.";
-const IDEMPOTENCY_KEY: &str = "Names the request: a retry has no second effect and gets the first \
+const IDEMPOTENCY_KEY: &str = "Identifies the request: a retry has no second effect and gets the first \
     answer, as long as that is kept (8 s to 10 minutes; see Errors and retries in the manual).";
 const SCHEMAS: &str = "/components/schemas";
 
@@ -55,7 +55,7 @@ fn document() -> Value {
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
             "responses": {"Problem": {
-                "description": "It failed.",
+                "description": "The request failed.",
                 "content": {"application/problem+json": {"schema": problem}},
             }},
             "schemas": kinds,
@@ -206,7 +206,7 @@ fn parameters(endpoint: &Endpoint) -> Vec<Value> {
             ));
         }
         (_, false) => {
-            let refused = text("Idempotency-Key", "header", "This route refuses it");
+            let refused = text("Idempotency-Key", "header", "This route rejects this header");
             all.push(joined(
                 refused,
                 json!({"deprecated": true, "schema": {"type": "string", "not": {}}}),

@@ -109,20 +109,20 @@ pub(super) struct ProblemDocument<'a> {
     detail: &'a str,
     /// The name of the error, for programs.
     code: &'a str,
-    /// Tells errors with the same code apart; `null` if it is not known.
+    /// Distinguishes errors that have the same code; `null` if the cause is unknown.
     cause: Option<CauseDocument<'a>>,
     /// What the caller can do.
     hint: Option<&'a str>,
     /// The same request may succeed later.
     retryable: bool,
-    /// Whether it had an effect: `none`, `done` or `unknown`.
+    /// Whether the request had an effect: `none`, `done` or `unknown`.
     outcome: &'a str,
     /// Id of the request, as in the logs of nodes.
     request_id: String,
-    /// Of a batch of which nothing was done: the number of its items.
+    /// If every item of a batch failed, the number of items.
     #[serde(skip_serializing_if = "Option::is_none")]
     failed: Option<u64>,
-    /// Of such a batch: the result for each item.
+    /// If every item of a batch failed, the result for each item.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<BatchItem>>")]
     items: Option<Value>,

@@ -36,7 +36,7 @@ impl OwnEndpoint for Push {
 /// Lets a request wait, while the permit is held.
 fn permit(context: &mut Context, wait: Duration) -> Result<Option<OwnedSemaphorePermit>> {
     if wait > WAIT_MAX {
-        return Err(Error::usage("wait is at most 20s").hint("ask again to wait longer"));
+        return Err(Error::usage("wait is at most 20s").hint("repeat the request to wait longer"));
     }
     context.wait(wait)
 }
@@ -72,7 +72,9 @@ impl OwnEndpoint for Pop {
 async fn pop(mut context: Context) -> Result<Reply> {
     let pop: Pop = context.parameters()?;
     if pop.ack && context.given.field()?.is_some_and(|field| field != "items") {
-        return Err(Error::usage("with ack, field can only be items: nobody would have the jobs"));
+        return Err(Error::usage(
+            "with ack, field can only be items: otherwise the popped jobs would be lost",
+        ));
     }
     let _permit = permit(&mut context, pop.wait)?;
     let backend = &context.backend;
@@ -98,7 +100,7 @@ pub(super) async fn give_back(backend: NodeBackend, queue: Name) {
         match reply.and_then(|reply| reply.moved()) {
             Ok(jobs) => Returned::Jobs(jobs),
             Err(error) => {
-                tracing::debug!("jobs that nobody received were not returned: {}", error.fault);
+                tracing::debug!("cannot requeue undelivered jobs: {}", error.fault);
                 let may_pass = error.fault.retryable || error.fault.code == Code::Unavailable;
                 let goes_on = may_pass && !backend.node.stop.is_cancelled();
                 if goes_on { Returned::Unanswered } else { Returned::Refused }

@@ -1,4 +1,4 @@
-//! Tells the doctor of HTTP requests that were refused.
+//! Records refused HTTP requests so that the doctor can report them.
 
 use dsync_core::error::Cause;
 use dsync_core::work::refusals::Refused;
@@ -10,35 +10,38 @@ use super::problem::Problem;
 use crate::inbound::refusals::is_refusal;
 use crate::inbound::web_token::token;
 
-/// What is kept of a request until it is answered.
-pub(super) struct Asked {
+/// The parts of a request that are needed to record its refusal.
+pub(super) struct RequestSummary {
     method: Method,
     uri: Uri,
     authorization: Option<HeaderValue>,
-    /// The page shows its errors to the person in front of it.
-    is_of_the_page: bool,
+    /// Whether dsync's web page sent the request. Such refusals are not recorded, because the page
+    /// shows them to its user.
+    is_from_web_page: bool,
 }
 
-impl Asked {
-    pub(super) fn of<B>(request: &Request<B>) -> Self {
+impl RequestSummary {
+    pub(super) fn from_request<B>(request: &Request<B>) -> Self {
         let headers = request.headers();
         Self {
             method: request.method().clone(),
             uri: request.uri().clone(),
             authorization: headers.get(AUTHORIZATION).cloned(),
-            is_of_the_page: headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin"),
+            is_from_web_page: headers
+                .get("sec-fetch-site")
+                .is_some_and(|site| site == "same-origin"),
         }
     }
 
-    pub(super) fn note(self, state: &HttpState, problem: &Problem) {
+    pub(super) fn record_refusal(self, state: &HttpState, problem: &Problem) {
         let fault = &problem.fault;
         let is_unknown =
             matches!(fault.cause(), Some(Cause::NoRoute { .. })) && self.uri != "/favicon.ico";
-        // What may be retried is no mistake, and a full queue has a finding of its own.
-        if !(is_refusal(fault.code) || is_unknown) || fault.retryable || self.is_of_the_page {
+        // Retryable errors are not client mistakes, and a full queue has its own doctor finding.
+        if !(is_refusal(fault.code) || is_unknown) || fault.retryable || self.is_from_web_page {
             return;
         }
-        // Without the name and the query, which differ from request to request.
+        // Identify the route without the name and query string, which vary between requests.
         let route: Vec<&str> = self.uri.path().split('/').take(4).collect();
         let asked = &format!("{} {}", self.method, route.join("/"));
         let name = self.uri.path().splitn(5, '/').nth(4);

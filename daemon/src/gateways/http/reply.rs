@@ -56,8 +56,9 @@ pub(super) struct Reply {
     headers: Vec<(HeaderName, HeaderValue)>,
     /// It runs if the response cannot be written.
     pub(super) rollback: Option<Rollback>,
-    /// The memory of a long body, and the end of its caller's token.
-    kept: Option<(Arc<Share>, BoxFuture<'static, ()>)>,
+    /// The memory reserved for a large body, and a future that completes when the caller's token
+    /// becomes invalid.
+    body_guard: Option<(Arc<Share>, BoxFuture<'static, ()>)>,
 }
 
 /// A response that is ready to be written.
@@ -80,7 +81,14 @@ enum Content {
 
 impl Reply {
     fn new(status: StatusCode, content: Content) -> Self {
-        Self { status, content, served_by: None, headers: Vec::new(), rollback: None, kept: None }
+        Self {
+            status,
+            content,
+            served_by: None,
+            headers: Vec::new(),
+            rollback: None,
+            body_guard: None,
+        }
     }
 
     /// Answers with a document of that node.
@@ -89,8 +97,9 @@ impl Reply {
         Self { served_by: Some(served_by.into()), ..reply }
     }
 
-    /// Serializes an answer directly. Returns `None` for a long one, whose escapes could take too much memory.
-    pub(super) fn if_short(answer: &impl Answer) -> Option<Self> {
+    /// Serializes an answer directly. Returns `None` if it exceeds [`DIRECT_MAX`], because escaping
+    /// a large answer could use too much memory.
+    pub(super) fn serialize_if_small(answer: &impl Answer) -> Option<Self> {
         let mut json = Vec::with_capacity(512).limit(DIRECT_MAX).writer();
         answer.write_json(&mut json).ok()?;
         let mut line = json.into_inner().into_inner();
@@ -113,22 +122,25 @@ impl Reply {
         Self::new(StatusCode::OK, Content::Events(events.boxed()))
     }
 
-    /// Answers with JSON of that type.
+    /// Creates a reply with a JSON body and the given content type.
     pub(super) fn json(of: HeaderValue, body: JsonBody) -> Self {
         Self::new(StatusCode::OK, Content::Json(of, body))
     }
 
-    /// Keeps the memory that the caller's request has taken, and ends a long body with its token.
+    /// Ties the reply to its caller: the body holds the memory that the request reserved, and a
+    /// large body or event stream is cut off when the caller's token becomes invalid.
     #[must_use]
-    pub(super) fn for_caller(mut self, node: &Node) -> Self {
+    pub(super) fn bind_to_caller(mut self, node: &Node) -> Self {
         self.content = match self.content {
-            Content::Events(all) => Content::Events(all.take_until(node.token_ended()).boxed()),
+            Content::Events(all) => {
+                Content::Events(all.take_until(node.token_invalidated()).boxed())
+            }
             whole @ (Content::Document(_)
             | Content::Bytes(..)
             | Content::Json(..)
             | Content::Nothing) => {
-                let memory = node.kept.clone().filter(|kept| !kept.is_empty());
-                self.kept = memory.map(|memory| (memory, node.token_ended()));
+                let memory = node.reply_memory.clone().filter(|share| !share.is_empty());
+                self.body_guard = memory.map(|memory| (memory, node.token_invalidated()));
                 whole
             }
         };
@@ -175,11 +187,11 @@ impl Reply {
     /// # Errors
     /// The document has no such field. The rollback then runs.
     pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Outgoing> {
-        let Self { status, content, served_by, headers, rollback, kept } = self;
+        let Self { status, content, served_by, headers, rollback, body_guard } = self;
         let endless = matches!(content, Content::Events(_));
         let (of, body) = match (content, field) {
-            (Content::Document(document), None) => (JSON, line(document.into_whole())),
-            (Content::Document(document), Some(field)) => (TEXT, one(document, field)?),
+            (Content::Document(document), None) => (JSON, json_line(document.into_whole())),
+            (Content::Document(document), Some(field)) => (TEXT, field_as_text(document, field)?),
             (Content::Bytes(of, bytes), _) => (of, whole(bytes)),
             (Content::Json(of, body), _) => (of, body.boxed_unsync()),
             (Content::Events(texts), _) => (
@@ -188,9 +200,9 @@ impl Reply {
             ),
             (Content::Nothing, _) => (TEXT, Empty::new().boxed_unsync()),
         };
-        let body = match kept {
-            Some((memory, token_ended)) => {
-                Kept { body, token_ended, _memory: memory }.boxed_unsync()
+        let body = match body_guard {
+            Some((memory, token_invalidated)) => {
+                GuardedBody { body, token_invalidated, _memory: memory }.boxed_unsync()
             }
             None => body,
         };
@@ -210,14 +222,14 @@ impl Reply {
     }
 }
 
-/// A body with its memory.
-struct Kept {
+/// A response body that holds a memory reservation, and ends early if the token becomes invalid.
+struct GuardedBody {
     body: Body,
-    token_ended: BoxFuture<'static, ()>,
+    token_invalidated: BoxFuture<'static, ()>,
     _memory: Arc<Share>,
 }
 
-impl hyper::body::Body for Kept {
+impl hyper::body::Body for GuardedBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -225,9 +237,9 @@ impl hyper::body::Body for Kept {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, Infallible>>> {
-        if self.token_ended.as_mut().poll(cx).is_ready() {
-            // A body that is shorter than announced ends the connection.
-            self.token_ended = Box::pin(std::future::ready(()));
+        if self.token_invalidated.as_mut().poll(cx).is_ready() {
+            // Ending the body before its announced length closes the connection.
+            self.token_invalidated = Box::pin(std::future::ready(()));
             return Poll::Ready(None);
         }
         Pin::new(&mut self.body).poll_frame(cx)
@@ -243,24 +255,24 @@ impl hyper::body::Body for Kept {
 }
 
 /// A JSON value as a line.
-fn line(value: Value) -> Body {
-    let mut body = JsonBody::of(value);
+fn json_line(value: Value) -> Body {
+    let mut body = JsonBody::from_value(value);
     body.add_raw("\n");
     body.boxed_unsync()
 }
 
 /// One field as text with a line end, so that a shell needs no parser.
-fn one(document: Document, field: &str) -> Result<Body> {
+fn field_as_text(document: Document, field: &str) -> Result<Body> {
     let (kind, mut all) = (document.kind, document.into_whole());
     match all.get_mut(field).map(Value::take) {
         Some(Value::String(text)) => Ok(whole(text + "\n")),
         Some(Value::Null) => Ok(whole("\n")),
-        Some(other) => Ok(line(other)),
+        Some(other) => Ok(json_line(other)),
         None => {
             let fields = all.as_object().map(|all| all.keys().cloned().collect::<Vec<_>>());
             let known = fields.unwrap_or_default().join(", ");
             Err(Problem::usage(format!("{kind} has no field {field:?}"))
-                .hint(format!("it has {known}")))
+                .hint(format!("available fields: {known}")))
         }
     }
 }
@@ -282,7 +294,7 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
 
 /// The response for a failure. `is_from_script`: a script in a browser has sent the request.
 pub(super) fn failed(problem: &Problem, request_id: u128, is_from_script: bool) -> Response<Body> {
-    let body = line(problem.document(request_id));
+    let body = json_line(problem.document(request_id));
     let mut response = respond(problem.status, PROBLEM, body, request_id);
     let headers = response.headers_mut();
     if problem.fault.retryable

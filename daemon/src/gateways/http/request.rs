@@ -17,11 +17,11 @@ use hyper::body::{Body as _, Incoming};
 use ring::digest;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::admission::{Admitted, Audience, check_origin};
+use super::admission::{AdmittedRequest, Audience, check_origin};
 use super::backend::NodeBackend;
 use super::context::Context;
 use super::problem::{Problem, Result};
-use super::refusals::Asked;
+use super::refusals::RequestSummary;
 use super::reply::{Body, Outgoing, failed};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
@@ -33,7 +33,8 @@ use crate::inbound::web_token::token;
 const BODY_MAX: usize = 1024 * 1024;
 /// The client's key for deduplicating retries.
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// A header instead of a parameter, because older nodes refuse unknown parameters.
+/// Marks a request made by a running job. This is a header instead of a parameter, because older
+/// nodes reject unknown parameters.
 const FOLLOW_UP: HeaderName = HeaderName::from_static("dsync-follow-up");
 /// Maximum length of that key.
 const KEY_MAX: usize = 255;
@@ -54,7 +55,7 @@ pub(super) async fn serve(
     }
     let mut id = rand::random::<u128>().max(1);
     let is_from_script = request.headers().get("sec-fetch-dest").is_some_and(|to| to == "empty");
-    let asked = Asked::of(&request);
+    let asked = RequestSummary::from_request(&request);
     let answered = AssertUnwindSafe(answer(state, progress, request, &mut id)).catch_unwind().await;
     let response = answered.unwrap_or_else(|_| {
         tracing::error!(request = format!("{id:032x}"), "answering an HTTP request panicked");
@@ -71,7 +72,7 @@ pub(super) async fn serve(
             response
         }
         Err(problem) => {
-            asked.note(state, &problem);
+            asked.record_refusal(state, &problem);
             progress.response_ready(None);
             failed(&problem, id, is_from_script)
         }
@@ -86,9 +87,7 @@ async fn answer(
 ) -> Result<Outgoing> {
     let (head, body) = request.into_parts();
     if sqs::is_meant(&head.headers) {
-        return Box::pin(sqs::answer((state, progress), (head, body), *id))
-            .await
-            .respond(None, *id);
+        return Box::pin(sqs::answer(state, progress, head, body, *id)).await.respond(None, *id);
     }
     if let Some(file) = page::file(&head) {
         check_origin(state, &head.headers, Audience::Public)?;
@@ -108,8 +107,9 @@ async fn answer(
             return handler(state, &head.headers).await?.respond(None, *id);
         }
     };
-    let caller = (&head, token(&head.headers));
-    let admitted = Admitted::receive((state, progress), caller, (body, BODY_MAX)).await?;
+    let access_token = token(&head.headers);
+    let admitted =
+        AdmittedRequest::receive(state, progress, &head, access_token, body, BODY_MAX).await?;
     let key = key(&head.headers)?;
     check_conditions(endpoint, &head.headers)?;
     let query = head.uri.query().unwrap_or_default();
@@ -127,8 +127,9 @@ async fn answer(
         (context.backend.id, context.backend.has_key) = (*id, true);
         usage = KeyUsage::of(endpoint, &context);
     }
-    let reply = admitted.run(state.used_keys.guard(usage, handler(context))).await??;
-    let reply = reply.for_caller(&admitted.node);
+    let reply =
+        admitted.run_while_authorized(state.used_keys.guard(usage, handler(context))).await??;
+    let reply = reply.bind_to_caller(&admitted.node);
     let stays = endpoint.route.method != Method::Get && reply.rollback.is_none();
     reply.respond(field.as_deref(), *id).map_err(|mut problem| {
         if stays {
@@ -144,7 +145,8 @@ fn check_conditions(endpoint: &Endpoint, headers: &HeaderMap) -> Result<()> {
     let ignored = RESTRICTIONS.iter().find(|name| headers.contains_key(**name) && !is_obeyed(name));
     match ignored {
         Some(name) if endpoint.route.method != Method::Get => {
-            Err(Problem::usage(format!("this route takes no {name}")).hint("nothing was changed"))
+            Err(Problem::usage(format!("this route does not accept the {name} header"))
+                .hint("nothing was changed"))
         }
         Some(_) | None => Ok(()),
     }
@@ -163,7 +165,8 @@ fn key(headers: &HeaderMap) -> Result<Option<String>> {
 /// that two hosts with one key never share a grant. Where nothing has an owner, a retry may come from another address.
 fn id_of(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
     if !endpoint.route.takes_idempotency_key {
-        let text = "this route takes no Idempotency-Key: a late retry could have a second effect";
+        let text =
+            "this route does not accept an Idempotency-Key: a late retry could be applied twice";
         return Err(Problem::usage(text).hint("nothing was changed"));
     }
     let has_owner = endpoint.specs.iter().any(|spec| spec.name == "owner");
@@ -171,8 +174,9 @@ fn id_of(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
     let owner = owner.or_else(|| has_owner.then(|| context.backend.caller())).unwrap_or_default();
     let who = &context.backend.node.access.caller().admission.who;
     let text = format!("{}:{who}{}:{owner}{key}", who.len(), owner.len());
-    id_from(&[text.as_bytes()])
-        .ok_or_else(|| Problem::new(Code::Internal, "the hash of the key is 0"))
+    id_from(&[text.as_bytes()]).ok_or_else(|| {
+        Problem::new(Code::Internal, "the Idempotency-Key hashes to the invalid id 0")
+    })
 }
 
 /// An id that only these bytes have.
@@ -203,8 +207,8 @@ pub(super) async fn receive(
     }
     let mut all = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let frame =
-            frame.map_err(|error| Problem::usage(format!("the body is broken: {error}")))?;
+        let frame = frame
+            .map_err(|error| Problem::usage(format!("cannot read the request body: {error}")))?;
         // Trailers are ignored.
         let Ok(chunk) = frame.into_data() else { continue };
         if all.is_empty() && length == Some(chunk.len()) {
@@ -225,5 +229,5 @@ pub(super) async fn receive(
 fn too_large(most: usize) -> Problem {
     Problem::new(Code::LimitReached, format!("the body has more than {most} bytes"))
         .named(StatusCode::PAYLOAD_TOO_LARGE, "too_large")
-        .hint("store it elsewhere, and a reference to it here")
+        .hint("store the data elsewhere and send a reference to it")
 }

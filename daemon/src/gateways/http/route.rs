@@ -183,7 +183,7 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, St
         }));
     }
     let allowed = others.join(", ");
-    let problem = Problem::usage(format!("this route wants {allowed}, not {method}"));
+    let problem = Problem::usage(format!("this route accepts {allowed}, not {method}"));
     Err(problem.named(StatusCode::METHOD_NOT_ALLOWED, "wrong_method").allow(allowed))
 }
 

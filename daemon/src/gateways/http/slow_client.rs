@@ -195,7 +195,7 @@ impl TimeoutStream {
         }
         ready!(self.late.as_mut().poll(cx));
         self.progress.overdue.store(true, Ordering::Relaxed);
-        Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, "the client is silent"))
+        Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the client"))
     }
 
     /// Reads and forgets the rest of a request that was answered before its end. If the connection ended
@@ -235,7 +235,7 @@ impl TimeoutStream {
         });
         ready!(stalled.as_mut().poll(cx));
         self.progress.overdue.store(true, Ordering::Relaxed);
-        let why = "the client does not read its answer";
+        let why = "the client is not reading the response";
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, why)))
     }
 }

@@ -67,7 +67,8 @@ impl Limited<'_> {
     /// One page of a listing, from the listings of the token's prefixes.
     async fn list<R: Dispatch, T: Send>(
         &self,
-        (wanted, limit): (&str, u32),
+        wanted: &str,
+        limit: u32,
         request: impl Fn(String) -> R + Send,
         page: FindPage<R::Reply, T>,
     ) -> Asked<R> {
@@ -85,7 +86,7 @@ impl Limited<'_> {
                 return Ok(served);
             }
         }
-        Err(Fault::new(dsync_core::Code::Denied, "this token is for none of these names"))
+        Err(Fault::new(dsync_core::Code::Denied, "this token has no access to the requested names"))
     }
 }
 
@@ -100,7 +101,7 @@ impl Confined for LockRequest {
         };
         let request = |prefix| Self::List { prefix, waiting, after: after.clone(), limit };
         limited
-            .list((&prefix, limit), request, |reply| {
+            .list(&prefix, limit, request, |reply| {
                 if let LockReply::Locks { items, more } = reply {
                     Some((items, more))
                 } else {
@@ -130,7 +131,7 @@ impl Confined for QueueRequest {
         };
         let request = |prefix| Self::Read(Query::Queues { prefix, after: after.clone(), limit });
         limited
-            .list((&prefix, limit), request, |reply| {
+            .list(&prefix, limit, request, |reply| {
                 let QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. } = reply
                 else {
                     return None;
@@ -162,7 +163,7 @@ impl Confined for CacheRequest {
             })
         };
         limited
-            .list((&prefix, limit), request, |reply| {
+            .list(&prefix, limit, request, |reply| {
                 if let CacheReply::LongKeys { items, more } = reply {
                     Some((items, more))
                 } else {

@@ -76,15 +76,16 @@ dispatch! {
 pub(super) struct Node {
     pub(super) access: Arc<dyn NodeAccess>,
     pub(super) authenticator: Arc<dyn Authenticator>,
-    /// The memory of the replies that it gets; `None`: the gateway counts what it keeps of them.
-    pub(super) kept: Option<Arc<Share>>,
+    /// The memory reservation for replies to this caller, or `None` if the gateway accounts for the
+    /// replies itself.
+    pub(super) reply_memory: Option<Arc<Share>>,
     /// Cancelled when the node stops.
     pub(super) stop: CancellationToken,
 }
 
 impl Node {
-    /// Returns when the caller's token is revoked, or expires.
-    pub(super) fn token_ended(&self) -> BoxFuture<'static, ()> {
+    /// Returns a future that completes when the caller's token is revoked or expires.
+    pub(super) fn token_invalidated(&self) -> BoxFuture<'static, ()> {
         self.authenticator.invalidated(self.access.caller())
     }
 
@@ -110,7 +111,7 @@ impl Node {
                 self.authenticator.denied();
                 let names = prefixes.join(", ");
                 let text = format!("this token is only for names that begin with {names}");
-                let hint = "use such a name, or a token for this one: `dsctl token create --help`";
+                let hint = "use a name with an allowed prefix, or a token that covers this name: `dsctl token create --help`";
                 Err(Fault::new(Code::Denied, text).hint(hint))
             }
             Some(_) | None => Ok(()),
@@ -140,12 +141,15 @@ impl Node {
         loop {
             let sent = begun.elapsed();
             let ask = move |request: R| request.ask(&*self.access, until, head.clone());
-            let answer = match &self.kept {
-                Some(kept) => within_budget(kept, (request.clone(), until), ask).await,
+            let answer = match &self.reply_memory {
+                Some(reply_memory) => {
+                    within_budget(reply_memory, (request.clone(), until), ask).await
+                }
                 None => ask(request.clone()).await,
             };
-            if self.kept.as_ref().is_some_and(|kept| kept.account().holds_much()) {
-                // The server gives it a turn for the work on that.
+            if self.reply_memory.as_ref().is_some_and(|share| share.account().holds_much()) {
+                // Yield before processing a large reply, so that the server can schedule that work
+                // fairly.
                 tokio::task::yield_now().await;
             }
             let mut fault = match answer.result {

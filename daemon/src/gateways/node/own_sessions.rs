@@ -64,12 +64,16 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
     };
     match instead {
         Some(reply) => Ok(Served { reply, by: String::new() }),
-        None => send_sparing(limited, request).await,
+        None => send_without_preempting_others(limited, request).await,
     }
 }
 
-/// Sends a request so that it wounds no session of another client.
-async fn send_sparing(limited: &Limited<'_>, request: LockRequest) -> Asked<LockRequest> {
+/// Sends a request, restricting the wound-wait policy so that it cannot preempt (wound) the
+/// sessions of other clients.
+async fn send_without_preempting_others(
+    limited: &Limited<'_>,
+    request: LockRequest,
+) -> Asked<LockRequest> {
     let LockRequest::Do(Request { key, first_outstanding, command: Command::Lock(ask) }) = &request
     else {
         return limited.send(request).await;
@@ -82,7 +86,8 @@ async fn send_sparing(limited: &Limited<'_>, request: LockRequest) -> Asked<Lock
         LockRequest::Do(Request { key: *key, first_outstanding: *first_outstanding, command })
     };
     match limited.send(with(Policy::WoundWait, true)).await {
-        // Until the upgrade to format 4 is finished, it spares all.
+        // That restriction requires format 4. Until the upgrade is finished, use deadlock
+        // detection, which wounds no session.
         Err(fault) if fault.code == Code::Incompatible => {
             limited.send(with(Policy::Detect, false)).await
         }

@@ -104,7 +104,7 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
             of_problems(&mut info.problems);
         }
         AdminReply::Raft(status) => of_problems(&mut status.problems),
-        AdminReply::Report(report) => of_report(report),
+        AdminReply::Report(report) => redact_report(report),
         AdminReply::Pong
         | AdminReply::Directory(_)
         | AdminReply::Formats(_)
@@ -123,12 +123,12 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
     }
 }
 
-/// Leaves what the information about the node shows too.
-fn of_report(report: &mut NodeReport) {
+/// Redacts a node's report so that it reveals no more than the redacted node info does.
+fn redact_report(report: &mut NodeReport) {
     let NodeReport { problems, local_problems, exits, peers, supervisor, load: _ } = report;
     *supervisor = None;
     if !problems.is_empty() {
-        *problems = vec![Problem::waiting(hidden())];
+        *problems = vec![Problem::waiting(redacted_explanation())];
     }
     local_problems.clear();
     exits.retain(|exit| peers.iter().any(|peer| peer.address == exit.address));
@@ -137,18 +137,20 @@ fn of_report(report: &mut NodeReport) {
     }
 }
 
-fn hidden() -> Explanation {
-    Explanation::new("it has problems").of(Condition::Hidden).advise(ASK_WITHOUT_PREFIX)
+fn redacted_explanation() -> Explanation {
+    Explanation::new("the node has problems").of(Condition::Hidden).advise(ASK_WITHOUT_PREFIX)
 }
 
 fn of_problems(problems: &mut Vec<String>) {
     if !problems.is_empty() {
-        *problems = vec![hidden().message];
+        *problems = vec![redacted_explanation().message];
     }
 }
 
-/// Redacts an error. That of an outage may have the address of Redis, and quote what that said, even
-/// if Redis is not its cause. So only the text of a harmless cause is left.
+/// Redacts an error for a token that is limited to a prefix.
+///
+/// An outage error may contain the address of Redis or quote its reply, even if Redis is not the
+/// cause. The message is therefore replaced, and describes the cause only if that is harmless.
 pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
     let may_name_redis =
         matches!(fault.cause(), Some(Cause::Redis(_) | Cause::PartlyInvalidated { .. }));
@@ -166,7 +168,7 @@ pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
             | Cause::NoRoute { .. }),
         ) => return Fault { message: cause.to_string(), hint: None, ..fault },
         Some(Cause::Redis(_)) => "the store of this service has a problem",
-        // The keys were the caller's own, but what has stopped it may be Redis.
+        // The count refers to the caller's own keys, but the rest of the message may mention Redis.
         Some(cause @ Cause::PartlyInvalidated { .. }) => {
             let message = format!("{cause}: the rest could not be served; {ASK_WITHOUT_PREFIX}");
             return Fault { message, hint: None, ..fault };

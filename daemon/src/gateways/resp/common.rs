@@ -30,9 +30,9 @@ const TURNS: usize = 256;
 
 /// Two counters for `INFO`.
 #[derive(Debug, Default)]
-pub(super) struct Pair([AtomicU64; 2]);
+pub(super) struct CounterPair([AtomicU64; 2]);
 
-impl Pair {
+impl CounterPair {
     pub(super) fn add(&self, counts: [impl TryInto<u64>; 2]) {
         for (counter, count) in self.0.iter().zip(counts) {
             if let Ok(count @ 1..) = count.try_into() {
@@ -51,16 +51,16 @@ impl Pair {
 pub(crate) struct Common {
     pub(super) overwrites: Overwrites,
     pub(super) started: Instant,
-    /// Reads that found a value, and those that found none.
-    pub(super) lookups: Pair,
-    /// The bytes that were received, and sent.
-    pub(super) traffic: Pair,
+    /// The number of reads that found a value, and the number that did not.
+    pub(super) lookups: CounterPair,
+    /// The number of bytes received from clients, and the number sent to them.
+    pub(super) traffic: CounterPair,
     backlog: Arc<Semaphore>,
     scripts: Mutex<BTreeMap<String, Script>>,
     /// Each with its time, and the last key that it has passed; the oldest first.
     cursors: Mutex<VecDeque<(u64, Instant, Key)>>,
-    /// By the version of a key, the moment at which a client wants it to expire. A read tells only the time that is
-    /// left, from which that moment would come back some milliseconds off.
+    /// Absolute expiry times set by clients, indexed by key version. A read returns only the
+    /// remaining TTL, and an expiry time computed from that would be off by a few milliseconds.
     moments: Mutex<BTreeMap<u64, (Key, i64)>>,
     turns: [tokio::sync::Mutex<()>; TURNS],
 }
@@ -71,8 +71,8 @@ impl Default for Common {
             backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
             overwrites: Overwrites::default(),
             started: Instant::now(),
-            lookups: Pair::default(),
-            traffic: Pair::default(),
+            lookups: CounterPair::default(),
+            traffic: CounterPair::default(),
             scripts: Mutex::default(),
             cursors: Mutex::default(),
             moments: Mutex::default(),

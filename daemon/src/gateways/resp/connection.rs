@@ -12,7 +12,7 @@ use dsync::net::Stream;
 use dsync::transport::fairly;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
-use dsync_core::resp::reply::{Failure, Parts, Reply};
+use dsync_core::resp::reply::{Failure, Reply, ReplyCombiner};
 use dsync_core::resp::request::Request;
 use futures::future::OptionFuture;
 use tokio::sync::watch;
@@ -33,10 +33,10 @@ const UNATTENDED: Duration = Duration::from_millis(500);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// A batch takes no further command when its commands have this length.
 const BATCH_BYTES: usize = 1024 * 1024;
-/// About the memory that a word of a command takes until the reply, besides its bytes.
-const WORD_BYTES: usize = 640;
-/// Commands that take less are not counted: a batch has few of them.
-const UNCOUNTED: usize = 8 * 1024;
+/// Approximate memory overhead of each command argument, held until the command is answered.
+const ARGUMENT_OVERHEAD_BYTES: usize = 640;
+/// Commands that need at most this much memory reserve none, because a batch holds few commands.
+const UNTRACKED_BYTES_MAX: usize = 8 * 1024;
 
 /// Cancelled when the node stops.
 type Stop<'a, 'b> = Pin<&'a mut WaitForCancellationFuture<'b>>;
@@ -51,11 +51,12 @@ struct Connection {
     batch_memory: Share,
     /// When the command that is arriving must be complete.
     due: Option<Instant>,
-    /// Hits that were not counted yet, and how many of them found that their key is missing.
+    /// Local cache hits that have not been added to the metrics yet. `absent` is the number of
+    /// those hits that found the key missing.
     hits: u64,
     absent: u64,
-    /// The reply to the parts of a command so far.
-    parts: Option<Parts>,
+    /// The combined reply so far, while a large command is executed in parts.
+    parts: Option<ReplyCombiner>,
 }
 
 /// Serves the commands on a connection until it ends; `head` was already read. When the node stops, the commands in
@@ -64,7 +65,7 @@ struct Connection {
 /// # Errors
 /// Those of the connection; `TimedOut` if the client was too slow, `InvalidData` if it broke the protocol.
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> io::Result<()> {
-    let wire = Wire::new((stream, head), Arc::clone(&state.common), state.limits.write_stall);
+    let wire = Wire::new(stream, head, Arc::clone(&state.common), state.limits.write_stall);
     let stop = state.stop.clone();
     let (from, (caller, callers)) = (state.from, watch::channel(None));
     let is_open = state.authenticator.is_open();
@@ -84,7 +85,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
     let stopped = pin!(stop.cancelled());
     let ended = tokio::select! {
         biased;
-        () = token_ended(callers), if !is_open => {
+        () = token_invalidated(callers), if !is_open => {
             tracing::info!(%from, "disconnected: its token is no longer valid");
             Err(io::ErrorKind::PermissionDenied.into())
         }
@@ -98,10 +99,10 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
     ended
 }
 
-/// Returns when the token of the latest `AUTH` is revoked, or expires.
-async fn token_ended(mut callers: watch::Receiver<Option<Node>>) {
+/// Waits until the token from the latest `AUTH` is revoked or expires.
+async fn token_invalidated(mut callers: watch::Receiver<Option<Node>>) {
     loop {
-        let ended = callers.borrow_and_update().as_ref().map(Node::token_ended);
+        let ended = callers.borrow_and_update().as_ref().map(Node::token_invalidated);
         tokio::select! {
             biased;
             Ok(()) = callers.changed() => {}
@@ -129,17 +130,17 @@ impl Connection {
                 }
                 // Boxed, so that the loop of hits stays small.
                 Frame::Command(length) => {
-                    fairly(Box::pin(self.command(length, true)).as_mut()).await?;
+                    fairly(Box::pin(self.handle_command(length, true)).as_mut()).await?;
                 }
                 Frame::Part(length) => {
-                    fairly(Box::pin(self.command(length, false)).as_mut()).await?;
+                    fairly(Box::pin(self.handle_command(length, false)).as_mut()).await?;
                 }
-                Frame::Cut(bytes) => self.wire.cut(bytes),
+                Frame::Cut(bytes) => self.wire.discard_input(bytes),
                 Frame::Skip(length) => self.wire.consume(length),
                 Frame::TooLong(length, refusal) => {
                     self.wire.consume(length);
-                    let request = self.session.refuse_unread(refusal);
-                    Box::pin(self.request(request, 0, None)).await?;
+                    let request = self.session.refuse_oversized(refusal);
+                    Box::pin(self.batch_or_execute(request, 0, None)).await?;
                 }
                 Frame::Partial(_) if !self.batch.is_empty() => Box::pin(self.run_batch()).await?,
                 Frame::Partial(length) => self.receive(length, stop.as_mut()).await?,
@@ -188,18 +189,18 @@ impl Connection {
         }
     }
 
-    async fn command(&mut self, length: usize, is_last_part: bool) -> io::Result<()> {
-        let (request, memory) = self.read(length).await?;
+    async fn handle_command(&mut self, length: usize, is_last_part: bool) -> io::Result<()> {
+        let (request, memory) = self.parse_command(length).await?;
         if is_last_part {
             self.wire.consume(length);
             if self.parts.is_none() {
-                return self.request(request, length, memory).await;
+                return self.batch_or_execute(request, length, memory).await;
             }
         }
-        Box::pin(self.part(request, is_last_part)).await
+        Box::pin(self.execute_command_part(request, is_last_part)).await
     }
 
-    async fn part(&mut self, request: Request, is_last: bool) -> io::Result<()> {
+    async fn execute_command_part(&mut self, request: Request, is_last: bool) -> io::Result<()> {
         self.run_batch().await?;
         let is_out = self.session.is_out_of_cache();
         let replies = attend(&mut self.wire, is_out, self.session.execute(request)).await?;
@@ -207,21 +208,22 @@ impl Connection {
             self.parts.get_or_insert_default().add(reply);
         }
         self.session.transaction.is_within_command = !is_last;
-        let whole = self.parts.take_if(|_| is_last).map(Parts::reply);
+        let whole = self.parts.take_if(|_| is_last).map(ReplyCombiner::reply);
         self.reply(whole.as_slice()).await
     }
 
-    /// What the command in the input asks for, and its memory.
-    async fn read(&mut self, length: usize) -> io::Result<(Request, Option<Share>)> {
-        let bytes = self.decoder.arguments(&self.wire.input).count() * WORD_BYTES + 2 * length;
-        let memory = (bytes > UNCOUNTED).then(|| self.batch_memory.account().share());
+    /// Parses the decoded command, and reserves memory for it if it is large.
+    async fn parse_command(&mut self, length: usize) -> io::Result<(Request, Option<Share>)> {
+        let bytes =
+            self.decoder.arguments(&self.wire.input).count() * ARGUMENT_OVERHEAD_BYTES + 2 * length;
+        let memory = (bytes > UNTRACKED_BYTES_MAX).then(|| self.batch_memory.account().share());
         if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
             self.run_batch().await?;
             let growing = memory.grow(bytes, usize::MAX, PATIENCE);
             let has_room =
                 memory.try_grow(bytes) || Box::pin(attend(&mut self.wire, false, growing)).await?;
             if !has_room {
-                return Ok((self.session.refuse(Failure::Crowded.reply()), None));
+                return Ok((self.session.refuse(Failure::OutOfMemory.reply()), None));
             }
         }
         let words = self.decoder.arguments(&self.wire.input).to_vec();
@@ -229,12 +231,15 @@ impl Connection {
         let is_web =
             |name: &[u8]| [&b"post"[..], b"host:"].iter().any(|it| name.eq_ignore_ascii_case(it));
         if words.first().is_some_and(|name| is_web(name)) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it sends HTTP"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the client sent HTTP, not RESP",
+            ));
         }
-        Ok((self.session.read(&words, length, self.decoder.cut()), memory))
+        Ok((self.session.read(&words, length, self.decoder.discarded_length()), memory))
     }
 
-    async fn request(
+    async fn batch_or_execute(
         &mut self,
         request: Request,
         length: usize,
@@ -269,7 +274,7 @@ impl Connection {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         let is_out = self.session.is_out_of_cache();
-        // Boxed, or each command would copy room for it three times.
+        // Box this large future. Otherwise every command would copy its storage three times.
         let replies = attend(&mut self.wire, is_out, Box::pin(self.session.run(batch))).await?;
         self.reply(&replies).await?;
         self.batch_memory.shrink_to(0);
@@ -280,7 +285,7 @@ impl Connection {
         for reply in replies {
             self.wire.reply(reply, self.session.client.version).await?;
         }
-        self.session.kept.shrink_to(0);
+        self.session.reply_memory.shrink_to(0);
         self.look_up();
         Ok(())
     }
@@ -337,11 +342,11 @@ impl Connection {
         let receiving = async {
             if length > self.wire.allowance() {
                 let Some(node) = &self.session.node else {
-                    return Err("a long command before AUTH");
+                    return Err("large commands are not allowed before AUTH");
                 };
                 let budget = self.session.state.intake.of(node.access.caller().admission.right);
                 if !self.wire.make_room(length, &budget).await {
-                    return Err("the node has no room for more long commands now");
+                    return Err("the node has no memory available for another large command");
                 }
             }
             Ok(self.more(stop).await)
@@ -355,10 +360,15 @@ impl Connection {
     }
 }
 
-/// Does work for a client. One that gives up closes its connection, and goes on at another node: if its change were
-/// made when this node has recovered, that would undo later ones. But scripts close their side as soon as they have
-/// sent all, so what needs no waiting is still done. After that, the work goes on only to hand over its removals and plain writes.
-/// `is_out`: the node cannot serve now, and may just have been paused, so it does nothing.
+/// Runs `work` while watching for the client to disconnect.
+///
+/// A client that gives up closes its connection and continues on another node. Applying its change
+/// after this node recovers would undo later changes. But scripts close their side as soon as they
+/// have sent everything, so work that finishes within [`UNATTENDED`] is still done. After that,
+/// `work` continues only to pass its deletes and unconditional writes to the cache.
+///
+/// `is_out` means that the node cannot serve and may just have been paused. In that case no work is
+/// done for a client that has disconnected.
 async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
     let (mut work, begun) = (pin!(work), Instant::now());
     if !is_out && let Poll::Ready(done) = futures::poll!(work.as_mut()) {
@@ -371,7 +381,7 @@ async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>)
             wire.gone.cancel();
             std::future::pending::<()>().await;
         }
-        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client has given up"))
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client closed the connection"))
     };
     tokio::select! {
         biased;

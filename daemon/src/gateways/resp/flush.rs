@@ -18,7 +18,8 @@ use crate::gateways::node::scope::narrowed;
 const WITHIN: Duration = Duration::from_secs(600);
 /// Time between two checks that the cache still serves.
 const CHECK: Duration = Duration::from_secs(1);
-/// How long a flush without a caller waits to learn that the active format does not support it.
+/// How long a flush whose client has disconnected waits for a possible refusal, which occurs if the
+/// active format does not support the request.
 const REFUSAL_WAIT: Duration = Duration::from_millis(10);
 
 impl Store<'_> {
@@ -47,7 +48,8 @@ impl Store<'_> {
         Walk::new(Self { caller: Caller::Ignored, ..self }, db, pattern, None).delete().await
     }
 
-    /// Deletes the keys with these prefixes, as far as the token is for them, and all that lack the prefix `outside`.
+    /// Deletes the keys under the `wanted` prefixes that the token may access. If `outside` is set,
+    /// also deletes every key that does not start with it.
     async fn invalidate(
         self,
         wanted: &[String],
@@ -68,7 +70,7 @@ impl Store<'_> {
             is_async: is_async || is_gone,
         };
         let result = if is_gone {
-            self.hand_over(request.into()).await
+            self.flush_in_background(request.into()).await
         } else {
             self.ask_while_serving(request.into()).await
         };
@@ -80,8 +82,9 @@ impl Store<'_> {
         }
     }
 
-    /// Lets a task wait for the store. Otherwise the commands behind this one would take newer values for old ones.
-    async fn hand_over(self, request: CacheRequest) -> Result<CacheReply, Failure> {
+    /// Sends the flush from a background task. Waiting for the store here would delay the commands
+    /// after the flush, which would then mistake newer values for old ones.
+    async fn flush_in_background(self, request: CacheRequest) -> Result<CacheReply, Failure> {
         let node = self.node.clone();
         let asking = crate::task::spawn(async move {
             let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
@@ -89,11 +92,12 @@ impl Store<'_> {
         });
         match tokio::time::timeout(REFUSAL_WAIT, asking).await {
             Ok(Ok(served)) => Ok(served?.reply),
-            Ok(Err(_)) | Err(_) => Err(Failure::Unknown("the flush continues".to_owned())),
+            Ok(Err(_)) | Err(_) => Err(Failure::Unknown("the flush is still running".to_owned())),
         }
     }
 
-    /// The same until an upgrade is finished.
+    /// Deletes the keys with one request per prefix. This is the fallback until an upgrade enables
+    /// the single flush request.
     async fn invalidate_in_steps(
         self,
         prefixes: Vec<String>,
@@ -108,7 +112,8 @@ impl Store<'_> {
             match self.ask_while_serving(request).await {
                 Ok(_) => {}
                 Err(failure) if done > 0 => return Err(failure.in_part()),
-                // Before format 3, nodes do not know that request, and there are no loads.
+                // Nodes before format 3 do not support `InvalidateExcept`. They have no loads to
+                // cancel either, so deleting the keys one by one is enough.
                 Err(Failure::Refused(_)) if outside.is_some() => {
                     return Walk::new(self, 0, b"*", None).delete().await;
                 }

@@ -15,7 +15,7 @@ use super::store::{Store, unexpected};
 use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::NameScope;
 
-/// `SCAN` answers when it has read so many pages.
+/// Maximum number of pages that one `SCAN` call reads.
 const SCAN_PAGES: usize = 50;
 /// Matching may take the length of the pattern times that of the key. After so much, other tasks get their turn.
 const WORK_AT_ONCE: usize = 1 << 18;
@@ -78,7 +78,7 @@ impl<'a> Walk<'a> {
         for _ in 0..pages {
             let Some(page) = self.next().await? else { break };
             let bytes = page.iter().map(|(_, key)| size_of::<Reply>() * 2 + key.len()).sum();
-            self.store.keep(bytes).await?;
+            self.store.reserve_reply_memory(bytes).await?;
             found.extend(page.into_iter().map(|(_, key)| Reply::bulk(key)));
             if found.len() >= keys {
                 break;

@@ -4,7 +4,8 @@
 //! - A `GET` that a copy at this node answers is parsed, looked up and written in the connection's own loop.
 //! - All else passes [`super::node`], like the requests of HTTP: rights, prefixes, retries, metrics.
 //! - Commands are answered in their order. [`dsync_core::resp::batch`] says which run side by side.
-//! - A client that has gone does not have its waiting commands carried out later, but for deletes and flushes.
+//! - The pending commands of a disconnected client are not executed later, except for deletes,
+//!   flushes and unconditional writes, which are passed to the cache to finish.
 //!
 //! ```text
 //! wire ──▶ connection ──┬─ hit ─────────────────────────────────▶ wire
@@ -47,7 +48,7 @@ pub(crate) struct RespState {
     pub(crate) common: Arc<Common>,
     /// Memory for long commands, shared with the other protocols.
     pub(crate) intake: MessageBudget,
-    /// Memory for its commands and their replies.
+    /// The memory accounts for this connection's commands and replies.
     pub(crate) memory: Accounts,
     /// The counters of the server.
     pub(crate) counters: Arc<Counters>,

@@ -47,7 +47,8 @@ impl Sentinel {
         question: Question,
         members: &[(String, u64)],
     ) -> Reply {
-        // Some clients replace their list of Sentinels with the answer. One behind a NAT could not use these addresses.
+        // Some clients replace their list of Sentinels with this reply. Omit the peers for a client
+        // behind a NAT, which could not reach their addresses.
         let are_reachable = public_address(state).is_none();
         let peers =
             members.iter().filter(|(address, _)| are_reachable && *address != state.node.address);

@@ -41,9 +41,10 @@ pub(super) struct Session {
     /// The connection ends after the replies so far.
     pub(super) ends: bool,
     pub(super) transaction: Transaction,
-    /// The memory of the replies that are not written yet.
-    pub(super) kept: Share,
-    /// Tells the connection whose token it must end with.
+    /// The memory reserved for replies that have not been written yet.
+    pub(super) reply_memory: Share,
+    /// Publishes the authenticated caller, so that the connection can close when the caller's token
+    /// becomes invalid.
     caller: watch::Sender<Option<Node>>,
     pub(super) gone: CancellationToken,
     sentinel: Sentinel,
@@ -63,7 +64,7 @@ impl Session {
     ) -> Self {
         let mut session = Self {
             client: Client::default(),
-            kept: state.memory.replies.share(),
+            reply_memory: state.memory.replies.share(),
             state,
             node: None,
             ends: false,
@@ -80,13 +81,13 @@ impl Session {
     fn reset(&mut self) {
         self.client = Client::new(self.state.connection, self.state.from.to_string());
         (self.transaction, self.sentinel) = Default::default();
-        self.admit(self.state.authenticator.admit(None).ok());
+        self.set_access(self.state.authenticator.admit(None).ok());
     }
 
-    fn admit(&mut self, access: Option<Arc<dyn NodeAccess>>) {
+    fn set_access(&mut self, access: Option<Arc<dyn NodeAccess>>) {
         let (authenticator, stop) =
             (Arc::clone(&self.state.authenticator), self.state.stop.clone());
-        self.node = access.map(|access| Node { access, authenticator, stop, kept: None });
+        self.node = access.map(|access| Node { access, authenticator, stop, reply_memory: None });
         self.caller.send_replace(self.node.clone());
     }
 
@@ -110,25 +111,31 @@ impl Session {
         is_allowed.then(|| node.access.hit(name))?
     }
 
-    /// What a command of this length asks for. Within a transaction, that is the reply that it was queued.
-    /// `cut`: the length of an argument that was too long to be kept.
+    /// Parses a command of `length` bytes into a request. Inside a transaction, queues the command
+    /// and returns the `QUEUED` reply. `cut` is the length of a discarded oversized argument.
     pub(super) fn read(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
         let request = self.parse(words, length, cut);
         if let (Request::Answer(reply), Some(name)) = (&request, words.first()) {
-            refusals::of_command(&*self.state.authenticator, self.node.as_ref(), name, reply);
+            refusals::record_if_refused(
+                &*self.state.authenticator,
+                self.node.as_ref(),
+                name,
+                reply,
+            );
         }
         request
     }
 
     /// Refuses a command that was too long to be read.
-    pub(super) fn refuse_unread(&mut self, refusal: Reply) -> Request {
+    pub(super) fn refuse_oversized(&mut self, refusal: Reply) -> Request {
         if let Reply::Error(why) = &refusal {
-            let texts = ["a long Redis command", why, refusals::SMALLER];
-            refusals::note(
+            refusals::record_refusal(
                 &*self.state.authenticator,
                 self.node.as_ref(),
                 Code::LimitReached,
-                texts,
+                "a long Redis command",
+                why,
+                refusals::VALUE_SIZE_FIX,
             );
         }
         self.refuse(refusal)
@@ -143,7 +150,8 @@ impl Session {
         let db = self.transaction.db().unwrap_or(self.client.db);
         let context = request::Context { db, now_us: now_us(), scripts: &*self.state.common };
         let request = request::parse(command, words.get(1..).unwrap_or_default(), &context);
-        let request = if let Some(length) = cut { request.with_cut(length) } else { request };
+        let request =
+            if let Some(length) = cut { request.with_discarded_argument(length) } else { request };
         if let Err(refusal) = self.permit(&request) {
             return self.refuse(refusal);
         }
@@ -196,14 +204,16 @@ impl Session {
         self.client.version == Version::Resp2 && !self.sentinel.subscriptions.is_empty()
     }
 
-    /// Checks what depends on the arguments of a command: all of its keys, before any is changed.
+    /// Checks the permissions that depend on a command's arguments. All keys are checked before any
+    /// key is changed.
     fn permit(&self, request: &Request) -> Result<(), Reply> {
         if let (Some(node), Request::Listing(db, listing)) = (&self.node, request)
             && listing.admin_action(*db).is_some()
             && node.access.caller().admission.right < Right::Admin
         {
             self.state.authenticator.denied();
-            let why = "only an admin may delete keys by a pattern without a prefix, as by FLUSHDB";
+            let why =
+                "like FLUSHDB, deleting keys by a pattern without a prefix requires an admin token";
             return Err(Failure::Denied(why.to_owned()).reply());
         }
         let (Some(node), Request::Keys(command)) = (&self.node, request) else { return Ok(()) };
@@ -219,9 +229,16 @@ impl Session {
 
     /// The cache, with the client's rights.
     pub(super) fn store(&self) -> Result<Store<'_>, Failure> {
-        let node = self.node.as_ref().ok_or_else(|| Failure::Refused("no token".to_owned()))?;
+        let node =
+            self.node.as_ref().ok_or_else(|| Failure::Refused("not authenticated".to_owned()))?;
         let (common, together) = (&*self.state.common, self.state.limits.in_flight_client);
-        Ok(Store { node, common, kept: &self.kept, together, caller: Caller::Waits(&self.gone) })
+        Ok(Store {
+            node,
+            common,
+            reply_memory: &self.reply_memory,
+            together,
+            caller: Caller::Waits(&self.gone),
+        })
     }
 
     /// Carries out commands on keys.
@@ -239,12 +256,12 @@ impl Session {
             self.ends |= failure.is_outage()
                 && !self.gone.is_cancelled()
                 && (!is_cache || self.is_out_of_cache());
-            self.transaction.is_crowded |= failure == Failure::Crowded;
+            self.transaction.has_failed_reservation |= failure == Failure::OutOfMemory;
             failure.reply()
         })
     }
 
-    /// Carries out a command by itself. Most have one reply.
+    /// Executes a single command outside of a pipeline batch. Most commands have one reply.
     pub(super) async fn execute(&mut self, request: Request) -> Vec<Reply> {
         if let Request::Keys(command) = request {
             let mut batch = Batch::default();
@@ -253,7 +270,8 @@ impl Session {
         }
         if matches!(request, Request::Sentinel(_)) {
             let reply = Box::pin(self.ask(request)).await.ok();
-            // Some libraries raise any error, and nil too. All ask the next Sentinel if this one seems dead.
+            // On failure, close the connection without a reply. Some libraries raise an exception
+            // on an error or nil, but all try the next Sentinel if this one seems dead.
             self.ends |= reply.is_none();
             return Vec::from_iter(reply);
         }
@@ -307,7 +325,9 @@ impl Session {
                 let result = Box::pin(self.ask(request)).await;
                 self.reply_for(result)
             }
-            Request::Keys(_) | Request::Control(_) => Reply::error("this command is out of place"),
+            Request::Keys(_) | Request::Control(_) => {
+                Reply::error("this command is not allowed in this context")
+            }
         }
     }
 
@@ -323,7 +343,7 @@ impl Session {
             let usage = store.usage(info::config_needs_usage(patterns)).await;
             return Ok(info::config(usage.as_ref(), patterns));
         }
-        let state = store.check().await?;
+        let state = store.check_serving().await?;
         if let Request::Ping(message) = request {
             return Ok(message.unwrap_or(Reply::Status("PONG")));
         }
@@ -371,11 +391,17 @@ impl Session {
         let token = String::from_utf8_lossy(password);
         let access = authenticator.admit(Some(token.trim())).map_err(|refusal| {
             authenticator.turned_away(&refusal);
-            let texts = ["the Redis command AUTH", &refusal.text, refusals::GIVE_A_TOKEN];
-            refusals::note(&*authenticator, None, Code::Denied, texts);
+            refusals::record_refusal(
+                &*authenticator,
+                None,
+                Code::Denied,
+                "the Redis command AUTH",
+                &refusal.text,
+                refusals::TOKEN_FIX,
+            );
             wrong()
         })?;
-        self.admit(Some(access));
+        self.set_access(Some(access));
         Ok(())
     }
 }

@@ -28,19 +28,20 @@ const ATTEMPTS_MAX: u64 = 64;
 const LATE: Duration = Duration::from_millis(100);
 /// Time limit of questions about the cache: clients ask them while they connect.
 const GLANCE: Duration = Duration::from_millis(500);
-/// A batch with more steps lets other tasks in while it looks for hits.
+/// A batch with more steps than this yields to other tasks while it checks for local hits.
 const LONG_BATCH: usize = 1_024;
-/// A smaller reply to a key is part of the memory of its command.
-const UNCOUNTED: usize = 128;
+/// A reply of at most this many bytes is covered by its command's memory and reserves none.
+const UNTRACKED_BYTES_MAX: usize = 128;
 
-/// Whether anybody waits for the results.
+/// Whether a client is waiting for the results of an operation.
 #[derive(Clone, Copy)]
 pub(super) enum Caller<'a> {
-    /// The client, until this is cancelled.
+    /// The client is waiting until this token is cancelled.
     Waits(&'a CancellationToken),
-    /// Nobody. Deletes and unconditional writes are handed to the cache, which finishes them. Other steps fail.
+    /// No client is waiting. Deletes and unconditional writes are passed to the cache, which
+    /// finishes them. Other steps fail.
     Gone,
-    /// It makes no difference.
+    /// The operation runs to completion even if the client disconnects.
     Ignored,
 }
 
@@ -53,7 +54,8 @@ impl Caller<'_> {
         }
     }
 
-    /// Waits only as long as the caller does: the deletes behind this would be late, and take newer values.
+    /// Awaits `work`, but fails as soon as the caller is gone. Otherwise the deletes queued behind
+    /// `work` would run late and remove newer values.
     pub(super) async fn wait_for<T>(self, work: impl Future<Output = T>) -> Result<T, Failure> {
         let done = match self {
             Self::Waits(gone) => tokio::select! {
@@ -64,7 +66,7 @@ impl Caller<'_> {
             Self::Gone => None,
             Self::Ignored => Some(work.await),
         };
-        done.ok_or_else(|| Failure::Unknown("it was given up".to_owned()))
+        done.ok_or_else(|| Failure::Unknown("the command was abandoned".to_owned()))
     }
 }
 
@@ -73,8 +75,8 @@ impl Caller<'_> {
 pub(super) struct Store<'a> {
     pub(super) node: &'a Node,
     pub(super) common: &'a Common,
-    /// The memory of the replies so far.
-    pub(super) kept: &'a Share,
+    /// The memory reserved for the replies produced so far.
+    pub(super) reply_memory: &'a Share,
     /// Maximum number of keys in progress.
     pub(super) together: usize,
     pub(super) caller: Caller<'a>,
@@ -84,24 +86,25 @@ pub(super) fn unexpected() -> Failure {
     Failure::Unknown("the cache sent an unexpected reply".to_owned())
 }
 
-/// Takes memory for replies, if there is room now.
+/// Tries to reserve `bytes` for replies without waiting. Returns whether it succeeded.
 fn try_grow(share: &Share, bytes: usize) -> bool {
-    bytes <= UNCOUNTED || (share.account().holds() + bytes <= REPLIES_MAX && share.try_grow(bytes))
+    bytes <= UNTRACKED_BYTES_MAX
+        || (share.account().holds() + bytes <= REPLIES_MAX && share.try_grow(bytes))
 }
 
-/// Waits for that memory.
+/// Reserves `bytes` for replies, waiting for memory to become available if necessary.
 async fn grow(share: &Share, bytes: usize, caller: Caller<'_>) -> Result<(), Failure> {
     if try_grow(share, bytes) || caller.wait_for(share.grow(bytes, REPLIES_MAX, PATIENCE)).await? {
         return Ok(());
     }
     let is_too_long = share.account().holds() + bytes > REPLIES_MAX;
-    Err(if is_too_long { Failure::TooLong(REPLIES_MAX) } else { Failure::Crowded })
+    Err(if is_too_long { Failure::TooLong(REPLIES_MAX) } else { Failure::OutOfMemory })
 }
 
 impl Store<'_> {
-    /// Takes the memory for a further part of the replies.
-    pub(super) async fn keep(self, bytes: usize) -> Result<(), Failure> {
-        grow(self.kept, bytes, self.caller).await
+    /// Reserves `bytes` of additional memory for this client's replies.
+    pub(super) async fn reserve_reply_memory(self, bytes: usize) -> Result<(), Failure> {
+        grow(self.reply_memory, bytes, self.caller).await
     }
 
     pub(super) async fn ask(
@@ -120,26 +123,28 @@ impl Store<'_> {
         if let Ok(CacheReply::Usage(usage)) = reply { Some(usage) } else { None }
     }
 
-    /// The addresses of the cache nodes, each with the number of its run. Fails if this node cannot serve.
+    /// Returns the address and incarnation of each cache node. Fails if this node cannot serve.
     pub(super) async fn members(self) -> Result<Vec<(String, u64)>, Failure> {
         let reply = self.ask(CacheRequest::View, GLANCE).await.map_err(Failure::of_read)?;
         let CacheReply::View(view) = reply else { return Err(unexpected()) };
-        if self.own_state()?.is_none() && view.lease_ms.is_none() {
-            // That cache node may just be stopping. Then it passes this on, as it would a command.
+        if self.local_cache_state()?.is_none() && view.lease_ms.is_none() {
+            // The cache node that answered has no lease, but may only be stopping. Check with a
+            // request that a stopping node forwards, as it would forward a command.
             self.ask(CacheRequest::Usage, 2 * GLANCE).await.map_err(Failure::of_read)?;
         }
         Ok(view.members.into_iter().map(|member| (member.address, member.incarnation)).collect())
     }
 
-    fn own_state(self) -> Result<Option<CacheState>, Failure> {
+    fn local_cache_state(self) -> Result<Option<CacheState>, Failure> {
         let state = self.node.access.cache_state();
         let why = state.and_then(|state| state.cannot_serve);
         why.map_or(Ok(state), |why| Err(Failure::Unavailable(why.to_owned())))
     }
 
-    /// For health checks: fails if this node cannot serve. A cluster without a cache has no outage.
-    pub(super) async fn check(self) -> Result<Option<CacheState>, Failure> {
-        let state = self.own_state()?;
+    /// Fails if this node cannot serve cache requests. Used for health checks, so a cluster that
+    /// has no cache passes.
+    pub(super) async fn check_serving(self) -> Result<Option<CacheState>, Failure> {
+        let state = self.local_cache_state()?;
         if state.is_none()
             && let Err(failure @ Failure::Unavailable(_)) = self.members().await
         {
@@ -160,7 +165,8 @@ impl Store<'_> {
     pub(super) async fn change(mut self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
         let mut within = ANSWER_TIMEOUT;
         if abandoned::is_finished(&edit) && self.caller.is_gone() {
-            // Only the way to a cache node takes time.
+            // The cache finishes this change without its caller, so only allow time for forwarding
+            // it to a cache node.
             let is_cache = self.node.access.cache_state().is_some();
             within = if is_cache { Duration::ZERO } else { GLANCE };
             self.caller = Caller::Ignored;
@@ -176,24 +182,29 @@ impl Store<'_> {
     async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
         let changed = if let Some(moment) = plan.moment {
-            Some(Box::pin(self.change_until(key, edit, moment)).await)
-        } else if plan::overwrites(&edit) && !self.caller.is_gone() {
-            let is_made =
+            Some(Box::pin(self.change_with_expiry_time(key, edit, moment)).await)
+        } else if plan::is_full_overwrite(&edit) && !self.caller.is_gone() {
+            let took_effect =
                 |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
-            self.common.overwrites.set(key, Box::pin(self.change(key, edit)), is_made).await
+            self.common.overwrites.set(key, Box::pin(self.change(key, edit)), took_effect).await
         } else {
             Some(Box::pin(self.change(key, edit)).await)
         };
         plan.replies(Some(changed.transpose()?.map_or(Outcome::Set, |changed| changed.outcome)))
     }
 
-    /// Makes a change after which the key expires at this moment.
-    async fn change_until(self, key: &Key, edit: Edit, moment: i64) -> Result<Changed, Failure> {
+    /// Applies `edit` so that the key expires at `moment`, in milliseconds since the Unix epoch.
+    async fn change_with_expiry_time(
+        self,
+        key: &Key,
+        edit: Edit,
+        moment: i64,
+    ) -> Result<Changed, Failure> {
         let begun = Instant::now();
-        let exact = plan::with_moment(&edit, moment);
+        let exact = plan::with_absolute_expiry(&edit, moment);
         let is_exact = exact.is_some();
         let changed = match self.change(key, exact.unwrap_or_else(|| edit.clone())).await {
-            // Until an upgrade is finished, the cache has only times to live.
+            // Until the upgrade is finished, the cache supports only relative TTLs.
             Err(Failure::Refused(_)) if is_exact => {
                 let Changed { outcome, mut version } = self.change(key, edit).await?;
                 if outcome == Outcome::Set && begun.elapsed() > LATE {
@@ -223,12 +234,13 @@ impl Store<'_> {
         steps: &[Step],
         watched: Condition,
     ) -> Result<Option<Vec<Reply>>, Failure> {
-        let room = self.kept.account().share();
-        let replies = self.plan_and_change(key, (steps, watched), &room).await;
-        if let Some(edit) = plan::cleanup(steps, replies.as_ref().err())
+        let memory = self.reply_memory.account().share();
+        let replies = self.plan_and_change(key, steps, watched, &memory).await;
+        if let Some(edit) = plan::stale_value_cleanup(steps, replies.as_ref().err())
             && (watched == Condition::Always || matches!(replies, Ok(Some(_))))
         {
-            // The client gets its error whatever becomes of this, and does not wait through a second outage.
+            // The client gets an error whether or not the cleanup succeeds, so during an outage do
+            // not make it wait for a second timeout.
             let caller = if replies.as_ref().is_err_and(Failure::is_outage) {
                 Caller::Gone
             } else {
@@ -246,34 +258,37 @@ impl Store<'_> {
         steps
             .iter()
             .zip(replies.iter().flatten())
-            .for_each(|(step, reply)| self.count(step, reply));
-        room.shrink_to(Reply::bytes_of(replies.as_deref().unwrap_or_default()));
-        self.kept.join(&room);
+            .for_each(|(step, reply)| self.record_step_stats(step, reply));
+        memory.shrink_to(Reply::deduplicated_bytes(replies.as_deref().unwrap_or_default()));
+        self.reply_memory.join(&memory);
         Ok(replies)
     }
 
-    fn count(self, step: &Step, reply: &Reply) {
+    fn record_step_stats(self, step: &Step, reply: &Reply) {
         if matches!(step, Step::Get | Step::GetAndExpire(_) | Step::Take) {
             self.common.lookups.add([*reply != Reply::Nil, *reply == Reply::Nil]);
         } else if matches!(step, Step::TooLong(_)) {
             self.node.access.count_refusal();
             let Reply::Error(why) = reply else { return };
-            let texts = ["a Redis write", why, super::refusals::SMALLER];
-            super::refusals::note(
+            super::refusals::record_refusal(
                 &*self.node.authenticator,
                 Some(self.node),
                 dsync_core::Code::LimitReached,
-                texts,
+                "a Redis write",
+                why,
+                super::refusals::VALUE_SIZE_FIX,
             );
         }
     }
 
-    /// Reads a key, and makes a plan for which `room` has the memory. While it waits for that, it keeps no value.
-    async fn plan(
+    /// Reads a key, plans the steps, and reserves the plan's memory in `memory`. If it must wait
+    /// for memory, it drops the value and reads the key again afterwards.
+    async fn read_and_plan(
         self,
         key: &Key,
-        (steps, watched): (&[Step], Condition),
-        room: &Share,
+        steps: &[Step],
+        watched: Condition,
+        memory: &Share,
     ) -> Result<Option<Plan>, Failure> {
         loop {
             let held = self.read(key).await?;
@@ -287,24 +302,25 @@ impl Store<'_> {
             };
             let plan = planner(steps, held, now_us() / 1_000);
             let bytes = plan.bytes();
-            if try_grow(room, bytes.saturating_sub(room.bytes())) {
+            if try_grow(memory, bytes.saturating_sub(memory.bytes())) {
                 return Ok(Some(plan));
             }
             drop(plan);
-            room.shrink_to(0);
-            Box::pin(grow(room, bytes, self.caller)).await?;
+            memory.shrink_to(0);
+            Box::pin(grow(memory, bytes, self.caller)).await?;
         }
     }
 
     async fn plan_and_change(
         self,
         key: &Key,
-        (steps, watched): (&[Step], Condition),
-        room: &Share,
+        steps: &[Step],
+        watched: Condition,
+        memory: &Share,
     ) -> Result<Option<Vec<Reply>>, Failure> {
         if watched == Condition::Always
             && let Some(plan) = plan::without_reading(steps, now_us() / 1_000)
-            && try_grow(room, plan.bytes())
+            && try_grow(memory, plan.bytes())
             && let Some(replies) = self.carry_out(key, plan).await?
         {
             return Ok(Some(replies));
@@ -319,7 +335,9 @@ impl Store<'_> {
                 tokio::time::sleep(Duration::from_micros(rand::random_range(0..attempt * 500)))
                     .await;
             }
-            let Some(plan) = self.plan(key, (steps, watched), room).await? else { return Ok(None) };
+            let Some(plan) = self.read_and_plan(key, steps, watched, memory).await? else {
+                return Ok(None);
+            };
             if let Some(replies) = self.carry_out(key, plan).await? {
                 return Ok(Some(replies));
             }
@@ -349,7 +367,7 @@ impl Store<'_> {
                 tokio::task::coop::consume_budget().await;
             }
         }
-        // Most commands have one key, and need no scheduler.
+        // Most commands have one key, so skip the overhead of running keys concurrently.
         if let [_] = work[..]
             && let Some((key, steps)) = work.pop()
         {
@@ -371,13 +389,14 @@ impl Store<'_> {
             return None;
         }
         let reply = Reply::value(self.node.access.hit(key.as_str())?.0);
-        try_grow(self.kept, reply.bytes()).then_some(())?;
+        try_grow(self.reply_memory, reply.bytes()).then_some(())?;
         self.node.access.count_hits(1);
-        self.count(&Step::Get, &reply);
+        self.record_step_stats(&Step::Get, &reply);
         Some(of_key.places.iter().map(|place| (*place, Ok(reply.clone()))).collect())
     }
 
-    /// Once the cache is found `down`, or without memory, further steps fail at once: each would wait for its whole time.
+    /// Executes the steps on one key. Once `down` records an outage or a lack of memory, further
+    /// steps fail immediately. Otherwise each step would wait for its full timeout.
     async fn on_key(
         self,
         key: Key,
@@ -390,7 +409,7 @@ impl Store<'_> {
         for steps in of_key.steps.chunks(each.max(1)) {
             let store = match down.get() {
                 None => Ok(self),
-                Some(_) if self.caller.is_gone() || steps.iter().any(Step::removes) => {
+                Some(_) if self.caller.is_gone() || steps.iter().any(Step::is_removal) => {
                     Ok(Self { caller: Caller::Gone, ..self })
                 }
                 Some(failure) => Err(failure.clone()),
@@ -400,9 +419,9 @@ impl Store<'_> {
                 Ok(replies) => results.extend(replies.into_iter().map(Ok)),
                 Err(failure) => {
                     if failure.is_outage() {
-                        let why = "the cache has just failed another key";
+                        let why = "skipped because the cache was unavailable for another key";
                         down.get_or_init(|| Failure::Unavailable(why.to_owned()));
-                    } else if matches!(failure, Failure::Crowded | Failure::TooLong(_)) {
+                    } else if matches!(failure, Failure::OutOfMemory | Failure::TooLong(_)) {
                         down.get_or_init(|| failure.clone());
                     }
                     results.extend(steps.iter().map(|_| Err(failure.clone())));

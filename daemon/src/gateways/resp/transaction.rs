@@ -1,7 +1,8 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
-//! A transaction on one key is one atomic change. Libraries also send every pipeline as a transaction, so one on
-//! several keys runs like a pipeline, except that its last command runs last.
+//! A transaction on one key is one atomic change. Libraries also wrap every pipeline in a
+//! transaction, so a transaction on several keys runs like a pipeline, except that its last command
+//! never overtakes earlier changes.
 
 use std::collections::BTreeSet;
 
@@ -20,22 +21,22 @@ use crate::inbound::memory::PATIENCE;
 
 /// Memory of a queued command for each of its keys, besides its bytes.
 const STEP_BYTES: usize = 256;
-/// The same for a key alone.
+/// Memory overhead of each key in [`Queue::stale_keys`], excluding the key's bytes.
 const KEY_BYTES: usize = 48;
-const TOO_LONG: &str = "not carried out: the replies are too long";
+const TOO_LONG: &str = "command not executed: the replies are too long";
 const SEVERAL_WATCHED: &str =
-    "WATCH of several keys is not possible: dsync changes each key by itself";
+    "WATCH of several keys is not supported: dsync changes each key separately";
 const OTHER_THAN_WATCHED: &str = "EXECABORT Transaction discarded: after WATCH it can use only \
-    the watched key, because dsync changes each key by itself";
+    the watched key, because dsync changes each key separately";
 
 /// What a client has begun.
 #[derive(Default)]
 pub(super) struct Transaction {
     queue: Option<Queue>,
     watch: Watch,
-    /// A command has found no memory for its reply since `EXEC`.
-    pub(super) is_crowded: bool,
-    /// The next request is a further part of the last command.
+    /// Whether a command has failed to reserve memory for its reply since `EXEC` began.
+    pub(super) has_failed_reservation: bool,
+    /// Whether the next request is another part of the previous command.
     pub(super) is_within_command: bool,
 }
 
@@ -57,8 +58,9 @@ struct Queue {
     is_spoiled: bool,
     bytes: usize,
     backlog: Backlog,
-    /// If it was too long: the keys whose values it would have replaced. `EXEC` evicts them.
-    outdated: Option<Vec<Key>>,
+    /// If the transaction was too large, the keys whose values it would have replaced. `EXEC`
+    /// evicts these keys.
+    stale_keys: Option<Vec<Key>>,
 }
 
 impl Queue {
@@ -68,11 +70,13 @@ impl Queue {
             .grow_to(self.bytes.saturating_sub(OWN_BYTES).next_multiple_of(OWN_BYTES), common)
     }
 
-    fn note_outdated(&mut self, request: Request, common: &Common) {
+    fn record_stale_keys(&mut self, request: Request, common: &Common) {
         let Request::Keys(command) = request else { return };
-        for (key, _) in command.steps.into_iter().filter(|(_, step)| step.supersedes()) {
-            if self.outdated.is_some() && self.grow(KEY_BYTES + key.as_str().len(), common) {
-                self.outdated.get_or_insert_default().push(key);
+        for (key, _) in
+            command.steps.into_iter().filter(|(_, step)| step.replaces_or_removes_value())
+        {
+            if self.stale_keys.is_some() && self.grow(KEY_BYTES + key.as_str().len(), common) {
+                self.stale_keys.get_or_insert_default().push(key);
             }
         }
     }
@@ -119,19 +123,19 @@ impl Transaction {
             queue.db = db;
         }
         if queue.is_spoiled {
-            queue.note_outdated(request, common);
+            queue.record_stale_keys(request, common);
             return Reply::Status("QUEUED");
         }
         let steps = if let Request::Keys(command) = &request { command.steps.len() } else { 1 };
         let answer = if let Request::Answer(reply) = &request { reply.bytes() } else { 0 };
         if !queue.grow(length + steps * STEP_BYTES + answer, common) {
-            (queue.is_spoiled, queue.bytes, queue.outdated) = (true, 0, Some(Vec::new()));
+            (queue.is_spoiled, queue.bytes, queue.stale_keys) = (true, 0, Some(Vec::new()));
             queue.backlog = Backlog::default();
             for request in std::mem::take(&mut queue.requests).into_iter().chain([request]) {
-                queue.note_outdated(request, common);
+                queue.record_stale_keys(request, common);
             }
             return Reply::error(format!(
-                "the node has no room for this transaction: one takes at most {BACKLOG_EACH} bytes"
+                "not enough memory for this transaction: the limit is {BACKLOG_EACH} bytes each"
             ));
         }
         match (queue.requests.last_mut().filter(|_| self.is_within_command), request) {
@@ -177,12 +181,12 @@ impl Session {
         let Some(queue) = self.transaction.queue.take() else {
             return Reply::error("EXEC without MULTI");
         };
-        self.transaction.is_crowded = false;
+        self.transaction.has_failed_reservation = false;
         let (key, unchanged) = match std::mem::take(&mut self.transaction.watch) {
             Watch::Nothing if !queue.is_spoiled => (None, Condition::Always),
             Watch::Key(key, unchanged) if !queue.is_spoiled => (Some(key), unchanged),
             Watch::Nothing | Watch::Key(..) | Watch::Failed => {
-                self.evict(queue.outdated.as_deref().unwrap_or_default()).await;
+                self.evict(queue.stale_keys.as_deref().unwrap_or_default()).await;
                 let text = "EXECABORT Transaction discarded because of previous errors.";
                 return Reply::Error(text.to_owned());
             }
@@ -209,7 +213,7 @@ impl Session {
             let mut batch = Batch::default();
             batch.push(KeyCommand { steps, gather: Gather::Status });
             store.run(batch, true).await;
-            self.kept.shrink_to(0);
+            self.reply_memory.shrink_to(0);
         }
     }
 
@@ -242,27 +246,30 @@ impl Session {
         Reply::Array(replies)
     }
 
-    /// The reply to a queued command that is not about keys.
+    /// Executes a queued command other than a key command, and reserves memory for its reply.
     async fn answer_queued(&mut self, request: Request) -> Reply {
         tokio::task::coop::consume_budget().await;
         if self.is_out_of_memory() {
             return Reply::error(TOO_LONG);
         }
-        // A listing counts its pages.
+        // A listing reserves its own memory, page by page.
         let is_counted = matches!(request, Request::Listing(..));
         let reply = self.answer(request).await;
         let bytes = if is_counted { 0 } else { reply.bytes() };
-        if self.kept.try_grow(bytes) {
+        if self.reply_memory.try_grow(bytes) {
             return reply;
         }
-        let growing = self.kept.grow(bytes, usize::MAX, PATIENCE);
+        let growing = self.reply_memory.grow(bytes, usize::MAX, PATIENCE);
         let grown = Caller::Waits(&self.gone).wait_for(growing).await;
-        self.reply_for(grown.and_then(|has_room| has_room.then_some(reply).ok_or(Failure::Crowded)))
+        self.reply_for(
+            grown.and_then(|has_room| has_room.then_some(reply).ok_or(Failure::OutOfMemory)),
+        )
     }
 
-    /// Whether the rest of a transaction is not run. After one wait in vain, each of its commands would wait.
+    /// Returns whether the rest of the transaction must be skipped for lack of memory. After one
+    /// wait for memory has timed out, every remaining command would otherwise wait too.
     fn is_out_of_memory(&self) -> bool {
-        self.transaction.is_crowded || self.kept.bytes() > BACKLOG_EACH
+        self.transaction.has_failed_reservation || self.reply_memory.bytes() > BACKLOG_EACH
     }
 
     /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
@@ -273,7 +280,7 @@ impl Session {
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
             let is_handed_over = if let Request::Keys(command) = &request {
-                self.gone.is_cancelled() || command.steps.iter().any(|(_, step)| step.removes())
+                self.gone.is_cancelled() || command.steps.iter().any(|(_, step)| step.is_removal())
             } else {
                 matches!(request, Request::Listing(_, Listing::Flush { .. } | Listing::Clear(_)))
                     && !self.is_out_of_cache()
@@ -282,7 +289,7 @@ impl Session {
                 && !is_handed_over
                 && matches!(request, Request::Keys(_) | Request::Listing(..))
             {
-                replies.push(Reply::error("not carried out: an earlier command has failed"));
+                replies.push(Reply::error("command not executed: an earlier command has failed"));
                 continue;
             }
             if self.is_out_of_memory() {

@@ -28,7 +28,8 @@ pub(super) const OWN_BYTES: usize = 64 * 1024;
 const READ_BYTES: usize = 16 * 1024;
 /// The step by which a connection takes shared memory.
 const GROWTH: usize = 256 * 1024;
-/// How far a stalled pipeline is read to see its end. With more, a few would take all shared memory.
+/// How far to read ahead in a stalled pipeline to detect a disconnect. With a higher limit, a few
+/// connections could use up all shared memory.
 const STALLED_BYTES: usize = 2 * 1024 * 1024;
 /// How long a client has to read the last reply.
 const LINGER: Duration = Duration::from_secs(1);
@@ -41,7 +42,8 @@ pub(super) struct Wire {
     pub(super) input: BytesMut,
     /// The client has closed its side: nothing follows the input.
     pub(super) is_closed: bool,
-    /// Cancelled when the client has given up. The rest of the input is still read, for its deletes and plain writes.
+    /// Cancelled when the client has given up. The remaining input is still read so that its
+    /// deletes and unconditional writes reach the cache.
     pub(super) gone: CancellationToken,
     /// Replies that wait for [`send`](Self::send).
     pub(super) output: Vec<u8>,
@@ -55,7 +57,8 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) fn new(
-        (stream, input): (Stream, BytesMut),
+        stream: Stream,
+        input: BytesMut,
         common: Arc<Common>,
         write_stall: Duration,
     ) -> Self {
@@ -86,7 +89,7 @@ impl Wire {
     }
 
     /// Removes bytes from within a command.
-    pub(super) fn cut(&mut self, bytes: Range<usize>) {
+    pub(super) fn discard_input(&mut self, bytes: Range<usize>) {
         self.input.copy_within(bytes.end.., bytes.start);
         self.input.truncate(self.input.len() - bytes.len());
     }
@@ -118,14 +121,14 @@ impl Wire {
         let most = self.allowance().saturating_sub(self.input.len()).max(1);
         let mut room = (&mut self.input).limit(most);
         let read = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx));
-        let read = read.or_else(|error| self.bear(error).and(Ok(0)))?;
+        let read = read.or_else(|error| self.tolerate_disconnect(error).and(Ok(0)))?;
         self.common.traffic.add([read, 0]);
         self.is_closed = read == 0;
         Poll::Ready(Ok(()))
     }
 
-    /// Takes note of an error that only says that the client has gone, and returns any other.
-    fn bear(&self, error: io::Error) -> io::Result<()> {
+    /// Marks the client as gone if `error` indicates a disconnect. Returns any other error.
+    fn tolerate_disconnect(&self, error: io::Error) -> io::Result<()> {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         if ![BrokenPipe, ConnectionReset, UnexpectedEof].contains(&error.kind()) {
             return Err(error);
@@ -144,8 +147,10 @@ impl Wire {
         Ok(())
     }
 
-    /// Returns when the client has closed its side, unless it has sent more than it has room for. From `stalled` on,
-    /// that includes shared memory.
+    /// Waits until the client has closed its side of the connection.
+    ///
+    /// The close is only detected if all input before it fits in the buffer. From the instant
+    /// `stalled` on, the buffer may grow into shared memory.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -219,7 +224,7 @@ impl Wire {
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !(self.is_closed && self.gone.is_cancelled()) {
-            ready!(self.poll_write(cx)).or_else(|error| self.bear(error))?;
+            ready!(self.poll_write(cx)).or_else(|error| self.tolerate_disconnect(error))?;
         }
         self.common.traffic.add([0, std::mem::take(&mut self.sent)]);
         self.output.clear();

@@ -151,7 +151,7 @@ impl Batch {
         self.has_changes |= command.class() != Class::Read;
         self.commands.push((command.gather, command.class(), command.steps.len()));
         for (key, step) in command.steps {
-            // Most keys have one step, and a list would begin with room for four.
+            // Most keys have one step, but an empty `Vec` would allocate capacity for four.
             let new = || KeySteps { steps: Vec::with_capacity(1), places: Vec::with_capacity(1) };
             let of_key = self.keys.entry(key).or_insert_with(new);
             of_key.steps.push(step);
@@ -207,8 +207,8 @@ fn gathered(
             replies.into_iter().find(|reply| *reply != Reply::OK).unwrap_or(Reply::OK)
         }
         Gather::NoneSet if ones > 0 => Reply::Integer(0),
-        Gather::NoneSet => {
-            Reply::error("MSETNX of several keys is not possible: dsync changes each key by itself")
-        }
+        Gather::NoneSet => Reply::error(
+            "MSETNX of several keys is not supported: dsync changes each key separately",
+        ),
     })
 }

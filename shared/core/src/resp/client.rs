@@ -172,7 +172,7 @@ pub(super) fn command(subcommand: &[u8], arguments: &[&[u8]]) -> Result<ClientCo
         ("tracking" | "caching", _) => {
             return Err(Reply::error("dsync has no client-side caching"));
         }
-        ("reply", [_]) => return Err(Reply::error("dsync answers every command")),
+        ("reply", [_]) => return Err(Reply::error("dsync supports only CLIENT REPLY ON")),
         ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => return Err(Reply::syntax()),
         (
             "id" | "getname" | "info" | "setname" | "setinfo" | "no-evict" | "no-touch" | "reply",

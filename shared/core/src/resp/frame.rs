@@ -2,8 +2,8 @@
 //!
 //! The decoder copies nothing but inline commands, and looks at no argument twice, however the bytes are split.
 //!
-//! A write that is too long must not leave an old value, so its keys are still read: a long argument is cut out of its
-//! command, and a long `MSET` or `DEL` comes in parts.
+//! An oversized write must not leave a stale value behind, so its keys are still decoded. An
+//! oversized argument is cut out of its command, and a long `MSET` or `DEL` is split into parts.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -27,23 +27,24 @@ const HEADER_MAX: usize = 32;
 /// Between commands, the decoder keeps room for so many arguments.
 const SPANS_KEPT: usize = 256;
 
-/// A part ends at this length, so that it has room for its last key and value.
+/// The length at which a long command is split. The margin leaves space for a last key and value.
 const PART_BYTES: usize = COMMAND_MAX - 3 * ARGUMENT_MAX;
-/// How much of an argument that is cut out may arrive at once.
-const CUT_BYTES: usize = 16 * 1024;
-/// The span of such an argument.
-const CUT_OUT: Range<usize> = usize::MAX..usize::MAX;
-/// What stands for it: too long for a key or a value.
-static STAND_IN: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ARGUMENT_MAX + 1]);
+/// How many bytes of an oversized argument to request at a time while discarding it.
+const DISCARD_CHUNK_BYTES: usize = 16 * 1024;
+/// The span that marks an oversized argument that was discarded.
+const DISCARDED_SPAN: Range<usize> = usize::MAX..usize::MAX;
+/// The placeholder for a discarded argument. It is too long to be a valid key or value.
+static PLACEHOLDER: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ARGUMENT_MAX + 1]);
 
 /// What the bytes begin with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
     /// A command of this length: see [`Decoder::arguments`].
     Command(usize),
-    /// The same for a part of a command, which is a command itself. Its bytes stay, and the last part is a `Command`.
+    /// One part of a split command, with its length. Each part is a valid command. The caller must
+    /// not consume its bytes. The last part is returned as `Command`.
     Part(usize),
-    /// The caller removes these bytes from within a command.
+    /// A range of bytes that the caller must remove from the middle of the current command.
     Cut(Range<usize>),
     /// So many bytes without a meaning.
     Skip(usize),
@@ -83,7 +84,7 @@ impl<'a> Arguments<'a> {
         self.bytes.get(key.clone()).filter(|_| is_get)
     }
 
-    /// Their number.
+    /// Returns the number of arguments, including the command name.
     pub const fn count(self) -> usize {
         self.spans.len()
     }
@@ -92,7 +93,7 @@ impl<'a> Arguments<'a> {
     pub fn to_vec(self) -> Vec<&'a [u8]> {
         self.spans
             .iter()
-            .map(|span| self.bytes.get(span.clone()).unwrap_or_else(|| &STAND_IN))
+            .map(|span| self.bytes.get(span.clone()).unwrap_or_else(|| &PLACEHOLDER))
             .collect()
     }
 }
@@ -109,16 +110,17 @@ pub struct Decoder {
     at: usize,
     /// Bytes that remain of an argument of a command that is skipped.
     skipping: Option<usize>,
-    /// Bytes at `at` that are still to be cut out.
-    cutting: usize,
-    /// The length of the first argument that was cut out.
-    cut: Option<usize>,
-    /// The last frame was a part.
+    /// The number of bytes of an oversized argument that remain to be discarded at offset `at`.
+    bytes_to_discard: usize,
+    /// The length of the first oversized argument that was discarded from the current command.
+    discarded_length: Option<usize>,
+    /// Whether the previous frame was a [`Frame::Part`].
     is_after_part: bool,
 }
 
 impl Decoder {
-    /// Reads on. The caller removes the bytes that the frame has used up, and calls again with the rest.
+    /// Decodes the next frame. The caller removes the bytes that the frame consumed, and calls
+    /// again with the rest.
     ///
     /// # Errors
     /// The bytes are no command.
@@ -128,15 +130,16 @@ impl Decoder {
         }
         if std::mem::take(&mut self.is_after_part) {
             self.spans.truncate(1);
-            self.cut = None;
+            self.discarded_length = None;
             let name_end = self.spans.first().map_or(0, |name| name.end + 2);
             return Ok(Frame::Cut(name_end..std::mem::replace(&mut self.at, name_end)));
         }
-        // Its last argument may just have been cut out.
-        let is_open = self.cut.is_some() && self.at > 0;
+        // A command with no arguments left is still in progress if its last argument was just
+        // discarded.
+        let is_open = self.discarded_length.is_some() && self.at > 0;
         if self.left == 0 && !is_open {
             self.spans.clear();
-            self.cut = None;
+            self.discarded_length = None;
             self.spans.shrink_to(SPANS_KEPT);
             self.words = None;
             if !bytes.starts_with(b"*") {
@@ -159,52 +162,53 @@ impl Decoder {
         Arguments { bytes: self.words.as_deref().unwrap_or(bytes), spans: &self.spans }
     }
 
-    /// The length of an argument of that command that was too long to be kept.
-    pub const fn cut(&self) -> Option<usize> {
-        self.cut
+    /// Returns the length of the first oversized argument discarded from the decoded command.
+    pub const fn discarded_length(&self) -> Option<usize> {
+        self.discarded_length
     }
 
-    fn name<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
+    fn command_name<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         self.spans.first().and_then(|name| bytes.get(name.clone())).unwrap_or_default()
     }
 
-    /// Whether the next argument can be cut out. It then counts against no limit, so only commands that copy no
-    /// stand-in may have several.
-    fn can_cut(&self, bytes: &[u8]) -> bool {
+    /// Returns whether the next argument may be discarded. A discarded argument counts against no
+    /// limit, so only commands that never copy the placeholder may have more than one.
+    fn can_discard_argument(&self, bytes: &[u8]) -> bool {
         let copies_none =
-            ["mset", "del", "unlink", "watch"].iter().any(|it| is(self.name(bytes), it));
-        !self.spans.is_empty() && (self.cut.is_none() || copies_none)
+            ["mset", "del", "unlink", "watch"].iter().any(|it| is(self.command_name(bytes), it));
+        !self.spans.is_empty() && (self.discarded_length.is_none() || copies_none)
     }
 
-    /// Whether the command changes each of its keys by itself, and its next argument is a key.
-    fn can_end_part(&self, bytes: &[u8]) -> bool {
-        let name = self.name(bytes);
+    /// Returns whether the command can be split here: it changes each key independently, and its
+    /// next argument is a key.
+    fn can_split_here(&self, bytes: &[u8]) -> bool {
+        let name = self.command_name(bytes);
         let is_between_pairs = self.left.is_multiple_of(2) && self.spans.len() % 2 == 1;
         is(name, "del") || is(name, "unlink") || (is(name, "mset") && is_between_pairs)
     }
 
-    fn cut_more(&mut self, bytes: &[u8]) -> Frame {
-        let now = self.cutting.min(bytes.len().saturating_sub(self.at));
-        self.cutting -= now;
+    fn continue_discarding(&mut self, bytes: &[u8]) -> Frame {
+        let now = self.bytes_to_discard.min(bytes.len().saturating_sub(self.at));
+        self.bytes_to_discard -= now;
         if now == 0 {
-            return Frame::Partial(self.at + self.cutting.min(CUT_BYTES));
+            return Frame::Partial(self.at + self.bytes_to_discard.min(DISCARD_CHUNK_BYTES));
         }
         Frame::Cut(self.at..self.at + now)
     }
 
     fn bulks(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
-        while self.left > 0 || self.cutting > 0 {
-            if self.cutting > 0 {
-                return Ok(self.cut_more(bytes));
+        while self.left > 0 || self.bytes_to_discard > 0 {
+            if self.bytes_to_discard > 0 {
+                return Ok(self.continue_discarding(bytes));
             }
-            if self.spans.len() == 1 && self.left >= ARGUMENTS_MAX && !self.can_end_part(bytes) {
+            if self.spans.len() == 1 && self.left >= ARGUMENTS_MAX && !self.can_split_here(bytes) {
                 let count = self.left + 1;
                 return broken(&format!(
-                    "invalid multibulk length: {count} arguments, at most {ARGUMENTS_MAX} are possible"
+                    "invalid multibulk length: {count} arguments, at most {ARGUMENTS_MAX} are allowed"
                 ));
             }
             if (self.spans.len() >= ARGUMENTS_MAX - 1 || self.at > PART_BYTES)
-                && self.can_end_part(bytes)
+                && self.can_split_here(bytes)
             {
                 self.is_after_part = true;
                 return Ok(Frame::Part(self.at));
@@ -215,10 +219,13 @@ impl Decoder {
             };
             let begin = self.at + length;
             let end = begin + size + 2;
-            if size > ARGUMENT_MAX && self.can_cut(bytes) && begin + CUT_BYTES <= COMMAND_MAX {
-                self.spans.push(CUT_OUT);
-                self.cut.get_or_insert(size);
-                (self.left, self.at, self.cutting) = (self.left - 1, begin, size + 2);
+            if size > ARGUMENT_MAX
+                && self.can_discard_argument(bytes)
+                && begin + DISCARD_CHUNK_BYTES <= COMMAND_MAX
+            {
+                self.spans.push(DISCARDED_SPAN);
+                self.discarded_length.get_or_insert(size);
+                (self.left, self.at, self.bytes_to_discard) = (self.left - 1, begin, size + 2);
                 continue;
             }
             if size > ARGUMENT_MAX || end > COMMAND_MAX {
@@ -305,7 +312,7 @@ fn too_long(size: usize) -> Reply {
     if size > ARGUMENT_MAX {
         return Reply::value_too_long(size);
     }
-    Reply::error(format!("the command is too long: at most {COMMAND_MAX} bytes are possible"))
+    Reply::error(format!("the command is too long: at most {COMMAND_MAX} bytes are allowed"))
 }
 
 /// Appends the first word of a line, and returns the rest; `None`: a quote does not end the word.

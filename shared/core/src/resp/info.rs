@@ -22,11 +22,11 @@ pub struct About<'a> {
     pub connections: u64,
     /// Requests since its start.
     pub requests: u64,
-    /// Seconds since its start.
+    /// Seconds since the node started.
     pub uptime: u64,
-    /// Reads of Redis clients that found a value, and those that found none.
+    /// The number of reads by Redis clients that found a value, and the number that did not.
     pub lookups: [u64; 2],
-    /// The bytes that they have sent, and received.
+    /// The number of bytes received from Redis clients, and the number sent to them.
     pub traffic: [u64; 2],
     /// Number of keys that will expire.
     pub expiring: u64,
@@ -55,7 +55,7 @@ pub fn needs_usage(wanted: &[Vec<u8>]) -> bool {
     ["memory", "stats", "keyspace"].iter().any(|section| is_wanted(section, wanted))
 }
 
-fn stats(about: &About<'_>) -> String {
+fn format_stats_section(about: &About<'_>) -> String {
     let About {
         connections,
         requests,
@@ -73,7 +73,7 @@ fn stats(about: &About<'_>) -> String {
     )
 }
 
-/// The reply to `ROLE`.
+/// Returns the reply to `ROLE`.
 pub fn role() -> Reply {
     Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
@@ -95,7 +95,7 @@ pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
         ("Clients", format!("connected_clients:{clients}\nblocked_clients:0\n")),
         ("Memory", memory.unwrap_or_default()),
         ("Persistence", "loading:0\n".to_owned()),
-        ("Stats", stats(&about)),
+        ("Stats", format_stats_section(&about)),
         ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
         (

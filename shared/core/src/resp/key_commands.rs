@@ -14,7 +14,8 @@ const MILLISECONDS: i64 = 1;
 pub(super) fn key_command(
     name: &str,
     arguments: &[&[u8]],
-    (db, now_ms): (u8, i64),
+    db: u8,
+    now_ms: i64,
 ) -> Result<KeyCommand, Reply> {
     let each = |step: Step, gather| {
         let steps = arguments.iter().map(|key| Ok((stored(db, key)?, step.clone())));

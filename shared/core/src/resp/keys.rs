@@ -2,7 +2,7 @@
 //!
 //! In database 0, a key that the cache accepts is itself, unless it begins with `~`. Other such keys are `~DB:KEY`.
 //! All remaining ones are `~DB=` and their bytes in hexadecimal, which keeps their order and their prefixes.
-//! A key whose name would be too long stands for a shorter one: its beginning, `#` and its SHA-256.
+//! A key whose name would be too long is shortened to a prefix, `#` and the key's SHA-256.
 
 use std::fmt::Write as _;
 
@@ -15,7 +15,7 @@ use crate::cache::op::{KEY_MAX, Key};
 pub const DATABASES: u8 = 16;
 /// Maximum length of a Redis key.
 const LONG_KEY_MAX: usize = 64 * 1024;
-/// The part of a long key that stays, if it is text; otherwise half of it.
+/// Length of the prefix that is kept when a text key is shortened. Binary keys keep half as much.
 const KEPT_BYTES: usize = 880;
 
 /// How the names begin that are not their Redis keys.
@@ -54,22 +54,23 @@ fn as_text(key: &[u8]) -> Option<&str> {
 /// It is too long.
 pub fn stored(db: u8, key: &[u8]) -> Result<Key, Reply> {
     let too_long =
-        || Reply::error(format!("the key is too long: at most {LONG_KEY_MAX} bytes are possible"));
+        || Reply::error(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
     if key.len() > LONG_KEY_MAX {
         return Err(too_long());
     }
-    name(db, key).or_else(|| name(db, &shortened(key))).ok_or_else(too_long)
+    to_cache_key(db, key).or_else(|| to_cache_key(db, &shorten_with_hash(key))).ok_or_else(too_long)
 }
 
-fn name(db: u8, key: &[u8]) -> Option<Key> {
+fn to_cache_key(db: u8, key: &[u8]) -> Option<Key> {
     match as_text(key) {
         Some(text) => Key::parse("key", name_of_text(db, text, &mut String::new())).ok(),
         None => Key::parse("key", &name_of_bytes(db, key)).ok(),
     }
 }
 
-/// Keys are often URLs that strangers choose, so nobody may be able to find two with one hash.
-fn shortened(key: &[u8]) -> Vec<u8> {
+/// Shortens a key to a prefix and a hash. The hash must be collision-resistant, because keys are
+/// often URLs chosen by untrusted users.
+fn shorten_with_hash(key: &[u8]) -> Vec<u8> {
     let kept = as_text(key).map_or(KEPT_BYTES / 2, |text| {
         (0..=KEPT_BYTES).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0)
     });

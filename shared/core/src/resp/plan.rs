@@ -44,7 +44,7 @@ pub struct Plan {
     pub edit: Option<Edit>,
     /// When the key expires after it, if a client has named that moment.
     pub moment: Option<i64>,
-    /// The size of the values that it has computed.
+    /// The total size of the values that the steps computed, in bytes.
     computed: usize,
     replies: Replies,
 }
@@ -55,23 +55,25 @@ enum Replies {
     Known(Vec<Reply>),
     /// The outcome of the change is the reply to the only step.
     OfOutcome(SetReply),
-    /// The sum of `INCRBY`, if the key holds a number, and this reply to the step after it.
+    /// Two replies, if the key holds a number: the result of `INCRBY`, then this integer for the
+    /// following step.
     OfCounter(i64),
-    /// The same for `INCRBY` and `EXPIRE NX`. The second sets a time to live if the key is new, and so has this sum.
+    /// The replies to `INCRBY` and `EXPIRE NX`. If `INCRBY` returns this value, the key is new, so
+    /// `EXPIRE NX` reports that it set a TTL.
     OfWindow(Option<i64>),
-    /// The sum of django-redis' script, or nil if the key is missing.
+    /// The reply to django-redis' `incr` script: the new value, or nil if the key is missing.
     OfSum,
-    /// That of a script which counts.
+    /// The reply to a rate limiter's counter script.
     OfScript(Increment),
     /// None: the steps are refused.
     TooLarge,
 }
 
 impl Plan {
-    /// About the memory of its replies, and of the value that it has computed.
+    /// Returns the approximate memory used by the plan's replies and its computed value.
     pub fn bytes(&self) -> usize {
         let replies = if let Replies::Known(all) = &self.replies { &all[..] } else { &[] };
-        self.computed.min(VALUE_MAX) + Reply::bytes_of(replies)
+        self.computed.min(VALUE_MAX) + Reply::deduplicated_bytes(replies)
     }
 
     /// The replies to the steps, given the outcome of the change; `None`: nothing was done, and the key must be read.
@@ -100,7 +102,7 @@ impl Plan {
             }
             (Replies::TooLarge, _) => {
                 return Err(Failure::Refused(format!(
-                    "the transaction rewrites its value too often: at most {COMPUTED_MAX} bytes in all"
+                    "the transaction rewrites its value too often: at most {COMPUTED_MAX} bytes may be written in total"
                 )));
             }
             (Replies::OfOutcome(reply), Some(Outcome::Set)) => reply.of(true, None),
@@ -123,7 +125,9 @@ impl Plan {
                 | Replies::OfScript(_),
                 Some(Outcome::Set | Outcome::Unmet(_)),
             ) => {
-                return Err(Failure::Unknown(format!("the cache has answered {outcome:?}")));
+                return Err(Failure::Unknown(format!(
+                    "unexpected reply from the cache: {outcome:?}"
+                )));
             }
         };
         Ok(Some(vec![reply]))
@@ -135,8 +139,8 @@ pub(super) fn replaces(step: &Step) -> bool {
     matches!(step, Step::Set(_, When::Always, end, SetReply::Status) if *end != End::Kept)
 }
 
-/// Whether a change leaves nothing of what the key had.
-pub fn overwrites(edit: &Edit) -> bool {
+/// Returns whether `edit` unconditionally replaces both the value and the expiry of its key.
+pub fn is_full_overwrite(edit: &Edit) -> bool {
     let is_new_end = matches!(edit.expiry, Expiry::Never | Expiry::After(_));
     matches!(edit.kind, EditKind::Set(_)) && edit.condition == Condition::Always && is_new_end
 }
@@ -145,7 +149,7 @@ pub fn overwrites(edit: &Edit) -> bool {
 pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
     match steps {
         [first, ..] if replaces(first) || matches!(steps, [Step::TooLong(_)]) => {
-            Some(evaluate(steps, Held::default(), (Condition::Always, now_ms)))
+            Some(evaluate(steps, Held::default(), Condition::Always, now_ms))
         }
         // A rate limiter: with a read, its clients would lose races all the time.
         [Step::Add(by), expire @ Step::Expire(..)] => {
@@ -153,17 +157,18 @@ pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
             let edit = plan.edit.map(|edit| Edit { kind: EditKind::Increment(*by), ..edit });
             Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfCounter(1) })
         }
-        [Step::Script(call)] => Increment::of(call, now_ms)
+        [Step::Script(call)] => Increment::from_call(call, now_ms)
             .filter(|it| !it.needs_read())
-            .map(counting)
-            .or_else(|| adding(call)),
+            .map(plan_increment)
+            .or_else(|| plan_incr_script(call)),
         [only] => native(only, now_ms),
         _ => None,
     }
 }
 
-/// The plan for django-redis' `incr`. With a read, its clients would lose races all the time.
-fn adding(call: &ScriptCall) -> Option<Plan> {
+/// Plans django-redis' `incr` script as a native increment. A read followed by a conditional write
+/// would constantly lose races between clients.
+fn plan_incr_script(call: &ScriptCall) -> Option<Plan> {
     let Meaning::Increment(must_exist) = call.meaning else { return None };
     let by = whole(call.arguments.first()?.as_slice())?;
     let condition = if must_exist { Condition::Present } else { Condition::Always };
@@ -206,25 +211,26 @@ fn native(step: &Step, now_ms: i64) -> Option<Plan> {
 /// The plan for steps on a key that was read. `now_ms`: the time since 1970.
 pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     let condition = held.unchanged();
-    evaluate(steps, held, (condition, now_ms))
+    evaluate(steps, held, condition, now_ms)
 }
 
-/// The same if no `WATCH` depends on the version. A counter then takes only its time to live from the read, and adds
-/// without a condition: it loses no race.
+/// Like [`after_reading`], for a key that is not under `WATCH`. A counter then uses the read only
+/// for its TTL and increments unconditionally, so it cannot lose a race.
 pub fn after_reading_unwatched(steps: &[Step], held: Held, now_ms: i64) -> Plan {
-    counter(steps, &held, now_ms).unwrap_or_else(|| after_reading(steps, held, now_ms))
+    plan_rate_limiter(steps, &held, now_ms).unwrap_or_else(|| after_reading(steps, held, now_ms))
 }
 
-fn counter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
+fn plan_rate_limiter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
     let number = || held.value.as_ref().map_or(Some(0), |value| whole(value.bytes.as_slice()));
     match steps {
         [Step::Script(call)] => {
-            let mut increment = Increment::of(call, now_ms)?;
+            let mut increment = Increment::from_call(call, now_ms)?;
             if held.value.is_some() {
-                // Scripts differ in what they do to a key without a time to live: that needs their exact form.
+                // Scripts treat a key without a TTL differently from each other, so such a key
+                // falls back to exact evaluation.
                 increment.seen = Some((number()?, held.ttl_ms?));
             }
-            Some(counting(increment))
+            Some(plan_increment(increment))
         }
         [Step::Add(by), Step::Expire(end @ End::In(1..), conditions)]
             if conditions == &[IfTtl::None] && held.value.is_some() == held.ttl_ms.is_some() =>
@@ -235,7 +241,7 @@ fn counter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
             let first_sum = (held.value.is_none() || before != 0).then_some(*by);
             Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfWindow(first_sum) })
         }
-        // What rate-limiter-flexible sends for a limit without a window.
+        // The rate-limiter-flexible library sends these steps for a limit without a window.
         [add @ Step::Add(by), Step::TimeLeft(_)] if held.ttl_ms.is_none() => {
             number()?.checked_add(*by)?;
             Some(Plan { replies: Replies::OfCounter(-1), ..native(add, now_ms)? })
@@ -244,12 +250,12 @@ fn counter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
     }
 }
 
-fn counting(increment: Increment) -> Plan {
+fn plan_increment(increment: Increment) -> Plan {
     let edit = Edit { expiry: increment.expiry, ..Edit::new(EditKind::Increment(increment.by)) };
     Plan { edit: Some(edit), moment: None, computed: 0, replies: Replies::OfScript(increment) }
 }
 
-fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -> Plan {
+fn evaluate(steps: &[Step], held: Held, condition: Condition, now_ms: i64) -> Plan {
     let Held { value, ttl_ms, moment, .. } = held;
     let (bytes, tags) = value.map(|value| (value.bytes, value.tags)).unzip();
     // A key that is read in its last millisecond is still there.
@@ -284,25 +290,27 @@ fn evaluate(steps: &[Step], held: Held, (condition, now_ms): (Condition, i64)) -
     Plan { edit, moment: slot.moment, computed: slot.computed, replies: Replies::Known(replies) }
 }
 
-/// Returns the change that removes the old value, if these steps were meant to replace or delete it and have failed.
-pub fn cleanup(steps: &[Step], failure: Option<&Failure>) -> Option<Edit> {
-    let last = steps.iter().rfind(|step| step.supersedes())?;
+/// Returns the change that removes the old value, if these steps were meant to replace or delete it
+/// and have failed.
+pub fn stale_value_cleanup(steps: &[Step], failure: Option<&Failure>) -> Option<Edit> {
+    let last = steps.iter().rfind(|step| step.replaces_or_removes_value())?;
     let evict = Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable: true });
     let is_too_long = matches!(last, Step::TooLong(_));
     let Some(failure) = failure else { return is_too_long.then_some(evict) };
     if !failure.is_outage() {
         return (*failure == Failure::Full).then_some(evict);
     }
-    // The cache finishes a plain delete by itself.
-    if steps == [Step::Delete(When::Always)] || !steps.iter().any(Step::removes) {
+    // An unconditional delete needs no cleanup, because the cache finishes it automatically.
+    if steps == [Step::Delete(When::Always)] || !steps.iter().any(Step::is_removal) {
         return None;
     }
-    let ends_with_delete = steps.last().is_some_and(Step::removes) && !is_too_long;
+    let ends_with_delete = steps.last().is_some_and(Step::is_removal) && !is_too_long;
     Some(if ends_with_delete { Edit::new(EditKind::Delete) } else { evict })
 }
 
-/// The same change with the moment from which its time to live was computed.
-pub fn with_moment(edit: &Edit, moment: i64) -> Option<Edit> {
+/// Returns `edit` with its relative TTL replaced by the absolute expiry time `moment`, or `None` if
+/// it has no relative TTL or `moment` is out of range.
+pub fn with_absolute_expiry(edit: &Edit, moment: i64) -> Option<Edit> {
     let moment = u64::try_from(moment).ok().filter(|moment| *moment <= TTL_STORED_MAX_MS)?;
     matches!(edit.expiry, Expiry::After(_))
         .then(|| Edit { expiry: Expiry::At(moment), ..edit.clone() })

@@ -95,7 +95,7 @@ impl Reply {
     }
 
     pub(super) fn value_too_long(bytes: usize) -> Self {
-        Self::error(format!("value is {bytes} bytes long: at most {VALUE_MAX} are possible"))
+        Self::error(format!("value is {bytes} bytes long: at most {VALUE_MAX} are allowed"))
     }
 
     /// Appends it, but for the elements of a list, which it returns: the caller may send a long one in parts.
@@ -137,8 +137,9 @@ impl Reply {
             }
     }
 
-    /// The same for the replies about one key, which share its value until it changes.
-    pub fn bytes_of(replies: &[Self]) -> usize {
+    /// Returns the approximate memory used by the replies for one key. Successive replies that
+    /// share a value count it only once.
+    pub fn deduplicated_bytes(replies: &[Self]) -> usize {
         let mut last = None;
         let own = |reply: &Self| {
             let (Self::Bulk(value) | Self::Part(value, _)) = reply else { return reply.bytes() };
@@ -156,15 +157,15 @@ impl Reply {
     }
 }
 
-/// The replies to the parts of one long command.
+/// Combines the replies to the parts of a long command that was split.
 #[derive(Debug, Default)]
-pub struct Parts {
+pub struct ReplyCombiner {
     sum: Option<Reply>,
     differ: bool,
 }
 
-impl Parts {
-    /// Adds that to the next part.
+impl ReplyCombiner {
+    /// Adds the reply to the next part.
     pub fn add(&mut self, next: Reply) {
         self.differ |= self.sum.as_ref().is_some_and(|sum| *sum != next);
         self.sum = Some(match (self.sum.take(), next) {
@@ -176,7 +177,8 @@ impl Parts {
         });
     }
 
-    /// The reply to the command. An error of only some parts must not say that nothing was done.
+    /// Returns the reply to the whole command. If only some parts failed, the error reports an
+    /// unknown outcome instead of claiming that nothing was done.
     pub fn reply(self) -> Reply {
         match self.sum {
             Some(Reply::Error(why)) if self.differ => Failure::Unknown(why).in_part().reply(),
@@ -232,9 +234,9 @@ pub enum Failure {
     Unavailable(String),
     /// Nothing was done, because others kept changing the key.
     Contended,
-    /// Nothing was done: the node has no memory for the reply now.
-    Crowded,
-    /// Nothing was done: the replies that the client waits for would be longer than this.
+    /// Nothing was done, because the node currently has no memory for the reply.
+    OutOfMemory,
+    /// Nothing was done, because the client's pending replies would exceed this many bytes.
     TooLong(usize),
     /// It may have been done.
     Unknown(String),
@@ -279,7 +281,7 @@ impl Failure {
     #[must_use]
     pub fn in_part(self) -> Self {
         let why = if let Self::Unknown(why) = self { why } else { self.text() };
-        Self::Unknown(format!("it may be done for some of the keys: {why}"))
+        Self::Unknown(format!("the command may have been applied to some of the keys: {why}"))
     }
 
     /// The same failure, of a request that changes nothing.
@@ -296,13 +298,15 @@ impl Failure {
     fn text(&self) -> String {
         match self {
             Self::Unavailable(why) => format!("MASTERDOWN {why}"),
-            Self::Contended => "TRYAGAIN others keep changing the key: nothing was done".to_owned(),
-            Self::Crowded => {
-                "TRYAGAIN the node has no memory for this now: nothing was done".to_owned()
+            Self::Contended => {
+                "TRYAGAIN other clients keep changing the key: nothing was done".to_owned()
+            }
+            Self::OutOfMemory => {
+                "TRYAGAIN the node has no memory for this command: nothing was done".to_owned()
             }
             Self::TooLong(most) => {
                 format!(
-                    "ERR not carried out: the replies are too long, at most {most} bytes are possible"
+                    "ERR command not executed: the replies are too long, at most {most} bytes are allowed"
                 )
             }
             Self::Unknown(why) => format!("ERR outcome unknown: {why}"),

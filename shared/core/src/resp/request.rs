@@ -15,8 +15,10 @@ use crate::cache::op::Key;
 
 /// Maximum length of a pattern: matching takes this times the length of a key.
 const PATTERN_MAX: usize = 4_096;
-/// `SCAN` answers when it has found so many keys, so that most scans need no cursor. `COUNT` can bring it down to a
-/// tenth: adapters delete each answer with one command, which must end within their timeout.
+/// `SCAN` returns once it has found this many keys, so that most scans need no cursor.
+///
+/// `COUNT` can lower this to a tenth, because cache adapters delete each page of results with one
+/// command, which must finish within their timeout.
 const SCAN_KEYS: usize = 10_000;
 /// Maximum number of patterns of `CONFIG GET`.
 const SETTINGS_MAX: usize = 64;
@@ -53,9 +55,10 @@ pub enum Request {
 }
 
 impl Request {
-    /// The request for a command of which an argument of this length was [cut out](super::frame::Decoder::cut).
+    /// Adjusts the request for an oversized argument of `length` bytes that the decoder
+    /// [discarded](super::frame::Decoder::discarded_length). Most requests become an error reply.
     #[must_use]
-    pub fn with_cut(mut self, length: usize) -> Self {
+    pub fn with_discarded_argument(mut self, length: usize) -> Self {
         let mut is_handled =
             matches!(&self, Self::Control(it) if !matches!(it, Control::Subscribe(_)));
         if let Self::Keys(command) = &mut self {
@@ -93,7 +96,7 @@ pub enum Control {
 pub enum Listing {
     /// `KEYS`, with its pattern.
     Keys(Vec<u8>),
-    /// `SCAN`, with its cursor, its pattern, and the number of keys after which it answers.
+    /// `SCAN`, with its cursor, its pattern, and the number of keys to collect before replying.
     Scan(u64, Vec<u8>, usize),
     /// `RANDOMKEY`.
     Random,
@@ -101,9 +104,9 @@ pub enum Listing {
     Count,
     /// `FLUSHDB` and `FLUSHALL`.
     Flush {
-        /// Of all databases.
+        /// Whether all databases are flushed (`FLUSHALL`).
         is_all: bool,
-        /// `ASYNC`.
+        /// Whether the `ASYNC` option was given.
         is_async: bool,
     },
     /// A script that deletes the keys of a pattern.
@@ -111,7 +114,8 @@ pub enum Listing {
 }
 
 impl Listing {
-    /// What the audit log says, if it goes through a whole database to delete keys. Only an admin may do that.
+    /// Returns the audit log text if this command deletes keys across a whole database, which only
+    /// an admin may do.
     pub fn admin_action(&self, db: u8) -> Option<String> {
         match self {
             Self::Flush { is_all: true, .. } => Some("FLUSHALL".to_owned()),
@@ -201,7 +205,7 @@ fn read<S: LoadedScripts>(
         ("config", [get, patterns @ ..])
             if is(get, "get") && (1..=SETTINGS_MAX).contains(&patterns.len()) =>
         {
-            // Each is matched against every setting.
+            // Limit the combined length, because every pattern is matched against every setting.
             pattern(&patterns.concat()).map(|_| Request::Config(owned(patterns)))
         }
         ("sentinel", [subcommand, rest @ ..]) => {
@@ -209,7 +213,7 @@ fn read<S: LoadedScripts>(
         }
         _ => match fixed_reply(name, arguments, now_us) {
             Some(reply) => Ok(Request::Answer(reply)),
-            None => key_command(name, arguments, (db, now_us / 1_000)).map(Request::Keys),
+            None => key_command(name, arguments, db, now_us / 1_000).map(Request::Keys),
         },
     }
 }
@@ -252,7 +256,7 @@ fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
 fn pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
     if text.len() > PATTERN_MAX {
         let length = text.len();
-        let text = format!("pattern is {length} bytes long: at most {PATTERN_MAX} are possible");
+        let text = format!("pattern is {length} bytes long: at most {PATTERN_MAX} are allowed");
         return Err(Reply::error(text));
     }
     Ok(text.to_vec())
@@ -308,8 +312,7 @@ fn load<S: LoadedScripts>(
     text: &[u8],
     context: &Context<'_, S>,
 ) -> Result<(Script, String), Reply> {
-    let refusal =
-        "dsync runs no scripts but those of well-known locks and caches: see docs/clients/redis.md";
+    let refusal = "dsync supports only the scripts of well-known lock and cache libraries: see docs/clients/redis.md";
     let script = recognise(text).ok_or_else(|| Reply::error(refusal))?;
     let digest = context.scripts.load(text, &script);
     Ok((script, digest))
@@ -353,8 +356,8 @@ fn call(script: Script, keys: i64, words: &[&[u8]], db: u8) -> Result<Request, R
             let steps = vec![(stored(db, key)?, step)];
             Ok(Request::Keys(KeyCommand { steps, gather: Gather::Only }))
         }
-        (Script::OnKey(_), _) => {
-            Err(Reply::error("this script needs exactly one key: dsync changes each key by itself"))
-        }
+        (Script::OnKey(_), _) => Err(Reply::error(
+            "this script needs exactly one key: dsync changes each key separately",
+        )),
     }
 }

@@ -1,5 +1,6 @@
-//! The scripts of well-known locks, caches and rate limiters. No Lua is run: a script is recognised, and what it says
-//! is done to its key in one atomic change. Any other script is refused.
+//! Emulates the scripts of well-known lock, cache and rate limiter libraries. No Lua is run: a
+//! script is recognised, and its effect is applied to its key as one atomic change. Any other
+//! script is refused.
 
 mod counter;
 mod known;
@@ -58,15 +59,16 @@ pub enum Meaning {
     Increment(bool),
     /// Adds to the time to live of an owned key.
     Prolong,
-    /// `PTTL` of an owned key; otherwise this number.
+    /// Returns the `PTTL` of an owned key, or this number if the key is not owned.
     TimeLeftOr(i64),
-    /// Takes a missing key for so many milliseconds; `OK` or nil.
+    /// Acquires a missing key with a TTL in milliseconds. Returns `OK` or nil.
     TakeWithStatus,
-    /// Sets an owned key again, or takes a missing one if the third argument is `yes`; `OK` or nil.
+    /// Renews an owned key, or acquires a missing key if the third argument is `yes`. Returns `OK`
+    /// or nil.
     TakeOrSetAgain,
-    /// `GET` and `PTTL`.
+    /// Returns the results of `GET` and `PTTL`.
     ValueAndTime,
-    /// Counts for a rate limiter.
+    /// Increments a rate limiter's counter.
     Count(Counter),
 }
 
@@ -103,7 +105,7 @@ impl<'a> Run<'a> {
         Ok(match meaning {
             Meaning::ReleaseOrMissing if is_missing => Reply::Integer(-1),
             Meaning::RenewOrTake | Meaning::Take if is_missing => self.take(first)?,
-            Meaning::TakeOrSetAgain if !self.has(3, b"yes") => Reply::Nil,
+            Meaning::TakeOrSetAgain if !self.argument_equals(3, b"yes") => Reply::Nil,
             Meaning::TakeOrSetAgain | Meaning::TakeWithStatus if is_missing => {
                 self.take(first).and(Ok(Reply::OK))?
             }
@@ -111,7 +113,7 @@ impl<'a> Run<'a> {
             Meaning::ValueAndTime => {
                 Reply::Array(vec![self.call("get", &[])?, self.call("pttl", &[])?])
             }
-            Meaning::Count(counter) => self.count(counter)?,
+            Meaning::Count(counter) => self.run_counter(counter)?,
             Meaning::TakeOrReenter => self.take_or_reenter(first)?,
             Meaning::Add(unit) if is_missing => {
                 self.call("set", &[first, unit.as_bytes(), self.argument(2)?])?
@@ -145,7 +147,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// `None`: the script treats an owned key like any other.
+    /// Runs the script on a key that the caller owns. Returns `None` if the script has no special
+    /// case for an owned key.
     fn run_as_owner(&mut self, meaning: Meaning) -> Result<Option<Reply>, Reply> {
         let one = Reply::Integer(1);
         Ok(Some(match meaning {
@@ -156,9 +159,11 @@ impl<'a> Run<'a> {
             Meaning::RenewIfPositive | Meaning::RenewOrTake => self.with_time("pexpire")?,
             Meaning::RenewOrPersist if self.has_time()? => self.with_time("expire")?,
             Meaning::RenewOrPersist => self.call("persist", &[]).and(Ok(one))?,
-            Meaning::SetAgain => self.set_again()?,
-            Meaning::TakeOrSetAgain => self.set_again().and(Ok(Reply::OK))?,
-            Meaning::Extend(if_positive) => self.extend(self.has(3, b"0"), if_positive)?,
+            Meaning::SetAgain => self.renew_like_set()?,
+            Meaning::TakeOrSetAgain => self.renew_like_set().and(Ok(Reply::OK))?,
+            Meaning::Extend(if_positive) => {
+                self.extend(self.argument_equals(3, b"0"), if_positive)?
+            }
             Meaning::Prolong => self.extend(true, false)?,
             Meaning::TimeLeft(_) => Reply::count(self.slot.ttl_ms.unwrap_or(0)),
             Meaning::TimeLeftOr(_) => self.call("pttl", &[])?,
@@ -179,7 +184,7 @@ impl<'a> Run<'a> {
         self.arguments.get(number - 1).map(Bytes::as_slice).ok_or_else(missing)
     }
 
-    fn has(&self, number: usize, word: &[u8]) -> bool {
+    fn argument_equals(&self, number: usize, word: &[u8]) -> bool {
         self.argument(number).is_ok_and(|argument| argument == word)
     }
 
@@ -204,8 +209,9 @@ impl<'a> Run<'a> {
         Ok(Reply::Integer(1))
     }
 
-    /// The value stays the same, so the cache is told of a renewal. The time is checked as `SET` does.
-    fn set_again(&mut self) -> Result<Reply, Reply> {
+    /// Emulates a `SET` of the same value as a renewal of the key's TTL. The TTL argument is
+    /// validated as `SET` would validate it.
+    fn renew_like_set(&mut self) -> Result<Reply, Reply> {
         step("set", &[b"", b"px", self.argument(2)?], self.slot.now_ms)?;
         self.with_time("pexpire")
     }

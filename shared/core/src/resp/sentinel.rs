@@ -13,7 +13,7 @@ use super::reply::{Reply, shown};
 pub const MASTER: &str = "dsync";
 /// The channel on which a Sentinel announces a new master.
 const SWITCH: &str = "+switch-master";
-/// The events that clients follow by a pattern.
+/// The Sentinel events that clients subscribe to with a pattern.
 const EVENTS: [&str; 6] = [SWITCH, "+sdown", "+odown", "+slave", "+sentinel", "+failover-end"];
 /// Maximum number of subscriptions of a connection, and maximum length of their names.
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -63,7 +63,8 @@ pub struct Master {
 }
 
 impl Master {
-    /// Returns the reply to `question`. `nodes` is the number of cache nodes; `peers` are listed as other Sentinels.
+    /// Returns the reply to `question`. `nodes` is the number of cache nodes; `peers` are listed as
+    /// other Sentinels.
     pub fn answer(&self, question: Question, nodes: usize, peers: &[Self]) -> Reply {
         let port = self.port.to_string();
         let others = nodes.saturating_sub(1).to_string();

@@ -95,7 +95,8 @@ pub enum Step {
     EndTime(i64),
     /// `SET` and its older forms.
     Set(Bytes, When, End, SetReply),
-    /// A write of so many bytes, which is refused. The value that it would have replaced is out of date, and is evicted.
+    /// A write that is refused as too large, with its size in bytes. The value that it would have
+    /// replaced is now stale, and is evicted.
     TooLong(usize),
     /// `DEL` and `DELEX`.
     Delete(When),
@@ -148,15 +149,16 @@ pub(super) struct Slot {
 }
 
 impl Step {
-    /// Whether it only removes a value. That makes no cache stale, however late it comes.
-    pub const fn removes(&self) -> bool {
+    /// Returns whether this step only removes a value. A removal cannot make the cache stale, no
+    /// matter how late it is applied.
+    pub const fn is_removal(&self) -> bool {
         matches!(self, Self::Delete(When::Always) | Self::Take | Self::TooLong(_))
             || matches!(self, Self::Expire(End::In(..=0), conditions) if conditions.is_empty())
     }
 
-    /// Whether its client takes the key's value for gone, whatever it was.
-    pub const fn supersedes(&self) -> bool {
-        self.removes() || matches!(self, Self::Set(_, When::Always | When::Present, ..))
+    /// Returns whether the client expects this step to remove or replace any existing value.
+    pub const fn replaces_or_removes_value(&self) -> bool {
+        self.is_removal() || matches!(self, Self::Set(_, When::Always | When::Present, ..))
     }
 }
 
@@ -314,7 +316,7 @@ impl Slot {
 
 fn too_long(bytes: usize) -> Reply {
     Reply::error(format!(
-        "string exceeds maximum allowed size: {bytes} bytes, at most {VALUE_MAX} are possible"
+        "string exceeds maximum allowed size: {bytes} bytes, at most {VALUE_MAX} are allowed"
     ))
 }
 

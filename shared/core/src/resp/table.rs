@@ -31,7 +31,8 @@ pub struct Command {
     keys: [i8; 3],
 }
 
-/// Maximum number of words of a command without keys. The reply to each may be a hundred times as long.
+/// Maximum number of words in a command without keys. The reply for each word can be a hundred
+/// times as long as the word.
 const WORDS_MAX: usize = 1_024;
 
 const NONE: [i8; 3] = [0, 0, 0];

@@ -19,7 +19,7 @@ use crate::cache::op::{Condition, Value};
 fn command(line: &str) -> KeyCommand {
     let words: Vec<&str> = line.split(' ').collect();
     let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
-    key_command(words[0], &arguments, (0, 0)).unwrap()
+    key_command(words[0], &arguments, 0, 0).unwrap()
 }
 
 fn batch(lines: &[&str]) -> Batch {

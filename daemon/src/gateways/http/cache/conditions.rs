@@ -34,7 +34,7 @@ pub(super) fn conditions(headers: &HeaderMap) -> Result<Vec<Condition>> {
     match given(headers, header::IF_NONE_MATCH).as_deref() {
         None => {}
         Some("*") => all.push(Condition::Absent),
-        Some(_) => return Err(Error::usage("If-None-Match of a change must be *")),
+        Some(_) => return Err(Error::usage("If-None-Match must be * on a write request")),
     }
     match given(headers, header::IF_MATCH).as_deref() {
         None => {}

@@ -153,7 +153,7 @@ async fn raft(
     if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
 }
 
-/// The observations of one node, and its report.
+/// Collects the doctor's observations of one node, along with the node's own report.
 async fn view(
     backend: &NodeBackend,
     known: &NodeRef,

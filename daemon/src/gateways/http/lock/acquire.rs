@@ -14,7 +14,7 @@ use dsync_ops::lock::{Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantL
 use dsync_ops::{Answer, Long, Result, Route};
 use http::{StatusCode, header};
 
-use super::waiting::{NodeWaiter, Pending, lease_of};
+use super::waiting::{NodeWaiter, WaitGuard, session_lease};
 use super::{caller, refusal, repeated};
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::openapi::Responses;
@@ -53,14 +53,14 @@ impl OwnEndpoint for AcquireAll {
 pub(super) fn responses<Granted: Answer>(to: &mut Responses) {
     to.document::<Granted>(200);
     to.document::<LockTicket>(202);
-    to.header(202, "Location", "The path to POST to, to go on waiting");
+    to.header(202, "Location", "POST to this path to continue waiting");
 }
 
 /// Locks that are held, or waited for, by a session.
 pub(super) struct Session {
     pub(super) id: SessionId,
     pub(super) owner: Name,
-    /// One lock gets one document, and no list.
+    /// Whether a single grant is returned as one document instead of a list.
     pub(super) single: bool,
 }
 
@@ -84,11 +84,14 @@ async fn serve(
     }
     let _permit = context.wait(request.wait.min(poll))?;
     let (backend, waiter) = (&context.backend, NodeWaiter::new(&context.backend));
-    let limits =
-        if is_final { waiter.until_decided(request.wait) } else { waiter.until_parked(poll) };
-    let mut pending = Pending::new(backend, limits);
+    let limits = if is_final {
+        waiter.limits_for_decision(request.wait)
+    } else {
+        waiter.limits_for_ticket(poll)
+    };
+    let mut pending = WaitGuard::new(backend, limits);
     match acquire(&context, &waiter, &request, single, &mut pending.wait).await {
-        Ok(reply) => Ok(reply.with_rollback(pending.rollback())),
+        Ok(reply) => Ok(reply.with_rollback(pending.take_rollback())),
         Err(why) => {
             let has_session = matches!(pending.wait.withdrawal(), Some(Withdrawal::Close(_)));
             Err(if backend.has_key && has_session { refusal::still_queued(why) } else { why })
@@ -112,10 +115,10 @@ async fn acquire(
         repetition::check(backend, request, grants).await?;
     } else if backend.has_key {
         repeated::check_place(backend, request, &pending).await?;
-        // If this is a repetition, nobody has renewed the lease since the first attempt ended.
+        // If this request is a retry, the lease has not been renewed since the first attempt ended.
         let asked = waiter.now();
         if let Some(view) = service::session(backend, id).await? {
-            wait.keep(id, lease_of(&view, asked));
+            wait.keep(id, session_lease(&view, asked));
         }
     }
     let end = drive(waiter, wait).await?;
@@ -132,7 +135,7 @@ async fn acquire(
     reply(context, waiter, &session, end, &what)
 }
 
-/// The reply at the end of a wait: what is held, a ticket, or an error.
+/// Converts the result of a wait into a reply with the grants or a ticket, or into an error.
 pub(super) fn reply(
     context: &Context,
     waiter: &NodeWaiter<'_>,
@@ -143,7 +146,7 @@ pub(super) fn reply(
     let served_by = context.backend.served_by();
     match end {
         End::Held { grants, lease } => {
-            let lease = (lease.ttl, waiter.left(lease));
+            let lease = (lease.ttl, waiter.remaining_ttl(lease));
             let document = |grant| LockGrant::of(grant, (owner, *id), lease, &served_by);
             Ok(match grants.as_slice() {
                 [grant] if *single => context.reply(&document(grant)),
@@ -152,7 +155,7 @@ pub(super) fn reply(
         }
         End::Parked { position, lease } => {
             let (session, owner) = (Long(id.0), owner.to_string());
-            let poll_within_ms = millis(waiter.left(lease));
+            let poll_within_ms = millis(waiter.remaining_ttl(lease));
             let ticket = LockTicket { session, owner, position, poll_within_ms, served_by };
             let location = format!("/v1/lock/ticket/{}", id.0);
             let reply = context.reply(&ticket).status(StatusCode::ACCEPTED);

@@ -48,7 +48,7 @@ pub(super) fn warn_of_shared_key(context: &Context) {
             tracing::warn!(
                 proxy = %context.backend.caller(),
                 "a lock was requested through a proxy with an Idempotency-Key and no owner: hosts \
-                 that send the same key get the same grant; let each send its own owner"
+                 that send the same key get the same grant; set a different owner on each host"
             );
         });
     }

@@ -9,7 +9,7 @@ use dsync_ops::lock::{Convert, LockConversion, Validate};
 use dsync_ops::{Error, Result, Route};
 
 use super::refusal;
-use super::waiting::{NodeWaiter, Pending};
+use super::waiting::{NodeWaiter, WaitGuard};
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::reply::Reply;
@@ -34,9 +34,9 @@ async fn convert(mut context: Context) -> Result<Reply> {
     let backend = &context.backend;
     let mut outcome = execute(backend, verb.command()).await?;
     if let Outcome::Queued { .. } = outcome {
-        let waited = wait_for(backend, &verb).await;
+        let waited = wait_for_conversion(backend, &verb).await;
         outcome = waited.map_err(|why| {
-            if backend.has_key { refusal::still_queued(why) } else { in_doubt(why) }
+            if backend.has_key { refusal::still_queued(why) } else { mark_outcome_unknown(why) }
         })?;
     }
     let answer = verb.answer(&outcome, backend.id)?;
@@ -48,20 +48,21 @@ async fn convert(mut context: Context) -> Result<Reply> {
     Ok(context.reply(&answer))
 }
 
-/// The outage that has ended a wait may stop its withdrawal too.
-fn in_doubt(mut error: Error) -> Error {
+/// Marks the outcome of an `Unavailable` error as unknown. The outage that ended the wait may also
+/// prevent the conversion from being withdrawn.
+fn mark_outcome_unknown(mut error: Error) -> Error {
     if error.fault.code != Code::Unavailable {
         return error;
     }
     error.fault.effect = Effect::Unknown;
-    error.hint("the lock may still be converted, and get a new token: look at its holders")
+    error.hint("the lock may still be converted and get a new token: check its holders")
 }
 
 /// Waits for the decision, and keeps the session of the grant alive.
-async fn wait_for(backend: &NodeBackend, verb: &Convert) -> Result<Outcome> {
+async fn wait_for_conversion(backend: &NodeBackend, verb: &Convert) -> Result<Outcome> {
     let waiter = NodeWaiter::new(backend);
-    let mut pending = Pending::new(backend, waiter.until_decided(verb.wait));
-    let _rollback = pending.end_with_token();
+    let mut pending = WaitGuard::new(backend, waiter.limits_for_decision(verb.wait));
+    let _rollback = pending.withdraw_on_token_invalidation();
     if let Some((session, lease)) = verb.lease(backend, waiter.now()).await? {
         pending.wait.keep(session, lease);
     }

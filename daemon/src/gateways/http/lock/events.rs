@@ -26,10 +26,11 @@ const LAST: HeaderName = HeaderName::from_static("last-event-id");
 const SLICE: Duration = Duration::from_secs(5);
 /// Interval of keep-alive comments on a quiet stream.
 const ALIVE: Duration = Duration::from_secs(15);
-/// A stream ends after so long without a leader: only this node may be cut off, and its client should try another.
-const OUTAGE: Duration = Duration::from_secs(60);
+/// How long a stream stays open without a leader. This node may be the only one that is cut off, so
+/// the client should then try another node.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause before a retry.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A position between two events: `INDEX.N` is after the N-th event of that log entry, counted from 0, and `INDEX` before
 /// its first one.
@@ -104,11 +105,12 @@ async fn watch(mut context: Context) -> Result<Reply> {
     };
     // The first page shows whether events are available, and where they begin.
     match watch.fetch(Duration::ZERO).await {
-        // A browser that resumes a stream gives up for good at an error.
+        // Ignore retryable errors when a stream is resumed, because a browser stops reconnecting
+        // after an error response.
         Err(error) if error.fault.retryable && next.index > 0 && wait.is_none() => {}
         fetched => {
             fetched?;
-            watch.poll(wait.unwrap_or_default().min(WAIT_MAX)).await?;
+            watch.wait_for_first_events(wait.unwrap_or_default().min(WAIT_MAX)).await?;
         }
     }
     if wait.is_some() {
@@ -120,8 +122,8 @@ async fn watch(mut context: Context) -> Result<Reply> {
 }
 
 impl Watch {
-    /// Waits up to so long for the first events.
-    async fn poll(&mut self, wait: Duration) -> Result<()> {
+    /// Waits up to `wait` for the first events.
+    async fn wait_for_first_events(&mut self, wait: Duration) -> Result<()> {
         let until = Instant::now() + wait;
         while self.ready.len() == 1 && Instant::now() < until {
             self.fetch(SLICE.min(until.saturating_duration_since(Instant::now()))).await?;
@@ -143,12 +145,12 @@ impl Watch {
                 return None;
             }
             if let Err(error) = self.fetch(SLICE).await {
-                if error.fault.retryable && self.last_fetched.elapsed() < OUTAGE {
-                    tokio::time::sleep(PAUSE).await;
+                if error.fault.retryable && self.last_fetched.elapsed() < OUTAGE_TIMEOUT {
+                    tokio::time::sleep(RETRY_DELAY).await;
                     return Some(": unavailable\n\n".to_owned());
                 }
                 // The client connects again by itself, to this node or to another one.
-                tracing::debug!("events of locks ended: {}", error.fault);
+                tracing::debug!("the lock event stream ended: {}", error.fault);
                 return None;
             }
             if self.ready.is_empty() && self.last_sent.elapsed() >= ALIVE {
@@ -159,8 +161,8 @@ impl Watch {
 
     /// Waits for the next events.
     async fn fetch(&mut self, wait: Duration) -> Result<()> {
-        // The previous page was sent.
-        self.node.kept.iter().for_each(|kept| kept.shrink_to(0));
+        // The previous page has been sent, so release the memory reserved for it.
+        self.node.reply_memory.iter().for_each(|share| share.shrink_to(0));
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(0);
         let request = LockRequest::Watch { from_index: self.next.index, wait_ms };
         let until = Instant::now() + wait + ANSWER_TIMEOUT;
@@ -173,14 +175,14 @@ impl Watch {
             // The client has missed events, and must list the locks again.
             self.ready.push_back("event: gap\ndata: {}\n\n".to_owned());
         }
-        self.ready.extend(texts(&items, self.next, &self.prefix));
+        self.ready.extend(format_events(&items, self.next, &self.prefix));
         self.next = Cursor { index: next_index, known: 0 };
         Ok(())
     }
 }
 
 /// The new events that are wanted, as text.
-fn texts(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<String> {
+fn format_events(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<String> {
     let (mut index, mut number) = (0, 0);
     let mut texts = Vec::new();
     for details @ EventDetails { event, .. } in items {
@@ -236,17 +238,21 @@ mod tests {
     #[test]
     fn a_client_goes_on_after_the_last_event_that_it_has_seen() {
         let items = [released(7, "a"), released(7, "b"), released(7, "a"), released(9, "a")];
-        let all = texts(&items, Cursor::default(), "");
+        let all = format_events(&items, Cursor::default(), "");
         assert_eq!(ids(&all), ["id: 7.0", "id: 7.1", "id: 7.2", "id: 9.0"]);
         assert!(
             all[1].contains("event: released\ndata: {") && all[1].ends_with("}\n\n"),
             "{all:?}"
         );
         let permit = Cursor::parse("7.1").unwrap();
-        assert_eq!(ids(&texts(&items, permit, "")), ["id: 7.2", "id: 9.0"]);
-        assert!(texts(&items, permit, "b").is_empty());
-        assert_eq!(ids(&texts(&items, Cursor::default(), "b")), ["id: 7.1"], "as without a prefix");
-        assert_eq!(ids(&texts(&items, Cursor::parse("7").unwrap(), "")).len(), 4);
+        assert_eq!(ids(&format_events(&items, permit, "")), ["id: 7.2", "id: 9.0"]);
+        assert!(format_events(&items, permit, "b").is_empty());
+        assert_eq!(
+            ids(&format_events(&items, Cursor::default(), "b")),
+            ["id: 7.1"],
+            "as without a prefix"
+        );
+        assert_eq!(ids(&format_events(&items, Cursor::parse("7").unwrap(), "")).len(), 4);
         for bad in ["", "x", "7.", "a.b", "-1.0", "1.18446744073709551615"] {
             assert_eq!(Cursor::parse(bad), None, "{bad}");
         }

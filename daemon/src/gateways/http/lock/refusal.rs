@@ -12,8 +12,11 @@ pub(super) fn without_names(outcome: &Outcome, what: &str) -> Option<Error> {
         Outcome::Timeout => Some(of(outcome, what)),
         Outcome::Deadlock(_) => Some(of(&Outcome::Deadlock(Vec::new()), what)),
         Outcome::Wounded { .. } => {
-            let text = format!("the lock of {what} goes to an older request");
-            Some(Error::new(Code::Wounded, text).hint("release what you hold and try again"))
+            let text = format!("{what} was preempted by an older lock request");
+            Some(
+                Error::new(Code::Wounded, text)
+                    .hint("release the locks that you hold and try again"),
+            )
         }
         _ => None,
     }
@@ -27,22 +30,24 @@ pub(super) fn expired(what: &str) -> Error {
 
 /// One of several locks that were granted together is not held any more.
 pub(super) fn partly_lost(what: &str) -> Error {
-    let text = format!("{what}: these were granted, but not all of them are still held");
-    Error::new(Code::SessionExpired, text)
-        .hint("the others end with their lease, unless they are released; acquire them again")
+    let text = format!("{what}: these locks were granted, but not all of them are still held");
+    Error::new(Code::SessionExpired, text).hint(
+        "release the remaining locks or let their lease expire, then acquire all of them again",
+    )
 }
 
 /// A repetition asks for a ticket, and the first request, which still waits, has not.
 pub(super) fn has_no_ticket(what: &str) -> Error {
-    let text = format!("the request for {what} still waits, and has no ticket");
+    let text = format!("the request for {what} is still waiting and has no ticket");
     still_queued(Error::new(Code::Unavailable, text).retryable())
 }
 
 /// The number in the path of a ticket is that of a session of another client.
 pub(super) fn no_ticket(what: &str) -> Error {
-    let text = format!("{what} is no ticket: dsctl or a program with the library has that session");
+    let text =
+        format!("{what} is not a valid ticket: that session belongs to dsctl or a client library");
     Error::new(Code::Conflict, text).hint(
-        "give the session of a ticket, not a token; force-release takes a lock from its holder",
+        "pass the ticket's session id, not a token; to take a lock from its holder, use force-release",
     )
 }
 
@@ -52,7 +57,7 @@ pub(super) fn still_queued(mut error: Error) -> Error {
         return error;
     }
     error.fault.effect = Effect::Unknown;
-    error.hint("ask again with the same Idempotency-Key: the request goes on")
+    error.hint("retry with the same Idempotency-Key: the request was not withdrawn")
 }
 
 #[cfg(test)]

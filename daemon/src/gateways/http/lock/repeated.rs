@@ -1,4 +1,4 @@
-//! Checks that what the cluster remembers under a request id is true for this request.
+//! Checks that a retried lock request matches the request that the cluster recorded under its id.
 
 use std::collections::BTreeSet;
 

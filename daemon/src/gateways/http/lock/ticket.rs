@@ -9,7 +9,7 @@ use dsync_ops::lock::{Cancel, LockCancellation, LockGrant, LockGrantList, Ticket
 use dsync_ops::{Either, Error, Long, Result, Route};
 
 use super::acquire::{Session, reply, responses};
-use super::waiting::{NodeWaiter, lease_of};
+use super::waiting::{NodeWaiter, session_lease};
 use super::{caller, refusal};
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
@@ -55,11 +55,11 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     let Some(view) = own(backend, id, &what).await? else {
         return Err(end_of(backend, id, &what).await?);
     };
-    let (key, lease) = (only_request(id), lease_of(&view, asked));
+    let (key, lease) = (only_request(id), session_lease(&view, asked));
     let status = if view.tickets == 0 { Status::Decided } else { Status::Queued };
     // The short lease is begun too: requests by token pass over a level whose caller knows of no grant.
     let ttl = confirm.then_some(lease.ttl);
-    let mut wait = Wait::new(key, waiter.until_parked(time));
+    let mut wait = Wait::new(key, waiter.limits_for_ticket(time));
     wait.resume(Take { key, session: id, lease, wants: Vec::new(), ttl, status }, waiter.now());
     let end = drive(&waiter, &mut wait).await?;
     reply(&context, &waiter, &Session { id, owner: view.owner, single: true }, end, &what)

@@ -1,4 +1,4 @@
-//! How a request by HTTP waits: its clock, its time limits, and what undoes it.
+//! The clock, timeouts and rollback of an HTTP request that waits for a lock.
 
 use std::time::Duration;
 
@@ -16,35 +16,38 @@ use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::rollback::Rollback;
 use crate::gateways::node::ANSWER_TIMEOUT;
 
-/// Time for a node to answer a poll, besides its wait. Then another one is asked, while the lease still lasts.
+/// Timeout for a node to answer a poll, excluding the poll's wait. It is short so that another node
+/// can be tried before the lease expires.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// The first reading of the clock: a lease may have begun so much earlier.
-const START: Duration = Duration::from_millis(DAY_MS);
+/// The initial value of the waiter's clock. It is nonzero so that the clock can represent a lease
+/// that began before the request.
+const CLOCK_OFFSET: Duration = Duration::from_millis(DAY_MS);
 
-/// The node, for a request that waits.
+/// A [`Waiter`] that sends its lock requests through this node.
 pub(super) struct NodeWaiter<'a> {
     backend: &'a NodeBackend,
-    begun: Instant,
+    started: Instant,
 }
 
 impl<'a> NodeWaiter<'a> {
     pub(super) fn new(backend: &'a NodeBackend) -> Self {
-        Self { backend, begun: Instant::now() }
+        Self { backend, started: Instant::now() }
     }
 
-    /// For an answer that is final: the cluster ends the `wait`, and its verdict needs time too.
-    pub(super) fn until_decided(&self, wait: Duration) -> Limits {
-        Limits { parks: false, ..self.until_parked(wait + ANSWER_TIMEOUT / 2) }
+    /// Returns the limits for a request that waits for a final decision. The cluster enforces
+    /// `wait`, so the limits allow extra time for its decision to arrive.
+    pub(super) fn limits_for_decision(&self, wait: Duration) -> Limits {
+        Limits { parks: false, ..self.limits_for_ticket(wait + ANSWER_TIMEOUT / 2) }
     }
 
-    /// For an answer that is a ticket after this time.
-    pub(super) fn until_parked(&self, poll: Duration) -> Limits {
-        let deadline = START + self.backend.until.saturating_duration_since(self.begun);
-        Limits { until: START + poll, parks: true, deadline, patience: ANSWER_TIMEOUT }
+    /// Returns the limits for a request that gets a ticket if it is still waiting after `poll`.
+    pub(super) fn limits_for_ticket(&self, poll: Duration) -> Limits {
+        let deadline = CLOCK_OFFSET + self.backend.until.saturating_duration_since(self.started);
+        Limits { until: CLOCK_OFFSET + poll, parks: true, deadline, patience: ANSWER_TIMEOUT }
     }
 
-    /// Time until a lease ends at the cluster.
-    pub(super) fn left(&self, lease: Lease) -> Duration {
+    /// Returns the time until `lease` expires in the cluster.
+    pub(super) fn remaining_ttl(&self, lease: Lease) -> Duration {
         (lease.confirmed + lease.ttl).saturating_sub(self.now())
     }
 }
@@ -53,7 +56,7 @@ impl Waiter for NodeWaiter<'_> {
     type Failure = Error;
 
     fn now(&self) -> Duration {
-        START + self.begun.elapsed()
+        CLOCK_OFFSET + self.started.elapsed()
     }
 
     async fn send(&self, request: LockRequest, timeout: Option<Duration>) -> Result<LockReply> {
@@ -61,7 +64,7 @@ impl Waiter for NodeWaiter<'_> {
         attempt.until = if let LockRequest::Await { wait_ms, .. } = request {
             attempt.until.min(Instant::now() + Duration::from_millis(wait_ms) + ATTEMPT)
         } else {
-            // The request may have waited for hours, and its answer has its time from now on.
+            // The request may have waited for hours, so measure this timeout from now.
             Instant::now() + timeout.unwrap_or(ANSWER_TIMEOUT)
         };
         Ok(attempt.lock(request).await?.reply)
@@ -72,52 +75,60 @@ impl Waiter for NodeWaiter<'_> {
     }
 }
 
-/// The lease of a session, by a view that was `asked` for then.
-pub(super) fn lease_of(session: &SessionView, asked: Duration) -> Lease {
+/// Computes a session's lease from a view of the session that was requested at time `requested_at`.
+pub(super) fn session_lease(session: &SessionView, requested_at: Duration) -> Lease {
     let [ttl, left] = [session.ttl_ms, session.expires_in_ms].map(Duration::from_millis);
-    Lease { confirmed: asked.saturating_sub(ttl.saturating_sub(left)), ttl }
+    Lease { confirmed: requested_at.saturating_sub(ttl.saturating_sub(left)), ttl }
 }
 
-/// The wait of a new request, which is withdrawn when this is dropped: it has failed, or its caller has left.
-pub(super) struct Pending<'a> {
+/// A guard that withdraws a new lock request when dropped, which happens if the request fails or
+/// its caller disconnects.
+pub(super) struct WaitGuard<'a> {
     backend: &'a NodeBackend,
     pub(super) wait: Wait,
     is_armed: bool,
 }
 
-impl<'a> Pending<'a> {
+impl<'a> WaitGuard<'a> {
     pub(super) fn new(backend: &'a NodeBackend, limits: Limits) -> Self {
         let wait = Wait::new(RequestKey::Detached(backend.id), limits);
-        // A caller with a key may retry, and then gets the same grant. If it does not, the short lease ends.
+        // Do not withdraw a request with an idempotency key: its caller may retry and get the same
+        // grant. Without a retry, the short lease expires.
         Self { backend, wait, is_armed: !backend.has_key }
     }
 
-    /// Hands the withdrawal over to the response.
-    pub(super) fn rollback(&mut self) -> Option<Rollback> {
+    /// Disarms this guard, and returns the withdrawal as a rollback to attach to the response.
+    pub(super) fn take_rollback(&mut self) -> Option<Rollback> {
         let withdrawal = self.wait.withdrawal().filter(|_| std::mem::take(&mut self.is_armed))?;
-        Some(Rollback::by(give_back(self.backend.clone(), withdrawal)))
+        Some(Rollback::by(withdraw_or_log(self.backend.clone(), withdrawal)))
     }
 
-    /// Withdraws a conversion, also one with a key, if this is dropped after the caller's token has ended. It has no
-    /// short lease that would end it, and a withdrawal takes back no conversion that is done.
-    pub(super) fn end_with_token(&self) -> Rollback {
+    /// Returns a guard that withdraws a conversion if it is dropped after the caller's token was
+    /// revoked or has expired.
+    ///
+    /// This applies even with an idempotency key, because a conversion has no short lease that
+    /// would end it. A withdrawal never undoes a completed conversion.
+    pub(super) fn withdraw_on_token_invalidation(&self) -> Rollback {
         let (backend, key) = (self.backend.clone(), RequestKey::Detached(self.backend.id));
         Rollback::by(async move {
-            if backend.node.token_ended().now_or_never().is_some() {
-                give_back(backend, Withdrawal::Cancel(key)).await;
+            if backend.node.token_invalidated().now_or_never().is_some() {
+                withdraw_or_log(backend, Withdrawal::Cancel(key)).await;
             }
         })
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        drop(self.rollback());
+        drop(self.take_rollback());
     }
 }
 
-async fn give_back(backend: NodeBackend, withdrawal: Withdrawal) {
+async fn withdraw_or_log(backend: NodeBackend, withdrawal: Withdrawal) {
     if let Err(error) = withdraw(&Locks(&backend.renewed()), withdrawal).await {
-        tracing::debug!("a request was not withdrawn, and ends with its lease: {}", error.fault);
+        tracing::debug!(
+            "cannot withdraw a lock request; it will expire with its lease: {}",
+            error.fault
+        );
     }
 }

@@ -21,7 +21,7 @@ use crate::gateways::node::redaction;
 
 /// Maximum number of queues in an answer.
 const LISTED_MAX: u32 = 100;
-/// How long the overview waits for the memory of the listed queues.
+/// Timeout for fetching the memory usage of the listed queues.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How far back the trend of a queue goes.
 const TREND_MS: u64 = 300_000;
@@ -29,7 +29,7 @@ const TREND_MS: u64 = 300_000;
 /// Sum up all queues, and list them with the worst first; the counts are a few seconds old
 #[derive(Parameters)]
 struct Overview {
-    /// Only names that have this text; upper and lower case are the same
+    /// Only queues whose name contains this text, ignoring case
     contains: Option<String>,
     /// Which queues come first
     #[param(default = "name")]
@@ -57,17 +57,17 @@ word_parameters!(Order);
 /// The queues that the caller may see and has asked for.
 #[derive(Serialize, JsonSchema)]
 struct QueueOverview {
-    /// Time since they were counted; `null`: the first count is under way, so ask again.
+    /// Time since the queues were counted; `null` until the first count finishes, so retry.
     age_ms: Option<u64>,
-    /// Their number.
+    /// Number of matching queues.
     queues: usize,
-    /// Their ready jobs.
+    /// Total number of ready jobs.
     ready: u64,
-    /// Their leased jobs.
+    /// Total number of leased jobs.
     leased: u64,
-    /// Their delayed jobs.
+    /// Total number of delayed jobs.
     delayed: u64,
-    /// Their dead letters.
+    /// Total number of dead letters.
     dead: u64,
     items: Vec<QueueTrend>,
 }
@@ -76,7 +76,7 @@ struct QueueOverview {
 struct QueueTrend {
     #[serde(flatten)]
     counts: Counts,
-    /// Its ready jobs at each count of the last five minutes, the earliest first.
+    /// The number of ready jobs in each sample of the last five minutes, oldest first.
     trend: Vec<u64>,
 }
 
@@ -181,17 +181,17 @@ struct QueueHistory {
 /// What happened to jobs between two counts.
 #[derive(Serialize, JsonSchema)]
 struct QueueHistoryStep {
-    /// Time since its end.
+    /// Time since the step ended.
     ago_ms: u64,
-    /// Its length.
+    /// Duration of the step.
     length_ms: u64,
-    /// Jobs that were pushed in it.
+    /// Jobs that were pushed during the step.
     pushed: u64,
-    /// Jobs that were acknowledged in it.
+    /// Jobs that were acknowledged during the step.
     done: u64,
-    /// Deliveries that failed in it.
+    /// Deliveries that failed during the step.
     failed: u64,
-    /// Jobs that were ready at its end.
+    /// Jobs that were ready at the end of the step.
     ready: u64,
 }
 

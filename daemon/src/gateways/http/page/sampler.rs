@@ -58,7 +58,7 @@ impl Sampler {
         if was_idle {
             // Not with the caller's token, which may be limited, or be revoked.
             let access = caller.authenticator.for_probe();
-            spawn(Arc::clone(self).run(Node { access, kept: None, ..caller.clone() }));
+            spawn(Arc::clone(self).run(Node { access, reply_memory: None, ..caller.clone() }));
         }
         let mut found = self.found.subscribe();
         let is_there = |found: &Found| found.history.at_ms.is_some() || found.fault.is_some();

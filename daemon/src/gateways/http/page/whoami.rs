@@ -15,11 +15,11 @@ struct WhoAmI;
 /// The caller, as the node sees it.
 #[derive(Serialize, JsonSchema)]
 struct Caller {
-    /// The name of its token; `null` if the cluster has no secret, so that anybody may do anything.
+    /// The name of the caller's token; `null` if the cluster has no secret and is open to anyone.
     token: Option<String>,
     /// `reader`, `writer` or `admin`.
     role: &'static str,
-    /// It may only use names that begin with one of these texts; `null`: all names.
+    /// The name prefixes that the caller is limited to; `null` if it may use all names.
     prefixes: Option<Vec<String>>,
 }
 

@@ -19,8 +19,8 @@ pub(super) const DELAY: RangeInclusive<u32> = 0..=900;
 pub(super) const WAIT: RangeInclusive<u32> = 0..=20;
 const RETENTION: RangeInclusive<u32> = 60..=1_209_600;
 
-/// Attributes that a standard queue can be asked for, but not be given.
-const OF_FIFO: [&str; 4] =
+/// FIFO queue attributes. Clients may request them for a standard queue, but cannot set them.
+const FIFO_ATTRIBUTES: [&str; 4] =
     ["ContentBasedDeduplication", "DeduplicationScope", "FifoQueue", "FifoThroughputLimit"];
 /// Attributes that no queue of dsync has. Asking for them is no error.
 const NEVER_SET: [&str; 8] = [
@@ -44,8 +44,8 @@ pub(super) fn size_max(bytes: u32) -> usize {
     usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(PAYLOAD_MAX).min(PAYLOAD_MAX)
 }
 
-/// The change that sets these attributes.
-pub(super) fn change(attributes: &Attributes) -> Result<SettingsChange> {
+/// Converts SQS queue attributes into a change of the queue's settings.
+pub(super) fn to_settings_change(attributes: &Attributes) -> Result<SettingsChange> {
     let mut change = SettingsChange::default();
     for (name, value) in attributes {
         let number = |range| number(name, value, range);
@@ -61,7 +61,7 @@ pub(super) fn change(attributes: &Attributes) -> Result<SettingsChange> {
             // Whoever sets a policy or a key relies on it.
             name => {
                 let text =
-                    format!("dsync does not have the attribute {name}: see docs/clients/sqs.md");
+                    format!("dsync does not support the attribute {name}: see docs/clients/sqs.md");
                 return Err(Kind::InvalidAttributeName.because(text));
             }
         }
@@ -122,7 +122,7 @@ pub(super) fn get(stats: &Stats, settings: &Settings, wanted: &[String]) -> Resu
         name == "All"
             || all.contains_key(name)
             || NEVER_SET.contains(&name)
-            || OF_FIFO.contains(&name)
+            || FIFO_ATTRIBUTES.contains(&name)
     };
     if let Some(name) = wanted.iter().find(|name| !is_known(name)) {
         return Err(unknown(name));

@@ -46,11 +46,13 @@ pub(super) fn single<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, T)> 
 
 /// The only result of an action on one message.
 pub(super) fn only(mut results: Vec<Result<Value>>) -> Result<Value> {
-    results.pop().unwrap_or_else(|| Err(Kind::Internal.because("the queue gave no result")))
+    results.pop().unwrap_or_else(|| Err(Kind::Internal.because("the queue returned no result")))
 }
 
-/// The queue of a batch, the ids of its entries, and their parameters. Consumers name an entry after its message, and the
-/// id of a job need not be one of SQS: so an id is also valid if `is_message_id` says so.
+/// Parses a batch request into its queue, entry ids and entry parameters.
+///
+/// Consumers use message ids as entry ids, but a job id need not be a valid SQS id. An entry id is
+/// therefore also valid if `is_message_id` accepts it.
 pub(super) fn read<T: DeserializeOwned>(
     call: &Call<'_>,
     is_message_id: fn(&T, &str) -> bool,
@@ -62,14 +64,15 @@ pub(super) fn read<T: DeserializeOwned>(
         return Err(Kind::EmptyBatch.because("a batch needs at least one entry"));
     }
     if count > ENTRIES_MAX {
-        let text = format!("the batch has {count} entries: at most {ENTRIES_MAX} are possible");
+        let text = format!("the batch has {count} entries: at most {ENTRIES_MAX} are allowed");
         return Err(Kind::TooManyEntries.because(text));
     }
     let mut seen = BTreeSet::new();
     if let Some(Entry { id, .. }) = entries.iter().find(|entry| !seen.insert(&entry.id)) {
         return Err(Kind::RepeatedEntryId.because(format!("Id {id} repeated.")));
     }
-    if !entries.iter().all(|Entry { id, entry }| is_entry_id(id) || is_message_id(entry, id)) {
+    if !entries.iter().all(|Entry { id, entry }| is_valid_entry_id(id) || is_message_id(entry, id))
+    {
         let text = "the Id of an entry must be 1 to 80 letters, digits, hyphens and underscores";
         return Err(Kind::InvalidEntryId.because(text));
     }
@@ -77,7 +80,7 @@ pub(super) fn read<T: DeserializeOwned>(
     Ok((queue, ids, entries))
 }
 
-fn is_entry_id(id: &str) -> bool {
+fn is_valid_entry_id(id: &str) -> bool {
     (1..=80).contains(&id.len())
         && id.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
 }

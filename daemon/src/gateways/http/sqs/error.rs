@@ -47,9 +47,10 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// If the client or a setting must change: the code, and the fix.
+    /// Returns the error code and suggested fix for the doctor, if this error requires a change to
+    /// the client or to a setting.
     #[expect(clippy::wildcard_enum_match_arm, reason = "all others are invalid requests")]
-    pub(super) const fn refusal(self) -> Option<(Code, &'static str)> {
+    pub(super) const fn refusal_code_and_fix(self) -> Option<(Code, &'static str)> {
         Some(match self {
             Self::Unavailable
             | Self::Internal
@@ -58,14 +59,15 @@ impl Kind {
             | Self::OverLimit => return None,
             Self::InvalidToken | Self::Denied => (
                 Code::Denied,
-                "give it a token with that right as its access key id: `dsctl token create`",
+                "set the client's access key id to a token with the required right: `dsctl token create`",
             ),
-            Self::NoQueue => {
-                (Code::NotFound, "correct the name in that client, or `dsctl queue create NAME`")
-            }
+            Self::NoQueue => (
+                Code::NotFound,
+                "correct the queue name in the client, or run `dsctl queue create NAME`",
+            ),
             _ => (
                 Code::InvalidArgument,
-                "change that setting, or that client: docs/clients/sqs.md has what works",
+                "change the setting or the client: see docs/clients/sqs.md for what is supported",
             ),
         })
     }
@@ -180,7 +182,7 @@ impl From<Problem> for Error {
         let message = &problem.fault.message;
         match problem.status {
             StatusCode::UNAUTHORIZED => Kind::InvalidToken
-                .because(format!("{message} (the access key must be a token of dsync)")),
+                .because(format!("{message} (the access key must be a dsync access token)")),
             StatusCode::PAYLOAD_TOO_LARGE => Kind::InvalidParameter.because(message),
             _ => Fault::from(problem.fault.clone()).into(),
         }
@@ -195,11 +197,11 @@ pub(super) fn within(name: &str, value: i64, range: RangeInclusive<u32>) -> Resu
     })
 }
 
-/// The answer to a client that uses the query protocol, which reads only XML.
+/// Returns the error reply for a client that uses the AWS query protocol and can only parse XML.
 pub(super) fn not_json() -> Reply {
     let body = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidAction</Code><Message>\
-                this request is in the query protocol of AWS, and dsync answers only the JSON protocol of SQS. \
-                Update what has sent it: an SDK, or a library that makes its own requests, as kombu before 5.3.4 does for Celery\
+                this request uses the AWS query protocol, but dsync supports only the SQS JSON protocol. \
+                Upgrade the SDK or library that sent it; for example, Celery's kombu before 5.3.4 uses the query protocol\
                 </Message></Error></ErrorResponse>";
     Reply::bytes(HeaderValue::from_static("text/xml"), body).status(StatusCode::BAD_REQUEST)
 }

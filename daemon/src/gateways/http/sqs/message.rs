@@ -18,10 +18,11 @@ const RESERVED: &str = "dsync-";
 const TYPES_HEADER: &str = "dsync-sqs-types";
 /// The system attribute `AWSTraceHeader`.
 pub(super) const TRACE_HEADER: &str = "dsync-sqs-trace";
-/// The system attribute `SentTimestamp`. A queue knows only the age of a job, which gives another time at each delivery.
+/// The job header that stores the `SentTimestamp` system attribute. A queue only knows a job's age,
+/// and a timestamp computed from the age would differ between deliveries.
 pub(super) const SENT_HEADER: &str = "dsync-sqs-sent";
 const STRING: &str = "String";
-/// Maximum number of attributes that a message is sent with.
+/// Maximum number of attributes on a message that a client sends.
 const ATTRIBUTES_MAX: usize = 10;
 /// Maximum number of characters in the name of an attribute, and in its type.
 const NAME_MAX: usize = 256;
@@ -72,7 +73,7 @@ impl Attribute {
         self.data_type.split('.').next().unwrap_or_default()
     }
 
-    /// Whether an SDK can read it. That is all that is asked of a stored one.
+    /// Returns whether an SDK can decode this attribute. Stored attributes get no other validation.
     fn is_readable(&self) -> bool {
         [STRING, "Number", "Binary"].contains(&self.base_type())
             && self.bytes().is_some_and(|bytes| !bytes.is_empty())
@@ -97,7 +98,7 @@ impl Attribute {
             "its DataType has more than 256 characters"
         } else if self.base_type() == "Number" && !self.text().parse().is_ok_and(f64::is_finite) {
             "its value is not a number"
-        } else if forbidden_character(self.text()).is_some() {
+        } else if find_forbidden_character(self.text()).is_some() {
             "its value has a character that XML does not allow"
         } else {
             return Ok(());
@@ -107,12 +108,12 @@ impl Attribute {
     }
 }
 
-/// The first character that SQS refuses in a message, as XML does.
-pub(super) fn forbidden_character(text: &str) -> Option<char> {
+/// Returns the first character that SQS forbids in a message. SQS follows the rules of XML.
+pub(super) fn find_forbidden_character(text: &str) -> Option<char> {
     text.chars().find(|c| !matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..))
 }
 
-/// What these attributes add to the size of a message.
+/// Returns the number of bytes that these attributes add to the size of a message.
 pub(super) fn size(attributes: &MessageAttributes) -> usize {
     let size = |(name, one): (&String, &Attribute)| {
         name.len() + one.data_type.len() + one.bytes().map_or(0, |bytes| bytes.len())
@@ -125,7 +126,7 @@ pub(super) fn headers(attributes: &MessageAttributes) -> Result<Vec<(String, Str
     if attributes.len() > ATTRIBUTES_MAX {
         let count = attributes.len();
         let text =
-            format!("the message has {count} attributes: at most {ATTRIBUTES_MAX} are possible");
+            format!("the message has {count} attributes: at most {ATTRIBUTES_MAX} are allowed");
         return Err(Kind::InvalidParameter.because(text));
     }
     let (mut headers, mut types) = (Vec::new(), serde_json::Map::new());

@@ -1,7 +1,8 @@
 //! Amazon SQS, in its JSON protocol: `POST` with `X-Amz-Target: AmazonSQS.ACTION`.
 //!
-//! A message is a job, its visibility timeout a lease, and its receipt handle a receipt. The access key is the
-//! token. The signature is not checked, because nodes keep only hashes of tokens. `docs/clients/sqs.md` has the differences.
+//! An SQS message maps to a job, its visibility timeout to a lease, and its receipt handle to a
+//! receipt. The access key is the access token. The signature is not checked, because nodes keep
+//! only hashes of tokens. `docs/clients/sqs.md` lists the differences from SQS.
 
 mod attributes;
 mod batch;
@@ -32,7 +33,7 @@ use tokio::time::Instant;
 
 use self::error::{Kind, Result};
 use super::HttpState;
-use super::admission::Admitted;
+use super::admission::AdmittedRequest;
 use super::backend::NodeBackend;
 use super::json_body::JsonBody;
 use super::reply::Reply;
@@ -44,13 +45,14 @@ const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0")
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// Maximum size of a request: SDKs escape all that is not ASCII, which makes a batch up to three times as long.
 const BODY_MAX: usize = 7 * PAYLOAD_MAX;
-/// Maximum number of values in a request; a valid one has far fewer.
+/// Maximum number of JSON values in a request. Valid requests have far fewer.
 const VALUES_MAX: usize = 10_000;
 /// For this time a connection goes by the attributes that it has read.
 const ATTRIBUTES_KEPT: Duration = Duration::from_secs(1);
 
-/// The names of the attributes that a caller asks for. Each is compared with all that there are.
-type Names = AtMost<String, 100>;
+/// The attribute names that a caller requests. The list is bounded because each name is compared
+/// with every existing attribute.
+type AttributeNames = AtMost<String, 100>;
 
 /// The attributes that a connection has read last, so that a producer does not read them for each message.
 #[derive(Debug, Default)]
@@ -67,7 +69,7 @@ struct Call<'a> {
 impl Call<'_> {
     fn parameters<P: DeserializeOwned>(&self) -> Result<P> {
         let body = if self.body.is_empty() { b"{}" } else { self.body };
-        // Also those of unknown fields, which serde keeps while it reads an entry.
+        // Values in unknown fields count too, because serde buffers them while it parses an entry.
         if has_more_values(body, VALUES_MAX) {
             let text = format!("the request has more than {VALUES_MAX} values");
             return Err(Kind::InvalidParameter.because(text));
@@ -90,7 +92,7 @@ impl Call<'_> {
         url::of(queue, is_secure, self.header("host").unwrap_or(&self.state.node.address))
     }
 
-    /// The settings of a queue, which may be a moment old.
+    /// Returns the settings of a queue, cached for up to [`ATTRIBUTES_KEPT`].
     async fn settings(&self, queue: &Name) -> dsync_ops::Result<Settings> {
         let last = self.state.sqs.0.lock().clone();
         if let Some((name, read, settings)) = last
@@ -124,8 +126,10 @@ fn access_key(headers: &HeaderMap) -> Option<&str> {
 
 /// Answers a request, also if it fails.
 pub(super) async fn answer(
-    (state, progress): (&HttpState, &Progress),
-    (head, body): (Parts, Incoming),
+    state: &HttpState,
+    progress: &Progress,
+    head: Parts,
+    body: Incoming,
     id: u128,
 ) -> Reply {
     let note = |asked, why: &str, (code, fix)| {
@@ -135,37 +139,42 @@ pub(super) async fn answer(
         );
     };
     let reply = if let Some(target) = head.headers.get(TARGET) {
-        admit((state, progress), (&head, body), id).await.unwrap_or_else(|error| {
-            if let Some(refusal) = error.kind.refusal() {
+        admit(state, progress, &head, body, id).await.unwrap_or_else(|error| {
+            if let Some(refusal) = error.kind.refusal_code_and_fix() {
                 note(target.to_str().unwrap_or("SQS"), &error.message, refusal);
             }
             error.reply()
         })
     } else {
         let fix = "use an SDK that speaks JSON to SQS: docs/clients/sqs.md";
-        note("SQS", "it uses the query protocol", (Code::InvalidArgument, fix));
+        note("SQS", "the client uses the query protocol", (Code::InvalidArgument, fix));
         error::not_json()
     };
     reply.header(REQUEST_ID, &hex_id(id))
 }
 
 async fn admit(
-    (state, progress): (&HttpState, &Progress),
-    (head, body): (&Parts, Incoming),
+    state: &HttpState,
+    progress: &Progress,
+    head: &Parts,
+    body: Incoming,
     id: u128,
 ) -> Result<Reply> {
     if !state.limits.sqs {
-        return Err(Kind::Unsupported.because("this node does not answer SQS: it has SQS=false"));
+        return Err(Kind::Unsupported.because("SQS is disabled on this node (SQS=false)"));
     }
     if head.method != Method::POST {
-        return Err(Kind::Unsupported.because("SQS takes only POST"));
+        return Err(Kind::Unsupported.because("SQS requests must use POST"));
     }
     let key = access_key(&head.headers).map(str::to_owned);
-    let caller = (head, key.or_else(|| token(&head.headers)));
-    let admitted = Admitted::receive((state, progress), caller, (body, BODY_MAX)).await?;
+    let access_token = key.or_else(|| token(&head.headers));
+    let admitted =
+        AdmittedRequest::receive(state, progress, head, access_token, body, BODY_MAX).await?;
     let backend = NodeBackend::new(admitted.node.clone(), id);
-    let reply = admitted.run(act(Call { state, backend, head, body: &admitted.body })).await??;
-    Ok(reply.for_caller(&admitted.node))
+    let reply = admitted
+        .run_while_authorized(act(Call { state, backend, head, body: &admitted.body }))
+        .await??;
+    Ok(reply.bind_to_caller(&admitted.node))
 }
 
 async fn act(call: Call<'_>) -> Result<Reply> {
@@ -187,12 +196,13 @@ async fn act(call: Call<'_>) -> Result<Reply> {
         "DeleteQueue" => queues::delete(&call).await,
         // Tags are for Amazon's bills. Libraries that set them would not start if they were refused.
         "TagQueue" | "UntagQueue" | "ListQueueTags" => queues::ignore_tags(&call).await,
-        other => Err(Kind::Unsupported
-            .because(format!("dsync does not have the action {other}: see docs/clients/sqs.md"))),
+        other => Err(Kind::Unsupported.because(format!(
+            "dsync does not support the action {other}: see docs/clients/sqs.md"
+        ))),
     };
     Ok(reply(document?).by(call.backend.served_by()))
 }
 
 fn reply(document: Value) -> Reply {
-    Reply::json(JSON, JsonBody::of(document))
+    Reply::json(JSON, JsonBody::from_value(document))
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::attributes::{self, Attributes};
 use super::error::{Kind, Result, within};
 use super::url::{self, QueueUrl};
-use super::{Call, Names};
+use super::{AttributeNames, Call};
 
 /// Maximum number of queues in one answer.
 const PAGE: u32 = 1_000;
@@ -26,7 +26,7 @@ struct ByName {
 struct ByUrl {
     queue_url: QueueUrl,
     attributes: Option<Attributes>,
-    attribute_names: Option<Names>,
+    attribute_names: Option<AttributeNames>,
 }
 
 #[derive(Deserialize)]
@@ -37,7 +37,7 @@ struct List {
     max_results: Option<i64>,
 }
 
-pub(super) async fn existing(call: &Call<'_>, queue: &Name) -> Result<Stats> {
+pub(super) async fn require_queue(call: &Call<'_>, queue: &Name) -> Result<Stats> {
     let found = find(&call.backend, queue).await?;
     let none = || Kind::NoQueue.because(format!("there is no queue {queue}"));
     found.map(|reply| reply.found).ok_or_else(none)
@@ -46,7 +46,7 @@ pub(super) async fn existing(call: &Call<'_>, queue: &Name) -> Result<Stats> {
 /// The parameters of an action on a queue that must exist, and its counts.
 async fn named(call: &Call<'_>) -> Result<(ByUrl, Stats)> {
     let given: ByUrl = call.parameters()?;
-    let stats = existing(call, &given.queue_url.queue()?).await?;
+    let stats = require_queue(call, &given.queue_url.queue()?).await?;
     Ok((given, stats))
 }
 
@@ -59,29 +59,29 @@ async fn configure(
     call: &Call<'_>,
     queue: &Name,
     change: SettingsChange,
-    now: Option<Settings>,
+    current: Option<Settings>,
 ) -> Result<()> {
     call.forget_settings();
-    Ok(adjust(&call.backend, queue, change, (&Limits::default(), now)).await?)
+    Ok(adjust(&call.backend, queue, change, (&Limits::default(), current)).await?)
 }
 
 /// If the queue is there as it is asked for, nothing is written: so applications that always begin with this need no admin.
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let ByName { queue_name, attributes } = call.parameters()?;
     let queue = url::name(&queue_name)?;
-    let mut now = settings_of(call, &queue).await?;
-    let change = attributes::change(&attributes.unwrap_or_default())?;
-    if now.is_none() {
+    let mut current = settings_of(call, &queue).await?;
+    let change = attributes::to_settings_change(&attributes.unwrap_or_default())?;
+    if current.is_none() {
         let creation = SettingsChange { creates: true, only_if_new: true, ..change.clone() };
         configure(call, &queue, creation, None).await?;
-        // Another caller may have been first.
-        now = settings_of(call, &queue).await?;
+        // Read the settings again, because another caller may have created the queue first.
+        current = settings_of(call, &queue).await?;
     }
-    if let Some((now, wanted)) = now.zip(change.settings(now)) {
-        let (has, wants) = (attributes::of_settings(&now), attributes::of_settings(&wanted));
+    if let Some((current, wanted)) = current.zip(change.settings(current)) {
+        let (has, wants) = (attributes::of_settings(&current), attributes::of_settings(&wanted));
         if let Some(name) = has.keys().chain(wants.keys()).find(|at| has.get(*at) != wants.get(*at))
         {
-            let text = format!("the queue {queue} exists with another {name}");
+            let text = format!("the queue {queue} already exists with a different {name}");
             return Err(Kind::QueueExists.because(text));
         }
     }
@@ -90,7 +90,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
 
 pub(super) async fn find_url(call: &Call<'_>) -> Result<Value> {
     let queue = url::name(&call.parameters::<ByName>()?.queue_name)?;
-    existing(call, &queue).await?;
+    require_queue(call, &queue).await?;
     Ok(json!({ "QueueUrl": call.url(&queue) }))
 }
 
@@ -133,10 +133,10 @@ pub(super) async fn get_attributes(call: &Call<'_>) -> Result<Value> {
 
 pub(super) async fn set_attributes(call: &Call<'_>) -> Result<Value> {
     let (given, Stats { queue, .. }) = named(call).await?;
-    let now = settings_of(call, &queue).await?;
-    let change = attributes::change(&given.attributes.unwrap_or_default())?;
-    if change.settings(now) != now {
-        configure(call, &queue, change, now).await?;
+    let current = settings_of(call, &queue).await?;
+    let change = attributes::to_settings_change(&given.attributes.unwrap_or_default())?;
+    if change.settings(current) != current {
+        configure(call, &queue, change, current).await?;
     }
     Ok(json!({}))
 }

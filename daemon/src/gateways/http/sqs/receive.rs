@@ -21,7 +21,7 @@ use super::error::{Error, Kind, Result, within};
 use super::message::{self, MessageAttributes, SENT_HEADER, TRACE_HEADER};
 use super::settle::visible_again;
 use super::url::{ACCOUNT, QueueUrl};
-use super::{Call, JSON, Names};
+use super::{AttributeNames, Call, JSON};
 use crate::gateways::http::json_body::JsonBody;
 use crate::gateways::http::queue::give_back;
 use crate::gateways::http::reply::Reply;
@@ -40,9 +40,9 @@ struct Poll {
     visibility_timeout: Option<i64>,
     wait_time_seconds: Option<i64>,
     /// The older name of the next one.
-    attribute_names: Option<Names>,
-    message_system_attribute_names: Option<Names>,
-    message_attribute_names: Option<Names>,
+    attribute_names: Option<AttributeNames>,
+    message_system_attribute_names: Option<AttributeNames>,
+    message_attribute_names: Option<AttributeNames>,
 }
 
 /// A message, as it is received.
@@ -120,7 +120,7 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
             (Vec::new(), None)
         }
     };
-    // If this fails, the lease ends a moment later.
+    // Errors can be ignored here, because the leases of the affected jobs expire shortly anyway.
     drop(make_visible(call, &queue, &jobs).await);
     let now_ms = human::millis(human::since_1970());
     let (mut body, is_empty) = (JsonBody::default(), jobs.is_empty());
@@ -132,8 +132,10 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     Ok(Reply::json(JSON, body).by(call.backend.served_by()).with_rollback(rollback))
 }
 
-/// Returns at once the jobs whose visibility timeout is 0. Such a look uses up attempts only in a queue that shows a redrive
-/// policy, not those that another producer has given its job.
+/// Immediately requeues the jobs that were received with a visibility timeout of 0.
+///
+/// Such a delivery counts against an attempt limit only if the queue has a redrive policy.
+/// Otherwise it would use up the attempts that a non-SQS producer set on its job.
 async fn make_visible(call: &Call<'_>, queue: &Name, jobs: &[Delivery]) -> Result<()> {
     let (mut counted, mut uncounted) = (Vec::new(), Vec::new());
     for job in jobs.iter().filter(|job| job.lease_ms <= lease_ms(0)) {
@@ -201,7 +203,7 @@ async fn pop(
     }
     rollback.disarm();
     if is_crowded {
-        return Err(Kind::Unavailable.because("too many requests wait at this node"));
+        return Err(Kind::Unavailable.because("too many requests are waiting at this node"));
     }
     Ok((Vec::new(), None))
 }

@@ -36,11 +36,11 @@ struct Message {
     group: Option<String>,
 }
 
-/// What the messages of a request have in common.
-struct Envelope<'a> {
+/// The values shared by all messages of one request.
+struct SendContext<'a> {
     settings: SqsSettings,
     sent_ms: u64,
-    /// The `AWSTraceHeader` of those that have none.
+    /// The default `AWSTraceHeader` for messages that do not set one.
     trace: Option<&'a str>,
 }
 
@@ -58,9 +58,9 @@ impl Message {
             let text = format!("Message must be shorter than {most} bytes. It has {bytes}.");
             return Err(Kind::InvalidParameter.because(text));
         }
-        if let Some(character) = message::forbidden_character(&self.body) {
+        if let Some(character) = message::find_forbidden_character(&self.body) {
             let text = format!(
-                "MessageBody has {character:?}, which XML does not allow: encode it, as by base64"
+                "MessageBody has {character:?}, which XML does not allow: encode the body, for example as base64"
             );
             return Err(Kind::InvalidContents.because(text));
         }
@@ -69,15 +69,16 @@ impl Message {
         };
         if !self.group.as_deref().is_none_or(is_valid) {
             let text =
-                "MessageGroupId must be 1 to 128 letters, digits and punctuation marks of ASCII";
+                "MessageGroupId must be 1 to 128 ASCII letters, digits and punctuation marks";
             return Err(Kind::InvalidParameter.because(text));
         }
         Ok(())
     }
 
-    /// Its job, and the answer if the queue takes that. `bits` make its id if it has none.
-    fn into_job(self, envelope: &Envelope<'_>, bits: u128) -> Result<(Submission, Value)> {
-        let Envelope { settings, sent_ms, mut trace } = *envelope;
+    /// Converts the message into a job, and the response to return if the queue accepts the job. If
+    /// the message has no id, one is generated from `bits`.
+    fn into_job(self, context: &SendContext<'_>, bits: u128) -> Result<(Submission, Value)> {
+        let SendContext { settings, sent_ms, mut trace } = *context;
         self.check(settings)?;
         let id = JobId::parse(&self.id.unwrap_or_else(|| uuid(bits)))?;
         let mut answer = Map::new();
@@ -136,7 +137,7 @@ pub(super) async fn batch(call: &Call<'_>) -> Result<Value> {
     let (queue, ids, messages) = batch::read::<Message>(call, |_, _| false)?;
     let bytes: usize = messages.iter().map(Message::size).sum();
     if bytes > BATCH_BYTES {
-        let text = format!("the batch has {bytes} bytes: at most {BATCH_BYTES} are possible");
+        let text = format!("the batch has {bytes} bytes: at most {BATCH_BYTES} are allowed");
         return Err(Kind::BatchTooLong.because(text));
     }
     Ok(batch::answer(ids, send(call, &queue, messages).await?))
@@ -153,7 +154,7 @@ fn first_id(call: &Call<'_>) -> u128 {
 
 /// Pushes the valid messages, in order, and gives the result of each.
 async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<Vec<Result<Value>>> {
-    let envelope = Envelope {
+    let context = SendContext {
         settings: call.settings(queue).await?.sqs,
         sent_ms: human::millis(human::since_1970()),
         trace: call.header("x-amzn-trace-id"),
@@ -161,12 +162,10 @@ async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<V
     let first = first_id(call);
     let (mut results, mut jobs) = (Vec::new(), Vec::new());
     for (message, place) in messages.into_iter().zip(0..) {
-        results.push(message.into_job(&envelope, first.wrapping_add(place)).map(
-            |(job, answer)| {
-                jobs.push(job);
-                answer
-            },
-        ));
+        results.push(message.into_job(&context, first.wrapping_add(place)).map(|(job, answer)| {
+            jobs.push(job);
+            answer
+        }));
     }
     let pushed = push(call, queue, jobs).await?;
     for (result, pushed) in results.iter_mut().filter(|result| result.is_ok()).zip(pushed) {

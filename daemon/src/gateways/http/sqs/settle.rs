@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::attributes::{VISIBILITY, lease_ms};
 use super::error::{Kind, Result, within};
-use super::queues::existing;
+use super::queues::require_queue;
 use super::send::is_uuid;
 use super::{Call, batch};
 
@@ -28,7 +28,7 @@ impl Handle {
             .map_err(|fault| Kind::InvalidReceipt.because(fault.message))
     }
 
-    fn is_of_message(&self, id: &str) -> bool {
+    fn has_message_id(&self, id: &str) -> bool {
         self.receipt().is_ok_and(|receipt| receipt.id.as_str() == id)
     }
 }
@@ -39,12 +39,14 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn delete_batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, handles) = batch::read(call, Handle::is_of_message)?;
+    let (queue, ids, handles) = batch::read(call, Handle::has_message_id)?;
     Ok(batch::answer(ids, acknowledge(call, &queue, &handles).await?))
 }
 
-/// As in SQS, a handle that is too old is no error, and still removes its message: else one that always takes longer
-/// than its visibility timeout would be delivered for ever.
+/// Deletes the messages with these receipt handles.
+///
+/// As in SQS, an expired handle is not an error and still deletes its message. Otherwise a message
+/// that always takes longer than its visibility timeout would be redelivered forever.
 async fn acknowledge(
     call: &Call<'_>,
     queue: &Name,
@@ -55,12 +57,13 @@ async fn acknowledge(
     if !receipts.is_empty() {
         let settled = settle(call, queue, Command::ack(receipts.clone())).await?;
         if settled.contains(&Settled::Stale) {
-            existing(call, queue).await?;
+            require_queue(call, queue).await?;
         }
         for (receipt, _) in
             receipts.into_iter().zip(settled).filter(|(_, how)| *how == Settled::Stale)
         {
-            // An id that no other job can have needs no proof that it is the same job, and so no format 4.
+            // A generated UUID is never reused, so the job can be cancelled by id. Other ids need a
+            // late ack, which verifies that it is the same job but requires format 4.
             let command = if is_uuid(&receipt.id) {
                 Command::ChangeJob { id: receipt.id, change: JobChange::Cancel }
             } else {
@@ -78,7 +81,7 @@ pub(super) async fn change(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn change_batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, handles) = batch::read(call, Handle::is_of_message)?;
+    let (queue, ids, handles) = batch::read(call, Handle::has_message_id)?;
     let results = join_all(handles.iter().map(|handle| set_visibility(call, &queue, handle))).await;
     // SDKs retry a request, but not an entry.
     let mut errors = results.iter().filter_map(|result| result.as_ref().err());
@@ -101,16 +104,20 @@ async fn set_visibility(call: &Call<'_>, queue: &Name, handle: &Handle) -> Resul
         seconds => Command::Extend { receipts, lease_ms: lease_ms(seconds) },
     };
     let is_stale = settle(call, queue, command).await?.contains(&Settled::Stale);
-    // A second nack is answered like the first, though the handle may have hidden its message in between.
+    // A repeated nack gets the same reply as the first, even if the handle has hidden the message
+    // again since. So a timeout of 0 is always treated as possibly stale.
     if is_stale || seconds == 0 {
-        set_visibility_late(call, queue, receipt, u64::from(seconds) * 1_000).await?;
+        set_visibility_without_lease(call, queue, receipt, u64::from(seconds) * 1_000).await?;
     }
     Ok(json!({}))
 }
 
-/// For a handle without a lease. As in SQS that is no error, for any error here ends a worker of Celery; unless this very
-/// handle has deleted the message. A message that waits for its next delivery is delayed; that of another consumer stays its own.
-async fn set_visibility_late(
+/// Changes the visibility of a message whose receipt handle no longer has a lease.
+///
+/// As in SQS, this is not an error unless the same handle has deleted the message. Any error here
+/// would terminate a Celery worker. A message that is waiting for redelivery is rescheduled, while
+/// a message leased to another consumer is left unchanged.
+async fn set_visibility_without_lease(
     call: &Call<'_>,
     queue: &Name,
     receipt: Receipt,
@@ -120,9 +127,9 @@ async fn set_visibility_late(
     let read = |result| if let QueryResult::Lookup(found) = result { Some(found) } else { None };
     let found = if_supported(query(&call.backend, lookup, read).await)?;
     match found.map_or(JobLookup::Unknown, |reply| reply.found) {
-        JobLookup::Unknown => drop(existing(call, queue).await?),
+        JobLookup::Unknown => drop(require_queue(call, queue).await?),
         JobLookup::Ended(_) => {
-            // The job is gone, so an ack only tells whether it is a repetition.
+            // The job has ended, so this ack only reveals whether the same receipt acked it before.
             if settle(call, queue, Command::ack(vec![receipt])).await? == [Settled::Done] {
                 let text = "the message was deleted with this ReceiptHandle";
                 return Err(Kind::InvalidParameter.because(text));
@@ -131,9 +138,9 @@ async fn set_visibility_late(
         JobLookup::Present(job) => {
             let state = job.view.state;
             let changes = state == State::Delayed || (state == State::Ready && delay_ms > 0);
-            // One that nobody has received is a later job with that id.
+            // A job that was never delivered must be a newer job that reuses the id.
             let was_delivered = job.view.consumer.is_some();
-            // A delay would let the next one of its group pass it.
+            // Delaying the job would let the next job in its group overtake it.
             let keeps_order = job.group.is_some() && call.settings(queue).await?.max_per_group > 0;
             if changes && was_delivered && !keeps_order {
                 let change = JobChange::Reschedule { delay_ms, at_ms: None };

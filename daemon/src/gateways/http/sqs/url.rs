@@ -32,7 +32,7 @@ impl QueueUrl {
 pub(super) fn name(text: &str) -> Result<Name> {
     if text.rsplit_once('.').is_some_and(|(_, ending)| ending == "fifo") {
         return Err(Kind::Unsupported.because(
-            "dsync has no FIFO queues. For one message of a MessageGroupId at a time, in order, use a \
+            "dsync has no FIFO queues. To deliver each MessageGroupId in order, one at a time, use a \
              name without .fifo and `dsctl queue limit QUEUE --max-per-group 1`",
         ));
     }

@@ -42,21 +42,21 @@ const OF_LIBRARIES: [(u64, Meaning); 31] = [
     (0xaf9b_f910_1021_cd2b, Meaning::ValueAndTime),   // redlock-rb: the remaining time
     (0xbb20_bedb_ac04_de22, Meaning::ValueAndTime),   // rate-limit-redis: get
 ];
-/// Likewise, the counters of rate limiters.
+/// The counter scripts of rate limiter libraries, keyed by the XXH3 hash of their normalized text.
 const COUNTERS: [(u64, Counter); 7] = [
-    (0x1299_1db6_6f58_96e7, Counter::LIMITS), // limits since 2.3; before, it had that of the manual
+    (0x1299_1db6_6f58_96e7, Counter::LIMITS), // limits since 2.3; earlier, the Redis manual's
     (0x9676_f75c_17e3_57ab, Counter::CASHEWS), // cashews
-    (0x7f07_8ba0_1f4d_91cc, Counter::flexible(Start::IfEndless)), // `RateLimiterRedis`
-    (0x042f_6c27_6918_41c2, Counter::flexible(Start::IfMissing)), // `RateLimiterValkey`
-    (0x570b_d79a_6c90_f013, Counter::express(Start::IfEndlessOrAsked)), // 3.0 to 4.2.0
-    (0x8631_d91d_2e5f_5902, Counter::express(Start::IfEndlessOrAsked)), // 4.2.1 and 4.2.2
-    (0xa32c_3d92_5dc1_014e, Counter::express(Start::AnewOrAsked)), // since 4.2.3
+    (0x7f07_8ba0_1f4d_91cc, Counter::rate_limiter_flexible(Start::IfNoTtl)), // `RateLimiterRedis`
+    (0x042f_6c27_6918_41c2, Counter::rate_limiter_flexible(Start::IfMissing)), // `RateLimiterValkey`
+    (0x570b_d79a_6c90_f013, Counter::express_rate_limit(Start::IfNoTtlOrRequested)), // 3.0 to 4.2.0
+    (0x8631_d91d_2e5f_5902, Counter::express_rate_limit(Start::IfNoTtlOrRequested)), // 4.2.1 and 4.2.2
+    (0xa32c_3d92_5dc1_014e, Counter::express_rate_limit(Start::ResetIfNoTtlOrRequested)), // since 4.2.3
 ];
 /// Likewise, `clear` of fastapi-cache.
 const CLEAR: u64 = 0x940c_fc5b_5366_b880;
 
-/// The SHA-1s by which redis-py, pottery, redsync, limits and cashews call their scripts. They load one if it is
-/// missing, but behind a load balancer perhaps into another node.
+/// The SHA-1 digests by which redis-py, pottery, redsync, limits and cashews call their scripts.
+/// These libraries load a missing script, but a load balancer may send the load to another node.
 const DIGESTS: [(&str, Meaning); 14] = [
     ("c3f8721cbb97f72bc19e972846bd7aaf91901658", Meaning::IfOwned("del")),
     ("1cac51482acf5858da00f6d685d68f886cd6b6b2", Meaning::IfOwned("pexpire")),
@@ -104,12 +104,12 @@ pub fn recognise(script: &[u8]) -> Option<Script> {
     }
     let of_library = OF_LIBRARIES.iter().find(|(known, _)| *known == hash);
     let meaning = of_library.map(|(_, meaning)| *meaning).or_else(|| if_owned(&words.text));
-    meaning.or_else(|| counting(hash, &words.text)).map(Script::OnKey)
+    meaning.or_else(|| recognise_counter(hash, &words.text)).map(Script::OnKey)
 }
 
-fn counting(hash: u64, words: &str) -> Option<Meaning> {
+fn recognise_counter(hash: u64, words: &str) -> Option<Meaning> {
     let of_library = COUNTERS.iter().find(|(known, _)| *known == hash).map(|(_, it)| *it);
-    of_library.or_else(|| counter::of_manual(words)).map(Meaning::Count)
+    of_library.or_else(|| counter::parse_redis_manual_counter(words)).map(Meaning::Count)
 }
 
 fn if_owned(words: &str) -> Option<Meaning> {

@@ -7,8 +7,9 @@ use crate::resp::plan::{Held, Plan, after_reading, after_reading_unwatched, with
 use crate::resp::reply::Reply;
 use crate::resp::step::Step;
 
-const FLEXIBLE: Meaning = Meaning::Count(Counter::flexible(Start::IfEndless));
-const EXPRESS: Meaning = Meaning::Count(Counter::express(Start::AnewOrAsked));
+const FLEXIBLE: Meaning = Meaning::Count(Counter::rate_limiter_flexible(Start::IfNoTtl));
+const EXPRESS: Meaning =
+    Meaning::Count(Counter::express_rate_limit(Start::ResetIfNoTtlOrRequested));
 const LIMITS: Meaning = Meaning::Count(Counter::LIMITS);
 
 fn call(meaning: Meaning, arguments: &str) -> [Step; 1] {

@@ -12,8 +12,8 @@ fn is_of_word(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '_'
 }
 
-/// Whether this can be the name of a variable.
-pub(super) fn is_name(word: &str) -> bool {
+/// Returns whether `word` has the form of a Lua identifier.
+pub(super) fn is_identifier(word: &str) -> bool {
     word.chars().all(is_of_word) && word.starts_with(|first: char| !first.is_ascii_digit())
 }
 
