@@ -22,17 +22,18 @@ pub trait Answer: Serialize + JsonSchema + Send {
     /// For a list, which has the field `items`: the `kind` of each item, as `-o jsonl` prints it.
     const ITEM_KIND: Option<&'static str> = None;
 
-    /// Whether programs ask for this answer so often that it is worth compiling [`Self::write_json`] for it.
+    /// Whether this answer is requested often enough to justify compiling a specialized
+    /// [`Self::write_json`] for it.
     const IS_FREQUENT: bool = false;
 
-    /// Writes the same JSON as [`Self::document`], without building it as a value first.
+    /// Writes the same JSON as [`Self::document`], without building a JSON value first.
     ///
     /// # Errors
-    /// Those of the writer.
+    /// Fails if the writer fails.
     fn write_json(&self, to: impl std::io::Write) -> serde_json::Result<()> {
         serde_json::to_writer(
             to,
-            &Whole { api_version: API_VERSION, kind: Self::KIND, fields: self },
+            &Envelope { api_version: API_VERSION, kind: Self::KIND, fields: self },
         )
     }
 
@@ -64,7 +65,7 @@ pub trait Answer: Serialize + JsonSchema + Send {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Whole<T> {
+struct Envelope<T> {
     api_version: &'static str,
     kind: &'static str,
     #[serde(flatten)]

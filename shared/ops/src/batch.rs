@@ -16,11 +16,11 @@ use crate::queue::{QueuePushItem, QueueReceipt};
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum BatchItem {
-    /// Of `push-batch`.
+    /// The result for one job of `push-batch`.
     Job(QueuePushItem),
-    /// Of `ack`, `nack`, `reject`, `release` and `extend`.
+    /// The result for one receipt of `ack`, `nack`, `reject`, `release` or `extend`.
     Receipt(QueueReceipt),
-    /// Of `mset` and `del`.
+    /// The result for one key of `mset` or `del`.
     Key(KeyResult),
 }
 

@@ -20,7 +20,7 @@ pub struct Details {
     pub fault: Fault,
     /// The cause of the fault, if it is known.
     pub cause: Option<Box<Cause>>,
-    /// What the verb makes of it, if that has a name, an exit code or a status of its own.
+    /// The verb-specific kind of failure, if it has its own error name, exit code or HTTP status.
     pub reason: Option<Reason>,
     /// The hint for callers by HTTP, if the other one names flags or commands.
     pub http_hint: Option<&'static str>,
@@ -32,7 +32,7 @@ pub struct Details {
     pub is_partial: bool,
 }
 
-/// Failures that have a name, an exit code or a status of their own.
+/// Kinds of failure that have their own error name, exit code or HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// A payload, a value or a batch is too large.
@@ -168,12 +168,12 @@ impl Error {
         if is_large { error.because(Reason::TooLarge) } else { error }
     }
 
-    /// An error whose message is the text of its cause.
-    pub fn of(code: Code, cause: Cause) -> Self {
+    /// Creates an error from `cause`, using the text of the cause as the message.
+    pub fn from_cause(code: Code, cause: Cause) -> Self {
         error::Fault::new(code, cause.to_string()).because(cause).into()
     }
 
-    /// Names the failure.
+    /// Sets the [`Reason`] for the failure.
     #[must_use]
     pub fn because(mut self, reason: Reason) -> Self {
         self.reason = Some(reason);

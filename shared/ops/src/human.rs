@@ -44,7 +44,8 @@ pub fn printable(text: &str) -> String {
     })
 }
 
-/// The same JSON, with those characters as `\uXXXX`. JSON itself escapes only the ones below a blank.
+/// Escapes control characters and other deceptive characters in serialized JSON as `\uXXXX`. JSON
+/// itself escapes only the control characters below U+0020.
 pub fn printable_json(json: &str) -> Cow<'_, str> {
     let is_raw = |c: char| c > '~' && is_deceptive(c);
     if !json.contains(is_raw) {

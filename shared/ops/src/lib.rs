@@ -12,7 +12,7 @@
 //!   the program does not compile;
 //! - `none`: it does not exist there.
 //!
-//! The table also has the [`policy`] of each verb.
+//! The table also declares the [`policy`] of each verb.
 //!
 //! `CONTRIBUTING.md` walks through a new verb.
 

@@ -1,40 +1,42 @@
-//! What the tables of verbs say of each: what it does to the thing that it names, and what a name means that does not exist.
+//! The policy columns of the verb tables: the effect of each verb on its target, and how the verb
+//! handles a name that does not exist.
 
-/// The most that a verb does.
+/// The strongest effect that a verb can have on its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It changes nothing.
+    /// The verb changes nothing.
     Reads,
-    /// It changes what exists.
+    /// The verb modifies an existing target.
     Changes,
-    /// It also makes what does not exist.
+    /// The verb also creates its target if it does not exist.
     Creates,
-    /// What it removes cannot be brought back. The first line of its help says so.
+    /// The verb removes data permanently. The first line of its help text must say so.
     Destroys,
 }
 
-/// What a verb makes of a lock, queue, key or node that does not exist.
+/// How a verb handles a lock, queue, key or node that does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unknown {
-    /// It takes no name, or only groups other verbs.
+    /// The verb takes no name, or is only a group of subcommands.
     Unnamed,
-    /// Nothing is amiss: a lock is free, and a key is absent.
+    /// An unknown name is not an error: the lock is free, or the key is absent.
     Free,
-    /// It makes a new queue. If the name is nearly that of another, `dsctl` says so.
+    /// The verb creates the queue. `dsctl` prints a note if an existing queue has a similar name.
     New,
-    /// It succeeds, for the first job may be yet to come; `dsctl` says that the queue has had none.
+    /// The verb succeeds, because the first job may arrive later. `dsctl` prints a note that the
+    /// queue does not exist or has never had a job.
     Remark,
-    /// It fails, and `dsctl` names what may be meant.
+    /// The verb fails, and `dsctl` suggests a similar name if there is one.
     Fails,
 }
 
-/// The row of one verb.
+/// The policy of one verb, as declared in its verb table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// The name of its type, such as `ForceRelease`.
+    /// The name of the verb's type, such as `ForceRelease`.
     pub verb: &'static str,
-    /// What it does.
+    /// The strongest effect that the verb can have.
     pub effect: Effect,
-    /// What an unknown name means.
+    /// How the verb handles a name that does not exist.
     pub unknown: Unknown,
 }

@@ -26,7 +26,7 @@ pub struct View {
     pub document: Document,
     /// The sections for people, in order.
     pub sections: Vec<Section>,
-    /// What a terminal shows instead of `sections`, whose layout scripts rely on.
+    /// Sections to show on a terminal instead of `sections`, whose layout scripts rely on.
     pub terminal_sections: Option<Vec<Section>>,
     /// What `-o name` prints.
     pub names: Vec<String>,
@@ -52,20 +52,20 @@ pub struct Table {
     pub columns: Vec<&'static str>,
     /// One row per record.
     pub rows: Vec<Vec<Cell>>,
-    /// What differs for people; `-o plain` has every column and word.
+    /// Display rules by column heading. `-o plain` ignores them and prints every column unchanged.
     pub for_people: Vec<(&'static str, Look)>,
 }
 
-/// How a column is shown to people.
+/// A rule for displaying a column in human-readable output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Look {
-    /// It is left out if the terminal is too narrow, in the order in which they were named.
+    /// Hides the column if the terminal is too narrow. Columns marked first are hidden first.
     Spare,
-    /// It is left out if it has only dashes or zeros.
+    /// Hides the column if all its cells are empty or zero.
     IfAny,
-    /// It has another heading.
+    /// Shows the column under this heading instead.
     Headed(&'static str),
-    /// The first word of each pair is shown as the second.
+    /// Replaces cell texts according to these `(original, replacement)` pairs.
     Worded(&'static [(&'static str, &'static str)]),
 }
 
@@ -184,9 +184,9 @@ impl Table {
         }
     }
 
-    /// Gives a look to columns, whose headings are separated by commas.
+    /// Applies a display rule to the columns in `headings`, a comma-separated list.
     #[must_use]
-    pub fn look(mut self, headings: &'static str, look: Look) -> Self {
+    pub fn style_columns(mut self, headings: &'static str, look: Look) -> Self {
         self.for_people.extend(headings.split(',').map(|heading| (heading, look)));
         self
     }
@@ -251,12 +251,13 @@ impl View {
         self.table(table)
     }
 
-    /// Gives a look to columns of its tables: see [`Table::look`].
+    /// Applies a display rule to columns of every table in `sections`. See
+    /// [`Table::style_columns`].
     #[must_use]
-    pub fn look(mut self, headings: &'static str, look: Look) -> Self {
+    pub fn style_columns(mut self, headings: &'static str, look: Look) -> Self {
         for section in &mut self.sections {
             if let Section::Table(table) = section {
-                *table = std::mem::take(table).look(headings, look);
+                *table = std::mem::take(table).style_columns(headings, look);
             }
         }
         self
@@ -310,7 +311,8 @@ impl View {
         self
     }
 
-    /// Shows these sections at a terminal, instead of the others. Notes that are added later are shown everywhere.
+    /// Sets the sections to show on a terminal instead of the regular ones. Notes that are added
+    /// later appear in both.
     #[must_use]
     pub fn at_terminal(self, sections: Vec<Section>) -> Self {
         Self { terminal_sections: Some(sections), ..self }

@@ -99,7 +99,7 @@ impl Answer for CacheDeletion {
     }
 }
 
-/// The result for each key, in their order.
+/// The result for each key, in request order.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheDeletionList {
     /// The results.

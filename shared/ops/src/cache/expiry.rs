@@ -95,7 +95,7 @@ impl Operation for Persist {
     }
 }
 
-/// Make a key young again, so that it is evicted last
+/// Mark a key as recently used, so that it is evicted last
 ///
 /// Its value and tags are kept, and it gets a new version. Exit code 66 if it does not exist.
 #[derive(Debug, Args, Parameters)]

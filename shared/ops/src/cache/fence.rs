@@ -32,7 +32,7 @@ impl Operation for ClearFence {
     }
 }
 
-/// A key that has no fence now.
+/// The result of clearing the fence of a key.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheFence {
     key: String,
@@ -46,7 +46,7 @@ impl Answer for CacheFence {
     fn view(&self) -> View {
         View::from(self.document())
             .columns("KEY:key,RESULT:result")
-            .look("RESULT", Look::Worded(&[("none", "there was no fence")]))
+            .style_columns("RESULT", Look::Worded(&[("none", "there was no fence")]))
             .named("key")
     }
 }

@@ -83,7 +83,7 @@ impl Operation for Mget {
             let some = read(backend, rest.get(..KEYS_MAX).unwrap_or(rest), None).await?;
             bytes += some.iter().filter_map(Read::as_bytes).map(<[u8]>::len).sum::<usize>();
             if backend.is_paged() && bytes > TOGETHER_MAX {
-                let text = format!("these values have more than {TOGETHER_MAX} bytes together");
+                let text = format!("the requested values total more than {TOGETHER_MAX} bytes");
                 let error = Error::new(Code::LimitReached, text).because(Reason::TooLarge);
                 return Err(error.hint("ask for fewer keys at once"));
             }
@@ -113,22 +113,23 @@ async fn read(
 #[schemars(rename = "CacheValueItem")]
 pub struct CacheValue {
     key: String,
-    /// It rises with every change.
+    /// The version of the key, which increases with every change.
     version: Option<Long>,
     /// The value, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[expect(clippy::option_option, reason = "in JSON it is a string, null, or left out")]
     value: Option<Option<String>>,
-    /// The value in base64, if it is not.
+    /// The value in base64, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// Where the node got it: `shared`, `exclusive`, `modified`, `fetched`, `memory` or `stale`; `loaded` by `--or-load`.
+    /// The source of the value: `shared`, `exclusive`, `modified`, `fetched`, `memory` or `stale`,
+    /// or `loaded` with `--or-load`.
     state: Option<&'static str>,
     /// The node that answered.
     served_by: String,
     /// Time until the key expires.
     ttl_ms: Option<u64>,
-    /// If it is stale: how long ago it was last known to be current.
+    /// For a stale value: how long ago it was last known to be current.
     stale_ms: Option<u64>,
     tags: Vec<String>,
     #[serde(skip)]
@@ -180,7 +181,7 @@ impl CacheValue {
     }
 }
 
-const SOURCES: &[(&str, &str)] = &[
+const SOURCE_LABELS: &[(&str, &str)] = &[
     ("shared", "own copy"),
     ("exclusive", "own copy"),
     ("modified", "own copy"),
@@ -197,9 +198,9 @@ impl Answer for CacheValue {
         let table = Table::of(document.records(), columns)
             .fill("VALUE", [Cell::text_or_base64(self.text(), self.value_base64.as_deref())])
             .fill("STATE", [self.state_cell()])
-            .look("STATE", Look::Headed("READ FROM"))
-            .look("STATE", Look::Worded(SOURCES))
-            .look("SERVED BY,STATE", Look::Spare);
+            .style_columns("STATE", Look::Headed("READ FROM"))
+            .style_columns("STATE", Look::Worded(SOURCE_LABELS))
+            .style_columns("SERVED BY,STATE", Look::Spare);
         View::from(document).table(table).named("key")
     }
 }

@@ -58,7 +58,7 @@ impl Operation for Incr {
 pub struct CacheSum {
     /// The key.
     pub key: String,
-    /// The number, as a string: it may have more digits than readers of JSON keep.
+    /// The number as a string, because JSON parsers may round 64-bit integers.
     #[schemars(regex(pattern = "^-?[0-9]+$"))]
     pub number: String,
     /// The new version of the key.

@@ -35,21 +35,21 @@ impl Operation for Inspect {
     }
 }
 
-/// Where a key is. One that does not exist has a home node too.
+/// The home node and the copies of a key. A key that does not exist also has a home node.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheInspection {
     key: String,
-    /// Its version in the backing store.
+    /// The version of the key in the backing store.
     version: Option<Long>,
-    /// Size of its value there.
+    /// Size of the value in the backing store.
     bytes: Option<u64>,
-    /// Time until it expires.
+    /// Time until the key expires.
     ttl_ms: Option<u64>,
     tags: Vec<String>,
-    /// The node that knows who has a copy.
+    /// The home node, which tracks the copies of the key.
     home: Option<String>,
     partition: u16,
-    /// Number of the current set of cache nodes.
+    /// The version of the cache membership.
     epoch: Long,
     /// The state of the key at its home.
     directory: String,
@@ -67,9 +67,9 @@ struct CacheLine {
     /// `S`: shared, `E`: exclusive, `M`: modified, `I`: no copy.
     state: Option<String>,
     version: Option<Long>,
-    /// Time for which the node may still answer from it.
+    /// How much longer the node may serve reads from this copy.
     lease_ms: Option<u64>,
-    /// Its lease has expired.
+    /// Whether the lease of the copy has expired.
     lapsed: Option<bool>,
     /// Why the node did not answer.
     error: Option<String>,
@@ -133,7 +133,7 @@ impl CacheInspection {
 
     fn at_home(&self) -> String {
         let place = format!("partition {}, epoch {}", self.partition, self.epoch.0);
-        let Some(home) = &self.home else { return format!("no node is its home ({place})") };
+        let Some(home) = &self.home else { return format!("the key has no home node ({place})") };
         let holders = match self.holders.as_slice() {
             [] => String::new(),
             holders => format!(" at {}", holders.join(",")),
@@ -147,7 +147,7 @@ impl CacheInspection {
     }
 }
 
-const STATES: &[(&str, &str)] = &[
+const STATE_LABELS: &[(&str, &str)] = &[
     ("S", "shared"),
     ("E", "exclusive"),
     ("M", "modified"),
@@ -169,10 +169,10 @@ impl Answer for CacheInspection {
         let table = Table::of(document.each("lines"), columns)
             .fill("PART", self.lines.iter().map(part))
             .fill("STATE", self.lines.iter().map(CacheLine::state_cell))
-            .look("PART", Look::Headed("HOME"))
-            .look("PART", Look::Worded(&[("home", "yes")]))
-            .look("STATE", Look::Headed("COPY"))
-            .look("STATE", Look::Worded(STATES));
+            .style_columns("PART", Look::Headed("HOME"))
+            .style_columns("PART", Look::Worded(&[("home", "yes")]))
+            .style_columns("STATE", Look::Headed("COPY"))
+            .style_columns("STATE", Look::Worded(STATE_LABELS));
         let view = View::from(document).note(self.in_store()).note(self.at_home());
         view.table(table).names(self.home.clone())
     }

@@ -74,7 +74,7 @@ impl Operation for Invalidate {
                 {
                     (before, has_advanced) = (deleted, true);
                 }
-                // On a busy node, one report of the progress can miss the deadline.
+                // A busy node can miss the deadline for one progress report, so retry once.
                 Some(_) | None if error.fault.retryable && has_advanced => has_advanced = false,
                 Some(_) | None => return Err(error),
             }
@@ -86,9 +86,9 @@ impl Operation for Invalidate {
 /// How many keys were deleted.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheInvalidation {
-    /// The prefix that selected them; an empty one for all keys.
+    /// The prefix that selected the keys; empty if all keys were selected.
     prefix: Option<String>,
-    /// The tag that selected them.
+    /// The tag that selected the keys.
     tag: Option<String>,
     /// Number of keys.
     deleted: u64,

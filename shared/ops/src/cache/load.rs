@@ -19,13 +19,13 @@ use crate::{
 /// Maximum wait of one request.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Read a key; if it is missing, become its only loader, or wait for the one that there is
+/// Read a key; if it is missing, become its only loader, or wait for the current loader
 #[derive(Debug, Parameters)]
 pub struct Load {
     /// The key
     #[param(path)]
     key: Key,
-    /// How long you are the loader, unless you renew that
+    /// How long you remain the loader, unless you renew the lease
     #[param(default = "30s")]
     lease: Duration,
     /// Maximum time to wait for another loader, at most 20s
@@ -39,7 +39,9 @@ impl Load {
     /// How long it may wait.
     pub fn wait(&self) -> Result<Duration> {
         if self.wait > WAIT_MAX {
-            return Err(Error::usage("wait is at most 20s").hint("ask again to wait longer"));
+            return Err(
+                Error::usage("wait is at most 20s").hint("repeat the request to wait longer")
+            );
         }
         Ok(self.wait)
     }
@@ -70,7 +72,7 @@ impl Operation for Load {
     }
 }
 
-/// Stay the loader of a key, or give up with a lease of 0
+/// Renew the lease for loading a key, or abandon the load with a lease of 0
 #[derive(Debug, Parameters)]
 pub struct RenewLoad {
     /// The key
@@ -78,7 +80,7 @@ pub struct RenewLoad {
     key: Key,
     /// The ticket of the load
     ticket: Version,
-    /// How long you are the loader from now
+    /// New length of the lease, counted from now
     #[param(default = "30s")]
     lease: Duration,
 }
@@ -102,7 +104,7 @@ impl Operation for RenewLoad {
     }
 }
 
-/// What to do about a key.
+/// The result of a load request, which tells the caller what to do next.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheLoad {
     key: String,

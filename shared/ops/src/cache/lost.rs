@@ -63,7 +63,7 @@ impl Operation for Lost {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheLostList {
     items: Vec<CacheLost>,
-    /// The nodes that did not answer. They may know of more.
+    /// The nodes that did not answer. They may know of further lost changes.
     unreachable: Vec<UnreachableNode>,
     #[serde(skip)]
     now_ms: u64,
@@ -77,7 +77,7 @@ struct CacheLost {
     version: Long,
     /// The node that had the change.
     node: String,
-    /// When the loss was noticed, since 1970.
+    /// When the loss was detected, in milliseconds since 1970.
     at_ms: u64,
     /// False if the change may have reached the store after all.
     certain: bool,

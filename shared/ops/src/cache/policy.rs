@@ -45,7 +45,7 @@ enum Choice {
     Evict,
     /// Refuse writes
     Refuse,
-    /// What an upgraded cache has at first; it cannot be set again
+    /// The initial policy of an upgraded cache; it cannot be set again
     Legacy,
 }
 
@@ -77,7 +77,7 @@ impl Operation for SetPolicy {
                     return Ok(CacheUsage::of(&usage));
                 }
                 let error = Error::usage(
-                    "legacy is only what an upgraded cache has until it is given a policy",
+                    "cannot set the policy to legacy: it is only the initial policy of an upgraded cache",
                 );
                 return Err(error.hint("to keep all keys, choose refuse"));
             }
@@ -93,15 +93,16 @@ pub struct CacheUsage {
     /// `evict`, `refuse`, or `legacy` in a cluster that was upgraded.
     policy: &'static str,
     keys: u64,
-    /// What counts against the limit. With `legacy` and Redis, that is all of the server's memory.
+    /// Bytes that count against the limit. With `legacy` on Redis, this is all memory that the
+    /// server uses.
     bytes: u64,
-    /// 0: no limit.
+    /// The size limit in bytes; 0: no limit.
     bytes_max: u64,
     /// Share of the limit that is in use.
     percent: Option<u64>,
-    /// The memory that the keys take. Only with `legacy` does it differ from `bytes`.
+    /// Memory used by the keys. This differs from `bytes` only with `legacy`.
     counted_bytes: u64,
-    /// The part of it that is never evicted: possible locks, fences and loads.
+    /// Memory that is never evicted: keys that may be locks, fences and loads.
     pinned_bytes: u64,
     /// Number of keys that were evicted so far.
     evicted: u64,

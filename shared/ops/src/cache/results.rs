@@ -19,9 +19,9 @@ pub struct KeyResult {
     pub key: String,
     /// `set`, `deleted`, `missing`, `failed`, `unknown` or `not-tried`.
     pub result: &'static str,
-    /// If it was set: its new version.
+    /// The new version of the key, if it was set.
     pub version: Option<Long>,
-    /// Why it failed.
+    /// Why the change failed.
     pub error: Option<String>,
 }
 

@@ -33,7 +33,9 @@ pub(super) fn found(reply: CacheReply) -> Option<bool> {
 /// Checks the number of keys of one request.
 pub(super) fn check_count(backend: &dyn Backend, count: usize) -> Result<()> {
     if backend.is_paged() && count > KEYS_MAX {
-        return Err(Error::usage(format!("at most {KEYS_MAX} keys go together, not {count}")));
+        return Err(Error::usage(format!(
+            "a request can have at most {KEYS_MAX} keys, but this one has {count}"
+        )));
     }
     Ok(())
 }
@@ -92,8 +94,8 @@ pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error
                 .http_hint("GET /v1/cache/get/KEY shows the value and its version")
         }
         CacheError::NotANumber { .. } => unchanged(error.to_string(), Reason::NotANumber)
-            .hint("`dsctl cache get KEY` shows what it holds; `dsctl cache set KEY 0` resets it")
-            .http_hint("GET /v1/cache/get/KEY shows what it holds"),
+            .hint("`dsctl cache get KEY` shows the value; `dsctl cache set KEY 0` resets it")
+            .http_hint("GET /v1/cache/get/KEY shows the value"),
         CacheError::Overflow { .. } => unchanged(error.to_string(), Reason::Overflow)
             .hint("`dsctl cache get KEY` shows the number")
             .http_hint("GET /v1/cache/get/KEY shows the number"),

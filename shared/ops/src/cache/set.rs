@@ -158,7 +158,7 @@ impl Operation for Set {
 pub struct CacheSet {
     /// The key.
     pub key: String,
-    /// Its new version.
+    /// The new version of the key.
     pub version: Long,
     /// The node that answered.
     pub served_by: String,
@@ -222,7 +222,7 @@ impl Operation for Mset {
     }
 }
 
-/// The result for each key, in their order.
+/// The result for each key, in request order.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheSetList {
     /// The results.

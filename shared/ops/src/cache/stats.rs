@@ -77,46 +77,46 @@ struct NodeStats {
     node: Option<String>,
     address: String,
     reachable: bool,
-    /// Why it did not answer.
+    /// Why the node did not answer.
     error: Option<String>,
     /// Number of copies in each state.
     #[schemars(with = "Option<BTreeMap<String, u64>>")]
     states: Option<Map<String, Value>>,
     /// Number of cached keys.
     entries: Option<u64>,
-    /// Its limit.
+    /// Maximum number of cached keys.
     entries_max: Option<u64>,
     /// Size of the cached values.
     bytes: Option<u64>,
-    /// Its limit.
+    /// Maximum size of the cached values.
     bytes_max: Option<u64>,
     /// Reads that the node's own copy answered.
     hits: Option<u64>,
-    /// Reads for which it had no copy.
+    /// Reads for which the node had no copy.
     misses: Option<u64>,
     /// Reads that were answered with a stale copy.
     stale: Option<u64>,
     /// Changes that clients sent to this node.
     writes: Option<u64>,
-    /// Changes that it executed as the home of their keys.
+    /// Changes that the node executed as the home of their keys.
     executed: Option<u64>,
-    /// Copies that were dropped to make room.
+    /// Copies that were evicted to free capacity.
     evictions: Option<u64>,
     /// Values that were not admitted.
     rejections: Option<u64>,
     /// Copies that were revoked.
     revoked: Option<u64>,
-    /// Number of keys in its directory.
+    /// Number of keys in the node's directory.
     directory: Option<u64>,
-    /// Number of partitions that it is the home of.
+    /// Number of partitions whose home is this node.
     partitions: Option<u64>,
     /// Changes that are not in the backing store yet.
     dirty: Option<u64>,
-    /// Changes that never got there.
+    /// Changes that never reached the backing store.
     lost: Option<u64>,
     /// Share of the reads that were hits.
     hit_percent: Option<f64>,
-    /// How it chooses what to evict.
+    /// The eviction policy of the node.
     policy: Option<String>,
     /// `raft` or `redis`.
     store: Option<String>,
@@ -131,7 +131,7 @@ struct NodeStats {
 struct StoreUsage {
     keys: u64,
     bytes: u64,
-    /// 0: no limit.
+    /// The size limit in bytes; 0: no limit.
     bytes_max: u64,
 }
 
@@ -237,7 +237,8 @@ impl Answer for CacheStatsList {
             let columns = "READS/S:reads_per_s,WRITES/S:writes_per_s";
             table = table.beside(Table::of(document.records(), columns));
         }
-        let table = table.look("STORE,HOME OF,REVOKED,REJECTED,MISSES,UNSAVED,WRITES", Look::Spare);
+        let table = table
+            .style_columns("STORE,HOME OF,REVOKED,REJECTED,MISSES,UNSAVED,WRITES", Look::Spare);
         let view = self.notes.iter().fold(View::from(document).table(table), View::note);
         view.names(self.items.iter().map(NodeStats::label))
     }

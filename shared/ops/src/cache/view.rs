@@ -29,15 +29,15 @@ impl Operation for View {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheView {
     items: Vec<CacheViewMember>,
-    /// It rises whenever a node joins or leaves.
+    /// The version of the membership, which increases whenever a node joins or leaves.
     epoch: Long,
     /// Nodes that were excluded because they stopped answering.
     silent: Vec<String>,
     /// `raft` or `redis`.
     store: String,
-    /// The node that answered serves keys.
+    /// Whether the node that answered is serving keys.
     serving: bool,
-    /// Remaining lease of that node's membership.
+    /// Remaining membership lease of the node that answered.
     lease_ms: Option<u64>,
 }
 
@@ -45,9 +45,9 @@ pub struct CacheView {
 struct CacheViewMember {
     node: String,
     address: String,
-    /// It rises with every start of the node.
+    /// A number that increases with every start of the node.
     incarnation: Long,
-    /// Number of partitions that it is the home of.
+    /// Number of partitions whose home is this node.
     partitions: u32,
     live: bool,
 }
@@ -71,7 +71,7 @@ impl CacheView {
             _ if self.lease_ms.is_some() => {
                 format!("{summary}; the node that answered waits until earlier leases have expired")
             }
-            _ => format!("{summary}; the node that answered is not part of it"),
+            _ => format!("{summary}; the node that answered is not part of the view"),
         }
     }
 }

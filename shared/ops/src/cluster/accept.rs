@@ -16,8 +16,8 @@ use crate::raft::OfRole;
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict};
 
-/// Maximum time for one node, which greets the others first.
-const EACH: Duration = Duration::from_secs(3);
+/// Timeout for the request to one node. The node contacts the other nodes before it replies.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Make the nodes of the other roles use the successor of a lost cluster
 ///
@@ -37,10 +37,10 @@ impl Operation for Accept {
     async fn run(self, backend: &dyn Backend) -> Result<ClusterAcceptance> {
         let role = self.of.role().unwrap_or(Role::Lock);
         let mut nodes = survey::node_infos(backend).await?;
-        let mut met = std::collections::BTreeSet::new();
-        // A node with all roles is there once for each.
-        nodes.retain(|one| one.known.role != Some(role) && met.insert(one.known.address.clone()));
-        let results = join_all(nodes.iter().map(|one| accept_at(one, role, backend))).await;
+        let mut seen = std::collections::BTreeSet::new();
+        // A node with all roles is listed once per role, so deduplicate by address.
+        nodes.retain(|one| one.known.role != Some(role) && seen.insert(one.known.address.clone()));
+        let results = join_all(nodes.iter().map(|one| send_accept(one, role, backend))).await;
         let (mut items, mut failure) = (Vec::new(), None);
         for (one, result) in nodes.iter().zip(results) {
             let (node, accepted) = (one.known.label().to_owned(), result.is_ok());
@@ -58,10 +58,14 @@ impl Operation for Accept {
     }
 }
 
-async fn accept_at(one: &NodeReply<NodeInfo>, role: Role, backend: &dyn Backend) -> Result<String> {
+async fn send_accept(
+    one: &NodeReply<NodeInfo>,
+    role: Role,
+    backend: &dyn Backend,
+) -> Result<String> {
     let (route, request) =
         (backend.route_to(&one.known), AdminRequest::Accept(RoleRequest { role }));
-    match backend.admin_within(&route, request, EACH).await.map(|served| served.reply) {
+    match backend.admin_within(&route, request, NODE_TIMEOUT).await.map(|served| served.reply) {
         Ok(AdminReply::Done(message)) => Ok(message),
         Ok(_) => Err(Error::unexpected(one.known.label())),
         Err(error) if error.fault.code == Code::Incompatible => {
@@ -71,7 +75,7 @@ async fn accept_at(one: &NodeReply<NodeInfo>, role: Role, backend: &dyn Backend)
     }
 }
 
-/// What the nodes of the other roles serve now.
+/// The result of `cluster accept` for each node of the other roles.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterAcceptance {
     items: Vec<NodeAcceptance>,
@@ -81,14 +85,14 @@ pub struct ClusterAcceptance {
     failure: Option<Error>,
 }
 
-/// One of those nodes.
+/// The result of `cluster accept` for one node.
 #[derive(Debug, Serialize, JsonSchema)]
 struct NodeAcceptance {
-    /// NODE_ID, or the address.
+    /// The NODE_ID of the node, or its address if the id is unknown.
     node: String,
-    /// It serves the cluster that runs.
+    /// Whether the node now serves the running cluster.
     accepted: bool,
-    /// Which that is, or why not.
+    /// The cluster that the node serves, or the reason why the request failed.
     message: String,
 }
 

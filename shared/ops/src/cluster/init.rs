@@ -9,10 +9,11 @@ use crate::node::NodeRoute;
 use crate::view::{Section, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served};
 
-/// Found the cluster of nodes that have JOIN, once
+/// Initialize the cluster of the nodes that are configured with JOIN; run it once
 ///
-/// Every address of JOIN must answer. Each role on Raft whose listed nodes are all empty gets its
-/// cluster, with those as its voters. Exit code 73 if all have one already.
+/// Every address in JOIN must answer. A cluster is created for each role that uses Raft and whose
+/// listed nodes are all empty, with those nodes as voters. Exit code 73 if every role already has a
+/// cluster.
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cluster init -e 10.0.0.1:8001")]
 pub struct Init;
@@ -29,10 +30,10 @@ impl Operation for Init {
     }
 }
 
-/// Clusters were founded.
+/// The result of `cluster init`.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterInit {
-    /// Their roles, ids and voters, for people.
+    /// A human-readable summary of the roles, ids and voters of the new clusters.
     message: String,
     /// The node whose `JOIN` was used.
     served_by: String,

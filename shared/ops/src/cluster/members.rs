@@ -47,7 +47,7 @@ impl Operation for Add {
     type Answer = ClusterMembers;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterMembers> {
-        change(&self.nodes, self.of, MemberRequest::Add(self.nodes.clone()), backend).await
+        change_members(&self.nodes, self.of, MemberRequest::Add(self.nodes.clone()), backend).await
     }
 }
 
@@ -67,7 +67,8 @@ impl Operation for Remove {
     type Answer = ClusterMembers;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterMembers> {
-        change(&self.nodes, self.of, MemberRequest::Remove(self.nodes.clone()), backend).await
+        change_members(&self.nodes, self.of, MemberRequest::Remove(self.nodes.clone()), backend)
+            .await
     }
 }
 
@@ -87,26 +88,27 @@ async fn role_of(nodes: &[String], of: OfRole, backend: &dyn Backend) -> Result<
     Ok(role)
 }
 
-async fn change(
+async fn change_members(
     nodes: &[String],
     of: OfRole,
     request: MemberRequest,
     backend: &dyn Backend,
 ) -> Result<ClusterMembers> {
-    let all = group_route::of_all_roles(backend).await?;
+    let all = group_route::all_groups_if_colocated(backend).await?;
     if all.is_empty() {
         let group = group_route::of(role_of(nodes, of, backend).await?, backend).await?;
         return ask(&group, request, backend).await;
     }
     if of.role().is_some() {
-        return Err(Error::usage("a node with all roles is added and removed as a whole")
+        return Err(Error::usage("a node with all roles can only be added or removed as a whole")
             .hint(format!("nothing was done; leave {} out", backend.spell("role"))));
     }
-    ask_all(&all, request, backend).await
+    send_to_all_groups(&all, request, backend).await
 }
 
-/// Sends the request to each group in turn. A repetition does what is left.
-async fn ask_all(
+/// Sends the request to each Raft group in turn, and merges the replies. After a partial failure,
+/// repeating the request completes the change.
+async fn send_to_all_groups(
     groups: &[GroupRoute],
     request: MemberRequest,
     backend: &dyn Backend,
@@ -116,14 +118,16 @@ async fn ask_all(
     for group in groups {
         match ask(group, request.clone(), backend).await {
             Ok(members) => answers.push(members),
-            // An earlier request has not come so far, or further.
+            // A partly completed add or remove can leave a node in only some of the groups.
             Err(error) if is_removal && error.fault.code == Code::NotFound => {
                 unknown.get_or_insert(error);
                 lacking.push(group);
             }
             Err(mut error) if !answers.is_empty() && request != MemberRequest::Show => {
-                let more =
-                    format!("; only the {} nodes have the request: repeat it", roles_of(&answers));
+                let more = format!(
+                    "; only the {} nodes accepted the request: repeat it",
+                    join_role_names(&answers)
+                );
                 error.fault.message.push_str(&more);
                 error.fault.effect = Effect::Unknown;
                 return Err(error);
@@ -135,14 +139,15 @@ async fn ask_all(
         && !answers.is_empty()
     {
         for group in lacking {
-            answers.push(remove_those_in(group, nodes, backend).await?);
+            answers.push(remove_if_members(group, nodes, backend).await?);
         }
     }
-    merged(answers).ok_or_else(|| unknown.unwrap_or_else(|| Error::unexpected("the cluster")))
+    merge_member_lists(answers)
+        .ok_or_else(|| unknown.unwrap_or_else(|| Error::unexpected("the cluster")))
 }
 
-/// Removes from a group those of the nodes that it has.
-async fn remove_those_in(
+/// Removes `nodes` from `group`, skipping any that are not members of it.
+async fn remove_if_members(
     group: &GroupRoute,
     nodes: &[String],
     backend: &dyn Backend,
@@ -158,12 +163,13 @@ async fn remove_those_in(
     ask(group, MemberRequest::Remove(nodes), backend).await
 }
 
-fn roles_of<'a>(groups: impl IntoIterator<Item = &'a ClusterMembers>) -> String {
+fn join_role_names<'a>(groups: impl IntoIterator<Item = &'a ClusterMembers>) -> String {
     groups.into_iter().map(|group| group.role_name).collect::<Vec<_>>().join(" and ")
 }
 
-/// The groups of nodes with all roles as one: a node is a voter only if it is one in all of them. Pure.
-fn merged(groups: Vec<ClusterMembers>) -> Option<ClusterMembers> {
+/// Merges the member lists of several Raft groups, for nodes that have all roles. A node is shown
+/// as a voter only if it is a voter in every group that lists it.
+fn merge_member_lists(groups: Vec<ClusterMembers>) -> Option<ClusterMembers> {
     let mut items: Vec<ClusterMember> = Vec::new();
     for member in groups.iter().flat_map(|group| &group.items) {
         let Some(known) = items.iter_mut().find(|known| known.node == member.node) else {
@@ -180,7 +186,7 @@ fn merged(groups: Vec<ClusterMembers>) -> Option<ClusterMembers> {
     for ClusterMember { node, .. } in items.iter().filter(|_| pending.is_none()) {
         let has = |group: &&ClusterMembers| group.items.iter().any(|one| one.node == *node);
         if !groups.iter().all(|group| has(&group)) {
-            let roles = roles_of(groups.iter().filter(has));
+            let roles = join_role_names(groups.iter().filter(has));
             advice
                 .push(format!("{node} is a member only as a {roles} node: repeat the command that added or removed it"));
         }
@@ -236,19 +242,20 @@ async fn ask(
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterMembers {
     items: Vec<ClusterMember>,
-    /// The role of its nodes, or `all`.
+    /// The role of the group's nodes, or `all`.
     #[serde(rename = "role")]
     role_name: &'static str,
-    /// The same, for further requests; `None`: all.
+    /// The role to use in follow-up requests. `None` means all roles.
     #[serde(skip)]
     pub role: Option<Role>,
     /// NODE_ID of the leader.
     leader: String,
-    /// The last entry of its log.
+    /// Index of the last entry in the leader's log.
     pub last_index: u64,
-    /// The state of the change that is under way; null: there is none.
+    /// The state of the membership change in progress; null if there is none.
     pub pending: Option<String>,
-    /// If that change needs a node that does not answer, or gets no entries: what to do.
+    /// What to do if the pending change is blocked by a node that does not answer or receives no
+    /// log entries.
     pub stuck: Option<String>,
     /// What an operator should know after this request.
     pub advice: Vec<String>,
@@ -259,23 +266,27 @@ pub struct ClusterMembers {
 struct ClusterMember {
     /// NODE_ID.
     node: String,
-    /// Its address in the log.
+    /// The member's address, as recorded in the Raft log.
     address: String,
     /// `voter`, `joining` or `leaving`.
     state: &'static str,
-    /// It answers the leader.
+    /// Whether the member responds to the leader.
     answers: bool,
-    /// The number of log entries that it lacks.
+    /// Number of log entries by which the member is behind the leader.
     behind: u64,
 }
 
 impl ClusterMembers {
-    /// The members of the group of this role, or else of the nodes with all roles, or else of the lock nodes.
+    /// Fetches the members of the Raft group of `role`. Without a role, merges all groups if the
+    /// nodes have all roles, and otherwise defaults to the lock nodes.
     pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<Self> {
-        let all =
-            if role.is_none() { group_route::of_all_roles(backend).await? } else { Vec::new() };
+        let all = if role.is_none() {
+            group_route::all_groups_if_colocated(backend).await?
+        } else {
+            Vec::new()
+        };
         if !all.is_empty() {
-            return ask_all(&all, MemberRequest::Show, backend).await;
+            return send_to_all_groups(&all, MemberRequest::Show, backend).await;
         }
         ask(&group_route::of(role, backend).await?, MemberRequest::Show, backend).await
     }

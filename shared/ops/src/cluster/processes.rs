@@ -13,52 +13,55 @@ use crate::node::NodeReply;
 use crate::view::{Cell, Look, Table};
 use crate::{Backend, human};
 
-/// One process, with all its roles.
+/// The status of one `dsd` process, combined over all its roles.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub struct NodeProcess {
-    /// NODE_ID, or the address if no node knows that.
+    /// The NODE_ID of the node, or its address if the id is unknown.
     node: String,
     address: String,
-    /// `serving` if all its roles serve; otherwise the state of the first that does not.
+    /// `serving` if all roles are serving; otherwise the state of the first role that is not.
     state: String,
-    /// The roles whose Raft leader it is.
+    /// The roles for which this node is the Raft leader.
     leads: Vec<&'static str>,
-    /// How many log entries it is behind the leader, in the role where that is most.
+    /// Number of log entries by which the node is behind the leader, in its most lagging role.
     lag: Option<u64>,
-    /// Its resident memory.
+    /// Resident memory of the process.
     memory_bytes: Option<u64>,
     memory_budget_bytes: Option<u64>,
-    /// The free space on the disk of its DATA_DIR.
+    /// Free space on the disk that holds DATA_DIR.
     disk_free_bytes: Option<u64>,
     version: Option<String>,
-    /// The problems of all its roles.
+    /// The problems reported by any role of the node.
     problems: Vec<String>,
 }
 
 type RoleReply<'a> = (&'a NodeReply<NodeInfo>, NodeLoad);
 
 impl NodeProcess {
-    /// Asks these nodes for their figures. Returns nothing if each role has its own process.
+    /// Fetches the load and Raft status of the nodes, and returns one entry per process. The list
+    /// is empty if no node that answered has all roles.
     pub async fn fetch(backend: &dyn Backend, replies: &[NodeReply<NodeInfo>]) -> Vec<Self> {
         if !replies.iter().flat_map(|one| &one.answer).any(NodeInfo::has_all_roles) {
             return Vec::new();
         }
-        let found = join_all(replies.iter().map(|one| figures_of(backend, one))).await;
+        let found =
+            join_all(replies.iter().map(|one| fetch_load_and_raft_status(backend, one))).await;
         let (loads, groups): (Vec<_>, Vec<_>) = found.into_iter().unzip();
         let mut all: Vec<RoleReply<'_>> = replies.iter().zip(loads).collect();
         all.sort_by_key(|(one, _)| (one.known.label(), one.known.role));
         let processes =
             all.chunk_by(|(one, _), (other, _)| one.known.label() == other.known.label());
-        let mut rows: Vec<Self> = processes.filter_map(|roles| Self::of(roles, &all)).collect();
+        let mut rows: Vec<Self> =
+            processes.filter_map(|roles| Self::from_role_replies(roles, &all)).collect();
         let leaders = groups.into_iter().flatten().filter(|raft| raft.state == "leader");
         for (node, address, _) in leaders.flat_map(|raft| raft.voters) {
-            Self::add_voter(&mut rows, node, address);
+            Self::ensure_voter_row(&mut rows, node, address);
         }
         rows
     }
 
-    /// Makes sure that a voter has a row under its name, even if another node has taken its address.
-    fn add_voter(rows: &mut Vec<Self>, node: String, address: String) {
+    /// Ensures that a voter has a row under its name, even if another node has taken its address.
+    fn ensure_voter_row(rows: &mut Vec<Self>, node: String, address: String) {
         if rows.iter().any(|row| row.node == node) {
             return;
         }
@@ -67,12 +70,12 @@ impl NodeProcess {
             return;
         }
         let problems = vec![format!(
-            "it is still a voter; if it is gone for good, run `dsctl cluster remove {node}`"
+            "the node is still a voter; if it is permanently gone, run `dsctl cluster remove {node}`"
         )];
         rows.push(Self { node, address, state: "down".to_owned(), problems, ..Self::default() });
     }
 
-    fn of(roles: &[RoleReply<'_>], all: &[RoleReply<'_>]) -> Option<Self> {
+    fn from_role_replies(roles: &[RoleReply<'_>], all: &[RoleReply<'_>]) -> Option<Self> {
         let (first, load) = roles.iter().find(|(one, _)| one.answer.is_ok()).or(roles.first())?;
         let info = first.answer.as_ref().ok();
         let lag = |(one, load): &RoleReply<'_>| {
@@ -83,7 +86,7 @@ impl NodeProcess {
         };
         let mut problems = Vec::<String>::new();
         for problem in roles.iter().flat_map(|(one, _)| one.problems()) {
-            // A node that is down has one reason, however its roles were asked.
+            // For a node that is down, keep only the first error instead of one per role.
             if problems.iter().all(|known| {
                 info.is_some() && !dsync_core::doctor::is_same_for_roles(known, &problem)
             }) {
@@ -113,7 +116,7 @@ impl NodeProcess {
         })
     }
 
-    /// The table of these processes, and a line for each of their problems.
+    /// Returns a table with one row per process, and a line of text for each problem.
     pub fn table(all: &[Self]) -> (Table, Vec<String>) {
         let mut table = Table::new(&[
             "NODE",
@@ -143,11 +146,11 @@ impl NodeProcess {
         let problems = all
             .iter()
             .flat_map(|one| one.problems.iter().map(|problem| format!("{}: {problem}", one.node)));
-        (table.look("VERSION,ADDRESS", Look::Spare), problems.collect())
+        (table.style_columns("VERSION,ADDRESS", Look::Spare), problems.collect())
     }
 }
 
-async fn figures_of(
+async fn fetch_load_and_raft_status(
     backend: &dyn Backend,
     one: &NodeReply<NodeInfo>,
 ) -> (NodeLoad, Option<Box<RaftStatus>>) {
@@ -159,7 +162,7 @@ async fn figures_of(
     let mut load =
         if let Ok(AdminReply::Report(report)) = report { report.load } else { NodeLoad::default() };
     let Ok(AdminReply::Raft(raft)) = raft else { return (load, None) };
-    // The reports of version 0.1.2 lack these two.
+    // Version 0.1.2 does not report `leads` and `position`, so take them from the Raft status.
     if load.position.is_none() {
         (load.leads, load.position) =
             (raft.state == "leader", Some(raft.applied.min(raft.flushed)));

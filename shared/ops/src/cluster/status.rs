@@ -30,7 +30,7 @@ impl Operation for Status {
         let replies = survey::node_infos(backend).await?;
         let told = formats::upgrades(backend, &replies, None).await;
         let upgrades: Vec<_> = told.into_iter().flatten().map(|one| one.upgrade).collect();
-        let splits = join_all(replies.iter().map(|one| has_met_two_clusters(backend, one))).await;
+        let splits = join_all(replies.iter().map(|one| reports_two_clusters(backend, one))).await;
         Ok(ClusterStatus {
             processes: NodeProcess::fetch(backend, &replies).await,
             is_split: splits.contains(&true),
@@ -39,7 +39,7 @@ impl Operation for Status {
     }
 }
 
-async fn has_met_two_clusters(backend: &dyn Backend, one: &NodeReply<NodeInfo>) -> bool {
+async fn reports_two_clusters(backend: &dyn Backend, one: &NodeReply<NodeInfo>) -> bool {
     if one.answer.as_ref().is_ok_and(|info| !info.problems.is_empty())
         && let Ok(AdminReply::Report(report)) =
             survey::ask(backend, &one.known, AdminRequest::Report).await
@@ -68,9 +68,9 @@ impl NodeReply<NodeInfo> {
 /// Every node that is known.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterStatus {
-    /// By role and name.
+    /// The nodes, sorted by role and name.
     items: Vec<NodeStatus>,
-    /// The same nodes with one entry for each process, if they have all roles.
+    /// One entry per process. Present only if nodes have all roles.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     processes: Vec<NodeProcess>,
     /// The roles whose upgrade is not finished, if there are any.
@@ -80,7 +80,7 @@ pub struct ClusterStatus {
     labels: Vec<String>,
     #[serde(skip)]
     summary: String,
-    /// A node has met two clusters of one role.
+    /// Whether any node has seen two different clusters for the same role.
     #[serde(skip)]
     is_split: bool,
 }
@@ -91,15 +91,15 @@ struct NodeStatus {
     node: Option<String>,
     /// `lock`, `queue` or `cache`, if any node knows it.
     role: Option<&'static str>,
-    /// Where others reach it.
+    /// The address at which the node is reached.
     address: String,
-    /// It answered.
+    /// Whether the node answered.
     reachable: bool,
     /// `serving`, `down`, or why it does not serve: `forming`, `joining`, `no-leader`, …
     state: String,
     /// Version of the program.
     version: Option<String>,
-    /// What is wrong with it, or why it did not answer.
+    /// The problems of the node, or why it did not answer.
     problems: Vec<String>,
 }
 

@@ -32,7 +32,8 @@ pub async fn node_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>
     Ok(node_infos_of(backend, known).await)
 }
 
-/// The same for what the roles of a process share, such as its log: a node with all roles is there once.
+/// Like [`node_infos`], but returns one reply per process instead of one per role. Use this for
+/// data that the roles of a process share, such as its log.
 pub async fn processes(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
     let (mut all, mut met) = (node_infos(backend).await?, BTreeSet::new());
     all.retain(|one| met.insert((one.known.node.clone(), one.known.address.clone())));

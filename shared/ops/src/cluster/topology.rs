@@ -82,14 +82,14 @@ fn line(part: &Part<'_>, one_of_several: bool) -> String {
     if one_of_several { format!("{}: {who}", part.role) } else { who }
 }
 
-/// The nodes and their groups. The fields beside these lists are those of the first group that has Raft.
+/// The nodes and their groups. The top-level state fields describe the first group that uses Raft.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterTopology {
     #[serde(flatten)]
     first: GroupState,
     /// Every node that is known or configured, by role and name.
     nodes: Vec<TopologyNode>,
-    /// One for each role that has nodes.
+    /// One group for each role that has nodes.
     groups: Vec<TopologyGroup>,
     #[serde(skip)]
     notes: Vec<String>,
@@ -103,7 +103,7 @@ struct GroupState {
     cluster: Option<String>,
     /// NODE_ID of the leader.
     leader: Option<String>,
-    /// The term of the leader, or else the latest.
+    /// The term of the leader, or the latest term if there is no leader.
     term: Option<Long>,
     /// A membership change is in progress.
     joint: bool,
@@ -113,9 +113,9 @@ struct GroupState {
 struct TopologyGroup {
     #[serde(flatten)]
     state: GroupState,
-    /// The role of its nodes.
+    /// The role of the group's nodes.
     role: &'static str,
-    /// False if their state is in Redis.
+    /// False if the nodes keep their state in Redis.
     raft: bool,
 }
 
@@ -125,7 +125,7 @@ struct TopologyNode {
     node: Option<String>,
     /// `lock`, `queue` or `cache`, if any node knows it.
     role: Option<&'static str>,
-    /// Where others reach it.
+    /// The address at which the node is reached.
     address: String,
     /// `leader`, `voter` or `learner`, if it is in a Raft group.
     part: Option<&'static str>,

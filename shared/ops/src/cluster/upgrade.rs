@@ -89,10 +89,11 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
         let whose = args.only.role.map_or_else(String::new, |role| format!("{role} "));
         let text = format!("no {whose}node that answered supports formats");
         return Err(Error::new(Code::Unavailable, text)
-            .hint("nodes of an earlier version do not: upgrade them one by one"));
+            .hint("the nodes run an earlier version: upgrade them one by one"));
     }
     if args.finish {
-        // The roles of one process can only go back together, so none goes ahead while another cannot.
+        // The roles of one process can only be downgraded together, so check that all of them are
+        // ready before finishing the upgrade of any.
         if replies.iter().any(|one| one.answer.as_ref().is_ok_and(NodeInfo::has_all_roles)) {
             if !refused.is_empty() {
                 return Err(refused.swap_remove(0));
@@ -112,7 +113,7 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
         for more in refused {
             first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
             if more.cause.as_deref() == Some(&Cause::FormatInDoubt) {
-                first = in_doubt(first);
+                first = mark_format_in_doubt(first);
             }
         }
         return Err(first);
@@ -131,7 +132,7 @@ fn pending(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
     pending.collect()
 }
 
-fn in_doubt(mut error: Error) -> Error {
+fn mark_format_in_doubt(mut error: Error) -> Error {
     error.cause = Some(Box::new(Cause::FormatInDoubt));
     error.hint(Cause::FormatInDoubt.to_string())
 }
@@ -148,7 +149,7 @@ async fn finish(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
     // The last attempt does not tell what earlier ones have left in the log.
     let explain = |error: Error| {
         let is_lost = matches!(error.fault.code, Code::Timeout | Code::Unavailable);
-        if is_lost { in_doubt(error) } else { error }
+        if is_lost { mark_format_in_doubt(error) } else { error }
     };
     let Served { reply, by } = answer.map_err(explain)?;
     let AdminReply::Formats(upgrade) = reply else { return Err(Error::unexpected(&by)) };

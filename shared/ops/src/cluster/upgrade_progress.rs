@@ -25,10 +25,10 @@ pub(super) struct Pending<'a> {
     pub(super) format: Format,
 }
 
-/// How far each role is with an upgrade.
+/// The upgrade progress of each role.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterUpgrade {
-    /// One for each role whose nodes can tell.
+    /// One entry for each role whose nodes can report their formats.
     items: Vec<RoleUpgrade>,
     #[serde(skip)]
     upgrades: Vec<Upgrade>,
@@ -42,13 +42,13 @@ pub(super) struct RoleUpgrade {
     pub(super) role: &'static str,
     /// The format that is active.
     format: u16,
-    /// The format at which the upgrade ends.
+    /// The target format of the upgrade.
     latest: u16,
     /// The latest format is active.
     finished: bool,
-    /// Why it cannot be activated yet.
+    /// Why the latest format cannot be activated yet.
     missing: Vec<String>,
-    /// The nodes that must support it; roles that share a Redis have the same.
+    /// The nodes that must support the latest format. Roles that share a Redis list the same nodes.
     nodes: Vec<UpgradeMember>,
     /// A format that is in the log of a node, but not committed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,17 +57,17 @@ pub(super) struct RoleUpgrade {
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct UpgradeMember {
-    /// Its NODE_ID.
+    /// NODE_ID of the node.
     node: String,
     /// `lock`, `queue` or `cache`.
     role: &'static str,
-    /// Where others reach it.
+    /// The address at which the node is reached.
     address: String,
-    /// It is running.
+    /// Whether the node is running.
     up: bool,
     /// Version of the program, if it is known.
     version: Option<String>,
-    /// The latest format that it has announced.
+    /// The latest format that the node has announced.
     format: Option<u16>,
 }
 

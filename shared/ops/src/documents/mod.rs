@@ -59,22 +59,22 @@ impl Document {
 
     /// All of it.
     pub fn whole(&self) -> Value {
-        whole(self.kind, self.fields.clone())
+        with_version_and_kind(self.kind, self.fields.clone())
     }
 
-    /// The same without a copy.
+    /// Like [`Self::whole`], but consumes the document to avoid cloning its fields.
     pub fn into_whole(self) -> Value {
-        whole(self.kind, self.fields)
+        with_version_and_kind(self.kind, self.fields)
     }
 
     /// A document for each record.
     pub fn lines(&self) -> Vec<Value> {
         let kind = self.item_kind.unwrap_or(self.kind);
-        self.records().iter().map(|fields| whole(kind, fields.clone())).collect()
+        self.records().iter().map(|fields| with_version_and_kind(kind, fields.clone())).collect()
     }
 }
 
-fn whole(kind: &str, fields: Value) -> Value {
+fn with_version_and_kind(kind: &str, fields: Value) -> Value {
     joined(json!({"apiVersion": API_VERSION, "kind": kind}), fields)
 }
 

@@ -1,4 +1,4 @@
-//! Why a queue, a job or a lock waits, in documents and for people.
+//! Renders the reasons why a queue, job or lock is waiting, as JSON and as text.
 
 use dsync_core::name::Name;
 use dsync_core::work::Finding;
@@ -8,24 +8,25 @@ use serde_json::{Map, Value};
 
 use crate::view::View;
 
-/// Something that is in the way.
+/// A condition that keeps a queue, job or lock from making progress.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Obstacle {
-    /// Its name for programs, such as `paused`, `no_consumer` or `in_flight_limit`. Later versions may add others.
+    /// A machine-readable name, such as `paused`, `no_consumer` or `in_flight_limit`. Later
+    /// versions may add others.
     reason: &'static str,
-    /// It has lasted, so the doctor warns of it.
+    /// Whether the condition has lasted long enough for the doctor to warn about it.
     warning: bool,
-    /// One sentence.
+    /// A one-sentence description of the condition.
     summary: String,
-    /// What removes it; commands stand between backticks.
+    /// How to fix the condition. Commands are enclosed in backticks.
     fix: String,
-    /// The figures and names of the summary, which depend on the reason.
+    /// The numbers and names used in `summary`. The fields depend on `reason`.
     details: Map<String, Value>,
 }
 
 impl Obstacle {
-    /// The findings on the queue or lock of that name.
-    pub(crate) fn all(name: &Name, findings: &[Finding]) -> Vec<Self> {
+    /// Converts the findings about the queue or lock `name` into obstacles.
+    pub(crate) fn from_findings(name: &Name, findings: &[Finding]) -> Vec<Self> {
         let of = |Finding { obstacle, is_warning }: &Finding| {
             let (reason, tagged) =
                 (obstacle.names().0, serde_json::to_value(obstacle).unwrap_or_default());
@@ -42,9 +43,10 @@ impl Obstacle {
         findings.iter().map(of).collect()
     }
 
-    /// Ends a view with them. As notes, they are not cut short, and leave `-o plain` as it is.
-    pub(crate) fn after(view: View, all: &[Self]) -> View {
-        all.iter().fold(view, |view, Self { warning, summary, fix, .. }| {
+    /// Appends the obstacles to `view` as notes, because notes are never truncated and do not
+    /// affect `-o plain`.
+    pub(crate) fn append_notes(view: View, obstacles: &[Self]) -> View {
+        obstacles.iter().fold(view, |view, Self { warning, summary, fix, .. }| {
             let label = if *warning { "warning" } else { "note" };
             view.note("").note(format!("{label}: {summary}")).note(format!("  fix: {fix}"))
         })

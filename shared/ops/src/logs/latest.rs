@@ -129,7 +129,7 @@ impl Tail {
     /// Reads the last lines of the nodes. It fails only if none of them answers.
     pub async fn latest(&self, filter: LogFilter, backend: &dyn Backend) -> Result<Latest> {
         if backend.is_paged() && self.nodes.len() > NAMED_MAX {
-            return Err(Error::usage(format!("more than {NAMED_MAX} nodes are named")));
+            return Err(Error::usage(format!("a request cannot name more than {NAMED_MAX} nodes")));
         }
         let mut sources = source::all(&self.nodes, backend).await?;
         let asked = join_all(sources.iter_mut().map(|one| self.read(one, filter, backend))).await;

@@ -38,21 +38,21 @@ pub struct Logged {
 struct LogEntry<'a> {
     /// NODE_ID of the node that logged it.
     node: &'a str,
-    /// When, by that node's clock, in UTC.
+    /// The time of the line in UTC, by the node's clock.
     at: String,
-    /// The same, since 1970.
+    /// The time of the line in milliseconds since 1970.
     at_ms: u64,
-    /// Its number in this run of the node.
+    /// The sequence number of the line since the node started.
     seq: Long,
     /// `error`, `warn`, `info`, `debug` or `trace`.
     level: &'static str,
-    /// The name of the event that it reports.
+    /// The name of the event that the line reports.
     event: Option<&'a str>,
     /// The module that logged it.
     target: &'a str,
     /// The text.
     message: &'a str,
-    /// Names with their values, which are strings.
+    /// The structured fields of the line. All values are strings.
     fields: Map<String, Value>,
 }
 
@@ -103,7 +103,7 @@ impl Kind {
 /// The latest log lines of the nodes.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct LogLineList {
-    /// Oldest first.
+    /// The log lines, oldest first.
     #[schemars(with = "Vec<LogEntry<'static>>")]
     pub items: Vec<Logged>,
     /// The nodes whose lines are missing.
@@ -122,10 +122,10 @@ impl Answer for LogLineList {
     }
 }
 
-/// What happened to the nodes lately.
+/// The recent events of the nodes.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct NodeEventList {
-    /// Oldest first.
+    /// The events, oldest first.
     #[schemars(with = "Vec<LogEntry<'static>>")]
     pub items: Vec<Logged>,
     /// The nodes whose lines are missing.
@@ -140,17 +140,18 @@ impl Answer for NodeEventList {
     const ITEM_KIND: Option<&'static str> = Some(Kind::Events.of_one());
 
     fn view(&self) -> View {
-        let lines = without_echoes(&self.items)
+        let lines = deduplicate_events(&self.items)
             .map(|one| Section::Line(cells(Kind::Events, one, self.width)));
         list(self.document(), Kind::Events, &self.items, self.width).at_terminal(lines.collect())
     }
 }
 
-/// Leaves out an event that another node has just logged too, such as a token that was sent to all of them.
-fn without_echoes(events: &[Logged]) -> impl Iterator<Item = &Logged> {
+/// Filters out events that another node has just logged too, such as an admin action that sent a
+/// token to every node.
+fn deduplicate_events(events: &[Logged]) -> impl Iterator<Item = &Logged> {
     const SAME_EVENT_MS: u64 = 2_000;
-    let is_echo = |one: &Logged, earlier: &Logged| {
-        // Each node sees the caller at another port.
+    let is_duplicate = |one: &Logged, earlier: &Logged| {
+        // Ignore the caller's address, because each node sees a different source port.
         let [own, others] = [one, earlier].map(|it| {
             it.line.fields.iter().filter(|(name, _)| name != "address" && name != "caller")
         });
@@ -163,7 +164,7 @@ fn without_echoes(events: &[Logged]) -> impl Iterator<Item = &Logged> {
         let mut recent = events.iter().take(at).rev().take_while(|earlier| {
             one.line.at_ms.saturating_sub(earlier.line.at_ms) < SAME_EVENT_MS
         });
-        (!recent.any(|earlier| is_echo(one, earlier))).then_some(one)
+        (!recent.any(|earlier| is_duplicate(one, earlier))).then_some(one)
     })
 }
 

@@ -29,15 +29,15 @@ impl Operation for Config {
 /// The effective configuration of a node.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct NodeConfig {
-    /// One for each key.
+    /// One entry for each setting.
     items: Vec<NodeSetting>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct NodeSetting {
-    /// As in a node file.
+    /// The name of the setting, as in a node file.
     key: String,
-    /// Secrets are masked.
+    /// The value of the setting. Secrets are masked.
     value: String,
     /// `flag`, `environment`, `default`, or a file and its line.
     source: String,

@@ -36,7 +36,7 @@ impl WhichNode {
             if let AdminReply::Node(info) = reply { Ok(*info) } else { Err(Error::unexpected(&by)) }
         };
         let mut info = ask(None).await?;
-        // Only a node that is asked directly speaks for all its roles.
+        // A forwarded request reports on only one role, so query each role and merge the replies.
         if info.has_all_roles() && route.target.is_some() {
             info = ask(Some(Role::Lock)).await?;
             for role in [Role::Queue, Role::Cache] {
@@ -66,24 +66,24 @@ impl Operation for Info {
     }
 }
 
-/// What a node says of itself.
+/// The state of a node, as reported by that node.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct NodeDetails {
-    /// Its NODE_ID.
+    /// NODE_ID of the node.
     node: String,
-    /// `lock`, `queue`, `cache` or `all`.
+    /// The role of the node: `lock`, `queue`, `cache` or `all`.
     role: &'static str,
     /// `serving`, or why it does not serve: `forming`, `joining`, `no-leader`, …
     state: String,
-    /// Where others reach it.
+    /// The address at which the node is reached.
     address: String,
-    /// Where it listens.
+    /// The address on which the node listens.
     listen: String,
     /// Version of the program.
     version: String,
-    /// Id of the cluster that it belongs to.
+    /// Id of the cluster that the node belongs to.
     cluster: Option<String>,
-    /// It rises with every start of the node.
+    /// A number that increases with every start of the node.
     incarnation: Long,
     /// Time since the process started.
     uptime_ms: u64,
@@ -91,13 +91,13 @@ pub struct NodeDetails {
     connections: u32,
     /// Process id.
     pid: u32,
-    /// What is wrong with it now.
+    /// The current problems of the node.
     problems: Vec<String>,
     /// The last warnings in its log, oldest first.
     warnings: Vec<String>,
-    /// The other nodes, as it sees them.
+    /// The other nodes, as this node sees them.
     peers: Vec<NodePeer>,
-    /// Its effective configuration.
+    /// The effective configuration of the node.
     settings: Vec<NodeSetting>,
 }
 
@@ -107,9 +107,9 @@ struct NodePeer {
     node: Option<String>,
     /// The address that is configured or learned.
     address: String,
-    /// Time since it last answered a greeting.
+    /// Time since the peer last answered a hello message.
     last_hello_age_ms: Option<u64>,
-    /// Why the last greeting failed.
+    /// Why the last hello message failed.
     last_error: Option<String>,
 }
 

@@ -33,9 +33,9 @@ pub struct NodeReply<T> {
 /// A node that did not answer.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct UnreachableNode {
-    /// Its NODE_ID, or its address.
+    /// The NODE_ID of the node, or its address if the id is unknown.
     pub node: String,
-    /// Why.
+    /// Why the node did not answer.
     pub error: String,
 }
 
@@ -62,7 +62,7 @@ impl NodeRef {
     }
 }
 
-/// The number of nodes among these, where one with all roles counts once.
+/// Counts the distinct nodes. A node with all roles counts once.
 pub fn count_nodes<'a>(all: impl IntoIterator<Item = &'a NodeRef>) -> usize {
     all.into_iter().map(|one| (&one.node, &one.address)).collect::<BTreeSet<_>>().len()
 }

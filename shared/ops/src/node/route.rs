@@ -11,7 +11,7 @@ pub struct NodeRoute {
     pub direct: Option<Client>,
     /// The node that must answer; `None`: the first that gets the request.
     pub target: Option<String>,
-    /// The role that is meant, should that node have all.
+    /// The role that should handle the request, if the node has all roles.
     pub role: Option<Role>,
 }
 
@@ -21,18 +21,18 @@ impl NodeRoute {
         Self { target: Some(target.into()), ..Self::default() }
     }
 
-    /// The same route to that role of the node.
+    /// Sets the role of the node that should handle the request.
     #[must_use]
     pub fn in_role(self, role: Option<Role>) -> Self {
         Self { role, ..self }
     }
 
-    /// The target of an admin request.
+    /// Returns the target string for an admin request, which encodes the node and the role.
     pub fn admin_target(&self) -> Option<String> {
         target_of(self.target.as_deref(), self.role)
     }
 
-    /// The route for a directory that has every role of every node.
+    /// Returns the route for requesting a node directory that lists every role of every node.
     pub fn for_directory() -> Self {
         Self::default().in_role(Some(Role::Lock))
     }

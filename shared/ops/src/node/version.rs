@@ -29,7 +29,7 @@ impl Operation for Version {
 /// The version that a node runs.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct NodeVersion {
-    /// Its NODE_ID.
+    /// NODE_ID of the node.
     node: String,
     /// Version of the program.
     version: String,

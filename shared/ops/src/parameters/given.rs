@@ -70,11 +70,11 @@ impl Given {
             given.add_raw(specs, fields)
         };
         added.map(|()| given).map_err(|mut error| {
-            // It is a field of the object, not a parameter of the route.
+            // Drop the cause: the unknown name is an object field, not a route parameter.
             let is_unknown =
                 |cause: &mut Box<Cause>| matches!(**cause, Cause::UnknownParameter { .. });
             if error.cause.take_if(is_unknown).is_some() {
-                error.fault.hint = Some(format!("it takes {}", names(specs)));
+                error.fault.hint = Some(format!("valid fields are {}", parameter_names(specs)));
             }
             error
         })
@@ -107,8 +107,9 @@ impl Given {
         self.name.as_str().unwrap_or_default()
     }
 
-    /// Feeds what the request asks for to a hasher. Left out is what a repetition may change: how long it waits, for
-    /// what, and the acknowledgements that travel with a pop.
+    /// Hashes the parameters and body of the request. Excludes the parameters that a retry may
+    /// change: the selected field, the wait, the durability, and the acknowledgements that are
+    /// piggybacked on a pop.
     pub fn hash_request(&self, hasher: &mut impl Hasher) {
         let may_change = [FIELD, "wait", "durability", "done", "results"];
         let asked = self.values.iter().filter(|(name, _)| !may_change.contains(name));
@@ -177,7 +178,7 @@ fn of_json(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value,
         }
         Some(_) => Ok(json.into()),
         None if has_more_values(json.as_bytes(), VALUES_MAX) => Err("JSON of at most 10000 values"),
-        None => serde_json::from_str(json).map_err(|_| "JSON that can be read"),
+        None => serde_json::from_str(json).map_err(|_| "valid JSON"),
     }
 }
 
@@ -199,10 +200,11 @@ fn find(name: &str, specs: &[Spec]) -> Result<(&'static str, Shape)> {
 
 fn unknown(name: &str, specs: &[Spec]) -> Error {
     let cause = Cause::UnknownParameter { name: name.chars().take(64).collect() };
-    Error::of(Code::InvalidArgument, cause).hint(format!("this route takes {}", names(specs)))
+    Error::from_cause(Code::InvalidArgument, cause)
+        .hint(format!("this route takes {}", parameter_names(specs)))
 }
 
-fn names(specs: &[Spec]) -> String {
+fn parameter_names(specs: &[Spec]) -> String {
     let own = specs.iter().filter(|spec| spec.location == Location::Query);
     match own.map(|spec| spec.name).collect::<Vec<_>>().as_slice() {
         [] => "no parameters".to_owned(),
@@ -219,7 +221,7 @@ fn missing(spec: &Spec) -> Error {
 }
 
 fn string(name: &str, value: Value) -> Result<Value> {
-    if value.is_string() { Ok(value) } else { Err(wrong(name, &value, "a list of texts")) }
+    if value.is_string() { Ok(value) } else { Err(wrong(name, &value, "a list of strings")) }
 }
 
 fn milliseconds(name: &str, value: &Value) -> Result<Value> {
@@ -244,7 +246,7 @@ fn pairs(own: &str, name: &str, value: Value) -> Result<Value> {
         if value.is_string() {
             Ok(json!([member, value]))
         } else {
-            Err(wrong(name, &value, "texts"))
+            Err(wrong(name, &value, "a string"))
         }
     };
     fields.into_iter().map(pair).collect()
@@ -255,7 +257,7 @@ fn object(body: &[u8]) -> Result<RawObject<'_>> {
     if body.trim_ascii().is_empty() {
         return Ok(RawObject::default());
     }
-    let hint = "parameters are in the query, or in a JSON object such as {\"ttl\": \"30s\"}";
+    let hint = "pass parameters in the query, or in a JSON object such as {\"ttl\": \"30s\"}";
     match serde_json::from_slice(body) {
         Ok(fields) => Ok(fields),
         Err(error) if error.is_data() && body.trim_ascii_start().starts_with(b"{") => {

@@ -1,4 +1,5 @@
-//! Limits of JSON from outside. Decoded, a list of small values takes forty times its length.
+//! Size limits for untrusted JSON. A list of small values takes about 40 times as much memory once
+//! it is decoded.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -7,10 +8,11 @@ use std::ops::Deref;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// Maximum number of the values in a parameter, and of the fields of a body. Each verb has a lower one for its lists.
+/// Maximum number of values in one parameter, and of fields in a request body. Each verb applies a
+/// lower limit to its own lists.
 pub(super) const VALUES_MAX: usize = 10_000;
 
-/// A list of at most `MAX` items. A longer one is refused while it is read.
+/// A list of at most `MAX` items. Deserialization fails as soon as the limit is exceeded.
 #[derive(Debug)]
 pub struct AtMost<T, const MAX: usize>(Vec<T>);
 
@@ -36,13 +38,13 @@ impl<T, const MAX: usize> From<AtMost<T, MAX>> for Vec<T> {
 
 impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for AtMost<T, MAX> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_seq(Items::<T, MAX>(PhantomData))
+        from.deserialize_seq(AtMostVisitor::<T, MAX>(PhantomData))
     }
 }
 
-struct Items<T, const MAX: usize>(PhantomData<T>);
+struct AtMostVisitor<T, const MAX: usize>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for Items<T, MAX> {
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for AtMostVisitor<T, MAX> {
     type Value = AtMost<T, MAX>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -61,21 +63,22 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for Items<T, MAX> 
     }
 }
 
-/// Whether JSON has more than about so many values, at all its levels together. Nothing is decoded for that.
-pub fn has_more_values(json: &[u8], most: usize) -> bool {
-    if json.len() <= most {
+/// Returns whether `json` contains more than roughly `limit` values across all nesting levels,
+/// without decoding it.
+pub fn has_more_values(json: &[u8], limit: usize) -> bool {
+    if json.len() <= limit {
         return false;
     }
-    let (mut values, mut is_text, mut is_escaped) = (0, false, false);
+    let (mut values, mut in_string, mut is_escaped) = (0, false, false);
     json.iter().any(|byte| {
         match byte {
             _ if is_escaped => is_escaped = false,
             b'\\' => is_escaped = true,
-            b'"' => is_text = !is_text,
-            b',' | b'[' | b'{' if !is_text => values += 1,
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => values += 1,
             _ => {}
         }
-        values > most
+        values > limit
     })
 }
 

@@ -39,7 +39,9 @@ impl<'de> Visitor<'de> for RawObject<'de> {
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> std::result::Result<Self, A::Error> {
         while let Some(field) = map.next_entry()? {
             if self.0.len() == VALUES_MAX {
-                return Err(A::Error::custom(format!("it has more than {VALUES_MAX} fields")));
+                return Err(A::Error::custom(format!(
+                    "the object has more than {VALUES_MAX} fields"
+                )));
             }
             self.0.push(field);
         }
@@ -75,7 +77,7 @@ impl Parameter for Verbatim {
             json if json == "null" => Ok(Self::Null),
             json if json.starts_with('"') => serde_json::from_str(&json)
                 .map(Self::Text)
-                .map_err(|_| Error::usage(format!("{name} has an escape that is not Unicode"))),
+                .map_err(|_| Error::usage(format!("{name} contains an invalid Unicode escape"))),
             json => Ok(Self::Text(json)),
         }
     }

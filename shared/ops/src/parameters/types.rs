@@ -19,7 +19,7 @@ use crate::{Error, Result, human, parse};
 /// The longest duration, in milliseconds. Most parameters have a lower limit, which the core checks.
 pub(super) const LONGEST_MS: u64 = LONG_DELAY_MAX_MS;
 
-const NO_CONTROLS: &str = r"^[^\x00-\x1f\x7f-\x9f]+$";
+const NO_CONTROL_CHARS_PATTERN: &str = r"^[^\x00-\x1f\x7f-\x9f]+$";
 
 /// A value as a string. A whole number counts as one, so that an id or a token can be either.
 pub(super) fn text(name: &str, value: &Value) -> Result<String> {
@@ -27,11 +27,9 @@ pub(super) fn text(name: &str, value: &Value) -> Result<String> {
         Value::String(text) => Ok(text.clone()),
         Value::Number(number) if number.is_i64() || number.is_u64() => Ok(number.to_string()),
         // It may have been written in another way: 1.10, 1e2, or with more digits.
-        Value::Number(_) => {
-            Err(wrong(name, value, "a whole number of 64 bits: write it as a text"))
-        }
+        Value::Number(_) => Err(wrong(name, value, "a 64-bit integer: pass it as a string")),
         Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
-            Err(wrong(name, value, "a text"))
+            Err(wrong(name, value, "a string"))
         }
     }
 }
@@ -72,9 +70,9 @@ scalars! {
     u32: {"type": "integer", "minimum": 0, "maximum": u32::MAX}, |name, value| number(name, value);
     u64: {"type": "integer", "minimum": 0}, |name, value| number(name, value);
     i64: {"type": "integer"}, |name, value| number(name, value);
-    Name: {"type": "string", "minLength": 1, "maxLength": 255, "pattern": NO_CONTROLS, "description": "At most 255 bytes, without control characters"},
+    Name: {"type": "string", "minLength": 1, "maxLength": 255, "pattern": NO_CONTROL_CHARS_PATTERN, "description": "At most 255 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
-    LongKey: {"type": "string", "minLength": 1, "maxLength": 1024, "pattern": NO_CONTROLS, "description": "At most 1024 bytes, without control characters"},
+    LongKey: {"type": "string", "minLength": 1, "maxLength": 1024, "pattern": NO_CONTROL_CHARS_PATTERN, "description": "At most 1024 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
     JobId: {"type": "string", "pattern": r"^[^\s\x00-\x1f\x7f-\x9f]{1,128}$"}, no_blanks: true,
         |name, value| Ok(Self::parse(&text(name, value)?)?);
@@ -121,7 +119,7 @@ fn whole(value: &Value) -> Value {
 
 fn number<T: std::str::FromStr>(name: &str, value: &Value) -> Result<T> {
     parsed(name, &whole(value), |text| {
-        text.parse().map_err(|_| format!("{text:?} is not a whole number in its range"))
+        text.parse().map_err(|_| format!("{text:?} is not a whole number in the allowed range"))
     })
 }
 
@@ -228,7 +226,7 @@ impl<T: Parameter> Parameter for Vec<T> {
         let all = value.as_array().ok_or_else(|| wrong(name, value, "a list"))?;
         let one = |(at, one): (usize, &Value)| match T::SHAPE {
             Shape::Objects => T::parse(&format!("{name}[{at}]"), one),
-            Shape::Scalar if !one.is_string() => Err(wrong(name, one, "a list of texts")),
+            Shape::Scalar if !one.is_string() => Err(wrong(name, one, "a list of strings")),
             Shape::Scalar | Shape::Duration | Shape::List | Shape::Pairs => T::parse(name, one),
         };
         all.iter().enumerate().map(one).collect()

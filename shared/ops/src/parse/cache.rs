@@ -13,7 +13,7 @@ pub fn key(text: &str) -> Result<Key, String> {
     Key::parse("key", text).map_err(with_hint)
 }
 
-/// A time to live of a key: 1 ms to ten years.
+/// Parses the time to live of a key, which must be between 1 ms and ten years.
 pub fn ttl_of_key(text: &str) -> Result<Duration, String> {
     let ttl = any_duration(text)?;
     if ttl > TTL_MAX {

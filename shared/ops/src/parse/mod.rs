@@ -92,7 +92,7 @@ pub fn wait(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// `K/N` permits, or `N` for one of so many.
+/// Parses `K/N` as K of N permits. A plain `N` means `1/N`.
 pub fn permits(text: &str) -> Result<Mode, String> {
     let bad = || format!("{text:?} is not K/N with 1 <= K <= N; write 2/5 to take 2 of 5 permits");
     let (take, of) = text.split_once('/').unwrap_or(("1", text));

@@ -12,8 +12,9 @@ use super::{ZERO, any_duration, duration, ttl};
 /// Maximum length of an error message or a reason.
 const TEXT_MAX: usize = 8 * 1024;
 
-/// September 2001. A smaller number is a year, a date or a time of day; only 0 means "at once".
-const SECONDS_MIN: u64 = 1_000_000_000;
+/// The smallest accepted Unix timestamp (September 2001), other than 0 for "immediately". A smaller
+/// number was probably meant as a year, a date or a time of day.
+const UNIX_SECONDS_MIN: u64 = 1_000_000_000;
 
 /// A delay or a pause: at most 30 days.
 pub fn delay(text: &str) -> Result<Duration, String> {
@@ -110,7 +111,7 @@ pub struct Priority(pub u8);
 pub fn priority(text: &str) -> Result<Priority, String> {
     match text.parse() {
         Ok(priority @ ..=PRIORITY_MAX) => Ok(Priority(priority)),
-        _ => Err(format!("{text} is not in 0 to {PRIORITY_MAX}")),
+        _ => Err(format!("{text} is not in the range 0 to {PRIORITY_MAX}")),
     }
 }
 
@@ -128,7 +129,7 @@ pub fn time(text: &str) -> Result<Time, String> {
     };
     let (whole, ms) = without_fraction(text.trim()).ok_or_else(bad)?;
     let seconds = whole.trim_start_matches('@').parse().ok();
-    if seconds.is_some_and(|seconds| (1..SECONDS_MIN).contains(&seconds)) {
+    if seconds.is_some_and(|seconds| (1..UNIX_SECONDS_MIN).contains(&seconds)) {
         return Err(format!(
             "{text:?} as seconds since 1970 is decades ago; write a date as 2026-11-25T18:30:00Z"
         ));
@@ -176,7 +177,7 @@ fn zoned(text: &str) -> Option<(&str, i64)> {
     let (time, offset) = text.split_at_checked(text.rfind(['+', '-'])?)?;
     let sign = if offset.starts_with('-') { -1 } else { 1 };
     let digits = offset.get(1..)?;
-    // `date +%z` writes no colon.
+    // The colon is optional, because `date +%z` prints the offset without one.
     let (hours, minutes) = digits
         .split_once(':')
         .or_else(|| digits.split_at_checked(2).filter(|_| digits.len() == 4))?;

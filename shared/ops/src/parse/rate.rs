@@ -59,7 +59,7 @@ pub fn rate(text: &str) -> Result<RateLimit, String> {
     let limit = RateLimit(u32::try_from(jobs).ok().map(|jobs| Rate { jobs, per_ms }));
     if jobs > JOBS_MAX || per_ms > DELAY_MAX_MS || u64::from(limit.per_second()) > JOBS_MAX {
         return Err(format!(
-            "{text:?} is not in 1 to {JOBS_MAX} jobs in at most 30d, and at most {JOBS_MAX} per second"
+            "{text:?} is out of range; use 1 to {JOBS_MAX} jobs per period of at most 30d, and at most {JOBS_MAX} per second"
         ));
     }
     Ok(limit)

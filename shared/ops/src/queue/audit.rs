@@ -42,7 +42,7 @@ pub struct QueueAudit {
     queue: String,
     /// `healthy` or `failed`.
     verdict: &'static str,
-    /// What does not match.
+    /// The inconsistencies that were found.
     findings: Vec<String>,
 }
 

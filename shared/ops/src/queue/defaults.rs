@@ -91,7 +91,7 @@ struct NewDefaults {
 }
 
 impl NewDefaults {
-    fn change(&self, unset: &[DefaultArg], creates: bool) -> Result<SettingsChange> {
+    fn settings_change(&self, unset: &[DefaultArg], creates: bool) -> Result<SettingsChange> {
         let ms = |time: Option<_>| time.map(human::millis);
         let is_given = |which: &DefaultArg| match which {
             DefaultArg::Lease => self.lease.is_some(),
@@ -100,7 +100,7 @@ impl NewDefaults {
             DefaultArg::Retention => self.retention.is_some(),
         };
         if unset.iter().any(is_given) {
-            return Err(Error::usage("a default is both given and unset"));
+            return Err(Error::usage("cannot set and unset the same default"));
         }
         let changes = |which| is_given(&which) || unset.contains(&which);
         Ok(SettingsChange {
@@ -121,7 +121,8 @@ impl NewDefaults {
     ) -> Result<QueueDefaults> {
         let found = details(backend, &self.queue).await?;
         let now = found.as_ref().and_then(|found| found.settings);
-        let (change, mut settings) = (self.change(unset, creates)?, now.unwrap_or_default());
+        let (change, mut settings) =
+            (self.settings_change(unset, creates)?, now.unwrap_or_default());
         let changes = change.settings(now) != now;
         if changes {
             adjust(backend, &self.queue, change, (&Limits::default(), now)).await?;
@@ -137,7 +138,7 @@ impl NewDefaults {
     }
 }
 
-/// What a queue fills in; null: it has no such default.
+/// The defaults of a queue. A field is null if that default is not set.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct DefaultFields {
     /// Lease of a pop.
@@ -146,7 +147,7 @@ pub(super) struct DefaultFields {
     max_attempts: Option<u32>,
     /// Delay before the first retry.
     backoff_ms: Option<u64>,
-    /// How long the end and the result of a job are kept.
+    /// How long the final state and the result of a job are kept.
     retention_ms: Option<u64>,
 }
 

@@ -8,7 +8,7 @@ use dsync_core::queue::{JobId, JobLookup, Query};
 use percent_encoding::percent_decode_str;
 use sha2::{Digest as _, Sha256};
 
-use super::jobs::find;
+use super::jobs::send_lookup;
 use super::kind::DJANGO_PAYLOAD_PREFIX;
 use super::service::if_supported;
 use crate::{Backend, Result};
@@ -30,10 +30,10 @@ async fn find_task(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<Op
     let Some(decoded) = decode(backend, queue, id.as_str()).await? else { return Ok(None) };
     let lookup = |id: &JobId| Query::Lookup { queue: queue.clone(), id: id.clone(), whole: false };
     backend.renew_time();
-    if find(backend, lookup(id)).await? != JobLookup::Unknown {
+    if send_lookup(backend, lookup(id)).await? != JobLookup::Unknown {
         return Ok(None);
     }
-    let may_be_task = match find(backend, lookup(&decoded)).await? {
+    let may_be_task = match send_lookup(backend, lookup(&decoded)).await? {
         JobLookup::Present(job) => job.view.payload.starts_with(DJANGO_PAYLOAD_PREFIX),
         JobLookup::Ended(_) => true,
         JobLookup::Unknown => false,

@@ -63,7 +63,7 @@ impl Operation for ClearFence {
     }
 }
 
-/// A fence that a queue does not have now.
+/// The result of clearing a fence of a queue.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueFence {
     /// Name of the queue.
@@ -81,7 +81,7 @@ impl Answer for QueueFence {
         let columns = "QUEUE:queue,FENCE:fence_name,RESULT:result";
         View::from(self.document())
             .columns(columns)
-            .look("RESULT", Look::Worded(&[("none", "there was no fence")]))
+            .style_columns("RESULT", Look::Worded(&[("none", "there was no fence")]))
             .named("queue")
     }
 }

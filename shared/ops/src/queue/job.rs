@@ -52,7 +52,7 @@ pub(super) struct Due {
     /// Time before which it is not delivered: 2026-11-25T18:30:00Z, or seconds since 1970
     #[arg(long, value_name = "TIME", value_parser = parse::time)]
     at: Option<Time>,
-    /// The same in milliseconds since 1970
+    /// Time before which it is not delivered, in milliseconds since 1970
     #[arg(skip)]
     at_ms: Option<u64>,
 }
@@ -247,7 +247,7 @@ pub struct Payload {
     /// The payload, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload: Option<String>,
-    /// The payload in base64, if it is not.
+    /// The payload in base64, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
 }

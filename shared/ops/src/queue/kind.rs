@@ -1,4 +1,5 @@
-//! The kind of a job, by which dead jobs are grouped: its header `kind`, or the name of its task in Celery or Django.
+//! Determines the kind of a job, which is used to group dead letters. The kind is the job's `kind`
+//! header, or else its Celery or Django task name.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -11,23 +12,26 @@ const KIND_MAX: usize = 200;
 /// The payload of every Django task begins with these bytes.
 pub(super) const DJANGO_PAYLOAD_PREFIX: &[u8] = b"{\"task\":";
 
-/// The beginning of the payload, if that is a JSON object in base64, as Celery sends its messages by SQS.
-pub(super) fn decoded(payload: &[u8]) -> Option<String> {
+/// Decodes the start of the payload if it is a base64-encoded JSON object, which is how Celery
+/// sends its messages over SQS.
+pub(super) fn decode_celery_envelope(payload: &[u8]) -> Option<String> {
     let beginning = payload.get(..PEEK_BYTES).unwrap_or(payload);
     let bytes = BASE64_STANDARD.decode(beginning).ok().filter(|it| it.starts_with(b"{\""))?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-pub(super) fn of(job: &JobView) -> Option<String> {
+pub(super) fn job_kind(job: &JobView) -> Option<String> {
     let stated = job.headers.iter().find(|(name, _)| name == KIND_HEADER);
-    let kind = stated.map(|(_, kind)| kind.clone()).or_else(|| task(&job.payload))?;
+    let kind = stated.map(|(_, kind)| kind.clone()).or_else(|| task_name(&job.payload))?;
     Some(abridged(&kind, KIND_MAX))
 }
 
-/// Only the beginning of a payload is at hand, which is no whole document. Django's begins with its task. In Celery's,
-/// nothing of the user's comes before it but in base64.
-fn task(payload: &[u8]) -> Option<String> {
-    let envelope = decoded(payload);
+/// Extracts the task name from a Celery or Django payload.
+///
+/// The payload may be truncated, so it cannot be parsed as JSON. A text search is safe: Django's
+/// payload starts with the task name, and in Celery's any user data before it is base64-encoded.
+fn task_name(payload: &[u8]) -> Option<String> {
+    let envelope = decode_celery_envelope(payload);
     let rest = match &envelope {
         Some(envelope) => envelope.split_once("\"task\":")?.1.as_bytes(),
         None => payload.strip_prefix(DJANGO_PAYLOAD_PREFIX)?,
@@ -44,8 +48,11 @@ mod tests {
         let rest = "x".repeat(9_000);
         let celery =
             format!(r#"{{"body": "W10=", "headers": {{"task": "shop.pay", "a": "{rest}"}}}}"#);
-        assert_eq!(task(BASE64_STANDARD.encode(celery).as_bytes()).as_deref(), Some("shop.pay"));
-        assert_eq!(task(br#"{"task":"shop.mail","args":["cut"#).as_deref(), Some("shop.mail"));
-        assert_eq!(task(br#"{"args":{"task":"inner"}}"#), None);
+        assert_eq!(
+            task_name(BASE64_STANDARD.encode(celery).as_bytes()).as_deref(),
+            Some("shop.pay")
+        );
+        assert_eq!(task_name(br#"{"task":"shop.mail","args":["cut"#).as_deref(), Some("shop.mail"));
+        assert_eq!(task_name(br#"{"args":{"task":"inner"}}"#), None);
     }
 }

@@ -66,7 +66,7 @@ enum OverflowArg {
 word_parameters!(OverflowArg);
 
 impl Limit {
-    fn change(&self) -> SettingsChange {
+    fn settings_change(&self) -> SettingsChange {
         SettingsChange {
             max_jobs: self.max_jobs,
             overflow: self.overflow.map(|how| match how {
@@ -78,7 +78,8 @@ impl Limit {
             burst: self.burst,
             dedup_ms: self.dedup.map(human::millis),
             max_per_group: self.max_per_group,
-            // Giving the default brings its exceptions back.
+            // Store the default as "not set", so that the doctor again adapts the threshold to the
+            // queue, for example to its longest jobs.
             warn_after_ms: self
                 .warn_after
                 .map(|time| Some(human::millis(time)).filter(|ms| *ms != WARN_AFTER_MS)),
@@ -92,7 +93,7 @@ impl Operation for Limit {
     type Answer = QueueLimits;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
-        let (queue, change) = (&self.queue, self.change());
+        let (queue, change) = (&self.queue, self.settings_change());
         let (mut limits, mut settings) = current(backend, queue).await?;
         if self.warn_after.is_some()
             || change.limits(&limits) != limits
@@ -138,7 +139,7 @@ pub(super) struct LimitFields {
     dedup_ms: u64,
     #[serde(flatten)]
     further: Option<FurtherLimits>,
-    /// In `limit` and `show`, if it is set: how long jobs may wait before the doctor warns.
+    /// How long jobs may wait before the doctor warns. Returned by `limit` and `show`, if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) warn_after_ms: Option<u64>,
 }
@@ -244,6 +245,6 @@ mod tests {
         let given = Given::of_request(Limit::specs(), "q".to_owned(), query, b"").unwrap();
         let now = Limits { max_jobs: 5, rate_per_s: 7, dedup_ms: 9, ..Limits::default() };
         let wanted = Limits { max_jobs: 0, overflow: Overflow::DropOldest, ..now };
-        assert_eq!(Limit::read(&given).unwrap().change().limits(&now), wanted);
+        assert_eq!(Limit::read(&given).unwrap().settings_change().limits(&now), wanted);
     }
 }

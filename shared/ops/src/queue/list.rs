@@ -6,9 +6,9 @@ use dsync_core::queue::{Query, QueryResult, Stats};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::memory::{add_memory, with_memory};
+use super::memory::{add_memory, with_memory_columns};
 use super::service::{QueryReply, query};
-use super::stats::{Counts, PAUSED, RateFields, Rates, state_cell, with_rates};
+use super::stats::{Counts, DEFAULT_PAUSE_LABELS, RateFields, Rates, state_cell, with_rates};
 use crate::view::{Look, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route};
 
@@ -90,7 +90,7 @@ struct QueueSummary {
 }
 
 impl QueueList {
-    /// Fetches the memory of the queues.
+    /// Fetches the memory usage of the queues and adds it to the answer.
     pub async fn with_memory(mut self, backend: &dyn Backend) -> Result<Self> {
         add_memory(backend, self.items.iter_mut().map(|item| &mut item.counts).collect()).await?;
         Ok(self)
@@ -115,9 +115,9 @@ impl Answer for QueueList {
         let states = self.items.iter().map(|one| state_cell(one.counts.paused.as_deref()));
         let table = Table::of(document.records(), columns).fill("STATE", states);
         let table = with_rates(table, &document, self.has_rates)
-            .look("STATE", Look::Worded(PAUSED))
-            .look("BYTES", Look::Spare);
-        let wider = with_memory(table.clone(), self.items.iter().map(|item| &item.counts));
+            .style_columns("STATE", Look::Worded(DEFAULT_PAUSE_LABELS))
+            .style_columns("BYTES", Look::Spare);
+        let wider = with_memory_columns(table.clone(), self.items.iter().map(|item| &item.counts));
         View::from(document).table(table).at_terminal(wider).named("queue")
     }
 }

@@ -1,4 +1,4 @@
-//! The memory of queues, as a part of their documents.
+//! The memory usage of queues, as shown in JSON answers and tables.
 
 use dsync_core::name::Name;
 use dsync_core::queue::{self as core, Discarded, Footprint, Query, QueryResult};
@@ -10,20 +10,21 @@ use super::stats::Counts;
 use crate::view::{Cell, Look, Section, Table};
 use crate::{Backend, Result, human};
 
-/// The memory that a queue takes, and what it has deleted to stay within its limits. With Redis, sizes are estimates.
+/// The memory usage of a queue, and how much data it has discarded to stay within its limits. With
+/// Redis, sizes are estimates.
 #[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
 pub(super) struct QueueMemory {
     total_bytes: u64,
-    /// Ready, delayed and leased jobs.
+    /// Bytes used by ready, delayed and leased jobs.
     job_bytes: u64,
     dead_letter_bytes: u64,
-    /// Results and error messages, which are trimmed when memory is short.
+    /// Bytes used by results and error messages, which are trimmed when memory is low.
     history_bytes: u64,
-    /// Results that were deleted before their retention was over.
+    /// Number of results that were deleted before their retention period ended.
     trimmed_results: u64,
-    /// How often the errors of a job were shortened.
+    /// Number of times that a job's error list was shortened.
     trimmed_errors: u64,
-    /// Dead letters that were deleted because they were too many or too old.
+    /// Number of dead letters that were deleted because there were too many or they were too old.
     dropped_dead_letters: u64,
 }
 
@@ -44,7 +45,7 @@ impl From<core::QueueMemory> for QueueMemory {
 }
 
 impl QueueMemory {
-    /// A line for `queue show`.
+    /// Returns a one-line summary of the memory usage for `queue show`.
     pub(super) fn summary(&self) -> String {
         let [total, jobs, dead, history] =
             [self.total_bytes, self.job_bytes, self.dead_letter_bytes, self.history_bytes]
@@ -63,7 +64,7 @@ impl QueueMemory {
     }
 }
 
-/// Fills in the memory of these queues, if the format of the cluster reports it.
+/// Fetches and fills in the memory usage of `queues`, if the cluster's format supports the query.
 pub async fn add_memory(backend: &dyn Backend, mut queues: Vec<&mut Counts>) -> Result<()> {
     for page in queues.chunks_mut(core::BATCH_MAX) {
         let names = page.iter().map(|counts| Name::parse("queue", &counts.queue));
@@ -80,8 +81,8 @@ pub async fn add_memory(backend: &dyn Backend, mut queues: Vec<&mut Counts>) -> 
     Ok(())
 }
 
-/// The table with columns for memory.
-pub(super) fn with_memory<'a>(
+/// Appends the MEMORY and TRIMMED columns to `table`, and returns it as the only section.
+pub(super) fn with_memory_columns<'a>(
     table: Table,
     queues: impl IntoIterator<Item = &'a Counts>,
 ) -> Vec<Section> {
@@ -94,5 +95,5 @@ pub(super) fn with_memory<'a>(
             }),
         ]);
     }
-    vec![Section::Table(table.beside(columns).look("MEMORY,TRIMMED", Look::IfAny))]
+    vec![Section::Table(table.beside(columns).style_columns("MEMORY,TRIMMED", Look::IfAny))]
 }

@@ -63,7 +63,7 @@ pub struct QueuePause {
     pub queue: String,
     /// No jobs are delivered.
     pub paused: bool,
-    /// Why it is paused.
+    /// Why the queue is paused.
     pub reason: Option<String>,
 }
 

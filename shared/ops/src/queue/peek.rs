@@ -37,7 +37,7 @@ pub struct Peek {
     #[arg(short = 'n', long = "max", value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000), allow_negative_numbers = true)]
     #[param(about = "Maximum number of jobs; a page has at most 100")]
     max: u32,
-    /// Number of jobs to leave out at the beginning
+    /// Number of jobs to skip
     #[arg(skip)]
     #[param(default = "0")]
     skip: u32,
@@ -140,7 +140,7 @@ pub(super) async fn job(backend: &dyn Backend, queue: &Name, id: &JobId) -> Resu
     let reply = query(backend, Query::Job { queue: queue.clone(), id: id.clone() }, read).await?;
     reply.found.ok_or_else(|| {
         Error::new(Code::NotFound, format!("{queue} has no job {id}"))
-            .hint("it was acknowledged or removed, or never pushed")
+            .hint("the job was acknowledged or removed, or never pushed")
     })
 }
 
@@ -200,43 +200,43 @@ impl JobSummary {
 /// What is known of a job while it is in its queue.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct JobFacts {
-    /// 0 to 9.
+    /// The priority of the job, from 0 to 9.
     priority: u8,
     /// Number of deliveries so far.
     attempts: u32,
     /// Maximum number of deliveries; 0: no limit.
     max_attempts: u32,
-    /// Time since it was pushed.
+    /// Time since the job was pushed.
     age_ms: u64,
-    /// If it is delayed: time until it is due.
+    /// For a delayed job: time until it is due.
     #[serde(skip_serializing_if = "Option::is_none")]
     due_ms: Option<u64>,
-    /// If it is delayed, for what: its `time`, or a place in its `group`.
+    /// For a delayed job: `time` if it waits for its due time, or `group` for a slot in its group.
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<&'static str>,
-    /// If it is leased: time until the lease ends.
+    /// For a leased job: time until the lease ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_in_ms: Option<u64>,
-    /// If it is dead: time since it moved to the dead letters.
+    /// For a dead letter: time since it moved to the dead letters.
     #[serde(skip_serializing_if = "Option::is_none")]
     died_ms_ago: Option<u64>,
-    /// If it is leased, in `job show` and in the list of leased jobs: the receipt of the delivery.
+    /// The receipt of the current delivery. Returned by `job show` and in the list of leased jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     receipt: Option<String>,
-    /// With the receipt: time since the delivery.
+    /// Time since the current delivery. Returned together with `receipt`.
     #[serde(skip_serializing_if = "Option::is_none")]
     leased_for_ms: Option<u64>,
     /// The consumer of its latest delivery.
     consumer: Option<String>,
     /// Why its latest deliveries failed.
     errors: Vec<String>,
-    /// The last of them in one line.
+    /// A one-line summary of the last error.
     #[serde(skip_serializing_if = "Option::is_none")]
     error_summary: Option<String>,
-    /// Its header `kind`, or the name of its task in Celery or Django.
+    /// The job's `kind` header, or else its Celery or Django task name.
     #[serde(skip_serializing_if = "Option::is_none")]
     job_kind: Option<String>,
-    /// If it is dead: why.
+    /// Why the job became a dead letter, if it is one.
     cause: Option<String>,
     #[schemars(with = "BTreeMap<String, String>")]
     headers: Map<String, Value>,
@@ -248,14 +248,14 @@ pub(super) struct JobFacts {
     payload: Payload,
 }
 
-fn waits_for(job: &JobView, is_for_group: bool) -> Option<&'static str> {
-    (job.state == State::Delayed).then_some(if is_for_group { "group" } else { "time" })
+fn delay_reason(job: &JobView, waits_for_group: bool) -> Option<&'static str> {
+    (job.state == State::Delayed).then_some(if waits_for_group { "group" } else { "time" })
 }
 
 impl JobFacts {
     pub(super) fn detailed(job: &JobDetails) -> Self {
         let receipt = job.token.map(|token| Receipt { id: job.view.id.clone(), token }.to_string());
-        let waits_for = waits_for(&job.view, job.waits_for_group);
+        let waits_for = delay_reason(&job.view, job.waits_for_group);
         Self { receipt, leased_for_ms: job.leased_for_ms, waits_for, ..Self::of(&job.view) }
     }
 
@@ -300,8 +300,8 @@ impl JobFacts {
             attempts: job.attempts,
             max_attempts: job.max_attempts,
             age_ms: job.age_ms,
-            // A delayed job that is due waits for nothing else.
-            waits_for: waits_for(
+            // A delayed job that is already due can only be waiting for its group.
+            waits_for: delay_reason(
                 job,
                 job.time_ms == 0 && job.headers.iter().any(|(name, _)| name == GROUP_HEADER),
             ),
@@ -313,7 +313,7 @@ impl JobFacts {
             consumer: job.consumer.as_ref().map(Name::to_string),
             errors: job.errors.clone(),
             error_summary: failure::of_job(job),
-            job_kind: super::kind::of(job),
+            job_kind: super::kind::job_kind(job),
             cause: job.cause.clone(),
             headers: headers(&job.headers),
             payload_bytes: job.payload_bytes,
@@ -388,13 +388,14 @@ impl Answer for QueueJobViewList {
             Some(job) if job.died_ms_ago.is_some() => "DEAD FOR",
             Some(_) | None => "DUE IN",
         };
-        let table = table.look("TIME", Look::IfAny).look("TIME", Look::Headed(time));
+        let table =
+            table.style_columns("TIME", Look::IfAny).style_columns("TIME", Look::Headed(time));
         let spare = if has_receipts {
             "ID,STATE,BYTES,PRIORITY,AGE,LEASED FOR"
         } else {
             "BYTES,STATE,PRIORITY"
         };
-        View::from(document).table(table.look(spare, Look::Spare)).named("id")
+        View::from(document).table(table.style_columns(spare, Look::Spare)).named("id")
     }
 }
 

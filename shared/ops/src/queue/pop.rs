@@ -19,7 +19,8 @@ use crate::parameters::Object;
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Call, Error, Operation, Parameters, Result, Route, human, parse};
 
-/// Each is a command of its own, so one request cannot bring many.
+/// Maximum number of job results in one pop request. The limit is low because each result is sent
+/// as a separate command.
 const RESULTS_MAX: usize = 16;
 
 /// Pop jobs on a lease
@@ -51,10 +52,10 @@ pub struct Pop {
     /// Name of this consumer, shown to others [default: the caller's token and address]
     #[arg(skip)]
     pub owner: Option<Name>,
-    /// Receipts of jobs that are done, at most 1000: they are acknowledged on the way, also if the pop fails
+    /// Receipts of finished jobs, at most 1000; they are acknowledged even if the pop fails
     #[arg(skip)]
     pub done: Vec<Receipt>,
-    /// The same for jobs that leave a result, at most 16
+    /// Finished jobs with their results, at most 16; they are acknowledged even if the pop fails
     #[arg(skip)]
     pub results: Vec<Object<JobWithResult>>,
 }
@@ -92,7 +93,7 @@ impl Operation for Pop {
     }
 }
 
-/// The jobs that were popped; none if there was none within the wait.
+/// The jobs that were popped; empty if no job became available during the wait.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueJobList {
     items: Vec<QueueJob>,
@@ -102,7 +103,8 @@ pub struct QueueJobList {
     pub next_ms: Option<u64>,
     /// If the queue is paused: the reason.
     pub paused: Option<String>,
-    /// The result for each receipt of `done` and `results`; missing if they are not confirmed, and should be acknowledged again.
+    /// The result for each receipt in `done` and `results`. If this field is missing, the
+    /// acknowledgements were not confirmed and should be sent again.
     #[serde(skip_serializing_if = "Option::is_none")]
     done: Option<Vec<QueueReceipt>>,
     /// The receipts of the jobs.
@@ -119,7 +121,7 @@ struct QueueJob {
     receipt: String,
     #[serde(flatten)]
     payload: Payload,
-    /// 0 to 9.
+    /// The priority of the job, from 0 to 9.
     priority: u8,
     /// Number of this delivery, from 1.
     attempt: u32,
@@ -127,7 +129,7 @@ struct QueueJob {
     max_attempts: u32,
     /// Time to acknowledge the job.
     lease_ms: u64,
-    /// Time since it was pushed.
+    /// Time since the job was pushed.
     age_ms: u64,
     #[schemars(with = "BTreeMap<String, String>")]
     headers: Map<String, Value>,

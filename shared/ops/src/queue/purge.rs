@@ -81,12 +81,12 @@ impl Confirmed {
     }
 }
 
-/// How many jobs a verb has moved or removed.
+/// How many jobs a request moved or removed.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueChange {
     /// Name of the queue.
     queue: String,
-    /// What was done with them, such as `purged` or `redriven`.
+    /// What was done with the jobs, such as `purged` or `redriven`.
     action: &'static str,
     /// Number of jobs.
     jobs: u64,

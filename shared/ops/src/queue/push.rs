@@ -58,7 +58,9 @@ impl Operation for Push {
         }
         if wait.is_some() && new.options.retention_ms == Some(0) {
             let wait = backend.spell("wait");
-            return Err(Error::usage(format!("{wait} needs a retention, or it sees no result")));
+            return Err(Error::usage(format!(
+                "{wait} needs a retention above 0, so that the result is kept"
+            )));
         }
         if id.is_none() {
             // It can meet only its own repetition.
@@ -71,7 +73,7 @@ impl Operation for Push {
         }
         let (sent, wanted) = (SentJob::of(&new), fields.durability.map(Into::into));
         let Pushes { mut pushed, reached, mistaken, generation } =
-            push(backend, &queue, (vec![new.into()], wait.is_some()), wanted).await?;
+            push(backend, &queue, vec![new.into()], wait.is_some(), wanted).await?;
         if !mistaken.is_empty() {
             return Err(id_reused(queue.as_str()));
         }
@@ -84,7 +86,7 @@ impl Operation for Push {
         answer.note = sent.note(&pushed).inspect(|note| backend.note(note));
         answer.generation = generation.map(|generation| generation.to_string());
         if let Some(wait) = wait {
-            let job = until_ended(backend, &queue, (&sent.id, generation), wait).await.map_err(
+            let job = until_ended(backend, &queue, &sent.id, generation, wait).await.map_err(
                 |mut error| {
                     error.fault.message =
                         format!("job {} is pushed; {}", sent.id, error.fault.message);
@@ -116,7 +118,7 @@ pub struct PushBatch {
     fence: FenceFlags,
     /// Wait until the push is this durable; the answer says what was reached
     durability: Option<DurabilityArg>,
-    /// The caller will wait for the end of the job, which must be the only one: its item has a generation for job-wait
+    /// Return a generation to pass to job-wait; the batch must contain exactly one job
     awaited: bool,
 }
 
@@ -137,7 +139,7 @@ impl Operation for PushBatch {
         let sent: Vec<_> = jobs.iter().map(|item| SentJob::of(&item.submission)).collect();
         let wanted = self.durability.map(Into::into);
         let Pushes { mut pushed, reached, mistaken, generation } =
-            push(backend, &self.queue, (jobs, self.awaited), wanted).await?;
+            push(backend, &self.queue, jobs, self.awaited, wanted).await?;
         for (_, one) in pushed.iter_mut().enumerate().filter(|(at, _)| mistaken.contains(at)) {
             *one = Pushed::Refused("the request id was already used for another job".to_owned());
         }
@@ -162,14 +164,15 @@ struct Pushes {
     reached: Durability,
     /// The indexes of the duplicates that are none: the request id was used for other jobs.
     mistaken: Vec<usize>,
-    /// What to wait for, if that was asked and the nodes can tell.
+    /// The generation of the pushed job, if the push is awaited and the nodes report generations.
     generation: Option<Generation>,
 }
 
 async fn push(
     backend: &dyn Backend,
     queue: &Name,
-    (jobs, is_awaited): (Vec<PushItem>, bool),
+    jobs: Vec<PushItem>,
+    is_awaited: bool,
     durability: Option<Durability>,
 ) -> Result<Pushes> {
     let named_by_request = repetition::named_by_request(backend, &jobs);

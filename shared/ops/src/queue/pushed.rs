@@ -52,7 +52,7 @@ impl SentJob {
             );
         }
         (self.expires_first && pushed.is_accepted()).then_some(
-            "the time to live is over before the job is due, so nobody will get it: the ttl \
+            "the time to live ends before the job is due, so it will not be delivered: the ttl \
              counts from the push",
         )
     }
@@ -110,13 +110,14 @@ pub struct QueuePush {
     /// For a duplicate: the state of the job that has this id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<&'static str>,
-    /// For people: why the job will not run, although the push has succeeded.
+    /// A human-readable warning that the job will not run, although the push succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<&'static str>,
-    /// If the job is waited for: what job-wait needs to find its end, even after another job has taken its id.
+    /// For an awaited push: pass this value to job-wait to get the outcome of this job, even after
+    /// another job has reused its id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<String>,
-    /// After a wait: the job when it had ended, or when the wait had.
+    /// The status of the job when it ended, or when the wait timed out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<Box<QueueJobStatus>>,
     #[serde(skip)]
@@ -155,7 +156,7 @@ impl Answer for QueuePush {
     const IS_FREQUENT: bool = true;
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).look("STATE", Look::IfAny).named("id")
+        View::from(self.document()).columns(COLUMNS).style_columns("STATE", Look::IfAny).named("id")
     }
 
     fn verdict(&self) -> Verdict {
@@ -208,7 +209,7 @@ impl QueuePushList {
 pub struct QueuePushItem {
     #[serde(flatten)]
     pub(super) push: QueuePush,
-    /// Why it was refused.
+    /// Why the job was refused.
     error: Option<String>,
     /// If it was refused: `queue_full`, `job_exists`, `stale_fence` or `request_id_reused`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -223,7 +224,7 @@ impl Answer for QueuePushList {
     const ITEM_KIND: Option<&'static str> = Some(QueuePush::KIND);
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).look("STATE", Look::IfAny).named("id")
+        View::from(self.document()).columns(COLUMNS).style_columns("STATE", Look::IfAny).named("id")
     }
 
     fn batch_error(&self) -> Option<Error> {

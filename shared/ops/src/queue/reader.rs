@@ -30,28 +30,28 @@ struct JobObject {
     headers: Vec<(String, String)>,
     /// What happens if the id is taken [default: keep]
     if_exists: Option<IfExistsArg>,
-    /// Of an exported job: its last consumer
+    /// For an exported job: its last consumer
     consumer: Option<Name>,
-    /// Of an exported job: its deliveries so far
+    /// For an exported job: the number of deliveries so far
     attempts: Option<u32>,
-    /// Of an exported job: why its latest deliveries failed
+    /// For an exported job: why its latest deliveries failed
     errors: Vec<String>,
-    /// Of an exported dead letter: why it is one
+    /// For an exported dead letter: why it became a dead letter
     cause: Option<String>,
-    /// Of an exported job: its time to live after a redrive, if ttl is only what was left
+    /// For an exported job: its time to live after a redrive, if ttl is only the remaining time
     redrive_ttl: Option<Duration>,
-    /// Of an exported job: where it stands in its group
+    /// For an exported job: its state within its group
     standing: Option<StandingArg>,
 }
 
-/// Where a job stands in its group.
+/// The state of a job within its group.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum StandingArg {
-    /// It joins when it is due
+    /// The job joins its group when it becomes due
     Outside,
-    /// It has joined
+    /// The job has joined its group
     Joined,
-    /// It has been delivered under a limit, so it comes before those that have not
+    /// The job was delivered under a group limit, so it precedes jobs that were not
     Begun,
 }
 
@@ -79,7 +79,7 @@ impl Parameter for JobText {
 /// All rules are checked, so that one job cannot make a node refuse a whole batch.
 pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<PushItem> {
     if !json.trim_start().starts_with('{') {
-        return Err(Error::usage("it is not a JSON object"));
+        return Err(Error::usage("the job is not a JSON object"));
     }
     let fields: RawObject<'_> = serde_json::from_str(json).map_err(|error| in_words(&error))?;
     // An empty object is given too, and removes the headers of the template.
@@ -94,9 +94,11 @@ impl JobObject {
             // A table with both columns has `null` in one of them.
             (None | Some(Verbatim::Null), Some(Base64(bytes))) => bytes,
             (Some(payload), None) => payload.into_bytes(),
-            (None, None) => return Err(Error::usage("it has neither payload nor payload_base64")),
+            (None, None) => {
+                return Err(Error::usage("the job has neither payload nor payload_base64"));
+            }
             (Some(_), Some(_)) => {
-                return Err(Error::usage("it has both payload and payload_base64"));
+                return Err(Error::usage("the job has both payload and payload_base64"));
             }
         };
         self.due.apply(&mut new)?;
@@ -130,7 +132,7 @@ impl JobObject {
 fn in_words(error: &serde_json::Error) -> Error {
     let text = error.to_string();
     let text = text.split(" at line ").next().unwrap_or_default();
-    Error::usage(format!("it is not a job: {text} (column {})", error.column()))
+    Error::usage(format!("cannot parse the job: {text} (column {})", error.column()))
 }
 
 #[cfg(test)]

@@ -47,9 +47,9 @@ pub struct QueueRing {
     members: Vec<QueueRingMember>,
     /// The queue that was asked for.
     queue: Option<String>,
-    /// Its partition.
+    /// The partition of the requested queue.
     partition: Option<u8>,
-    /// The node in charge of it.
+    /// The node in charge of the requested queue.
     owner: Option<String>,
 }
 
@@ -57,7 +57,7 @@ pub struct QueueRing {
 struct QueueRingMember {
     node: String,
     address: String,
-    /// Number of partitions that it is in charge of.
+    /// Number of partitions that the node is in charge of.
     partitions: u16,
     live: bool,
 }

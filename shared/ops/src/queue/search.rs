@@ -20,7 +20,8 @@ const MATCHES: usize = 50;
 /// Shows `look` up to 1 000 jobs in a state, while it returns true. Returns where to go on, if jobs may remain.
 pub(super) async fn look_through(
     backend: &dyn Backend,
-    (queue, state): (&Name, State),
+    queue: &Name,
+    state: State,
     mut skip: u32,
     mut look: impl FnMut(&JobView) -> bool + Send,
 ) -> Result<Option<u32>> {
@@ -50,7 +51,7 @@ pub struct Search {
     /// Name of the queue
     #[param(path)]
     queue: Name,
-    /// The text; upper and lower case are the same
+    /// The text to search for, ignoring case
     contains: String,
     /// Which jobs
     #[param(default = "ready")]
@@ -74,7 +75,7 @@ impl Operation for Search {
             }
             has_room
         };
-        let next = look_through(backend, (&self.queue, self.state.into()), self.skip, look).await?;
+        let next = look_through(backend, &self.queue, self.state.into(), self.skip, look).await?;
         Ok(QueueJobMatches { items, queue: self.queue.into(), next })
     }
 }
@@ -91,7 +92,7 @@ fn escaped(text: &str) -> String {
 /// Whether it has one of the texts, which are in lower case.
 fn mentions(job: &JobView, texts: &[String]) -> bool {
     let payload = String::from_utf8_lossy(&job.payload);
-    let decoded = super::kind::decoded(&job.payload).unwrap_or_default();
+    let decoded = super::kind::decode_celery_envelope(&job.payload).unwrap_or_default();
     let headers = job.headers.iter().flat_map(|(name, value)| [name, value]);
     let notes = job.errors.iter().chain(&job.cause).chain(headers).map(String::as_str);
     let consumer = job.consumer.iter().map(Name::as_str);
@@ -108,7 +109,7 @@ pub struct QueueJobMatches {
     items: Vec<JobSummary>,
     /// Name of the queue.
     queue: String,
-    /// If not all jobs were looked at: ask again with this as `skip`.
+    /// If more jobs remain to be searched: the `skip` value for the next request.
     next: Option<u32>,
 }
 

@@ -67,28 +67,32 @@ pub async fn execute_as(
     Ok(CommandReply { outcome, durability, served_by: by })
 }
 
-/// Changes some limits and settings. `now` are those that the queue had a moment ago: only nodes before format 4 need
-/// them, for they take all at once, so that there one of two changes at the same time may be lost.
+/// Applies `change` to the limits and settings of a queue.
+///
+/// `current` holds the values that the caller last read. They are needed only before format 4,
+/// where nodes replace all values at once, so one of two concurrent changes may be lost.
 pub async fn adjust(
     backend: &dyn Backend,
     queue: &Name,
     change: SettingsChange,
-    now: (&Limits, Option<Settings>),
+    current: (&Limits, Option<Settings>),
 ) -> Result<()> {
-    let (limits, settings) = (change.limits(now.0), change.settings(now.1));
-    let (is_new, command) = (change.warn_after_ms.is_some(), Command::Adjust(Box::new(change)));
-    if is_new {
+    let (limits, settings) = (change.limits(current.0), change.settings(current.1));
+    let (has_no_fallback, command) =
+        (change.warn_after_ms.is_some(), Command::Adjust(Box::new(change)));
+    if has_no_fallback {
         return execute(backend, queue, command).await?.set();
     }
     if let Some(reply) = if_supported(execute(backend, queue, command).await)? {
         return reply.set();
     }
-    let (limits_change, settings) = (limits != *now.0, settings.filter(|_| settings != now.1));
+    let (limits_change, settings) =
+        (limits != *current.0, settings.filter(|_| settings != current.1));
     if limits_change && settings.is_some() {
-        // Before format 3 its error says why, before anything is changed.
+        // Settings need format 3. On an older cluster, fail here before the limits are changed.
         details(backend, queue).await?;
     }
-    // First, because a change of the whole rate removes a fraction.
+    // Set the limits first, because changing the integer rate clears a fractional rate setting.
     if limits_change {
         execute(backend, queue, Command::Limit { limits }).await?.set()?;
     }
@@ -146,7 +150,8 @@ pub(crate) async fn explain(backend: &dyn Backend, what: Explain) -> Result<Serv
     Ok(Served { reply, by })
 }
 
-/// How a queue stands, and one of its groups; `None` if it does not exist, or its nodes cannot tell yet.
+/// Fetches the diagnostic report of a queue, including `group` if given. Returns `None` if the
+/// queue does not exist or its nodes do not support reports yet.
 pub async fn report(
     backend: &dyn Backend,
     queue: &Name,

@@ -147,7 +147,7 @@ pub struct Release {
     /// Delay before the next delivery, at most 30d [default: none]
     #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
     delay: Option<Duration>,
-    /// Why; kept among the errors of the job, so that its next consumer has it as `last_error`
+    /// Reason for the release; stored with the job's errors, and the next consumer's `last_error`
     #[arg(skip)]
     reason: Option<String>,
 }
@@ -235,7 +235,8 @@ pub struct JobWithResult {
     result_base64: Base64,
 }
 
-/// Acknowledges jobs beside another command; `None`: there are none, or not all are confirmed.
+/// Sends the acknowledgements that are piggybacked on a pop. Returns `None` if there are none, or
+/// if any of the requests fails.
 pub(super) async fn acknowledge(
     backend: &dyn Backend,
     queue: &Name,
@@ -256,7 +257,7 @@ pub(super) async fn acknowledge(
     (!items.is_empty()).then_some(items)
 }
 
-/// The result for each receipt, in their order.
+/// The result for each receipt, in request order.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueReceiptList {
     items: Vec<QueueReceipt>,
@@ -274,7 +275,7 @@ pub struct QueueReceipt {
     /// Id of the job.
     id: String,
     receipt: String,
-    /// `done`; `dead`: the job moved to the dead letters; `stale`: the lease was over.
+    /// `done`; `dead`: the job moved to the dead letters; `stale`: the lease had ended.
     result: &'static str,
 }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
-use super::memory::{QueueMemory, add_memory, with_memory};
+use super::memory::{QueueMemory, add_memory, with_memory_columns};
 use super::service::{QueryReply, details, get, if_supported, report};
 use crate::documents::obstacles::Obstacle;
 use crate::documents::{Document, tenths};
@@ -57,7 +57,7 @@ impl Operation for Show {
             queue.stats.limits.warn_after_ms = report.warn_after_ms;
             queue.stats.counts.memory =
                 (report.memory != core::QueueMemory::default()).then(|| report.memory.into());
-            queue.standing = Some(Standing::of(report));
+            queue.diagnostics = Some(Diagnostics::of(report));
         }
         Ok(queue)
     }
@@ -82,7 +82,7 @@ pub struct Counts {
     bytes: u64,
     /// If the queue is paused: the reason.
     pub(super) paused: Option<String>,
-    /// Its memory. `queue list` leaves it out, and so does a cluster whose upgrade is not finished.
+    /// The memory usage of the queue. Omitted by `queue list`, and until an upgrade is finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) memory: Option<QueueMemory>,
 }
@@ -156,8 +156,8 @@ pub fn state_cell(paused: Option<&str>) -> Cell {
     }
 }
 
-/// The reasons of a pause that was given none.
-pub(super) const PAUSED: &[(&str, &str)] =
+/// Replacements that hide the default pause reasons, so that tables show only "paused".
+pub(super) const DEFAULT_PAUSE_LABELS: &[(&str, &str)] =
     &[("paused: paused by dsctl", "paused"), ("paused: paused", "paused")];
 
 /// A queue with its counts, limits and totals.
@@ -179,7 +179,7 @@ pub struct QueueStats {
 }
 
 impl QueueStats {
-    /// Fetches the memory of the queue.
+    /// Fetches the memory usage of the queue and adds it to the answer.
     pub async fn with_memory(mut self, backend: &dyn Backend) -> Result<Self> {
         add_memory(backend, vec![&mut self.counts]).await?;
         Ok(self)
@@ -208,9 +208,12 @@ impl Answer for QueueStats {
                        OLDEST:oldest_ms,STATE,OWNER:owner,STORE:store";
         let table = Table::of(document.records(), columns)
             .fill("STATE", [state_cell(self.counts.paused.as_deref())]);
-        let table =
-            with_rates(table, &document, self.rate.is_some()).look("STATE", Look::Worded(PAUSED));
-        let wider = with_memory(table.clone().look("STORE,OWNER", Look::Spare), [&self.counts]);
+        let table = with_rates(table, &document, self.rate.is_some())
+            .style_columns("STATE", Look::Worded(DEFAULT_PAUSE_LABELS));
+        let wider = with_memory_columns(
+            table.clone().style_columns("STORE,OWNER", Look::Spare),
+            [&self.counts],
+        );
         View::from(document).table(table).at_terminal(wider).named("queue")
     }
 }
@@ -224,15 +227,15 @@ pub struct Queue {
     #[serde(flatten)]
     details: Option<Details>,
     #[serde(flatten)]
-    standing: Option<Standing>,
+    diagnostics: Option<Diagnostics>,
 }
 
-/// What a queue tells since format 4.
+/// Diagnostic information about a queue, available since format 4.
 #[derive(Debug, Serialize, JsonSchema)]
-struct Standing {
-    /// Why jobs wait, fail or do not come; warnings first.
+struct Diagnostics {
+    /// Why jobs are waiting, failing or not arriving. Warnings are listed first.
     obstacles: Vec<Obstacle>,
-    /// Its consumers, the one that was seen last first. A node remembers up to 100, until it restarts.
+    /// The consumers, most recently seen first. A node remembers up to 100, until it restarts.
     consumers: Vec<QueueConsumer>,
     /// Age of the oldest job that is ready, or waits for its group.
     oldest_due_ms: Option<u64>,
@@ -241,15 +244,15 @@ struct Standing {
 #[derive(Debug, Serialize, JsonSchema)]
 struct QueueConsumer {
     name: String,
-    /// Time since it asked for a job, or reported on one.
+    /// Time since the consumer last requested a job or reported on one.
     seen_ms_ago: u64,
-    /// It waits for a job now.
+    /// Whether the consumer is currently waiting for a job.
     waiting: bool,
 }
 
-impl Standing {
-    /// Consumers that people are shown.
-    const SHOWN: usize = 5;
+impl Diagnostics {
+    /// Maximum number of consumers listed in human-readable output.
+    const CONSUMERS_SHOWN: usize = 5;
 
     fn of(report: QueueReport) -> Self {
         let consumer = |Consumer { name, seen_ms_ago, is_waiting }| QueueConsumer {
@@ -258,13 +261,13 @@ impl Standing {
             waiting: is_waiting,
         };
         Self {
-            obstacles: Obstacle::all(&report.stats.queue, &report.findings),
+            obstacles: Obstacle::from_findings(&report.stats.queue, &report.findings),
             consumers: report.consumers.into_iter().map(consumer).collect(),
             oldest_due_ms: report.oldest_ms,
         }
     }
 
-    fn after(&self, view: View) -> View {
+    fn append_notes(&self, view: View) -> View {
         let one = |QueueConsumer { name, seen_ms_ago, waiting }: &QueueConsumer| {
             if *waiting {
                 format!("{name} (waiting)")
@@ -272,19 +275,20 @@ impl Standing {
                 format!("{name} (seen {} ago)", human::ms(*seen_ms_ago))
             }
         };
-        let mut names: Vec<String> = self.consumers.iter().take(Self::SHOWN).map(one).collect();
+        let mut names: Vec<String> =
+            self.consumers.iter().take(Self::CONSUMERS_SHOWN).map(one).collect();
         let more = self.consumers.len() - names.len();
         names.extend((more > 0).then(|| format!("and {more} more")));
         let names = if names.is_empty() { "none seen".to_owned() } else { names.join(", ") };
-        Obstacle::after(view.note("").note(format!("consumers: {names}")), &self.obstacles)
+        Obstacle::append_notes(view.note("").note(format!("consumers: {names}")), &self.obstacles)
     }
 }
 
-/// What a queue has since format 3.
+/// Further details of a queue, available since format 3.
 #[derive(Debug, Serialize, JsonSchema)]
 struct Details {
     defaults: DefaultFields,
-    /// Those of the delayed jobs that wait for another job of their group.
+    /// Number of delayed jobs that wait for another job of their group.
     waiting_for_group: u64,
     /// Number of its schedules.
     schedules: u64,
@@ -317,7 +321,7 @@ impl Queue {
         Self {
             stats: QueueStats { limits, ..QueueStats::of(reply, None) },
             details,
-            standing: None,
+            diagnostics: None,
         }
     }
 }
@@ -356,6 +360,6 @@ impl Answer for Queue {
         let view = View::from(document).upright(fields).named("queue");
         let view =
             counts.memory.iter().fold(view, |view, memory| view.note("").note(memory.summary()));
-        self.standing.iter().fold(view, |view, standing| standing.after(view))
+        self.diagnostics.iter().fold(view, |view, diagnostics| diagnostics.append_notes(view))
     }
 }

@@ -91,7 +91,7 @@ impl Answer for RaftReplacement {
 pub struct Change {
     /// The node that was named.
     pub node: String,
-    /// The result, for people.
+    /// A human-readable description of the result.
     pub message: String,
     /// The node that made the change.
     pub served_by: String,
@@ -105,13 +105,16 @@ async fn change(
     node: String,
     of: OfRole,
 ) -> Result<Change> {
-    let mut groups =
-        if of.role().is_none() { group_route::of_all_roles(backend).await? } else { Vec::new() };
+    let mut groups = if of.role().is_none() {
+        group_route::all_groups_if_colocated(backend).await?
+    } else {
+        Vec::new()
+    };
     if groups.is_empty() {
         groups.push(group_route::of_node(&node, of.role(), backend).await?);
     }
     let (mut done, mut served_by, mut failure) = (Vec::new(), String::new(), None);
-    // A refusal in one group does not stop the others, so that a second run does the rest.
+    // Continue if one group refuses. Otherwise a second run could not reach the remaining groups.
     for group in &groups {
         let label = if groups.len() > 1 { format!("{}: ", group.role) } else { String::new() };
         match backend.admin_at(&group.route, request.clone()).await {
@@ -131,6 +134,8 @@ async fn change(
     match failure {
         None => Ok(Change { node, message, served_by, role }),
         Some(error) if done.is_empty() => Err(error),
-        Some(error) => Err(error.hint(format!("the other roles are done: {message}"))),
+        Some(error) => {
+            Err(error.hint(format!("the change succeeded for the other roles: {message}")))
+        }
     }
 }

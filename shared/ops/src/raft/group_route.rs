@@ -28,11 +28,12 @@ pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<GroupRoute>
     place(&group::group(backend, role).await?, backend)
 }
 
-/// Every group, if the nodes have all roles: a change of a node is then one of each. Otherwise none.
+/// Returns a route to every Raft group if any node has all roles, because a change to such a node
+/// applies to each group. Otherwise returns an empty list.
 ///
 /// # Errors
-/// `Unavailable`: no node of one of them answers.
-pub async fn of_all_roles(backend: &dyn Backend) -> Result<Vec<GroupRoute>> {
+/// `Unavailable`: one of the groups has no node that answers.
+pub async fn all_groups_if_colocated(backend: &dyn Backend) -> Result<Vec<GroupRoute>> {
     let known = backend.nodes().await?;
     let has = |node: &NodeRef, role| known.contains(&NodeRef { role: Some(role), ..node.clone() });
     if !known.iter().any(|node| Role::ALL.into_iter().all(|role| has(node, role))) {
@@ -54,7 +55,7 @@ pub(super) async fn of_node(
     let groups = group::groups(backend, None).await?;
     let role = agreed(
         &format!("{node} is"),
-        role_in(&groups, node, named),
+        role_of_node(&groups, node, named),
         named,
         &backend.spell("role"),
     )?;
@@ -74,7 +75,7 @@ pub(super) async fn is_of(node: &str, named: Option<Role>, backend: &dyn Backend
         let groups = group::groups(backend, None).await?;
         agreed(
             &format!("{node} is"),
-            role_in(&groups, node, named),
+            role_of_node(&groups, node, named),
             named,
             &backend.spell("role"),
         )?;
@@ -82,8 +83,8 @@ pub(super) async fn is_of(node: &str, named: Option<Role>, backend: &dyn Backend
     Ok(())
 }
 
-/// The role of a node: the `named` one, if it has several.
-fn role_in(groups: &[Group], node: &str, named: Option<Role>) -> Option<Role> {
+/// Returns the role of `node`, preferring `named` if the node has several roles.
+fn role_of_node(groups: &[Group], node: &str, named: Option<Role>) -> Option<Role> {
     let mut roles = groups.iter().filter(|group| group.has(node)).map(|group| group.role);
     roles.clone().find(|role| Some(*role) == named).or_else(|| roles.next())
 }
@@ -97,7 +98,8 @@ fn chosen(group: &Group) -> Result<&NodeRef> {
     let leader = verdict::leader(group);
     let name = leader.as_ref().ok().map(|status| status.node.as_str());
     let answering = || group.replies.iter().filter(|one| one.answer.is_ok());
-    // A node that waits to be added knows no leader, even if it has the leader's name.
+    // Prefer nodes that know a leader. This skips a node that is still waiting to be added, even if
+    // it has the same name as the leader.
     let members =
         || answering().filter(|one| one.answer.as_ref().is_ok_and(|it| it.leader.is_some()));
     let known = members().find(|one| one.known.node.as_deref() == name);

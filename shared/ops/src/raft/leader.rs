@@ -38,7 +38,7 @@ impl Operation for Leader {
 pub struct RaftLeader {
     #[serde(flatten)]
     first: RaftLeadership,
-    /// One for each role that was asked for.
+    /// One entry for each requested role.
     groups: Vec<RaftGroupLeader>,
 }
 
@@ -46,9 +46,9 @@ pub struct RaftLeader {
 struct RaftLeadership {
     /// The node that leads.
     leader: RaftMember,
-    /// The term that it leads.
+    /// The term of the leader.
     term: Long,
-    /// Time since a quorum last acknowledged it.
+    /// Time since a quorum last acknowledged the leader.
     quorum_ack_age_ms: Option<u64>,
     /// The role of the group's nodes.
     role: &'static str,
@@ -61,7 +61,7 @@ enum RaftGroupLeader {
     Leaderless {
         /// The role of the group's nodes.
         role: &'static str,
-        /// There is none.
+        /// Always null, because the group has no leader.
         leader: (),
         /// Why there is no leader.
         error: String,
@@ -71,11 +71,11 @@ enum RaftGroupLeader {
 /// A voter or a learner.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct RaftMember {
-    /// Its Raft id, which changes if it loses its data.
+    /// The Raft id of the node, which changes if the node loses its data.
     pub(super) id: Long,
-    /// Its NODE_ID.
+    /// NODE_ID of the node.
     pub(super) node: String,
-    /// Where others reach it.
+    /// The address at which the node is reached.
     pub(super) address: String,
 }
 

@@ -130,7 +130,7 @@ fn line(group: &Group, one_of_several: bool) -> String {
 /// The voters and learners of Raft groups.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct RaftPeers {
-    /// By role and name.
+    /// The peers, sorted by role and name.
     items: Vec<RaftPeer>,
     #[serde(skip)]
     notes: Vec<String>,
@@ -138,33 +138,33 @@ pub struct RaftPeers {
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct RaftPeer {
-    /// Its Raft id, if any node knows it.
+    /// The Raft id of the peer, if any node knows it.
     id: Option<Long>,
     /// NODE_ID, or its address if no node knows its name.
     node: String,
-    /// Where others reach it.
+    /// The address at which the node is reached.
     address: String,
     /// `leader`, `follower`, `candidate`, `learner`, `forming`, `stopped`, or `down` if it did not answer.
     state: String,
-    /// It has a vote.
+    /// Whether the peer is a voter.
     voter: bool,
-    /// The latest term that it knows.
+    /// The latest term that the node has seen.
     term: Option<Long>,
-    /// Last index in its log.
+    /// Last index in the node's log.
     last_log_index: Option<Long>,
-    /// Last index that it knows to be committed.
+    /// Last index that the node knows to be committed.
     committed: Option<Long>,
-    /// Last index that it has applied.
+    /// Last index that the node has applied.
     applied: Option<Long>,
     /// Number of entries by which its log is shorter than the longest.
     lag: Option<u64>,
-    /// It answered.
+    /// Whether the node answered.
     reachable: bool,
     /// For a leader: time since a quorum last acknowledged it.
     quorum_ack_age_ms: Option<u64>,
     /// For a follower: time since it last heard its leader.
     leader_contact_age_ms: Option<u64>,
-    /// Why it did not answer.
+    /// Why the peer did not answer.
     error: Option<String>,
     /// The role of the group's nodes.
     role: &'static str,
@@ -234,7 +234,7 @@ impl Answer for RaftPeers {
         let table = Table::of(document.records(), columns)
             .fill("STATE", self.items.iter().map(RaftPeer::state_cell))
             .fill("LAST CONTACT", self.items.iter().map(|one| Cell::text(one.last_heard())))
-            .look("COMMITTED,APPLIED,ADDRESS", Look::Spare);
+            .style_columns("COMMITTED,APPLIED,ADDRESS", Look::Spare);
         self.notes.iter().fold(View::from(document).table(table), View::note).named("node")
     }
 

@@ -57,35 +57,37 @@ impl Operation for Probe {
     async fn run(self, backend: &dyn Backend) -> Result<RaftProbes> {
         let count = self.count;
         if !(1..=COUNT_MAX).contains(&count) {
-            return Err(Error::usage(format!("count: {count} is not from 1 to {COUNT_MAX}")));
+            return Err(Error::usage(format!(
+                "count: {count} is not in the range 1 to {COUNT_MAX}"
+            )));
         }
         self.measure(backend, count, &|| ()).await
     }
 }
 
-/// The stages of writes that changed nothing.
+/// The timings of no-op writes.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct RaftProbes {
-    /// One for each write.
+    /// One entry for each write.
     pub items: Vec<RaftProbe>,
 }
 
 /// The stages of one write. Times count from its arrival at the leader.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct RaftProbe {
-    /// Its index in the log.
+    /// The log index of the write.
     index: Long,
     /// The term of the leader.
     term: Long,
     /// NODE_ID of the leader.
     leader: String,
-    /// When it was on the leader's disk.
+    /// Time until the write was on the leader's disk.
     flushed_us: u64,
-    /// When each follower was known to have it.
+    /// Time until each follower was known to have the write.
     acked: Vec<RaftAcknowledgement>,
-    /// When it was committed.
+    /// Time until the write was committed.
     committed_us: u64,
-    /// When it was applied.
+    /// Time until the write was applied.
     applied_us: u64,
     /// The whole round trip, as the sender measured it.
     replied_us: u64,

@@ -18,7 +18,7 @@ impl Restored {
     /// The answer of a node, for a backup of that log index. It is a text, which clients of every
     /// release can read.
     pub fn report(self, index: u64) -> String {
-        released_texts::restored(index, self.count, &self.unit())
+        released_texts::restore_reply(index, self.count, &self.item_noun())
     }
 
     /// Reads a [`report`](Self::report); `None` for that of a release that does not count.
@@ -26,7 +26,7 @@ impl Restored {
         Some(Self { role, count: released_texts::restored_count(report)? })
     }
 
-    fn unit(self) -> String {
+    fn item_noun(self) -> String {
         let what = match self.role {
             Role::Lock => "lock",
             Role::Queue => "job",
@@ -38,6 +38,6 @@ impl Restored {
 
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.count, self.unit())
+        write!(f, "{} {}", self.count, self.item_noun())
     }
 }

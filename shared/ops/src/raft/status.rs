@@ -62,29 +62,29 @@ async fn of_leader(role: Option<Role>, backend: &dyn Backend) -> Result<RaftStat
 /// Raft as one node sees it.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct RaftDetails {
-    /// Its NODE_ID.
+    /// NODE_ID of the node.
     node: String,
-    /// Where others reach it.
+    /// The address at which the node is reached.
     address: String,
-    /// Its Raft id, which changes if it loses its data.
+    /// The Raft id of the node, which changes if the node loses its data.
     id: Long,
-    /// Id of the cluster that it belongs to.
+    /// Id of the cluster that the node belongs to.
     cluster: Option<String>,
     /// `leader`, `follower`, `candidate`, `learner`, `forming` or `stopped`.
     state: String,
-    /// The latest term that it knows.
+    /// The latest term that the node has seen.
     term: Long,
-    /// Its vote in that term.
+    /// The node's vote in its current term.
     vote: Option<RaftVote>,
     /// NODE_ID of the leader, as far as it knows.
     leader: Option<String>,
-    /// Last index in its log.
+    /// Last index in the node's log.
     last_log_index: Long,
     /// Last index that is on its disk.
     flushed: Long,
-    /// Last index that it knows to be committed.
+    /// Last index that the node knows to be committed.
     committed: Long,
-    /// Last index that it has applied.
+    /// Last index that the node has applied.
     applied: Long,
     /// Last index in its snapshot.
     snapshot: Long,
@@ -100,11 +100,11 @@ pub struct RaftDetails {
     quorum_ack_age_ms: Option<u64>,
     /// For a follower: time since it last heard its leader.
     leader_contact_age_ms: Option<u64>,
-    /// For a leader: how far each peer is.
+    /// For a leader: the replication progress of each peer.
     replication: Vec<RaftReplication>,
     /// Median duration of its recent flushes.
     fsync_p50_us: u64,
-    /// 99th percentile of the same.
+    /// 99th percentile of the duration of recent flushes.
     fsync_p99_us: u64,
     /// Number of elections in the last minute.
     elections_last_minute: u32,
@@ -116,7 +116,7 @@ pub struct RaftDetails {
     fingerprint: String,
     /// Hash of the state after `applied`, in hexadecimal; zero if the state is large and was hashed recently.
     state_hash: String,
-    /// What is wrong with it now.
+    /// The current problems of the node.
     problems: Vec<String>,
 }
 
@@ -132,11 +132,11 @@ struct RaftVote {
 struct RaftReplication {
     /// Raft id of the peer.
     id: Long,
-    /// Its NODE_ID.
+    /// NODE_ID of the peer.
     node: String,
     /// Last index that is known to be on its disk.
     matched: Option<Long>,
-    /// Number of entries that it lacks.
+    /// Number of log entries by which the peer is behind.
     lag: u64,
     /// Time since its last answer.
     heartbeat_age_ms: Option<u64>,
@@ -144,9 +144,9 @@ struct RaftReplication {
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct RaftElectionTimeout {
-    /// The minimum.
+    /// The minimum election timeout.
     shortest: u64,
-    /// The maximum.
+    /// The maximum election timeout.
     longest: u64,
 }
 

@@ -22,7 +22,7 @@ pub struct Add {
     /// Name of the schedule, at most 64 bytes without spaces
     #[arg(value_name = "NAME", value_parser = parse::job_id)]
     schedule: JobId,
-    /// Its times, as in a crontab: minute, hour, day of the month, month, day of the week
+    /// A cron expression: minute, hour, day of the month, month, day of the week
     #[arg(skip)]
     pub expression: Option<String>,
     /// The payload of its jobs, at most 64 KiB
@@ -71,7 +71,7 @@ impl Add {
                 Ok(Timing::Every { interval_ms: human::millis(interval) })
             }
             (None, Some(_), Some(_)) => {
-                Err(Error::usage(format!("{tz} is for an expression, not for {every}")))
+                Err(Error::usage(format!("{tz} applies only to a cron expression, not to {every}")))
             }
             (Some(_), Some(_), _) | (None, None, _) => {
                 Err(Error::usage(format!("give either an expression or {every}")))

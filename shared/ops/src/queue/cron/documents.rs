@@ -14,35 +14,35 @@ use crate::{Answer, human};
 /// The definition and the state of a schedule.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct ScheduleFields {
-    /// Its times as in a crontab, unless it has an interval.
+    /// The cron expression; null if the schedule has an interval.
     expression: Option<String>,
     /// The time zone of the expression.
     tz: Option<String>,
-    /// Its interval, unless it has an expression.
+    /// The interval; null if the schedule has a cron expression.
     every_ms: Option<u64>,
     /// Which missed times get a job: `run-once`, `skip` or `all`.
     missed: &'static str,
-    /// Whether a run is skipped while the job of the previous run is unfinished.
+    /// Whether the schedule is paused.
     no_overlap: bool,
-    /// It pushes no jobs.
+    /// The next three scheduled times that have no job yet, in UTC; empty while paused.
     paused: bool,
-    /// The first three times that have no job yet, in UTC; none while it is paused.
+    /// The last scheduled time for which a job was pushed.
     next: Vec<String>,
-    /// The last time that has got its job.
+    /// Why the next job is overdue.
     last: Option<String>,
     /// Why its next time is overdue.
     problem: Option<String>,
     #[serde(flatten)]
     pub(super) payload: Payload,
-    /// The priority of its jobs.
+    /// Maximum number of deliveries; null: the queue's default.
     priority: u8,
-    /// Maximum number of deliveries; null: as the queue says.
+    /// Delay before the first retry; null: the queue's default.
     max_attempts: Option<u32>,
     /// Delay before the first retry; null: as the queue says.
     backoff_ms: Option<u64>,
     /// Time to live of a job.
     ttl_ms: Option<u64>,
-    /// Time limit of a delivery.
+    /// How long the final state of a job is kept; null: the queue's default.
     time_limit_ms: Option<u64>,
     /// How long the end of a job is kept; null: as the queue says.
     retention_ms: Option<u64>,

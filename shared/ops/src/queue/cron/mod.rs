@@ -60,7 +60,7 @@ pub async fn change(
                 dsync_core::text::dsctl_command("queue cron list", &[queue.as_str()], "")
             ))
             .http_hint("cron-list lists the schedules"),
-        // A node that has no room itself says what helps.
+        // A node that is itself out of capacity sends its own hint, which must be kept.
         fault if is_run && fault.code == Code::LimitReached && fault.hint.is_none() => {
             super::queue_full(queue, &fault.message)
         }

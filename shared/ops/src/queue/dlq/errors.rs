@@ -23,7 +23,7 @@ pub struct Errors {
     /// Name of the queue
     #[param(path)]
     queue: Name,
-    /// Number of dead letters to leave out at the beginning
+    /// Number of dead letters to skip
     #[param(default = "0")]
     skip: u32,
 }
@@ -37,12 +37,12 @@ impl Operation for Errors {
         let mut groups = BTreeMap::<_, Vec<String>>::new();
         let look = |job: &JobView| {
             groups
-                .entry((kind::of(job), without_numbers(&error_of(job))))
+                .entry((kind::job_kind(job), without_numbers(&error_of(job))))
                 .or_default()
                 .push(job.id.to_string());
             true
         };
-        let next = look_through(backend, (&self.queue, State::Dead), self.skip, look).await?;
+        let next = look_through(backend, &self.queue, State::Dead, self.skip, look).await?;
         let mut items: Vec<_> = groups
             .into_iter()
             .map(|((job_kind, error), ids)| QueueErrorGroup { job_kind, error, ids })
@@ -84,24 +84,24 @@ pub(super) fn without_numbers(error: &str) -> String {
     text
 }
 
-/// Dead letters by their error, the most frequent one first.
+/// Dead letters grouped by error, largest group first.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueErrorList {
     items: Vec<QueueErrorGroup>,
     /// Name of the queue.
     queue: String,
-    /// If not all dead letters were looked at: ask again with this as `skip`.
+    /// If more dead letters remain: the `skip` value for the next request.
     next: Option<u32>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct QueueErrorGroup {
-    /// Their kind, if they have one.
+    /// The kind of the jobs in this group, if they have one.
     #[serde(skip_serializing_if = "Option::is_none")]
     job_kind: Option<String>,
-    /// The summary of their last error, or else their cause; `#` stands for a number or an id.
+    /// The summary of the jobs' last error, or else their `cause`. `#` replaces a number or an id.
     error: String,
-    /// The dead letters, as `dlq-redrive` takes them.
+    /// The ids of the dead letters, which can be passed to `dlq-redrive`.
     ids: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Selects dead letters by the kind and the error by which [`Errors`](super::Errors) groups them.
+//! Selects dead letters by kind and error, the two keys that [`Errors`](super::Errors) groups by.
 
 use clap::Args;
 use dsync_core::name::Name;
@@ -37,7 +37,7 @@ impl Filter {
                 || without_numbers(&error).contains(text)
                 || failure::of_job(job).is_some_and(|summary| summary.contains(text))
         };
-        (self.kind.is_none() || self.kind == kind::of(job))
+        (self.kind.is_none() || self.kind == kind::job_kind(job))
             && self.error.as_ref().is_none_or(has_error)
     }
 
@@ -64,7 +64,7 @@ impl Filter {
                 wants_more = !self.matches(job) || accept(job);
                 wants_more
             };
-            match look_through(backend, (queue, State::Dead), skip, visit).await? {
+            match look_through(backend, queue, State::Dead, skip, visit).await? {
                 Some(next) if wants_more && !backend.is_paged() => skip = next,
                 next => return Ok(next),
             }

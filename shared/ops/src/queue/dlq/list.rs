@@ -24,7 +24,7 @@ pub struct List {
     #[param(default = "10")]
     #[param(about = "Maximum number of dead letters; a page has at most 100")]
     max: u32,
-    /// Number of dead letters to leave out at the beginning
+    /// Number of dead letters to skip
     #[arg(skip)]
     #[param(default = "0")]
     skip: u32,
@@ -75,7 +75,7 @@ impl Answer for QueueDeadLetterList {
         let document = self.document();
         let columns = "ID:id,DEAD FOR,ATTEMPTS,CAUSE:cause,PAYLOAD";
         let table = self.jobs.fill(Table::of(document.records(), columns), "DEAD FOR");
-        // Below the table, so that `-o plain` keeps its columns.
+        // Print the kinds and errors below the table, so that `-o plain` keeps its columns.
         let why = |job: &serde_json::Value| {
             let parts: Vec<&str> = ["id", "job_kind", "error_summary"]
                 .iter()
@@ -88,7 +88,7 @@ impl Answer for QueueDeadLetterList {
         blank
             .into_iter()
             .chain(lines)
-            .chain(self.jobs.more.then(|| "There are more: raise --max.".to_owned()))
+            .chain(self.jobs.more.then(|| "There are more dead letters: raise --max.".to_owned()))
             .fold(View::from(document).table(table).named("id"), View::note)
     }
 }

@@ -110,8 +110,8 @@ impl DeadLetters {
                 format!("no dead letter was given: give their ids, or {all}")
             };
             return Err(Error::usage(text)
-                .hint("`dsctl queue dlq list QUEUE` lists them")
-                .http_hint("GET /v1/queue/dlq-list/QUEUE lists them"));
+                .hint("`dsctl queue dlq list QUEUE` lists the dead letters")
+                .http_hint("GET /v1/queue/dlq-list/QUEUE lists the dead letters"));
         }
         let before = get(backend, &self.queue).await?.found;
         if self.all {

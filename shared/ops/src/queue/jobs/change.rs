@@ -145,7 +145,9 @@ impl NamedJob {
 /// Why a change is not possible in a state.
 const fn rule(change: &JobChange, state: State) -> &'static str {
     match (change, state) {
-        (JobChange::ForceRelease { .. }, State::Leased) => "that delivery has another receipt",
+        (JobChange::ForceRelease { .. }, State::Leased) => {
+            "the current delivery has a different receipt"
+        }
         (JobChange::ForceRelease { .. }, _) => "no consumer has it",
         (_, State::Dead) => "a dead letter can only be redriven or purged",
         (JobChange::Reschedule { .. }, State::Delayed) => "it waits for another job of its group",
@@ -153,7 +155,7 @@ const fn rule(change: &JobChange, state: State) -> &'static str {
     }
 }
 
-/// What was done with a job.
+/// The result of changing a job.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueJobChange {
     /// Name of the queue.
@@ -162,7 +164,7 @@ pub struct QueueJobChange {
     id: String,
     /// `cancelled`, `cancelling` (it is still leased), `rescheduled` or `released`.
     action: &'static str,
-    /// The state that it had before.
+    /// The state of the job before the change.
     state: &'static str,
 }
 

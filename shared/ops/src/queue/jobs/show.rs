@@ -7,7 +7,7 @@ use clap::Args;
 use dsync_core::Code;
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, JobLookup, Query, QueryResult, State};
-use dsync_core::work::of_job;
+use dsync_core::work::explain_job;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
@@ -42,16 +42,17 @@ impl Operation for Show {
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobStatus> {
         let (NamedJob { queue, id }, whole) = (&self.job.resolve(backend).await?, self.whole);
         let found =
-            find(backend, Query::Lookup { queue: queue.clone(), id: id.clone(), whole }).await?;
+            send_lookup(backend, Query::Lookup { queue: queue.clone(), id: id.clone(), whole })
+                .await?;
         let mut obstacles = None;
-        // The job is shown even if its queue cannot be explained now.
+        // Ignore errors from the queue report, so that the job is still shown without obstacles.
         if let JobLookup::Present(job) = &found
             && job.view.state != State::Dead
             && let Ok(Some(report)) = report(backend, queue, job.group.clone()).await
         {
-            obstacles = Some(Obstacle::all(queue, &of_job(job, report.findings)));
+            obstacles = Some(Obstacle::from_findings(queue, &explain_job(job, report.findings)));
         }
-        let mut job = document((queue, id), found)?;
+        let mut job = status_from_lookup(queue, id, found)?;
         job.obstacles = obstacles;
         Ok(job)
     }
@@ -71,12 +72,14 @@ pub struct Wait {
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse::wait, allow_hyphen_values = true)]
     #[param(about = "Maximum time to wait, at most 20s; the answer has the state of the job then")]
     pub wait: Duration,
-    /// From the answer to a push: wait only for that job, or one that has replaced it [default: whichever has the id]
+    /// The generation that the push returned: wait only for that job or its replacement [default:
+    /// any job with the id]
     #[arg(skip)]
     generation: Option<Generation>,
 }
 
-/// Tells the jobs apart that have had one id. It is a text, as some callers cannot hold 64 bits in a number.
+/// Distinguishes jobs that have used the same id. It is sent as a string, because some clients
+/// cannot represent 64-bit integers.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::queue) struct Generation(pub(in crate::queue) u64);
 
@@ -96,9 +99,9 @@ impl Parameter for Generation {
     fn parse(name: &str, value: &Value) -> Result<Self> {
         let text = String::parse(name, value)?;
         let number = text.strip_prefix('g').and_then(|hex| u64::from_str_radix(hex, 16).ok());
-        number
-            .map(Self)
-            .ok_or_else(|| Error::usage(format!("{name} is not what a push has answered")))
+        number.map(Self).ok_or_else(|| {
+            Error::usage(format!("invalid {name}: pass the value that the push returned"))
+        })
     }
 }
 
@@ -108,12 +111,12 @@ impl Operation for Wait {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobEnd> {
         let NamedJob { queue, id } = self.job.resolve(backend).await?;
-        let job = until_ended(backend, &queue, (&id, self.generation), self.wait).await?;
+        let job = until_ended(backend, &queue, &id, self.generation, self.wait).await?;
         Ok(QueueJobEnd { job })
     }
 }
 
-/// A job when it has ended, or when the wait for that has.
+/// The status of the job when it ended, or when the wait timed out.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct QueueJobEnd {
     /// The same fields as those of `queue job show`.
@@ -144,29 +147,33 @@ pub(super) async fn status(
     id: &JobId,
     whole: bool,
 ) -> Result<QueueJobStatus> {
-    look_up(backend, (queue, id), Query::Lookup { queue: queue.clone(), id: id.clone(), whole })
+    fetch_status(backend, queue, id, Query::Lookup { queue: queue.clone(), id: id.clone(), whole })
         .await
 }
 
-async fn look_up(
+async fn fetch_status(
     backend: &dyn Backend,
-    (queue, id): (&Name, &JobId),
+    queue: &Name,
+    id: &JobId,
     lookup: Query,
 ) -> Result<QueueJobStatus> {
-    document((queue, id), find(backend, lookup).await?)
+    status_from_lookup(queue, id, send_lookup(backend, lookup).await?)
 }
 
-pub(in crate::queue) async fn find(backend: &dyn Backend, lookup: Query) -> Result<JobLookup> {
+pub(in crate::queue) async fn send_lookup(
+    backend: &dyn Backend,
+    lookup: Query,
+) -> Result<JobLookup> {
     let read = |result| if let QueryResult::Lookup(job) = result { Some(job) } else { None };
     Ok(query(backend, lookup, read).await?.found)
 }
 
-fn document((queue, id): (&Name, &JobId), found: JobLookup) -> Result<QueueJobStatus> {
+fn status_from_lookup(queue: &Name, id: &JobId, found: JobLookup) -> Result<QueueJobStatus> {
     match found {
         JobLookup::Present(job) => Ok(QueueJobStatus::present(queue, &job)),
         JobLookup::Ended(end) => Ok(QueueJobStatus::ended(queue, id, end)),
         JobLookup::Unknown => Err(Error::new(Code::NotFound, format!("{queue} has no job {id}"))
-            .hint("it was never pushed, was purged, or its end and its result are no longer kept")),
+            .hint("the job was never pushed, was purged, or has ended and its result is no longer kept")),
     }
 }
 
@@ -174,14 +181,15 @@ fn document((queue, id): (&Name, &JobId), found: JobLookup) -> Result<QueueJobSt
 pub(in crate::queue) async fn until_ended(
     backend: &dyn Backend,
     queue: &Name,
-    (id, generation): (&JobId, Option<Generation>),
+    id: &JobId,
+    generation: Option<Generation>,
     wait: Duration,
 ) -> Result<QueueJobStatus> {
     let (until, mut pause) = (Instant::now() + wait, FIRST_PAUSE);
     loop {
         backend.renew_time();
         let lookup = Query::awaited(queue.clone(), id.clone(), generation.map_or(0, |one| one.0));
-        let found = look_up(backend, (queue, id), lookup).await;
+        let found = fetch_status(backend, queue, id, lookup).await;
         let goes_on = match &found {
             Ok(job) => !job.has_ended(),
             Err(error) => error.fault.retryable,

@@ -12,7 +12,7 @@ use crate::queue::peek::JobFacts;
 use crate::view::{Cell, View};
 use crate::{Answer, Error, Reason, human};
 
-/// All that a queue knows of a job.
+/// The full status of a job.
 #[derive(Debug, Serialize, JsonSchema)]
 // A push has it as a field, without the version and kind of the document with this name.
 #[schemars(rename = "JobStatus")]
@@ -27,52 +27,52 @@ pub struct QueueJobStatus {
     present: Option<Present>,
     #[serde(flatten)]
     ended: Option<End>,
-    /// In `job show`: why it waits.
+    /// Why the job is waiting. Only `job show` returns this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) obstacles: Option<Vec<Obstacle>>,
 }
 
-/// Of a job that is in its queue.
+/// The fields of a job that is still in its queue.
 #[derive(Debug, Serialize, JsonSchema)]
 struct Present {
     #[serde(flatten)]
     facts: JobFacts,
-    /// What its current or last consumer has reported.
+    /// The progress reported by the current or last consumer.
     progress: Option<String>,
-    /// Its group.
+    /// The group of the job.
     group: Option<String>,
-    /// It is delayed until another job of its group has ended.
+    /// Whether the job is delayed until another job of its group has ended.
     waits_for_group: bool,
-    /// If it is delayed until an instant: that, in UTC.
+    /// The due time in UTC, if the job is delayed until a fixed time.
     at: Option<String>,
     /// Delay before the first retry.
     backoff_ms: u64,
     /// Maximum delay before a retry.
     backoff_max_ms: u64,
-    /// What is left of its time to live.
+    /// Remaining time to live.
     ttl_left_ms: Option<u64>,
     /// The time limit of a delivery.
     time_limit_ms: Option<u64>,
-    /// How long its end is kept, unless that is left to the queue.
+    /// How long the final state of the job is kept; null: the queue's default.
     retention_ms: Option<u64>,
-    /// It was cancelled, and is still leased.
+    /// Whether the job was cancelled but is still leased.
     cancelling: bool,
-    /// Another job with its id follows when it has ended.
+    /// Whether another job with the same id will be added when this job ends.
     has_successor: bool,
 }
 
-/// Of a job that is done or cancelled.
+/// The fields of a job that is done or cancelled.
 #[derive(Debug, Serialize, JsonSchema)]
 struct End {
-    /// Its result, if that is UTF-8.
+    /// The result of the job, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<String>,
-    /// Its result in base64, if that is not.
+    /// The result in base64, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     result_base64: Option<String>,
-    /// Time since it ended; null if only its id is remembered.
+    /// Time since the job ended; null if only its id is remembered.
     ended_ms_ago: Option<u64>,
-    /// Time until it is forgotten; null if only its id is remembered.
+    /// Remaining retention time; null if only the id of the job is remembered.
     kept_ms: Option<u64>,
     #[serde(skip)]
     bytes: Vec<u8>,
@@ -89,7 +89,7 @@ impl QueueJobStatus {
             at: job.at_ms.map(human::utc),
             backoff_ms: job.backoff.base_ms,
             backoff_max_ms: job.backoff.max_ms,
-            // A dead letter does not expire then.
+            // The time to live does not apply to a dead letter.
             ttl_left_ms: job.ttl_left_ms.filter(|_| job.view.state != State::Dead),
             time_limit_ms: (job.timeout_ms > 0).then_some(job.timeout_ms),
             retention_ms: job.retention_ms,
@@ -151,7 +151,7 @@ impl QueueJobStatus {
                     .hint("`dsctl queue dlq redrive QUEUE ID` runs it again")
             }
             (_, Some(_)) => error(Code::Timeout, &format!("has not ended in time: it is {state}"))
-                .hint("it stays in the queue; `dsctl queue job wait QUEUE ID` waits again"),
+                .hint("the job stays in the queue; `dsctl queue job wait QUEUE ID` waits again"),
         })
     }
 }
@@ -199,7 +199,7 @@ impl Answer for QueueJobStatus {
         ];
         fields.extend(self.present.iter().flat_map(Present::fields));
         fields.extend(self.ended.iter().flat_map(End::fields));
-        Obstacle::after(
+        Obstacle::append_notes(
             View::from(self.document()).fields(fields).named("id"),
             self.obstacles.as_deref().unwrap_or_default(),
         )
