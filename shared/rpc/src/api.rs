@@ -37,7 +37,7 @@ pub use queue::{
 };
 pub use request::{Affinity, RoleRequest, Rules, ServiceRequest};
 #[doc(hidden)]
-pub use target::target_of;
+pub use target::request_target;
 #[doc(hidden)]
 pub use tokens::{TokenChange, TokenNews, TokenReport};
 
@@ -59,13 +59,13 @@ pub trait Node {
 pub struct RequestHeader {
     /// Identifies the request, also in the logs of all nodes that it passes.
     pub request_id: u128,
-    /// How often it was forwarded. Nodes refuse more than [`HOPS_MAX`].
+    /// The number of times the request was forwarded. Nodes refuse more than [`HOPS_MAX`].
     pub hops: u8,
     /// The node that must answer (NODE_ID or `host:port`), for requests about one node.
     pub target: Option<String>,
 }
 
-/// How often a request may be forwarded.
+/// The maximum number of times a request may be forwarded.
 pub const HOPS_MAX: u8 = 3;
 
 /// Requests about nodes.
@@ -73,11 +73,11 @@ pub const HOPS_MAX: u8 = 3;
 pub enum AdminRequest {
     /// Checks that the node answers.
     Ping,
-    /// The node's identity, configuration and view of its peers.
+    /// Returns the node's identity, configuration and view of its peers.
     NodeInfo,
-    /// The nodes that this node knows.
+    /// Returns the nodes that this node knows.
     Directory,
-    /// The node's Raft status.
+    /// Returns the node's Raft status.
     RaftStatus,
     /// Proposes an empty entry and measures its stages. Forwarded to the leader.
     RaftProbe,
@@ -115,12 +115,12 @@ pub enum AdminRequest {
         /// `host:port`.
         address: String,
     },
-    /// The state of the node's machine, and of the Redis that it uses.
+    /// Returns the state of the node's machine, and of the Redis that it uses.
     Surroundings {
         /// Whether to test that Redis accepts writes, with a key that expires after a second.
         writes: bool,
     },
-    /// The node's log.
+    /// Returns the node's log.
     Logs {
         /// Only lines with a higher number; 0: all stored lines.
         after: u64,
@@ -133,38 +133,40 @@ pub enum AdminRequest {
         /// Maximum wait for the first line (up to [`LOGS_WAIT_MAX_MS`]).
         wait_ms: u64,
     },
-    /// The formats that the nodes of this role support, and the active one. Forwarded to the
-    /// leader.
+    /// Returns the formats that the nodes of this role support, and the active one. Forwarded to
+    /// the leader.
     Formats,
     /// Activates the latest format, if every member has announced it. Forwarded to the leader.
     FinishUpgrade,
-    /// The node's problems, and why other nodes have ended. Since format 3.
+    /// Returns the node's problems, and the reasons why other nodes have exited. Since format 3.
     SelfReport,
-    /// Does through this node what a client of that role does, under a reserved name. Since format 3.
+    /// Tests a role by sending typical client requests through this node, under a reserved name.
+    /// Since format 3.
     ClientProbe {
-        /// The role.
+        /// The role to test.
         role: Role,
         /// Time limit (up to 5 s).
         within_ms: u64,
     },
     /// Shows or changes the members of the node's Raft group. Forwarded to the leader. Since format 3.
     Members(MemberRequest),
-    /// `SelfReport` as data. Since format 4.
+    /// Returns the same information as `SelfReport`, as structured data. Since format 4.
     #[doc(hidden)]
     Report,
-    /// `ClientProbe`, whose error keeps its cause. Since format 4.
+    /// Like `ClientProbe`, but the error in the reply includes its cause. Since format 4.
     #[doc(hidden)]
     RoleProbe(doctor::ProbeRequest),
-    /// Founds the clusters of the nodes in the node's `JOIN`. Since format 4, like all that follow.
+    /// Creates the clusters of the nodes that are listed in the receiver's `JOIN`. Since format 4,
+    /// like all later variants.
     #[doc(hidden)]
     Init,
-    /// The part of `Init` that the first founder of a role does.
+    /// Performs `Init` for one role. The receiver is the first founder of that role.
     #[doc(hidden)]
     Found(RoleRequest),
-    /// Makes the node serve the only cluster of that role that runs.
+    /// Makes the node serve the only running cluster of the given role.
     #[doc(hidden)]
     Accept(RoleRequest),
-    /// Reads the tokens of the cluster at this node, and adds to them.
+    /// Returns this node's copy of the cluster's access tokens, after merging in any additions.
     #[doc(hidden)]
     Tokens(TokenChange),
 }
@@ -195,7 +197,7 @@ pub enum AdminReply {
     },
     /// Reply to `DialCheck`.
     Dial(DialReport),
-    /// Reply to `NodeEnvironment`.
+    /// Reply to `Surroundings`.
     Surroundings(Box<NodeEnvironment>),
     /// Reply to `Logs`.
     Logs(LogPage),
@@ -203,7 +205,7 @@ pub enum AdminReply {
     Formats(Box<Upgrade>),
     /// Reply to `SelfReport`.
     SelfReport(SelfReport),
-    /// Reply to `ClientProbe`: the error that a client would have got, if any.
+    /// Reply to `ClientProbe`: the error that a client would have received, if any.
     Probed(Option<Fault>),
     /// Reply to `Members`.
     Members(Box<MemberList>),
@@ -221,9 +223,9 @@ pub enum AdminReply {
 /// A configuration value and its source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting {
-    /// The key.
+    /// The name of the setting.
     pub key: String,
-    /// Its value; secrets are masked.
+    /// The value, with secrets masked.
     pub value: String,
     /// `flag`, `environment`, `file:line` or `default`.
     pub source: String,
@@ -242,7 +244,7 @@ pub struct PeerView {
     pub last_error: Option<String>,
 }
 
-/// A node's own information. It needs no quorum.
+/// Information that a node reports about itself. Reading it needs no quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
     /// NODE_ID.
@@ -251,13 +253,13 @@ pub struct NodeInfo {
     pub role: Role,
     /// Advertised address.
     pub address: String,
-    /// The address that it listens on.
+    /// The address that the node listens on.
     pub listen: String,
     /// Version of the program.
     pub version: String,
-    /// The cluster that it belongs to, if any.
+    /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterId>,
-    /// Number of the node's starts.
+    /// The number of times the node has started.
     pub incarnation: u64,
     /// Time since the process started.
     pub uptime_ms: u64,
@@ -279,13 +281,14 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
-    /// Whether it has `NODE_TYPE=all`.
+    /// Returns whether the node runs with `NODE_TYPE=all`.
     #[doc(hidden)]
     pub fn has_all_roles(&self) -> bool {
         self.settings.iter().any(|one| one.key == "NODE_TYPE" && one.value == ALL_ROLES)
     }
 
-    /// Adds another role of the same node, which serves only if all its roles do.
+    /// Merges in the information of another role of the same node. The merged state is `serving`
+    /// only if every role is serving.
     #[doc(hidden)]
     pub fn add_role(&mut self, other: Self) {
         if self.state == "serving" {
@@ -293,7 +296,7 @@ impl NodeInfo {
         }
         let problems = other.problems.iter();
         self.problems.extend(problems.map(|problem| format!("{}: {problem}", other.role)));
-        // Locks are never in Redis.
+        // Prefer the other role's settings, because the lock role never uses Redis.
         self.settings = other.settings;
     }
 }
@@ -307,7 +310,7 @@ pub struct DialReport {
     pub detail: String,
     /// The identity of the other side, if it answered.
     pub node: Option<String>,
-    /// Time it took.
+    /// How long the connection attempt took.
     pub elapsed_ms: u64,
 }
 
@@ -318,13 +321,13 @@ pub struct Probe {
     pub index: u64,
     /// Term.
     pub term: u64,
-    /// Flushed to the leader's disk.
+    /// When the entry was flushed to the leader's disk.
     pub flushed_us: u64,
-    /// When each follower was first known to have it: (node, µs).
+    /// When each follower was first known to have the entry, as (node, µs).
     pub acked_us: Vec<(String, u64)>,
-    /// Committed.
+    /// When the entry was committed.
     pub committed_us: u64,
-    /// Last applied index.
+    /// When the entry was applied.
     pub applied_us: u64,
 }
 
@@ -343,21 +346,21 @@ pub struct RaftStatus {
     pub state: String,
     /// Term.
     pub term: u64,
-    /// The candidate that it voted for, and whether that candidate won.
+    /// The candidate that the node voted for, and whether that candidate won.
     pub vote: Option<(RaftId, bool)>,
-    /// The current leader, as far as it knows (NODE_ID).
+    /// The current leader, as far as the node knows (NODE_ID).
     pub leader: Option<String>,
-    /// Last index in its log.
+    /// Last index in the node's log.
     pub last_log_index: u64,
-    /// Last index that is known to be on its disk.
+    /// Last index that is known to be on the node's disk.
     pub flushed: u64,
-    /// Last committed index that it knows.
+    /// Last committed index that the node knows.
     pub committed: u64,
     /// Last applied index.
     pub applied: u64,
-    /// Last index in its snapshot.
+    /// Last index in the node's snapshot.
     pub snapshot: u64,
-    /// Last index that was removed from its log.
+    /// Last index that was removed from the node's log.
     pub purged: u64,
     /// Voters (NODE_ID, address, id).
     pub voters: Vec<(String, String, RaftId)>,
@@ -373,7 +376,8 @@ pub struct RaftStatus {
     pub replication: Vec<Replication>,
     /// Median duration of the flushes in the last 10 minutes, of at most 1 000.
     pub fsync_p50_us: u64,
-    /// 99th percentile of the same; of fewer than 100 flushes, the median.
+    /// The 99th percentile of the same flush durations, or the median if there were fewer than 100
+    /// flushes.
     pub fsync_p99_us: u64,
     /// Elections in the last minute.
     pub elections_last_minute: u32,
@@ -396,10 +400,10 @@ pub struct Replication {
     pub id: RaftId,
     /// NODE_ID.
     pub node: String,
-    /// Last index that is known to be on its disk.
+    /// Last index that is known to be on the peer's disk.
     pub matched: Option<u64>,
     /// Number of missing entries.
     pub lag: u64,
-    /// Time since its last answer.
+    /// Time since the peer's last answer.
     pub heartbeat_age_ms: Option<u64>,
 }

@@ -12,10 +12,10 @@ pub const FORMAT: u32 = 1;
 /// Maximum size of a header in bytes.
 pub const HEADER_MAX: usize = 64;
 
-/// The header before the state.
+/// The header that precedes the state in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// [`FORMAT`] of the version that wrote it.
+    /// The [`FORMAT`] of the version that wrote the backup.
     pub format: u32,
     /// The role that the state belongs to.
     pub role: Role,
@@ -26,24 +26,26 @@ pub struct Header {
 }
 
 impl Header {
-    /// The bytes of the header; `None` if it cannot be written.
+    /// Encodes the header. Returns `None` if serialization fails.
     pub fn write(&self) -> Option<Vec<u8>> {
         let mut bytes = MAGIC.to_vec();
         bytes.extend(postcard::to_stdvec(self).ok()?);
         Some(bytes)
     }
 
-    /// The header, and the bytes after it.
+    /// Decodes the header at the start of `bytes`, and returns it with the remaining bytes.
     ///
     /// # Errors
-    /// It is not a backup, damaged, or has another format. The text says which.
+    /// Returns a message if the data is not a backup, is damaged, or has an unsupported format.
     pub fn read(bytes: &[u8]) -> Result<(Self, &[u8]), String> {
-        let rest = bytes.strip_prefix(MAGIC).ok_or("it is not a dsync backup")?;
+        let rest = bytes.strip_prefix(MAGIC).ok_or("the file is not a dsync backup")?;
         let (header, rest): (Self, &[u8]) =
-            postcard::take_from_bytes(rest).map_err(|_| "its header cannot be read")?;
+            postcard::take_from_bytes(rest).map_err(|_| "the backup header cannot be read")?;
         if header.format != FORMAT {
             let format = header.format;
-            return Err(format!("its format is {format}, but this version reads only {FORMAT}"));
+            return Err(format!(
+                "the backup has format {format}, but this version reads only {FORMAT}"
+            ));
         }
         Ok((header, rest))
     }
@@ -63,6 +65,6 @@ mod tests {
         assert!(Header::read(b"root:x:0:0").unwrap_err().contains("not a dsync backup"));
         assert!(Header::read(&bytes[..12]).unwrap_err().contains("cannot be read"));
         let later = Header { format: 9, ..header }.write().unwrap();
-        assert!(Header::read(&later).unwrap_err().contains("its format is 9"));
+        assert!(Header::read(&later).unwrap_err().contains("the backup has format 9"));
     }
 }

@@ -28,9 +28,10 @@
 //!   writes to it. A node that cannot determine the current value returns an error instead of a
 //!   stale value, unless [`CacheClient::get_stale`] allowed one; then the source is
 //!   [`Source::Stale`].
-//! - **A full cache evicts** the keys that are used least, unless its [`Policy`] is another one. Values of at most
-//!   128 bytes that were set [`if_absent`](Set::if_absent) with a time to live may be locks, and are not evicted.
-//!   Once they take half of the cache, new ones that last over an hour can be.
+//! - **A full cache evicts** the least used keys, unless its [`Policy`] says otherwise. Values of
+//!   at most 128 bytes that were set with [`if_absent`](Set::if_absent) and a time to live may be
+//!   locks, and are not evicted. Once such values fill half of the cache, new ones that live longer
+//!   than an hour can be evicted.
 //! - **Operations on several keys are not atomic.** [`get_many`](CacheClient::get_many),
 //!   [`set_many`](CacheClient::set_many) and the invalidations save round trips, but they process
 //!   the keys one by one, and others can see intermediate states.
@@ -55,7 +56,7 @@ mod load;
 mod set;
 
 pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMember, ViewReport};
-/// The former name of [`IncrementResult`].
+/// Use [`IncrementResult`] instead; this is its former name.
 pub use answer::IncrementResult as Sum;
 pub use answer::{Changed, Deleted, IncrementResult, LongPage, Page, Read};
 pub use client::CacheClient;

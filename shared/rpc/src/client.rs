@@ -7,7 +7,7 @@
 //!   reachable from here; otherwise to the last endpoint that worked, which forwards it.
 //! - A call is retried within its timeout if it was not executed, or if a repetition is harmless:
 //!   it has the same request id, and comes while the cluster still knows that id.
-//! - An endpoint that has no way to the role of a call is left for the next one.
+//! - If an endpoint cannot reach the role that a call needs, the client tries the next endpoint.
 //! - A single endpoint may be a load balancer: there, the other node is a new connection.
 //! - The client belongs to the cluster of the first node that it meets (per role). It refuses nodes
 //!   of other clusters, so that locks never come from two clusters, and nodes that have no cluster
@@ -40,7 +40,7 @@ pub use connect::{endpoint, endpoints};
 use retry::{AttemptError, CallInProgress, Verdict, no_endpoints};
 use route::Routes;
 
-/// Timeout of a call without one.
+/// The timeout of a low-level call if neither its options nor the client set one.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of the calls of sessions, producers and consumers, unless [`Client::timeout`] sets one.
@@ -56,7 +56,7 @@ enum GivesUp {
     IfAllFail,
 }
 
-/// How to reach the cluster.
+/// Connection settings for [`Client::new`].
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
     /// `host:port` of any nodes of any role.
@@ -67,19 +67,30 @@ pub struct ClientConfig {
     pub name: String,
 }
 
-/// Options of one call.
+/// Options of a low-level call, such as [`Client::lock`].
 #[derive(Debug, Clone, Default)]
 pub struct CallOptions {
-    /// Timeout of the call, including retries; zero: [`Client::timeout`] or else
+    /// The timeout of the call, including retries. Zero selects [`Client::timeout`] or else
     /// [`DEFAULT_TIMEOUT`], plus the time that the request itself waits.
     pub timeout: Duration,
-    /// Identifies the request; 0: a random id. A repetition must have the same one.
+    /// The request id, or 0 for a random id. A retry must use the same id.
     pub request_id: u128,
     /// The node that must answer (NODE_ID or `host:port`).
     pub target: Option<String>,
 }
 
 /// A handle for the cluster. Clones share its connections.
+///
+/// Create one client with [`Client::connect`], or with [`Client::from_env`] if the cluster has a
+/// secret.
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// let client = dsync::Client::connect("127.0.0.1:8001,127.0.0.1:8002")?;
+/// let client = client.timeout(Duration::from_secs(5));
+/// # Ok::<(), dsync::Fault>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Client {
     routes: Arc<Routes>,
@@ -88,12 +99,16 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client with every setting given; [`Self::connect`] and [`Self::from_env`] are shorter.
-    /// It connects on the first call, and waits for nodes that do not listen yet.
+    /// Use [`Self::connect`] or [`Self::from_env`] unless you need a custom network or settings.
+    ///
+    /// Creates a client that connects on the first call, and waits for nodes that are not listening
+    /// yet.
     pub fn new(config: ClientConfig, net: Net) -> Self {
         Self::of(Routes::new(config, net, Plane::Client))
     }
 
+    /// Use [`Self::connect`] instead; this constructor is for nodes.
+    ///
     /// Creates a client for a node that forwards the requests of its own clients. `name` is its
     /// NODE_ID, and its connections have the limits for nodes.
     pub fn forwarding(config: ClientConfig, net: Net) -> Self {
@@ -113,18 +128,20 @@ impl Client {
         }
     }
 
-    /// For a command that a person waits for: it fails as soon as every endpoint has failed once,
-    /// instead of retrying until the timeout. If an endpoint does not answer quickly, it also
-    /// connects to the next one, and uses the first that greets.
+    /// Makes calls fail as soon as every endpoint has failed once, instead of retrying until the
+    /// timeout. This suits interactive commands.
+    ///
+    /// If an endpoint does not answer quickly, the client also connects to the next one, and uses
+    /// the first that completes the handshake.
     #[must_use]
     pub fn fail_fast(mut self) -> Self {
         self.gives_up = GivesUp::IfAllFail;
         self
     }
 
-    /// Sets the time limit of each call, with all its attempts, for the sessions, producers,
-    /// consumers and cache clients that are made from this client. The time that a call is asked to
-    /// wait, for a lock or a job, counts beside it. The default is 10 s.
+    /// Sets the timeout of each call, including retries, for the sessions, producers, consumers and
+    /// cache clients that are created from this client. The timeout excludes the time that a call
+    /// is asked to wait for a lock or a job. The default is 10 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         // In the options of a call, zero means the default.
@@ -168,35 +185,41 @@ impl Client {
         })
     }
 
-    /// The network and clock that this client uses.
+    /// Returns the network and clock that this client uses.
     pub fn net(&self) -> &Net {
         &self.routes.net
     }
 
-    /// The timeout for one attempt of a write: `usual`, or longer while the cluster commits slowly.
+    /// Returns the timeout for one attempt of a write: `usual`, or longer while the cluster commits
+    /// slowly.
     pub(crate) fn write_timeout(&self, usual: Duration) -> Duration {
         let last_write_ms = self.routes.last_write_ms.load(Ordering::Relaxed);
         attempt_timeout(usual, Duration::from_millis(last_write_ms))
     }
 
-    /// Its configuration.
+    /// Returns the client's configuration.
     pub fn config(&self) -> &ClientConfig {
         &self.routes.config
     }
 
-    /// The greeting that this client sends, for
+    /// Use [`Self::config`] to read the client's name; this method is for low-level connections.
+    ///
+    /// Returns the greeting that this client sends, for
     /// [`NodeConnection::open`](crate::NodeConnection::open).
     pub fn hail(&self) -> &ClientHello {
         &self.routes.hail
     }
 
-    /// Calls the lock service.
+    /// Prefer [`Session`](crate::lock::Session); this method sends a low-level lock request.
     ///
     /// # Errors
-    /// A [`Fault`] on the way to the node; an error of the request itself is in [`Answer::result`].
-    /// `Effect::None`: it was not executed. `Effect::Unknown`: it may have been executed; the
-    /// message has its request id. `Incompatible`, `WrongCluster`: the endpoints are not nodes of
-    /// the cluster. `Unavailable`: the message lists each endpoint with its error.
+    /// Returns a [`Fault`] if the call itself failed. An error that the node returned is in
+    /// [`Answer::result`].
+    ///
+    /// With `Effect::None`, the request was not executed. With `Effect::Unknown`, it may have been,
+    /// and the message contains its request id. `Incompatible` and `WrongCluster` mean that the
+    /// endpoints are not nodes of the cluster. For `Unavailable`, the message lists each endpoint
+    /// with its error.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the request, but it may have been executed. To get its outcome,
@@ -224,7 +247,9 @@ impl Client {
         self.hand_on_admin(head(&options), request, options.timeout).await
     }
 
-    /// Calls the queue service. A pop with a wait longer than [`POP_WAIT_MAX_MS`] is refused.
+    /// Prefer the [`queue`](crate::queue) module; this method sends a low-level queue request.
+    ///
+    /// A pop with a wait longer than [`POP_WAIT_MAX_MS`] is refused.
     ///
     /// [`POP_WAIT_MAX_MS`]: crate::api::POP_WAIT_MAX_MS
     ///
@@ -239,10 +264,10 @@ impl Client {
         request: QueueRequest,
         options: CallOptions,
     ) -> Result<Answer<QueueReply>, Fault> {
-        self.hand_on_queue(head(&options), request.with_own_id(), options.timeout).await
+        self.hand_on_queue(head(&options), request.mark_id_unique(), options.timeout).await
     }
 
-    /// Calls the cache service.
+    /// Prefer [`CacheClient`](crate::cache::CacheClient); this method sends a low-level request.
     ///
     /// # Errors
     /// Same as [`Self::lock`]. After `Effect::Unknown` a change may be repeated with the same
@@ -258,7 +283,7 @@ impl Client {
         self.hand_on_cache(head(&options), request, options.timeout).await
     }
 
-    /// Sends a request of any service, and keeps the cause of its error.
+    /// Sends a request to any service. Unlike [`Self::lock`], this preserves the cause of an error.
     ///
     /// # Errors
     /// Same as [`Self::lock`].
@@ -271,9 +296,11 @@ impl Client {
         request: R,
         options: &CallOptions,
     ) -> BoxFuture<'a, Result<NodeAnswer<R::Reply>, error::Fault>> {
-        self.run(request.with_own_id(), head(options), options.timeout).boxed()
+        self.run(request.mark_id_unique(), head(options), options.timeout).boxed()
     }
 
+    /// Use [`Self::lock`] instead; this method is for nodes.
+    ///
     /// Forwards a request to the lock service unchanged; its header has the request id and the
     /// number of hops.
     ///
@@ -291,6 +318,8 @@ impl Client {
         self.run(request, head, timeout).map(without_cause).boxed()
     }
 
+    /// Use [`Self::admin`] instead; this method is for nodes.
+    ///
     /// Forwards an admin request unchanged.
     ///
     /// # Errors
@@ -307,6 +336,8 @@ impl Client {
         self.run(request, head, timeout).map(without_cause).boxed()
     }
 
+    /// Use [`Self::queue`] instead; this method is for nodes.
+    ///
     /// Forwards a request to the queue service unchanged.
     ///
     /// # Errors
@@ -353,15 +384,15 @@ impl Client {
                 }
                 continue;
             }
-            let Some(link) = self.routes.pick(trip.affinity, trip.turn, &trip.useless) else {
+            let Some(link) = self.routes.pick(trip.affinity, trip.turn, &trip.excluded) else {
                 return Err(no_endpoints());
             };
             let failed = match trip.attempt(&link, &request).await {
                 Ok(answer) => match trip.classify::<R>(&link, answer) {
-                    Verdict::Elsewhere if trip.is_over() || !trip.pause().await => {
+                    Verdict::TryOtherEndpoint if trip.is_over() || !trip.pause().await => {
                         return Err(trip.give_up());
                     }
-                    Verdict::Elsewhere => continue,
+                    Verdict::TryOtherEndpoint => continue,
                     Verdict::Final(answer) => return Ok(answer),
                     Verdict::Again(answer) => {
                         self.routes.mark_failed(&link);
@@ -379,14 +410,14 @@ impl Client {
                 AttemptError::Call(CallError::NotSent) => {}
                 AttemptError::Call(CallError::TooLarge(why)) => {
                     return Err(error::Fault::new(Code::LimitReached, why)
-                        .hint("send less at once: a shorter text or a smaller part"));
+                        .hint("send a smaller value, or split the request"));
                 }
                 AttemptError::Call(CallError::Unreadable(why)) => {
                     return Err(error::Fault::new(
                         Code::Incompatible,
                         format!("{}: {why}", link.address()),
                     )
-                    .hint("the node runs another version: upgrade the older of the two"));
+                    .hint("the node runs another version: upgrade the older side"));
                 }
                 AttemptError::Call(error @ (CallError::Lost(_) | CallError::TimedOut(_))) => {
                     trip.no_reply(&link, &error);

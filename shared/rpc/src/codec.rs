@@ -1,8 +1,9 @@
 //! Encoding of messages. A frame is the length of its body (four bytes, big-endian), the CRC-32C of
 //! its body (four bytes), and the body in postcard format.
 //!
-//! From format 4 on, [`ReplyFields`] may follow a reply in its frame, with the cause of its error. A peer
-//! that announces an earlier format gets none, and the causes of its errors are read from their texts.
+//! Since format 4, a reply may be followed in its frame by [`ReplyFields`], which carry the cause
+//! of an error. They are not sent to a peer that announces an older format, and the causes of that
+//! peer's errors are inferred from the error messages.
 //!
 //! Both directions have a limit:
 //! - A request that is too large fails only for its caller, before anything is sent.
@@ -41,7 +42,7 @@ mod size;
 pub use self::reply::Reply;
 pub use self::size::Size;
 use crate::api::ReplyFields;
-use crate::transport::time_slice::spend_bytes;
+use crate::transport::time_slice::consume_budget_for_bytes;
 
 /// Maximum frame size from and to clients.
 pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
@@ -49,7 +50,8 @@ pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
 pub const FRAME_MAX_PEER: usize = 16 * 1024 * 1024;
 /// Messages of at least this size are long: the receiver may first reserve memory for them.
 pub const LONG: usize = 64 * 1024;
-/// Maximum number of names and other texts in a request: a full batch of the shortest headers has fewer.
+/// Maximum number of names and other strings in a request. Even a full batch of jobs with the
+/// shortest possible headers stays below this limit.
 pub(crate) const TEXTS_MAX: usize = 400_000;
 /// Maximum timeout of a request, whatever it asks for.
 pub const DEADLINE_MAX_S: u64 = 600;
@@ -87,14 +89,16 @@ pub struct ServerCodec<Req, Resp> {
 }
 
 impl<Req, Resp> ClientCodec<Req, Resp> {
-    /// Creates a codec with this maximum frame size, for a peer that has announced this format.
+    /// Creates a codec for frames of up to `frame_max` bytes, for a peer that announced
+    /// `peer_format`.
     pub const fn new(frame_max: usize, peer_format: Format) -> Self {
         Self { frame_max, peer_format, kinds: PhantomData }
     }
 }
 
 impl<Req, Resp> ServerCodec<Req, Resp> {
-    /// Creates a codec with this maximum frame size, for a peer that has announced this format.
+    /// Creates a codec for frames of up to `frame_max` bytes, for a peer that announced
+    /// `peer_format`.
     pub const fn new(frame_max: usize, peer_format: Format) -> Self {
         Self { frame_max, peer_format, reported: false, kinds: PhantomData }
     }
@@ -118,7 +122,7 @@ impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
     type Error = io::Error;
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
         let Some(frame) = frame(from, self.frame_max)? else { return Ok(None) };
-        let decoded = body(from, &frame).and_then(|bytes| response(bytes, self.peer_format));
+        let decoded = body(from, &frame).and_then(|bytes| decode_response(bytes, self.peer_format));
         from.advance(HEADER + frame.length);
         decoded.map(|message| Some(Inbound::Message(message)))
     }
@@ -127,8 +131,8 @@ impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
 impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
     type Error = io::Error;
     fn encode(&mut self, mut item: Response<Resp>, to: &mut BytesMut) -> io::Result<()> {
-        let mut fields = fields_in(&mut item).map(std::mem::take).unwrap_or_default();
-        fields.cause = fault_in(&mut item).and_then(|fault| fault.cause.take());
+        let mut fields = reply_fields_mut(&mut item).map(std::mem::take).unwrap_or_default();
+        fields.cause = reply_fault_mut(&mut item).and_then(|fault| fault.cause.take());
         let written =
             if fields == ReplyFields::default() || !self.peer_format.has(Rule::ErrorCauses) {
                 put(&item, self.frame_max, to)
@@ -143,7 +147,7 @@ impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
                     Code::LimitReached,
                     format!("the reply has {size} bytes, the limit is {}", self.frame_max),
                 )
-                .hint("ask for less at once: a smaller limit, a longer prefix")
+                .hint("request fewer results: use a smaller limit or a longer prefix")
             },
             Err(PutError::Codec(error)) => {
                 Fault::new(Code::Internal, format!("the reply cannot be encoded: {error}"))
@@ -151,7 +155,8 @@ impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
         };
         let message = item.message.map(|reply| reply.with_fault(fault));
         let smaller = Response { request_id: item.request_id, message };
-        put(&smaller, self.frame_max, to).map_err(|_| bad("a fault does not encode".to_owned()))
+        put(&smaller, self.frame_max, to)
+            .map_err(|_| bad("the error reply cannot be encoded".to_owned()))
     }
 }
 
@@ -216,7 +221,7 @@ fn frame(from: &mut BytesMut, max: usize) -> io::Result<Option<Frame>> {
 fn body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> {
     let body = from.get(HEADER..HEADER + frame.length);
     let body = body.ok_or_else(|| bad("a frame is truncated".to_owned()))?;
-    spend_bytes(body.len());
+    consume_budget_for_bytes(body.len());
     if crc32c::crc32c(body) == frame.checksum {
         Ok(body)
     } else {
@@ -226,50 +231,50 @@ fn body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> {
 
 /// Decodes a value that must use all bytes.
 fn whole<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    all_used(postcard::take_from_bytes(bytes))
+    reject_trailing_bytes(postcard::take_from_bytes(bytes))
 }
 
-fn all_used<T>(decoded: postcard::Result<(T, &[u8])>) -> io::Result<T> {
+fn reject_trailing_bytes<T>(decoded: postcard::Result<(T, &[u8])>) -> io::Result<T> {
     match decoded {
         Ok((value, [])) => Ok(value),
         Err(postcard::Error::SerializeBufferFull) => {
-            Err(bad(format!("it has more than {TEXTS_MAX} names and texts")))
+            Err(bad(format!("the message contains more than {TEXTS_MAX} strings")))
         }
         Ok((_, rest)) => Err(bad(format!("a frame has {} extra bytes", rest.len()))),
-        Err(error) => Err(undecodable(&error)),
+        Err(error) => Err(decode_error(&error)),
     }
 }
 
-fn undecodable(error: &postcard::Error) -> io::Error {
+fn decode_error(error: &postcard::Error) -> io::Error {
     bad(format!("a frame cannot be decoded: {error}"))
 }
 
-/// Decodes a reply with its optional fields, and gives its error its cause.
-fn response<Resp: DeserializeOwned + Reply>(
+/// Decodes a reply and its optional fields. If the reply is an error, also restores its cause.
+fn decode_response<Resp: DeserializeOwned + Reply>(
     bytes: &[u8],
     peer_format: Format,
 ) -> io::Result<Response<Resp>> {
     let (mut response, rest) =
-        postcard::take_from_bytes(bytes).map_err(|error| undecodable(&error))?;
+        postcard::take_from_bytes(bytes).map_err(|error| decode_error(&error))?;
     let mut fields = if rest.is_empty() { ReplyFields::default() } else { whole(rest)? };
-    if let Some(fault) = fault_in(&mut response) {
+    if let Some(fault) = reply_fault_mut(&mut response) {
         fault.cause = if peer_format.has(Rule::ErrorCauses) {
             fields.cause.take()
         } else {
             released_texts::cause_of(&fault.clone().into()).map(Box::new)
         };
     }
-    if let Some(place) = fields_in(&mut response) {
+    if let Some(place) = reply_fields_mut(&mut response) {
         *place = fields;
     }
     Ok(response)
 }
 
-fn fields_in<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut ReplyFields> {
+fn reply_fields_mut<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut ReplyFields> {
     response.message.as_mut().ok()?.fields_mut()
 }
 
-fn fault_in<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut Fault> {
+fn reply_fault_mut<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut Fault> {
     response.message.as_mut().ok()?.fault_mut()
 }
 
@@ -278,7 +283,7 @@ fn request<Req: DeserializeOwned, Resp>(
     bytes: &[u8],
 ) -> io::Result<Inbound<ClientMessage<Req>, Response<Resp>>> {
     let bytes = clamp_deadline(bytes);
-    all_used(size::decode(&bytes, TEXTS_MAX)).map(Inbound::Message).or_else(|error| {
+    reject_trailing_bytes(size::decode(&bytes, TEXTS_MAX)).map(Inbound::Message).or_else(|error| {
         let Ok((Envelope::Request { id, .. }, _)) = postcard::take_from_bytes(&bytes) else {
             return Err(error);
         };
@@ -332,7 +337,7 @@ fn put<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutE
     to.put_bytes(0, HEADER);
     let error = match postcard::serialize_with_flavor(item, Into { to, size: 0, max }) {
         Ok(size) if size <= max => {
-            spend_bytes(size);
+            consume_budget_for_bytes(size);
             if let Some((header, body)) =
                 to.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<HEADER>)
             {

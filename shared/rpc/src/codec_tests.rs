@@ -187,7 +187,7 @@ fn error_frame(fault: Fault, peer_format: Format) -> BytesMut {
 fn cause_in(mut frame: BytesMut, peer_format: Format) -> Option<Cause> {
     let decoded = Client::new(1_000, peer_format).decode(&mut frame).unwrap().unwrap();
     let Inbound::Message(mut response) = decoded else { panic!("{decoded:?}") };
-    fault_in(&mut response).unwrap().cause().cloned()
+    reply_fault_mut(&mut response).unwrap().cause().cloned()
 }
 
 fn cut_off() -> Cause {

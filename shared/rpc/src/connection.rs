@@ -43,7 +43,7 @@ pub const DEADLINE_SLACK: Duration = Duration::from_secs(60);
 /// machine. A repeated simulation run therefore has the same timers.
 pub const DEADLINE_STEP: Duration = Duration::from_millis(100);
 
-/// Why a call got no reply.
+/// An error from a call on a [`Connection`] that received no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The connection was already closed: not executed.
@@ -65,24 +65,26 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// True when the request was certainly not executed.
+    /// Returns true when the request was certainly not executed.
     pub const fn not_executed(&self) -> bool {
         matches!(self, Self::NotSent | Self::TooLarge(_) | Self::Unreadable(_))
     }
 }
 
+/// Use [`Client`](crate::Client) instead, which adds failover and retries.
+///
 /// A connection to a node. Clones share it, and it closes when the last clone is dropped.
 ///
-/// `C` is the service on it: use [`NodeConnection`] or [`PeerConnection`].
+/// `C` selects the service: see [`NodeConnection`] and [`PeerConnection`].
 #[derive(Clone)]
 pub struct Connection<C> {
     stub: C,
     shared: Arc<Shared>,
 }
 
-/// A connection for client requests.
+/// Use [`Client`](crate::Client) instead; this is a low-level connection to a single node.
 pub type NodeConnection = Connection<NodeClient>;
-/// A connection for Raft and greetings between nodes.
+/// Use [`Client`](crate::Client) instead; this connection carries traffic between nodes.
 pub type PeerConnection = Connection<PeerClient>;
 
 struct Shared {
@@ -103,7 +105,7 @@ impl<C> fmt::Debug for Connection<C> {
 }
 
 impl<C> Connection<C> {
-    /// The node's greeting.
+    /// Returns the node's greeting.
     pub fn greeting(&self) -> &Greeting {
         &self.shared.greeting
     }
@@ -114,22 +116,23 @@ impl<C> Connection<C> {
         self.shared.format
     }
 
-    /// The address that it is connected to.
+    /// Returns the address of the node.
     pub fn address(&self) -> &str {
         &self.shared.address
     }
 
-    /// Whether it broke or was closed by the node. Then every call fails with `NotSent`.
+    /// Returns whether the connection broke or was closed by the node. If so, every call fails with
+    /// `NotSent`.
     pub fn is_closed(&self) -> bool {
         self.shared.closed.is_cancelled()
     }
 
-    /// Whether both are clones of one connection.
+    /// Returns whether both are clones of one connection.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    /// Waits until it is closed.
+    /// Waits until the connection is closed.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -174,10 +177,10 @@ fn call_error(error: RpcError, limit: Duration) -> CallError {
 }
 
 impl NodeConnection {
-    /// Connects to a node for client requests. `hail.plane` is `Client` or `Forward`.
+    /// Connects to a node for client requests. `client_hello.plane` must be `Client` or `Forward`.
     ///
     /// # Errors
-    /// [`ConnectError`]; only the greeting was sent.
+    /// Returns a [`ConnectError`] if connecting or the handshake fails. No request has been sent.
     ///
     /// # Cancel safety
     /// Cancel safe: no connection stays open.
@@ -229,7 +232,8 @@ impl NodeConnection {
     /// Calls the lock service.
     ///
     /// # Errors
-    /// [`CallError`]; an error of the request itself is in the answer.
+    /// Returns a [`CallError`] if there is no reply. An error that the node returned is in the
+    /// answer.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the request at the node, but it may have been executed.

@@ -19,13 +19,13 @@ pub use crate::net::resolver::{Query, Resolver};
 use crate::net::{NameError, Net, Stream, split_address};
 use crate::preamble::{ClientHello, Greeting, Malformed, PROTO, format_of, parse_reply};
 use crate::protocol_sniff::{Protocol, server_protocol};
-pub use crate::secure::network::member_as;
+pub use crate::secure::network::member_for_role;
 pub use crate::secure::trust::members_in;
 use crate::secure::{NoHandshake, TlsError};
 
-/// Why two nodes do not connect.
+/// The error message for a connection between a node with all roles and a single-role node.
 #[doc(hidden)]
-pub const MIXED: &str = "a node with NODE_TYPE=all and a node with one role form no cluster";
+pub const MIXED: &str = "nodes with NODE_TYPE=all cannot form a cluster with single-role nodes";
 
 /// A failed connection attempt. No request was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ pub struct ConnectError {
     pub detail: String,
     /// NODE_ID of the dsd that answered, if any.
     pub node: Option<String>,
-    /// Time it took.
+    /// How long the connection attempt took.
     pub elapsed: Duration,
 }
 
@@ -217,13 +217,14 @@ async fn greet(
 
 /// Checks that the node's greeting matches its certificate.
 fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), DialError> {
-    let Some(member) = member_as(stream, Some(greeting.role)) else { return Ok(()) };
+    let Some(member) = member_for_role(stream, Some(greeting.role)) else { return Ok(()) };
     if member.node == greeting.id && member.role == greeting.role {
         return Ok(());
     }
     let (id, role) = (&greeting.id, greeting.role);
-    let text =
-        format!("it claims to be the {role} node {id}, but its certificate belongs to {member}");
+    let text = format!(
+        "the peer claims to be the {role} node {id}, but its certificate belongs to {member}"
+    );
     Err((Class::Denied, text, Some(greeting.id.clone())))
 }
 
@@ -317,7 +318,7 @@ fn parse_greeting(line: &[u8]) -> Result<Greeting, DialError> {
 }
 
 fn senseless(error: &Malformed) -> DialError {
-    (Class::Foreign, format!("its greeting is not valid: {error}"), None)
+    (Class::Foreign, format!("invalid reply to the handshake: {error}"), None)
 }
 
 #[cfg(test)]

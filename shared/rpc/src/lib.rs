@@ -1,8 +1,27 @@
 //! Client library of dsync: locks, job queues and a coherent cache.
 //!
-//! Start with [`lock::Session`], [`queue::Producer`], [`queue::Consumer`] or
-//! [`cache::CacheClient`]; each module has an example. They share a [`Client`], which
-//! [`Client::connect`] or [`Client::from_env`] creates. For more on TLS and tokens, see [`secure`].
+//! Connect with a [`Client`], and create the handles for locks, queues and the cache from it. Each
+//! link in this table leads to an example.
+//!
+//! | Task | Use |
+//! |---|---|
+//! | Connect to a cluster | [`Client::connect`] |
+//! | Acquire a lock | [`lock::Session::acquire`](crate::lock) |
+//! | Watch who holds a lock | [`lock::watch()`] |
+//! | Push one job | [`queue::Producer::push`] |
+//! | Push many jobs | [`queue::Producer::push_many`] |
+//! | Detect a duplicate push | [`queue::Status`] |
+//! | Consume jobs | [`queue::Consumer::run`] |
+//! | Wait for a job's result | [`queue::Producer::push_and_wait`] |
+//! | Inspect, pause or configure a queue | [`queue::Queue`] |
+//! | List and redrive dead letters | [`queue::Queue::dead_letters`] |
+//! | Schedule a recurring job | [`queue::Schedules`] |
+//! | Get and set cached values | [`cache::CacheClient::get` and `set`](crate::cache) |
+//! | Load a value on a cache miss | [`cache::CacheClient::get_or_load`] |
+//! | List cached keys | [`cache::CacheClient::list`] |
+//!
+//! For TLS and access tokens, see [`secure`]. Most programs do not need the low-level modules
+//! [`message`], [`net`] and [`backup`].
 //!
 //! # Compatibility
 //! A program that uses only what these pages document compiles with every later version that Cargo

@@ -25,12 +25,12 @@
 //! was taken away: by force, by an older request (wound-wait), or at the end of its `max_hold`.
 //! [`LockGuard::lost`] reports these. The session counts its lease from the moment it *sent* the
 //! last acknowledged keep-alive, on a clock that includes suspended time, and treats it as expired
-//! a safety margin before the cluster does. A machine that was suspended gets no guard whose lease is
-//! over.
+//! a safety margin before the cluster does. After the machine resumes from suspension, no guard is
+//! returned for a lease that has expired.
 //!
-//! Nothing stays locked that nobody uses: a dropped future withdraws its request, a dropped guard
-//! releases its lock, and a dropped session closes. If the runtime ends first, as at the end of
-//! `main`, its end waits for the cluster, at most a second. A program that dies while it waits holds up
+//! Unused locks are released: a dropped future withdraws its request, a dropped guard releases its
+//! lock, and a dropped session closes. If the runtime shuts down first, as at the end of `main`,
+//! the shutdown waits up to a second for the cluster. A program that dies while waiting blocks
 //! others for at most 15 s, however long its lease is.
 //!
 //! A lock alone cannot guarantee more. A program can be paused *after* it checked the lock, by the

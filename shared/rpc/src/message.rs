@@ -1,8 +1,9 @@
-//! The messages that [`Client`](crate::Client) sends and receives.
+//! Low-level messages; prefer [`lock`](crate::lock), [`queue`](crate::queue) and
+//! [`cache`](crate::cache).
 //!
-//! Most programs do not need them: [`lock`](crate::lock), [`queue`](crate::queue) and
-//! [`cache`](crate::cache) send and retry them, and renew leases. Use them for requests that these
-//! modules do not offer, such as a list of all locks:
+//! Those modules send and retry these messages, and renew leases. Send messages through a
+//! [`Client`](crate::Client) only for requests that the modules do not offer, such as listing all
+//! locks:
 //!
 //! ```no_run
 //! # async fn example(client: dsync::Client) -> Result<(), dsync::Fault> {
@@ -19,10 +20,10 @@
 //! # Ok(()) }
 //! ```
 
-/// The former name of [`RequestHeader`].
+/// Use [`RequestHeader`] instead; this is its former name.
 pub use crate::api::RequestHeader as Head;
 pub use crate::api::{Answer, HOPS_MAX, RequestHeader};
-/// The former name of [`ClientHello`].
+/// Use [`ClientHello`] instead; this is its former name.
 pub use crate::preamble::ClientHello as Hail;
 pub use crate::preamble::{ClientHello, Greeting, LINE_MAX, Malformed, Plane};
 
@@ -40,7 +41,7 @@ pub mod queue {
 
 /// Messages of [`Client::cache`](crate::Client::cache).
 pub mod cache {
-    /// The former name of [`GetResult`].
+    /// Use [`GetResult`] instead; this is its former name.
     pub use crate::api::GetResult as Got;
     pub use crate::api::{
         CacheReply, CacheRequest, CacheStats, Changed, GetResult, Inspected, KEYS_MAX, KeyRequest,
@@ -51,13 +52,13 @@ pub mod cache {
 
 /// Messages of [`Client::admin`](crate::Client::admin), about the nodes themselves.
 pub mod admin {
-    /// The former name of [`NodeEnvironment`].
+    /// Use [`NodeEnvironment`] instead; this is its former name.
     pub use crate::api::NodeEnvironment as Surroundings;
     pub use crate::api::{
         AdminReply, AdminRequest, DialReport, LOGS_MAX, LOGS_WAIT_MAX_MS, LogLevel, LogLine,
         LogPage, NodeEnvironment, NodeInfo, PeerView, Probe, RaftStatus, Replication, Setting,
     };
-    /// The former name of [`RedisObservation`].
+    /// Use [`RedisObservation`] instead; this is its former name.
     pub use dsync_core::public_api::RedisObservation as RedisSeen;
     pub use dsync_core::public_api::{
         About, Departure, DirectoryEntry, Format, MemberList, MemberRequest, MemberState,

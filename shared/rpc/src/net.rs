@@ -1,3 +1,5 @@
+//! The low-level network interface; most programs use [`Client::connect`](crate::Client::connect).
+//!
 //! All connections are made and accepted through this module, so that tests can use a simulated
 //! network.
 
@@ -41,7 +43,7 @@ pub trait Listener: Send + Sync {
     /// # Cancel safety
     /// Cancel safe.
     async fn accept(&self) -> io::Result<(Stream, std::net::SocketAddr)>;
-    /// The local address.
+    /// Returns the local address.
     ///
     /// # Errors
     /// Any error of the network.
@@ -86,21 +88,23 @@ pub trait Network: Send + Sync + fmt::Debug {
     /// # Errors
     /// See [`Network::connect`], and `AddrInUse`, `AddrNotAvailable`, `PermissionDenied`.
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>>;
-    /// The token that is sent on new connections.
+    /// Returns the token that is sent on new connections.
     fn token(&self) -> Option<&Token> {
         None
     }
-    /// The role that connections are for, if they are between nodes that have all roles.
+    /// Returns the role that connections are addressed to, if they are between nodes that run all
+    /// roles.
     #[doc(hidden)]
     fn role(&self) -> Option<Role> {
         None
     }
-    /// Whether connections can be made from every thread and runtime of the process. Then a session
-    /// is closed even if its runtime ends.
+    /// Returns whether connections can be made from every thread and runtime of the process. Then a
+    /// session is closed even if its runtime ends.
     fn is_everywhere(&self) -> bool {
         false
     }
-    /// A clock that continues while the machine is suspended (CLOCK_BOOTTIME); leases use it.
+    /// Returns the time on a clock that keeps running while the machine is suspended
+    /// (CLOCK_BOOTTIME). Leases use this clock.
     fn boot_time(&self) -> Duration;
     /// The time since 1970, if the network has a wall clock of its own, as a simulated one does.
     #[doc(hidden)]

@@ -141,13 +141,16 @@ impl AcquireRequest {
         !self.note.is_empty() || self.max_hold.is_some()
     }
 
-    /// Sends the request with this id, and readies `wait` for [`drive`](crate::wait::drive).
+    /// Sends the request with the idempotency key `id`, and prepares `wait` for
+    /// [`drive`](crate::wait::drive).
     ///
     /// # Errors
-    /// It was refused, or the service has failed. [`Wait::withdrawal`] says what may be left.
+    /// Fails if the request was refused or the service failed. [`Wait::withdrawal`] then returns
+    /// any cleanup that is needed.
     pub async fn start<S: Service>(
         &self,
-        (service, waiter): (&S, &impl Waiter),
+        service: &S,
+        waiter: &impl Waiter,
         id: u128,
         may_be_repeated: bool,
         wait: &mut Wait,
@@ -155,7 +158,8 @@ impl AcquireRequest {
         let (sent, parks) = (waiter.now(), wait.limits().parks);
         let opened = |session| wait.opened(session);
         let pending = if parks {
-            // A ticket names the session, by which any node finds the request.
+            // A ticket identifies only the session, so any node must be able to find the request
+            // from the session id.
             self.begin_in_session(service, id, opened).await
         } else {
             self.begin(service, id, opened).await
@@ -174,7 +178,8 @@ impl AcquireRequest {
         Ok(pending)
     }
 
-    /// Sends the request with this id. `opened` gets the session before anything else can fail.
+    /// Sends the request with the idempotency key `id`. Calls `opened` with the session id before
+    /// any later step can fail.
     async fn begin<S: Service>(
         &self,
         service: &S,
@@ -188,13 +193,13 @@ impl AcquireRequest {
         // Fall back to older commands for a cluster that has not finished its upgrade.
         let ways: &[bool] = if self.self_renewing { &[true, false] } else { &[false] };
         for self_renewing in ways {
-            match change(service, key, self.command(Some(self.new_session()), *self_renewing)).await
-            {
+            let command = self.acquire_command(Some(self.new_session()), *self_renewing);
+            match change(service, key, command).await {
                 Err(failure) if failure.as_ref().code == Code::Incompatible => {}
                 // An earlier attempt has asked for a longer wait, and so for a ticket.
                 Ok((Outcome::SessionOpened { session, ttl_ms }, _)) => {
                     opened(session);
-                    return self.ask_in(service, (session, ttl_ms)).await;
+                    return self.ask_in(service, session, ttl_ms).await;
                 }
                 answer => {
                     let pending = self.pending(service, key, answer?).await;
@@ -206,25 +211,26 @@ impl AcquireRequest {
         match change(service, key, self.open(lease)).await? {
             (Outcome::SessionOpened { session, ttl_ms }, _) => {
                 opened(session);
-                self.ask_plainly(service, (session, ttl_ms)).await
+                self.ask_plainly(service, session, ttl_ms).await
             }
             (outcome, _) => Err(service.refusal(&outcome, &self.what())),
         }
     }
 
-    /// The command; it opens a session unless its key names one.
-    fn command(&self, session: Option<NewSession>, self_renewing: bool) -> Command {
+    /// Builds the acquire command. The command opens a new session, unless its request key names an
+    /// existing one.
+    fn acquire_command(&self, session: Option<NewSession>, self_renewing: bool) -> Command {
         let requester = Requester::Take { session, line: self.line.clone(), self_renewing };
         Command::from(Acquire {
             waiting_ttl_ms: millis(self.waiting),
             max_hold_ms: self.max_hold.map_or(0, millis),
             note: self.note.clone(),
-            ..self.plain(requester)
+            ..self.basic_acquire(requester)
         })
     }
 
-    /// The request without what came after format 1.
-    fn plain(&self, requester: Requester) -> Acquire {
+    /// Builds an acquire request that uses only the options of format 1.
+    fn basic_acquire(&self, requester: Requester) -> Acquire {
         let (wait_ms, policy) = (millis(self.wait), self.policy);
         Acquire { wait_ms, policy, ..Acquire::new(self.wants.clone(), requester) }
     }
@@ -265,7 +271,7 @@ impl AcquireRequest {
         match change(service, key, self.open(self.ttl)).await? {
             (Outcome::SessionOpened { session, ttl_ms }, _) => {
                 opened(session);
-                self.ask_in(service, (session, ttl_ms)).await
+                self.ask_in(service, session, ttl_ms).await
             }
             // An earlier attempt has needed no ticket, and its request keeps its key.
             answer => self.pending(service, key, answer).await.inspect(|to| opened(to.session)),
@@ -280,10 +286,11 @@ impl AcquireRequest {
     async fn ask_in<S: Service>(
         &self,
         service: &S,
-        (session, ttl_ms): (SessionId, u64),
+        session: SessionId,
+        ttl_ms: u64,
     ) -> Result<PendingAcquire, S::Failure> {
         let key = only_request(session);
-        let command = self.command(None, self.self_renewing);
+        let command = self.acquire_command(None, self.self_renewing);
         match change(service, key, command).await {
             Err(failure) if failure.as_ref().code == Code::Incompatible && self.has_options() => {
                 // If this fails, the session ends with its lease, and holds nothing meanwhile.
@@ -293,7 +300,7 @@ impl AcquireRequest {
             Err(failure) if failure.as_ref().code != Code::Incompatible => Err(failure),
             // The first attempt may have come before the upgrade was finished.
             Err(_) | Ok((Outcome::Granted(_) | Outcome::Queued { .. }, _)) => {
-                self.ask_plainly(service, (session, ttl_ms)).await
+                self.ask_plainly(service, session, ttl_ms).await
             }
             Ok(answer) => self.pending(service, key, answer).await,
         }
@@ -303,10 +310,12 @@ impl AcquireRequest {
     async fn ask_plainly<S: Service>(
         &self,
         service: &S,
-        (session, ttl_ms): (SessionId, u64),
+        session: SessionId,
+        ttl_ms: u64,
     ) -> Result<PendingAcquire, S::Failure> {
         let key = only_request(session);
-        let command = self.plain(Requester::Owner { owner: self.owner.clone(), age: 0 }).into();
+        let command =
+            self.basic_acquire(Requester::Owner { owner: self.owner.clone(), age: 0 }).into();
         let (outcome, served_by) = change(service, key, command).await?;
         let grants = if let Outcome::Granted(grants) = outcome {
             Ok(grants)
@@ -327,7 +336,7 @@ impl AcquireRequest {
     }
 }
 
-/// The key of the only request in a session that was opened for it.
+/// Returns the request key for a session that was opened for a single request.
 pub const fn only_request(session: SessionId) -> RequestKey {
     RequestKey::Session { session, seq: 1 }
 }
@@ -348,7 +357,7 @@ pub async fn close_later<S: Service>(
     Ok(matches!(change(service, key, command).await?, (Outcome::Renewed { .. }, _)))
 }
 
-/// Withdraws a request, or releases what it was granted.
+/// Withdraws a request, or releases its locks if it was already granted.
 ///
 /// # Errors
 /// Any error of the service. The request then ends when its lease expires.

@@ -36,9 +36,9 @@ pub trait Peer {
     async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, Fault>;
     /// Reports why a node stops or cannot start. Since [`Rule::ShutdownNotices`].
     async fn ends(words: ShutdownReason) -> Result<(), Fault>;
-    /// The same as data. Since format 4.
+    /// Like `ends`, but reports the reason as structured data. Since format 4.
     async fn exits(exit: ExitReport) -> Result<(), Fault>;
-    /// Compares the tokens of the cluster. Since format 4.
+    /// Compares the cluster's access token list with the peer's copy. Since format 4.
     async fn tokens(news: TokenNews) -> Result<TokenNews, Fault>;
     /// Returns the last key that a `SCAN` cursor has passed, if the receiver issued it. Since format 5.
     async fn scan_cursor(cursor: u64) -> Result<Option<Key>, Fault>;
@@ -55,7 +55,7 @@ impl PeerClient {
     }
 }
 
-/// Why a node is down, as nodes of formats 2 and 3 report it.
+/// The reason why a node is down, in the form that nodes of formats 2 and 3 report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShutdownReason {
     /// NODE_ID.
@@ -224,7 +224,7 @@ pub enum RaftCall {
         /// The entry that it must have first.
         last: Option<LogId>,
     },
-    /// How far the sender's log reaches. Since [`Rule::RollbackDetection`].
+    /// Reports how far the sender's log reaches. Since [`Rule::RollbackDetection`].
     Standing {
         /// The end of its log.
         has: LogRange,
@@ -237,21 +237,23 @@ pub enum RaftCall {
     Hashes,
     /// What the sender knows of the receiver. Since format 3.
     Roster(Acquaintance),
-    /// The last entry that the sender has committed. Since [`Rule::LogConflictDetection`].
+    /// Reports the last entry that the sender has committed. Since [`Rule::LogConflictDetection`].
     Committed(Option<Landmark>),
-    /// Asks how much memory the state may take at the receiver. Since [`Rule::MemoryBudgets`].
+    /// Asks how much memory the receiver's state machine may use. Since [`Rule::MemoryBudgets`].
     Memory,
-    /// `Hashes` with those of the sender, so that both learn of a difference. Since format 4.
+    /// Like `Hashes`, but includes the sender's hashes, so that both nodes detect a mismatch. Since
+    /// format 4.
     Compare(Vec<StateHash>),
 }
 
-/// A committed entry, by which two logs are compared.
+/// A committed entry that two nodes use to check whether their logs agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Landmark {
-    /// Its place.
+    /// The position of the entry in the log.
     pub id: LogId,
-    /// Its cluster time and its nonce (zeros unless it is a command), if it is still in the log. After a disk image was restored,
-    /// a term can be used twice, and an id with it.
+    /// The entry's cluster time and nonce (zeros unless the entry is a command), if the entry is
+    /// still in the log. The id alone is not enough, because a term can be reused after a disk
+    /// image is restored.
     pub stamp: Option<(u64, u64)>,
 }
 
@@ -298,9 +300,9 @@ pub enum RaftReply {
     Roster(Acquaintance),
     /// Reply to `Committed`.
     Committed {
-        /// The same of the receiver.
+        /// The last entry that the receiver has committed.
         last: Option<Landmark>,
-        /// The receiver has found that the two logs conflict.
+        /// Whether the receiver found that the two logs conflict.
         conflicts: bool,
     },
     /// Reply to `Memory`, in bytes.

@@ -9,7 +9,7 @@
 //! - A line ends in CRLF (a bare LF is accepted) and has at most [`LINE_MAX`] bytes including it.
 //! - Fields are `key=value` in any order, separated by spaces. In a value, all bytes with a special
 //!   meaning (space, `%`, `=`, control characters) are written as `%XX`; the rest is plain UTF-8.
-//! - A node with all roles names in `role` which of them speaks, and the same role answers it.
+//! - A node that runs all roles sets `role` to the calling role. The same role of the peer answers.
 //! - Unknown keys are ignored, so that later versions can add some; duplicate keys are refused.
 //! - The number after the slash is the version of the greeting, `proto` the range of supported
 //!   protocol versions, and `format` the highest supported record format; without it, the first
@@ -43,7 +43,7 @@ pub enum Plane {
 }
 
 impl Plane {
-    /// The name in the greeting.
+    /// Returns the name in the greeting.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -71,7 +71,7 @@ impl fmt::Display for Plane {
 pub struct ClientHello {
     /// The purpose of the connection.
     pub plane: Plane,
-    /// Who connects: a NODE_ID, or the name of a client.
+    /// The identity of the caller: a NODE_ID, or the name of a client.
     pub id: String,
     /// Version of the dialing program.
     pub version: String,
@@ -86,7 +86,7 @@ pub struct Greeting {
     pub id: String,
     /// Role of the node.
     pub role: Role,
-    /// Its cluster, if it has joined one.
+    /// The node's cluster, if it has joined one.
     pub cluster: Option<ClusterId>,
     /// Lowest and highest supported version of the protocol.
     pub proto: (u16, u16),
@@ -114,11 +114,11 @@ impl Refusal {
 /// Why a line could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// It does not begin with `DSYNC/`.
-    #[error("it does not begin with {MAGIC}")]
+    /// The line does not begin with `DSYNC/`.
+    #[error("the greeting does not begin with {MAGIC}")]
     Foreign,
     /// The line has another version.
-    #[error("it uses version {0} of the greeting, this program uses {LINE_VERSION}")]
+    #[error("the peer uses version {0} of the greeting, this program uses {LINE_VERSION}")]
     Version(u16),
     /// The line is invalid.
     #[error("{0}")]
@@ -133,7 +133,7 @@ impl ClientHello {
     /// Formats the line, including CRLF.
     ///
     /// # Errors
-    /// `Rule` if it would be longer than [`LINE_MAX`].
+    /// Returns `Rule` if the line would be longer than [`LINE_MAX`].
     pub fn encode(&self) -> Result<String, Malformed> {
         self.encode_for(None)
     }
@@ -155,7 +155,7 @@ impl ClientHello {
     /// Parses a line, with or without its line end.
     ///
     /// # Errors
-    /// [`Malformed`].
+    /// Returns [`Malformed`] if the line is not a valid greeting.
     pub fn parse(line: &[u8]) -> Result<Self, Malformed> {
         let rest = after_magic(line)?;
         let mut plane = None;
@@ -173,7 +173,7 @@ impl ClientHello {
                 _ => {}
             }
         }
-        let missing = |key: &str| rule(format!("it has no {key}"));
+        let missing = |key: &str| rule(format!("the greeting has no {key}"));
         Ok(Self {
             plane: plane.ok_or_else(|| missing("plane"))?,
             id: id.ok_or_else(|| missing("id"))?,
@@ -187,7 +187,7 @@ impl Greeting {
     /// Formats the line, including CRLF.
     ///
     /// # Errors
-    /// `Rule` if it would be longer than [`LINE_MAX`].
+    /// Returns `Rule` if the line would be longer than [`LINE_MAX`].
     pub fn encode(&self) -> Result<String, Malformed> {
         let mut line = format!("{MAGIC}{LINE_VERSION} OK");
         field(&mut line, "id", &self.id);
@@ -213,12 +213,14 @@ impl Greeting {
             }
         }
         let need = |value: Option<String>, key: &str| {
-            value.ok_or_else(|| rule(format!("it has no {key}")))
+            value.ok_or_else(|| rule(format!("the greeting has no {key}")))
         };
         let (role, cluster) = (need(role, "role")?, need(cluster, "cluster")?);
         let proto = need(proto, "proto")?;
-        let (low, high) = proto.split_once("..").ok_or_else(|| rule("its proto is not a range"))?;
-        let number = |text: &str| text.parse().map_err(|_| rule("its proto is not a range"));
+        let (low, high) =
+            proto.split_once("..").ok_or_else(|| rule("the greeting's proto is not a range"))?;
+        let number =
+            |text: &str| text.parse().map_err(|_| rule("the greeting's proto is not a range"));
         Ok(Self {
             id: need(id, "id")?,
             role: Role::parse(&role).ok_or_else(|| rule(format!("there is no role {role:?}")))?,
@@ -242,7 +244,7 @@ pub fn parse_reply(line: &[u8]) -> Result<Result<Greeting, Refusal>, Malformed> 
             let (code, text) = rest.split_once(' ').unwrap_or((rest, ""));
             Ok(Err(Refusal::new(code, text)))
         }
-        _ => Err(rule("it has neither OK nor ERR")),
+        _ => Err(rule("the greeting has neither OK nor ERR")),
     }
 }
 
@@ -273,21 +275,25 @@ fn format_field(line: &mut String) {
 /// # Errors
 /// [`Malformed`].
 pub fn format_of(line: &[u8]) -> Result<Format, Malformed> {
-    let Some(value) = value_of(line, "format")? else { return Ok(Format::FIRST) };
-    value.parse().map(Format).map_err(|_| rule(format!("its format {value:?} is not a number")))
+    let Some(value) = field_value(line, "format")? else { return Ok(Format::FIRST) };
+    value
+        .parse()
+        .map(Format)
+        .map_err(|_| rule(format!("the greeting's format {value:?} is not a number")))
 }
 
-/// The role that the greeting of a caller is for, which is not in [`ClientHello`] for the same reason.
+/// Parses the role that a caller's greeting is addressed to. The role is not a field of
+/// [`ClientHello`], because adding one would break programs that use that struct.
 ///
 /// # Errors
-/// [`Malformed`].
+/// Returns [`Malformed`] if the line is not a valid greeting.
 #[doc(hidden)]
 pub fn role_of(line: &[u8]) -> Result<Option<Role>, Malformed> {
-    let Some(value) = value_of(line, "role")? else { return Ok(None) };
+    let Some(value) = field_value(line, "role")? else { return Ok(None) };
     Role::parse(&value).map(Some).ok_or_else(|| rule(format!("there is no role {value:?}")))
 }
 
-fn value_of(line: &[u8], wanted: &str) -> Result<Option<String>, Malformed> {
+fn field_value(line: &[u8], wanted: &str) -> Result<Option<String>, Malformed> {
     let mut found = None;
     // Skip the words before the fields.
     let words = after_magic(line)?.split(' ').filter(|word| word.contains('='));
@@ -305,7 +311,7 @@ fn parse_cluster(text: &str) -> Result<Option<ClusterId>, Malformed> {
     }
     u64::from_str_radix(text, 16)
         .map(|id| Some(ClusterId(id)))
-        .map_err(|_| rule(format!("its cluster {text:?} is not a number")))
+        .map_err(|_| rule(format!("the greeting's cluster {text:?} is not a number")))
 }
 
 /// The text after `DSYNC/1 `, without the line end.
@@ -314,11 +320,12 @@ fn after_magic(line: &[u8]) -> Result<&str, Malformed> {
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     let line = line.strip_prefix(MAGIC.as_bytes()).ok_or(Malformed::Foreign)?;
     if line.len() > LINE_MAX {
-        return Err(rule(format!("it is longer than {LINE_MAX} bytes")));
+        return Err(rule(format!("the greeting is longer than {LINE_MAX} bytes")));
     }
-    let text = std::str::from_utf8(line).map_err(|_| rule("it is not UTF-8"))?;
+    let text = std::str::from_utf8(line).map_err(|_| rule("the greeting is not UTF-8"))?;
     let (version, rest) = text.split_once(' ').unwrap_or((text, ""));
-    let version: u16 = version.parse().map_err(|_| rule("its version is not a number"))?;
+    let version: u16 =
+        version.parse().map_err(|_| rule("the greeting's version is not a number"))?;
     if version != LINE_VERSION {
         return Err(Malformed::Version(version));
     }
@@ -338,7 +345,7 @@ fn fields(text: &str) -> Result<Vec<(&str, String)>, Malformed> {
 
 fn once<T>(slot: &mut Option<T>, value: T, key: &str) -> Result<(), Malformed> {
     if slot.replace(value).is_some() {
-        return Err(rule(format!("it has {key} twice")));
+        return Err(rule(format!("the greeting has {key} twice")));
     }
     Ok(())
 }

@@ -38,15 +38,15 @@ fn the_lines_as_they_travel() {
 #[test]
 fn what_is_refused() {
     let cases: [(&[u8], &str); 10] = [
-        (b"GET / HTTP/1.1\r\n", "it does not begin with DSYNC/"),
-        (b"DSYNC/2 plane=client id=a ver=1\r\n", "it uses version 2 of the greeting"),
-        (b"DSYNC/x plane=client id=a ver=1", "its version is not a number"),
+        (b"GET / HTTP/1.1\r\n", "the greeting does not begin with DSYNC/"),
+        (b"DSYNC/2 plane=client id=a ver=1\r\n", "the peer uses version 2 of the greeting"),
+        (b"DSYNC/x plane=client id=a ver=1", "the greeting's version is not a number"),
         (b"DSYNC/1 plane=clint id=a ver=1", "there is no plane \"clint\""),
-        (b"DSYNC/1 plane=client ver=1", "it has no id"),
-        (b"DSYNC/1 plane=client id=a id=b ver=1", "it has id twice"),
+        (b"DSYNC/1 plane=client ver=1", "the greeting has no id"),
+        (b"DSYNC/1 plane=client id=a id=b ver=1", "the greeting has id twice"),
         (b"DSYNC/1 plane=client id=a%2 ver=1", "a % without two hexadecimal digits"),
         (b"DSYNC/1 plane=client id=a%FF ver=1", "an escaped value is not UTF-8"),
-        (b"DSYNC/1 plane=client id=\xff ver=1", "it is not UTF-8"),
+        (b"DSYNC/1 plane=client id=\xff ver=1", "the greeting is not UTF-8"),
         (b"DSYNC/1 plane=client id ver=1", "\"id\" is not key=value"),
     ];
     for (line, why) in cases {

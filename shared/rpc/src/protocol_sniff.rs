@@ -125,7 +125,8 @@ pub fn answer(protocol: Protocol, node: &str) -> Vec<u8> {
     };
     match protocol {
         Protocol::Http => {
-            let body = format!("{what}: it speaks HTTP/1.1, and HTTPS alone if it has a secret.\n");
+            let body =
+                format!("{what}: it supports HTTP/1.1, and requires HTTPS if it has a secret.\n");
             format!(
                 "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n\
                  Content-Length: {}\r\nConnection: close\r\n\r\n{body}",

@@ -28,7 +28,7 @@
 //! ```
 //!
 //! # Guarantees and limits
-//! - An acknowledged job is delivered **at least once**: until a consumer acknowledges it, or it
+//! - A pushed job is delivered **at least once**: until a consumer acknowledges it, or it
 //!   has failed so often that it moves to the dead letters. No job is lost if a consumer dies.
 //! - A job is delivered to one consumer at a time, on a **lease** that its guard renews
 //!   automatically. If a consumer is paused for longer than its lease, it may continue without

@@ -7,10 +7,10 @@
 //! - A connecting node presents its own certificate; a client sends a [`Token`] after the
 //!   handshake.
 //!
-//! `dsctl token create` prints what a program needs: the authorities, the token, and with
-//! a CA of your own also the name of the cluster. Take all authorities: there are two while the secret is being
-//! changed. [`Client::from_env`](crate::Client::from_env) takes them from the environment; from
-//! anywhere else:
+//! `dsctl token create` prints the values that a program needs: the authorities, the token and, if
+//! you use your own CA, the name of the cluster. Pass all authorities, because there are two while
+//! the secret is being rotated. [`Client::from_env`](crate::Client::from_env) reads these values
+//! from the environment. To supply them yourself:
 //!
 //! ```no_run
 //! # fn example(authorities: &[&str], token: &str, config: dsync::ClientConfig) -> Result<(), String> {
@@ -37,9 +37,9 @@ pub(crate) mod trust;
 
 pub use dsync_core::public_api::{Member, Right};
 pub use network::{Acceptor, Credentials, SecureNetwork, member_of};
-pub(crate) use network::{NoHandshake, below_tls};
+pub(crate) use network::{NoHandshake, stream_under_tls};
 pub use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub use secret::{ClusterSecret, Fingerprint, Token};
-/// The former name of [`TlsError`].
+/// Use [`TlsError`] instead; this is its former name.
 pub use trust::TlsError as Trouble;
 pub use trust::{TlsError, Trust, authorities_in, cluster_in, member_in};

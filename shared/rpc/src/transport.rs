@@ -38,7 +38,7 @@ pub use self::backpressure::{InFlightLimit, Permit};
 pub use self::inbound_budget::InboundBudget;
 use self::inbound_budget::Share;
 pub use self::step_timer::time_step;
-pub use self::time_slice::fairly;
+pub use self::time_slice::run_cooperatively;
 use crate::codec::Inbound;
 use crate::net::Stream;
 

@@ -1,4 +1,5 @@
-//! Drives a [`Wait`], which has the rules: sends what it says, and tells it the answers and the time.
+//! Performs the I/O for the [`Wait`] state machine: sends the requests that it asks for, and passes
+//! it the replies and the current time.
 
 use std::future::Future;
 use std::pin::pin;
@@ -15,47 +16,48 @@ use crate::dial::millis;
 use crate::lease::{CLOCK_CHECK_INTERVAL, has_ended, unexpected};
 use crate::oneshot_acquire::new_key;
 
-/// The clock of a caller that waits, and its way to the lock service.
+/// Provides the clock and the access to the lock service for a caller that waits for a lock.
 pub trait Waiter {
     /// The error type that the caller reports to its user.
     type Failure: AsRef<Fault> + From<Fault>;
 
-    /// The time.
+    /// Returns the current time on the caller's clock.
     fn now(&self) -> Duration;
 
-    /// Sends a request. Without a `timeout`, it has the caller's usual one.
+    /// Sends a request. If `timeout` is `None`, the caller's default timeout applies.
     fn send(
         &self,
         request: LockRequest,
         timeout: Option<Duration>,
     ) -> impl Future<Output = Result<LockReply, Self::Failure>>;
 
-    /// Sends a command under a new key.
+    /// Sends a command with a new idempotency key.
     fn execute(&self, command: Command) -> impl Future<Output = Result<LockReply, Self::Failure>> {
         self.send(LockRequest::Do(Request { key: new_key(), first_outstanding: 0, command }), None)
     }
 
-    /// True if nothing that fails may be tried again.
+    /// Returns true if the caller is stopping, so that failed calls must not be retried.
     fn is_stopping(&self) -> bool {
         false
     }
 }
 
-/// Runs a wait to its end.
+/// Runs the `wait` state machine to completion.
 ///
 /// # Errors
-/// The failure of the last call.
+/// Returns the error of the last call if that call cannot be retried.
 ///
 /// # Cancel safety
-/// However it ends, [`Wait::withdrawal`] says what may be left in the cluster.
+/// Whether the future completes or is dropped, [`Wait::withdrawal`] returns any cleanup that the
+/// cluster still needs.
 pub async fn drive<W: Waiter>(waiter: &W, wait: &mut Wait) -> Result<End, W::Failure> {
     let (mut call, mut renewal) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));
     loop {
         let now = waiter.now();
         match wait.next(now) {
             Next::End(end) => return Ok(end),
-            Next::Call(next) => call.set(perform(waiter, next).fuse()),
-            // Boxed, because few requests wait for so long.
+            Next::Call(next) => call.set(perform_call(waiter, next).fuse()),
+            // The future is boxed because few requests wait long enough to need a renewal.
             Next::Renew { session, timeout } => {
                 renewal.set(Box::pin(keep_alive(waiter, session, Some(timeout))).fuse());
             }
@@ -85,7 +87,7 @@ async fn sleep(time: Option<Duration>) {
     }
 }
 
-async fn perform<W: Waiter>(waiter: &W, call: Call) -> Result<Reply, W::Failure> {
+async fn perform_call<W: Waiter>(waiter: &W, call: Call) -> Result<Reply, W::Failure> {
     let reply = match call {
         Call::Ask(request) => waiter.send(LockRequest::Do(request), None).await?,
         Call::Poll { key, wait } => {
@@ -114,7 +116,7 @@ async fn is_held<W: Waiter>(waiter: &W, grant: Grant) -> Result<bool, W::Failure
     Ok(holder.is_some())
 }
 
-/// Returns what is left of the lease; `None`: the session has ended.
+/// Renews the session. Returns the remaining lease, or `None` if the session has ended.
 async fn keep_alive<W: Waiter>(
     waiter: &W,
     session: SessionId,

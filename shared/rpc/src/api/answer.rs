@@ -1,45 +1,48 @@
-//! The envelope of replies: as users of the library get it, and as the programs have it.
+//! Reply envelopes: [`Answer`] for users of the library, and [`NodeAnswer`] for `dsd` and `dsctl`.
 
 use dsync_core::record::Record;
 use dsync_core::{Fault, error};
 use serde::{Deserialize, Serialize};
 
-/// The envelope of every reply.
+/// A reply, together with the identity of the node that served the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer<T> {
     /// NODE_ID of the node that answered, not of one that forwarded the request.
     pub served_by: String,
-    /// Its address. A client may connect to it directly for the next request.
+    /// The address of that node. A client may connect to it directly for the next request.
     pub address: String,
-    /// The reply.
+    /// The reply, or the error that the node returned.
     pub result: Result<T, Fault>,
 }
 
-/// An [`Answer`] whose error has its cause, and which can gain fields. Both are encoded alike.
+/// The internal form of [`Answer`], which also carries the cause of an error and optional fields.
+/// Both types have the same encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAnswer<T> {
     /// See [`Answer::served_by`].
     pub served_by: String,
     /// See [`Answer::address`].
     pub address: String,
-    /// The reply.
+    /// The reply, or the error that the node returned.
     pub result: Result<T, error::Fault>,
-    /// The codec sends these after the reply, to peers of format 4 and later.
+    /// Optional fields, which the codec appends to the reply for peers of format 4 and later.
     #[serde(skip)]
     pub fields: ReplyFields,
 }
 
-/// What any reply can have besides its result, whose types are frozen.
+/// Optional fields that can accompany any reply. They are separate from the result, because the
+/// result types can no longer change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Record)]
 #[record(reply)]
 pub struct ReplyFields {
-    /// The cause of the reply's error, while it is on the wire; before and after, the error has it.
+    /// The cause of the reply's error. Set only on the wire: the codec moves the cause out of the
+    /// error when encoding, and back when decoding.
     #[record(tag = 1, since = 4)]
     pub(crate) cause: Option<Box<error::Cause>>,
 }
 
 impl<T> NodeAnswer<T> {
-    /// An answer without optional fields.
+    /// Creates an answer without optional fields.
     pub fn new(served_by: String, address: String, result: Result<T, error::Fault>) -> Self {
         Self { served_by, address, result, fields: ReplyFields::default() }
     }

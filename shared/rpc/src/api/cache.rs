@@ -18,8 +18,8 @@ pub const KEYS_MAX: usize = 256;
 /// How long a node keeps the answer to an invalidation.
 pub const INVALIDATION_KNOWN: Duration = Duration::from_secs(30);
 
-/// Requests of the cache service. Those that name a key take only keys of up to 255 bytes, and all versions know
-/// them; [`KeyRequest`] has them for any key.
+/// Requests of the cache service. The variants that name a key accept only keys of up to 255 bytes,
+/// and work with all versions. Use [`KeyRequest`] for keys of any length.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CacheRequest {
     /// Reads keys. Each value is current, but they are not read together. The reply is
@@ -39,44 +39,46 @@ pub enum CacheRequest {
     /// Deletes all matching keys that exist when the request arrives. The reply is
     /// [`CacheReply::Invalidated`].
     Invalidate {
-        /// Which keys.
+        /// Selects the keys by prefix or tag.
         of: Selector,
     },
-    /// The state of a key at its home node and at every other node. The reply is
+    /// Returns the state of a key at its home node and at every other node. The reply is
     /// [`CacheReply::Inspected`].
     Inspect {
         /// The key.
         key: Key,
     },
-    /// The cache line of a key at the node that answers. The reply is [`CacheReply::Line`].
+    /// Returns the cache line of a key at the node that answers. The reply is [`CacheReply::Line`].
     Line {
         /// The key.
         key: Key,
     },
-    /// Lists keys, sorted by name, without those of more than 255 bytes. The reply is [`CacheReply::Keys`].
+    /// Lists keys, sorted by name, excluding keys longer than 255 bytes. The reply is
+    /// [`CacheReply::Keys`].
     Keys {
-        /// Which keys.
+        /// Selects the keys by prefix or tag.
         of: Selector,
         /// Only keys after this one.
         after: Option<Key>,
         /// Maximum number (up to 1 000).
         limit: u32,
     },
-    /// Statistics of the node that answers. The reply is [`CacheReply::Stats`].
+    /// Returns statistics of the node that answers. The reply is [`CacheReply::Stats`].
     Stats,
-    /// Acknowledged changes that did not reach the backing store, as far as the node that answers
-    /// knows. The reply is [`CacheReply::Lost`].
+    /// Returns acknowledged changes that did not reach the backing store, as far as the node that
+    /// answers knows. The reply is [`CacheReply::Lost`].
     Lost {
         /// Number of entries to skip.
         from: u64,
     },
-    /// The nodes that form the cache. The reply is [`CacheReply::View`].
+    /// Returns the nodes that form the cache. The reply is [`CacheReply::View`].
     View,
-    /// A request about keys of any length. Since format 3, like all that follow.
+    /// A request about keys of any length. Since format 3, like all later variants.
     Key(KeyRequest),
-    /// How full the backing store is. The reply is [`CacheReply::Usage`].
+    /// Returns how full the backing store is. The reply is [`CacheReply::Usage`].
     Usage,
-    /// Sets what a full backing store does. The reply is [`CacheReply::Usage`].
+    /// Sets the policy that applies when the backing store is full. The reply is
+    /// [`CacheReply::Usage`].
     SetPolicy(Policy),
 }
 
@@ -96,9 +98,9 @@ pub enum CacheReply {
     Line(LineView),
     /// Reply to `Keys`.
     Keys {
-        /// One page.
+        /// The keys on this page.
         items: Vec<KeyView>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Reply to `Stats`.
@@ -107,21 +109,22 @@ pub enum CacheReply {
     Lost {
         /// One page, with certain losses first.
         items: Vec<LostKey>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Reply to `View`.
     View(ViewReport),
     /// Reply to [`KeyRequest::Keys`].
     LongKeys {
-        /// One page.
+        /// The keys on this page.
         items: Vec<LongKeyView>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Reply to [`KeyRequest::Load`].
     Load(LoadTurn),
-    /// Reply to [`KeyRequest::RenewLoad`] and [`KeyRequest::ClearFence`]: whether there was such a load, or a fence.
+    /// Reply to [`KeyRequest::RenewLoad`] and [`KeyRequest::ClearFence`]: whether the load or the
+    /// fence existed.
     Found(bool),
     /// Reply to `Usage` and `SetPolicy`.
     Usage(Usage),
@@ -158,7 +161,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The name in JSON.
+    /// Returns the name in JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Shared => "shared",
@@ -183,11 +186,11 @@ pub struct Changed {
 /// The state of a key in the whole cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspected {
-    /// Its partition.
+    /// The key's partition.
     pub partition: u16,
     /// Epoch of the cache view.
     pub epoch: u64,
-    /// NODE_ID of its home node, if it has one.
+    /// NODE_ID of the key's home node, if it has one.
     pub home: Option<String>,
     /// The directory entry at the home node: `unused`, `shared` or `exclusive`, with `busy` before
     /// it while a request is processed; `unknown` if the home node did not answer.
@@ -200,7 +203,7 @@ pub struct Inspected {
     pub memory: Option<(u64, u64)>,
     /// Time until the key expires.
     pub ttl_ms: Option<u64>,
-    /// Its tags.
+    /// The key's tags.
     pub tags: Vec<String>,
     /// The cache line at every node, or why the node did not answer.
     pub lines: Vec<(String, Result<LineView, String>)>,
@@ -215,7 +218,7 @@ pub struct LineView {
     pub version: Option<u64>,
     /// Time until the lease that allows reading it ends.
     pub lease_ms: Option<u64>,
-    /// It must not be read, because the lease has expired.
+    /// Whether the lease has expired, so that the line must not be read.
     pub lapsed: bool,
 }
 
@@ -288,12 +291,12 @@ pub struct ViewReport {
 pub struct ViewMember {
     /// NODE_ID.
     pub node: String,
-    /// Its address for other nodes.
+    /// The address at which other nodes reach this node.
     pub address: String,
-    /// The run of the node.
+    /// Identifies the current run of the node's process.
     pub incarnation: u64,
-    /// Number of partitions, of 1 024, that it is the home of.
+    /// The number of partitions, out of 1 024, for which the node is the home.
     pub partitions: u32,
-    /// Whether its heartbeats are recent, as this node sees them.
+    /// Whether the answering node has recently seen a heartbeat of this member.
     pub live: bool,
 }

@@ -10,63 +10,64 @@ use serde::{Deserialize, Serialize};
 /// Requests of the lock service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockRequest {
-    /// Changes state.
+    /// Executes a command that changes the state of locks or sessions.
     Do(Request),
     /// Extends a session's lease. The answer is sent after the commit.
     KeepAlive {
-        /// The session.
+        /// The session to renew.
         session: SessionId,
     },
     /// Waits up to `wait_ms` (maximum 5 s) until a queued request is decided.
     Await {
-        /// The request.
+        /// The key of the queued request.
         key: RequestKey,
         /// Maximum wait.
         wait_ms: u64,
     },
-    /// One lock.
+    /// Returns the state of one lock.
     Get {
-        /// Its name.
+        /// The name of the lock.
         lock: Name,
     },
-    /// Locks whose names begin with `prefix`, sorted by name. A page can be shorter than `limit`
-    /// even if more follow.
+    /// Lists locks whose names begin with `prefix`, sorted by name. A page can be shorter than
+    /// `limit` even if more follow.
     List {
         /// Prefix of the names.
         prefix: String,
-        /// Only locks with waiters.
+        /// Whether to list only locks that have waiters.
         waiting: bool,
-        /// Names after this one.
+        /// If set, the page starts after this name.
         after: Option<Name>,
-        /// Maximum number (up to 1 000).
+        /// Maximum number of locks to return (up to 1 000).
         limit: u32,
     },
-    /// Whether this token holds the lock.
+    /// Checks whether a fencing token currently holds a lock.
     Validate {
-        /// The lock.
+        /// The name of the lock.
         lock: Name,
-        /// The token.
+        /// The fencing token to check.
         token: Token,
     },
-    /// Who waits for whom.
+    /// Returns the wait-for graph: which owners are blocked by which holders.
     WaitGraph,
-    /// Active sessions with an id above `after`.
+    /// Lists active sessions with an id above `after`.
     Sessions {
         /// The last id of the previous page.
         after: SessionId,
-        /// Maximum number (up to 1 000).
+        /// Maximum number of sessions to return (up to 1 000).
         limit: u32,
     },
-    /// Events from `from_index` on. Waits up to `wait_ms` for the first one.
+    /// Returns events from `from_index` on. Waits up to `wait_ms` for the first one.
     Events {
-        /// The first index, as events and `next_index` have it; 0: from now on.
+        /// The index to start from, taken from an event or from `next_index`. Zero selects only
+        /// future events.
         from_index: u64,
         /// Maximum wait (up to 5 s).
         wait_ms: u64,
     },
-    /// The state of a grant. Waits up to `wait_ms` until it differs from `known`.
+    /// Returns the state of a grant. Waits up to `wait_ms` until it differs from `known`.
     Holding {
-        /// The lock.
+        /// The name of the lock.
         lock: Name,
         /// The grant's token.
         token: Token,
@@ -75,17 +76,19 @@ pub enum LockRequest {
         /// Maximum wait (up to 5 s).
         wait_ms: u64,
     },
-    /// The holders of some locks, with the notes and ages of their grants. Since format 3.
+    /// Returns the holders of some locks, with the notes and ages of their grants. Since format 3.
     Holders {
         /// The locks (up to 1 000).
         locks: Vec<Name>,
-        /// Maximum number of holders of each (up to 1 000).
+        /// Maximum number of holders to return per lock (up to 1 000).
         each: u32,
     },
-    /// `Events` with their notes and times of day. Since format 4: earlier nodes get `Events`, and reply to that.
+    /// Like `Events`, but also returns notes and wall-clock times. Since format 4. Older nodes are
+    /// sent `Events` instead, and return its reply.
     #[doc(hidden)]
     Watch { from_index: u64, wait_ms: u64 },
-    /// Whether requests keep giving up on this lock, or on any lock. Since format 5.
+    /// Reports whether requests repeatedly give up on `lock`, or on any lock if `lock` is `None`.
+    /// Since format 5.
     #[doc(hidden)]
     Skipped { lock: Option<Name> },
 }
@@ -97,34 +100,34 @@ pub enum LockReply {
     Outcome(Outcome),
     /// Reply to `KeepAlive`: the time left, counted from the commit.
     KeptAlive {
-        /// Time left.
+        /// The remaining lease, in milliseconds.
         expires_in_ms: u64,
     },
     /// Reply to `Await`.
     Lookup(Lookup),
-    /// Reply to `Get`; `None`: nobody holds it or waits for it.
+    /// Reply to `Get`. Contains `None` if the lock has no holders and no waiters.
     Lock(Option<LockView>),
     /// Reply to `List`.
     Locks {
-        /// One page.
+        /// The locks on this page.
         items: Vec<LockView>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Reply to `Validate`: the holder, if the token is valid.
     Valid(Option<Holder>),
     /// Reply to `WaitGraph`.
     WaitGraph {
-        /// Who waits for which lock, and who holds it.
+        /// The edges of the graph, each with a waiter, a lock and its holder.
         steps: Vec<CycleStep>,
-        /// There are more than fit into one reply.
+        /// Whether the graph was truncated to fit into one reply.
         more: bool,
     },
     /// Reply to `Sessions`.
     Sessions {
-        /// One page.
+        /// The sessions on this page.
         items: Vec<SessionView>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Reply to `Events`.
@@ -133,12 +136,13 @@ pub enum LockReply {
         items: Vec<Event>,
         /// The index for the next request.
         next_index: u64,
-        /// Events are missing, before these or from the last entry: start again with a listing.
+        /// Whether events are missing, either before this page or from its last log entry. If so,
+        /// the client should list the locks again.
         gap: bool,
     },
-    /// Reply to `GrantStatus`.
+    /// Reply to `Holding`.
     Holding(GrantStatus),
-    /// Reply to `Holders`, in the order of the locks. It ends after about 512 KiB.
+    /// Reply to `Holders`, in the order of the locks. The list is truncated after about 512 KiB.
     Holders(Vec<HolderDetails>),
     /// Reply to `Watch`.
     #[doc(hidden)]
@@ -148,7 +152,7 @@ pub enum LockReply {
     Skipped(Vec<(Name, dsync_core::work::Finding)>),
 }
 
-/// Some events; the fields are those of [`LockReply::Events`].
+/// A page of lock events, with the same fields as [`LockReply::Events`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct EventPage {
@@ -158,7 +162,7 @@ pub struct EventPage {
 }
 
 impl LockReply {
-    /// The reply to `Watch`, from a node of any version.
+    /// Extracts the events from a reply to `Watch`, which may come from a node of any version.
     #[doc(hidden)]
     pub fn into_events(self) -> Option<EventPage> {
         if let Self::Events { items, next_index, gap } = self {

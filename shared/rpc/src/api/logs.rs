@@ -23,7 +23,7 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
-    /// `error`, `warn`, `info`, `debug` or `trace`.
+    /// Returns `error`, `warn`, `info`, `debug` or `trace`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -38,11 +38,12 @@ impl LogLevel {
 /// One line of a log. Control characters are escaped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLine {
-    /// Its number in this run of the process. Numbers increase, with possible gaps.
+    /// The sequence number of the line in this run of the process. Numbers increase, with possible
+    /// gaps.
     pub seq: u64,
-    /// When, by the node's wall clock, ms since 1970.
+    /// When the line was logged, in milliseconds since 1970 on the node's wall clock.
     pub at_ms: u64,
-    /// Its level.
+    /// The severity.
     pub level: LogLevel,
     /// The module that logged it.
     pub target: String,
@@ -53,7 +54,7 @@ pub struct LogLine {
 }
 
 impl LogLine {
-    /// The name of the event that it reports, if any.
+    /// Returns the name of the event that it reports, if any.
     pub fn event(&self) -> Option<&str> {
         self.fields.iter().find(|(name, _)| name == "event").map(|(_, value)| value.as_str())
     }
@@ -62,12 +63,13 @@ impl LogLine {
 /// Lines of a log, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LogPage {
-    /// The run of the node. If it has changed, the line numbers start again: continue from 0.
+    /// Identifies the current run of the node's process. If it has changed, the line numbers start
+    /// again: continue from 0.
     pub incarnation: u64,
     /// The lines.
     pub lines: Vec<LogLine>,
     /// The line number to continue from.
     pub next: u64,
-    /// Lines between the requested number and these are no longer stored.
+    /// Whether some of the requested lines are no longer stored.
     pub missed: bool,
 }

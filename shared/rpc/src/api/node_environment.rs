@@ -6,16 +6,17 @@ use serde::{Deserialize, Serialize};
 /// The environment of a node at the time of the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEnvironment {
-    /// Whether it runs in a container.
+    /// Whether the node runs in a container.
     pub container: bool,
-    /// Host name of its machine.
+    /// Host name of the node's machine.
     pub host_name: String,
-    /// Free bytes and size of the disk that its data is on.
+    /// Free bytes and size of the disk that the node's data is on.
     pub disk: Option<(u64, u64)>,
     /// Maximum number of open files and sockets; `None`: no limit.
     pub open_files: Option<u64>,
     /// Wall clock, ms since 1970.
     pub wall_ms: u64,
-    /// Its Redis, checked over a new connection; `None` if it does not use Redis.
+    /// The state of the node's Redis, checked over a new connection, or `None` if the node does not
+    /// use Redis.
     pub redis: Option<RedisObservation>,
 }

@@ -33,7 +33,7 @@ pub enum QueueRequest {
     },
     /// Reads the state of queues.
     Read(queue::Query),
-    /// Which node is in charge of which queues.
+    /// Returns which node is in charge of which queues.
     Ring {
         /// Also return the node in charge of this queue.
         queue: Option<Name>,
@@ -47,23 +47,27 @@ pub enum QueueRequest {
     },
     /// Reads the wall clock of one queue node. Since format 3.
     Clock,
-    /// Acknowledges jobs, and pops the next ones. Since format 4: earlier nodes get only the pop, and reply to that.
+    /// Acknowledges jobs and pops the next ones. Since format 4. Older nodes are sent only the pop,
+    /// and return its reply.
     #[doc(hidden)]
     AckAndPop(Box<AckAndPop>),
-    /// Why jobs are not delivered. Since format 4.
+    /// Explains why jobs are not being delivered. Since format 4.
     #[doc(hidden)]
     Explain(Explain),
 }
 
-/// What is to be explained.
+/// Selects what a [`QueueRequest::Explain`] request reports on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum Explain {
-    /// One queue, with the places of this group, or else of the one that has waited longest.
+    /// Reports on one queue, including the concurrency slots of `group`. Without `group`, uses the
+    /// group that has waited longest.
     Queue { queue: Name, group: Option<Name> },
-    /// The warnings of all queues, or of those with these prefixes.
+    /// Reports the warnings of all queues, or only of queues whose names start with one of
+    /// `prefixes`.
     All { prefixes: Option<Vec<String>> },
-    /// What this very node has seen of some queues. Nodes that share a Redis ask each other.
+    /// Reports the activity that the receiving node has observed on these queues. Nodes that share
+    /// a Redis send this request to each other.
     Activity(Vec<Name>),
 }
 
@@ -71,38 +75,41 @@ pub enum Explain {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum Explained {
-    /// `None`: it does not exist.
+    /// The report on one queue, or `None` if the queue does not exist.
     Queue(Option<Box<QueueReport>>),
     All(Survey),
     Activity(ActivityReport),
 }
 
-/// The longest wait of a pop that carries acknowledgements, whose confirmation waits with it.
+/// The maximum wait of a pop that carries acknowledgements, which are not confirmed until the pop
+/// returns.
 #[doc(hidden)]
 pub const ACK_AND_POP_WAIT: Duration = Duration::from_millis(20);
 
-/// An acknowledgement and a pop. The first counts, whatever becomes of the second.
+/// An acknowledgement and a pop in one request. The acknowledgement takes effect even if the pop
+/// fails.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[doc(hidden)]
 pub struct AckAndPop {
     /// The queue.
     pub queue: Name,
-    /// The jobs that are done.
+    /// The receipts of the jobs to acknowledge.
     pub done: Vec<queue::Receipt>,
-    /// Id of the pop.
+    /// The request id of the pop.
     pub request: u128,
-    /// Maximum number of jobs.
+    /// Maximum number of jobs to pop.
     pub max: u32,
-    /// Their lease; 0: that of the queue.
+    /// The lease of the popped jobs, or 0 for the queue's default.
     pub lease_ms: u64,
-    /// Who gets them.
+    /// The name of the consumer that receives the jobs.
     pub consumer: Name,
     /// How long the pop waits if there is no job.
     pub wait_ms: u64,
 }
 
 impl AckAndPop {
-    /// The request for these commands; `None` unless the second is a pop that leases its jobs.
+    /// Builds a request that acknowledges `done` and then runs `pop`. Returns `None` unless `pop`
+    /// is a pop command that leases its jobs.
     pub fn request(
         queue: &Name,
         done: Vec<queue::Receipt>,
@@ -118,7 +125,7 @@ impl AckAndPop {
         Some(QueueRequest::AckAndPop(Box::new(both)))
     }
 
-    /// The pop by itself.
+    /// Returns the pop as a standalone request.
     pub fn pop(&self) -> QueueRequest {
         let Self { request, max, lease_ms, wait_ms, .. } = *self;
         let consumer = self.consumer.clone();
@@ -126,7 +133,7 @@ impl AckAndPop {
         QueueRequest::Do { queue: self.queue.clone(), command, wait_ms, durability: None }
     }
 
-    /// The acknowledgement by itself.
+    /// Returns the acknowledgement as a standalone request.
     pub fn into_ack(self) -> QueueRequest {
         let command = queue::Command::ack(self.done);
         QueueRequest::Do { queue: self.queue, command, wait_ms: 0, durability: None }
@@ -180,7 +187,7 @@ impl Durability {
     /// All levels, weakest first.
     pub const ALL: [Self; 4] = [Self::Memory, Self::Fsync, Self::Replica, Self::Quorum];
 
-    /// The name in JSON and arguments.
+    /// Returns the name in JSON and arguments.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -198,7 +205,7 @@ pub enum QueueReply {
     Outcome {
         /// The outcome of the command.
         outcome: queue::Outcome,
-        /// The durability that it has reached.
+        /// The durability that the command has reached.
         durability: Durability,
     },
     /// Reply to `Read`.
@@ -228,8 +235,8 @@ pub enum QueueReply {
 }
 
 impl QueueReply {
-    /// The parts of a reply to `AckAndPop`: the result for each of so many receipts if they are confirmed, and the
-    /// outcome of the pop.
+    /// Splits a reply to `AckAndPop` into the results of the acknowledgements and the outcome of
+    /// the pop. The results are `None` unless their number equals `receipts`.
     #[doc(hidden)]
     pub fn into_acks_and_pop(
         self,
@@ -250,7 +257,7 @@ impl QueueReply {
     }
 }
 
-/// Which node is in charge of which queues.
+/// The assignment of queues to nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ring {
     /// `raft` (the leader is in charge of all queues) or `redis` (each live node is in charge of
@@ -269,10 +276,10 @@ pub struct Ring {
 pub struct RingMember {
     /// NODE_ID.
     pub node: String,
-    /// Its address for other nodes.
+    /// The address at which other nodes reach this node.
     pub address: String,
-    /// Number of partitions, of 256, that it is in charge of.
+    /// The number of partitions, out of 256, that the node is in charge of.
     pub partitions: u16,
-    /// Whether its heartbeat is recent.
+    /// Whether the node's heartbeat is recent.
     pub live: bool,
 }

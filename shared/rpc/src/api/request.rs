@@ -17,7 +17,8 @@ use super::{NodeAnswer, NodeClient, NodeRequest, NodeResponse, RequestHeader};
 pub trait ServiceRequest: Clone + Send + Sync {
     /// The type of its reply.
     type Reply: Send;
-    /// Any node that reaches its role can answer it: it is not about the node that gets it.
+    /// Whether any node that can reach the request's role can answer it. False for requests about
+    /// the receiving node itself.
     #[doc(hidden)]
     const IS_FOR_A_ROLE: bool = true;
 
@@ -29,7 +30,7 @@ pub trait ServiceRequest: Clone + Send + Sync {
         None
     }
 
-    /// The latest of its earlier forms that this format has.
+    /// Returns the newest fallback form of this request that `format` supports, if there is one.
     #[doc(hidden)]
     fn for_format(&self, format: Format) -> Option<Self> {
         let mut earlier =
@@ -37,21 +38,22 @@ pub trait ServiceRequest: Clone + Send + Sync {
         earlier.find(|request| request.spec().since <= format)
     }
 
-    /// The same request in today's form, as the rules of nodes expect it.
+    /// Converts the request to the current representation, which the nodes' logic expects.
     #[must_use]
     fn into_current(self) -> Self {
         self
     }
 
-    /// The same request in the form that a node of this format reads, if its `spec` allows that format.
+    /// Converts the request to the representation that a node of the given format can decode. The
+    /// request's `spec` must allow that format.
     #[must_use]
     fn encoded_for(self, _format: Format) -> Self {
         self
     }
 
-    /// The request as a client sends it, with an id that no other request has.
+    /// Marks the request as having a unique id. The client calls this before it sends a request.
     #[must_use]
-    fn with_own_id(self) -> Self {
+    fn mark_id_unique(self) -> Self {
         self
     }
 
@@ -108,7 +110,7 @@ impl NodeClient {
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[doc(hidden)]
 pub struct RoleRequest {
-    /// The role.
+    /// The role whose cluster the request applies to.
     pub role: Role,
 }
 

@@ -242,9 +242,9 @@ impl QueueRequest {
 impl ServiceRequest for QueueRequest {
     type Reply = QueueReply;
 
-    /// Marks it as the only request with its id: by a wait, which means nothing else for such a command
+    /// Marks the id as unique by setting `wait_ms`, which has no other meaning for these commands
     /// in any version.
-    fn with_own_id(mut self) -> Self {
+    fn mark_id_unique(mut self) -> Self {
         if self.may_share_its_id()
             && let Self::Do { wait_ms, .. } = &mut self
         {
@@ -334,7 +334,7 @@ const LINE: Spec = read("cache line", Kind::LookAtCache, FIRST);
 const KEYS: Spec = read("cache keys", Kind::LookAtCache, FIRST);
 
 #[inline]
-fn of_keys(request: &KeyRequest) -> Spec {
+fn key_request_spec(request: &KeyRequest) -> Spec {
     match request {
         KeyRequest::Get { .. } => GET,
         KeyRequest::Do { .. } => CHANGE,
@@ -393,7 +393,7 @@ impl ServiceRequest for CacheRequest {
             Self::View => read("cache view", Kind::LookAtCache, FIRST),
             Self::Key(request) => Spec {
                 since: Rule::CacheEdits.since().max(request.store_format()),
-                ..of_keys(request)
+                ..key_request_spec(request)
             },
             Self::Usage => read("cache policy", Kind::LookAtCache, Rule::Eviction.since()),
             Self::SetPolicy(_) => Spec::new(

@@ -1,18 +1,20 @@
-//! Admin requests for one role of a node that has all. The header cannot gain a field, so its target names the role:
-//! `queue/NODE`, or `queue/` for whichever node gets the request. A node with one role ignores it.
+//! Addresses an admin request to one role of a node that runs all roles.
+//!
+//! The request header cannot gain a field, so the role is encoded in its target: `queue/NODE`, or
+//! `queue/` for whichever node receives the request. A single-role node ignores the role.
 
 use dsync_core::node::Role;
 
 use super::RequestHeader;
 
-/// The target for a node and one of its roles.
-pub fn target_of(node: Option<&str>, role: Option<Role>) -> Option<String> {
+/// Builds the request target that addresses `role` on `node`.
+pub fn request_target(node: Option<&str>, role: Option<Role>) -> Option<String> {
     let Some(role) = role else { return node.map(str::to_owned) };
     Some(format!("{role}/{}", node.unwrap_or_default()))
 }
 
 impl RequestHeader {
-    /// Takes the role out of the target, if it has one.
+    /// Removes the role prefix from the target, if there is one, and returns the role.
     #[doc(hidden)]
     pub fn take_role(&mut self) -> Option<Role> {
         let (role, node) = self.target.as_ref()?.split_once('/')?;

@@ -1,29 +1,30 @@
-//! The tokens of a cluster on the wire. Each list is the text of a [`dsync_core::access::ClusterTokens`].
+//! Messages that carry a cluster's access tokens. Each list is a
+//! [`dsync_core::access::ClusterTokens`] in text form.
 
 use dsync_core::record::Record;
 
-/// Tokens and revocations that a node adds to its own.
+/// Tokens and revocations for a node to merge into its own list.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct TokenChange {
-    /// The additions; empty: the list is only read.
+    /// The entries to add. If this is empty, the request only reads the node's list.
     pub list: String,
 }
 
-/// The tokens of a node, after they were stored.
+/// A node's access tokens, reported after any change has been stored.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct TokenReport {
-    /// Those of the cluster, and all revocations.
+    /// The cluster's tokens and all revocations.
     pub list: String,
-    /// Those that it accepts: with the ones in its `TOKENS_FILE`.
+    /// The tokens that the node accepts, including those in its `TOKENS_FILE`.
     pub accepted: String,
 }
 
-/// What two nodes tell each other until their lists are equal.
+/// A message that two nodes exchange until their token lists are equal.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct TokenNews {
     /// The digest of the sender's list.
     pub digest: u128,
-    /// That list; empty unless the receiver is known to have another digest.
+    /// The sender's token list. Empty unless the receiver is known to have a different digest.
     pub list: String,
 }

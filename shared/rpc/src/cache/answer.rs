@@ -9,11 +9,12 @@ use crate::api::{GetResult, Source};
 /// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read {
-    /// The value; `None`: the key does not exist.
+    /// The value, or `None` if the key does not exist.
     pub value: Option<Bytes>,
-    /// Its tags, sorted.
+    /// The key's tags, sorted.
     pub tags: Vec<Tag>,
-    /// Its version, which increases with every change; for [`if_version`](super::Set::if_version).
+    /// The key's version, which increases with every change. Pass it to
+    /// [`if_version`](super::Set::if_version) for a conditional write.
     pub version: u64,
     /// Where the node got the value from. Only [`Source::Stale`] may be outdated, and only
     /// readers who allow that get it.
@@ -53,7 +54,9 @@ pub struct IncrementResult {
     pub served_by: String,
 }
 
-/// A page of keys, sorted by name.
+/// Use [`LongPage`] and [`list`](super::CacheClient::list) instead, which include long keys.
+///
+/// A page of keys of up to 255 bytes, sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     /// The keys.
@@ -72,7 +75,7 @@ pub struct LongPage {
 }
 
 impl Read {
-    /// The bytes of the value.
+    /// Returns the bytes of the value.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         self.value.as_ref().map(Bytes::as_slice)
     }

@@ -31,7 +31,7 @@ pub struct CacheClient {
 }
 
 impl CacheClient {
-    /// A client for all keys.
+    /// Creates a cache client that uses the connections of `client`.
     pub fn new(client: &Client) -> Self {
         let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
         Self { client: client.clone(), options, fence: None }
@@ -58,9 +58,11 @@ impl CacheClient {
         self
     }
 
-    /// Makes every change by this client name the fencing token of a lock. A key that has seen a larger token refuses
-    /// it with [`CacheError::StaleFence`]; equal tokens and changes without one pass. A key remembers the token for
-    /// an hour after it was deleted, has expired or was evicted. Invalidations are not fenced.
+    /// Attaches a lock's fencing token to every change made through this client.
+    ///
+    /// A key that has seen a larger token rejects the change with [`CacheError::StaleFence`]. Equal
+    /// tokens and changes without a token are accepted. A key remembers the token for an hour after
+    /// it is deleted, expires or is evicted. Invalidations are not fenced.
     #[must_use]
     pub fn fenced(mut self, token: Token) -> Self {
         self.fence = Some(token);
@@ -86,8 +88,8 @@ impl CacheClient {
         self.read(key, None).await
     }
 
-    /// The same, but if the current value cannot be read, accepts a copy that was current at most
-    /// `max_stale` ago. [`Read::source`] tells which it is.
+    /// Reads a key like [`Self::get`], but if the current value cannot be read, accepts a copy that
+    /// was current at most `max_stale` ago. [`Read::source`] shows whether the value is stale.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -140,8 +142,10 @@ impl CacheClient {
     /// Sets a key.
     ///
     /// # Errors
-    /// `Unmet`: the condition of the [`Set`] is not met. `TooLarge`. `Full`. `Unknown`: it may have
-    /// been set. `Fault` with `InvalidArgument`: the time to live is 0, or there are too many tags.
+    /// Returns `Unmet` if the condition of the [`Set`] is not met, `TooLarge` if the value is too
+    /// large, and `Full` or `NoRoom` if the store has no capacity for it. Returns a `Fault` with
+    /// `InvalidArgument` if the time to live is 0 or there are too many tags. After `Unknown`, the
+    /// key may have been set.
     ///
     /// # Cancel safety
     /// If the future is dropped, the key may or may not be set.
@@ -154,7 +158,7 @@ impl CacheClient {
     /// Deletes a key; it is not an error if the key does not exist.
     ///
     /// # Errors
-    /// `Unknown`: it may have been deleted.
+    /// After `Unknown`, the key may have been deleted.
     ///
     /// # Cancel safety
     /// If the future is dropped, the key may or may not be deleted.
@@ -165,7 +169,8 @@ impl CacheClient {
     /// Deletes a key if it has this version.
     ///
     /// # Errors
-    /// `Unmet`: it has another version, or does not exist. `Unknown`: it may have been deleted.
+    /// Returns `Unmet` if the key has a different version or does not exist. After `Unknown`, the
+    /// key may have been deleted.
     ///
     /// # Cancel safety
     /// See [`Self::delete`].
@@ -183,7 +188,8 @@ impl CacheClient {
     /// live are kept.
     ///
     /// # Errors
-    /// `NotANumber`, `Overflow`, `Full`. `Unknown`: it may have been added.
+    /// Can fail with `NotANumber`, `Overflow` or `Full`. After `Unknown`, the increment may have
+    /// been applied.
     ///
     /// # Cancel safety
     /// If the future is dropped, the number may or may not be added.
@@ -191,8 +197,9 @@ impl CacheClient {
         self.add(key, by, Expiry::Kept).await
     }
 
-    /// The same, and a key without a time to live gets this one, in the same step. So a counter that begins with
-    /// its first increment ends `ttl` later, as a rate limit needs it.
+    /// Increments a key like [`Self::increment`], and atomically sets `ttl` if the key has no time
+    /// to live. A new counter therefore expires `ttl` after its first increment, which suits rate
+    /// limits.
     ///
     /// # Errors
     /// See [`Self::increment`].
@@ -218,10 +225,11 @@ impl CacheClient {
         Ok(IncrementResult { number, version: changed.version, served_by })
     }
 
-    /// Gives a key a new time to live, and a new version; `None`: there is no such key.
+    /// Sets a key's time to live, which also changes its version. Returns `None` if the key does
+    /// not exist.
     ///
     /// # Errors
-    /// `Unknown`: it may have been changed.
+    /// After `Unknown`, the key may have been changed.
     ///
     /// # Cancel safety
     /// If the future is dropped, the key may or may not be changed.
@@ -240,8 +248,8 @@ impl CacheClient {
         self.renew(key, Expiry::Never).await
     }
 
-    /// Makes a key young again, so that it is evicted last, and keeps its time to live; otherwise like
-    /// [`Self::expire`].
+    /// Marks a key as recently used, so that it is evicted last, and keeps its time to live.
+    /// Otherwise behaves like [`Self::expire`].
     ///
     /// # Errors
     /// See [`Self::expire`].
@@ -268,7 +276,8 @@ impl CacheClient {
     /// the remaining keys are `NotTried`.
     ///
     /// # Errors
-    /// Only invalid arguments, before anything is sent: a name, a size, a time to live.
+    /// The call as a whole fails only for an invalid name, size or time to live, before anything is
+    /// sent.
     ///
     /// # Cancel safety
     /// If the future is dropped, some of the keys may be set.
@@ -290,7 +299,7 @@ impl CacheClient {
     /// keys are `NotTried`.
     ///
     /// # Errors
-    /// Only invalid names, before anything is sent.
+    /// The call as a whole fails only for an invalid name, before anything is sent.
     ///
     /// # Cancel safety
     /// If the future is dropped, some of the keys may be deleted.

@@ -4,7 +4,7 @@ use dsync_core::cache::op::{Outcome, no_room};
 use dsync_core::public_api::cache::{Key, LongKey};
 use dsync_core::{Code, Effect, Fault};
 
-/// Why a request to the cache failed. Of a key with more than 255 bytes it has only the beginning.
+/// An error from a cache request. Keys longer than 255 bytes are truncated in errors.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CacheError {
     /// The condition of a change is not met. Nothing was changed.
@@ -12,7 +12,7 @@ pub enum CacheError {
     Unmet {
         /// The key.
         key: Key,
-        /// Its version; `None`: the key does not exist.
+        /// The key's current version, or `None` if the key does not exist.
         version: Option<u64>,
     },
     /// The key does not hold a 64-bit decimal integer. Nothing was changed.
@@ -53,7 +53,7 @@ pub enum CacheError {
         /// The cause.
         fault: Fault,
     },
-    /// One of several changes: an earlier one failed, so this one was not sent or not executed.
+    /// This change was not executed, because an earlier change in the same batch failed.
     #[error("{key} was not changed, because an earlier change failed")]
     NotTried {
         /// The key.
@@ -67,18 +67,20 @@ pub enum CacheError {
     StaleFence {
         /// The key.
         key: Key,
-        /// The largest token that it has seen.
+        /// The largest token that the key has seen.
         largest: u64,
     },
     /// A loaded value was not stored, because the key was changed or invalidated meanwhile, or the lease of the load
     /// has expired.
-    #[error("{key} was changed or invalidated while it was loaded, or the load has lost its lease")]
+    #[error(
+        "{key} was changed or invalidated while it was being loaded, or the load lost its lease"
+    )]
     Superseded {
         /// The key.
         key: Key,
     },
-    /// The store evicts, but the value does not fit beside what it must keep, such as locks; the text says which it
-    /// is. Nothing was changed.
+    /// The value does not fit even with eviction, because of entries that the store must keep, such
+    /// as locks. The message has the details. Nothing was changed.
     #[error(transparent)]
     NoRoom(Fault),
 }
@@ -140,8 +142,8 @@ impl CacheError {
         }
     }
 
-    /// True if a retry may succeed. After [`Self::Unknown`], retry only under the request id, and
-    /// only if nobody else changes the key.
+    /// Returns true if a retry may succeed. After [`Self::Unknown`], retry only under the request
+    /// id, and only if nobody else changes the key.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Unmet { .. }

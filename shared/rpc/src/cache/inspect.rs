@@ -10,8 +10,8 @@ use crate::api::{
 };
 
 impl CacheClient {
-    /// A key with its home, its directory entry, and the copy at each node. Not a consistent
-    /// snapshot.
+    /// Returns a key's home node, its directory entry, and the copy at each node. The result is not
+    /// a consistent snapshot.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -25,7 +25,7 @@ impl CacheClient {
         Ok(inspected)
     }
 
-    /// The cache line of a key at one node, selected by [`Self::at`].
+    /// Returns the cache line of a key at one node, selected by [`Self::at`].
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -39,9 +39,7 @@ impl CacheClient {
         Ok(line)
     }
 
-    /// Keys after the given one, sorted by name, at most `limit` (maximum 200). A page may be
-    /// shorter than `limit` even if there are more keys. Keys of more than 255 bytes are left out:
-    /// [`Self::list`] has them.
+    /// Use [`Self::list`] instead; this method omits keys longer than 255 bytes.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -60,7 +58,30 @@ impl CacheClient {
         Ok(Page { items, more })
     }
 
-    /// Like [`Self::keys`], with keys of any length.
+    /// Lists the keys that match `of`, sorted by name and starting after `after`.
+    ///
+    /// Returns at most `limit` keys, and never more than 200. A page may be shorter than `limit`
+    /// even if more keys follow.
+    ///
+    /// ```no_run
+    /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use dsync::cache::{CacheClient, LongKey, Selector};
+    ///
+    /// let cache = CacheClient::new(&client);
+    /// let users = Selector::Prefix("user/".to_owned());
+    /// let mut after: Option<LongKey> = None;
+    /// loop {
+    ///     let page = cache.list(&users, after.as_ref(), 200).await?;
+    ///     for item in page.items {
+    ///         println!("{}", item.key);
+    ///         after = Some(item.key);
+    ///     }
+    ///     if !page.more {
+    ///         break;
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -79,7 +100,7 @@ impl CacheClient {
         Ok(LongPage { items, more })
     }
 
-    /// How full the backing store is, and what it does then.
+    /// Returns how full the backing store is, and its eviction policy.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -90,7 +111,7 @@ impl CacheClient {
         self.usage_after(CacheRequest::Usage).await
     }
 
-    /// Sets what a full backing store does. Needs the right of an admin.
+    /// Sets the policy that applies when the backing store is full. Requires admin rights.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -107,7 +128,8 @@ impl CacheClient {
         Ok(usage)
     }
 
-    /// Makes a key forget the fencing tokens that it has seen; false: it knew none. Needs the right of an admin.
+    /// Clears the fencing token that a key has recorded, and returns whether there was one.
+    /// Requires admin rights.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -121,7 +143,7 @@ impl CacheClient {
         Ok(had)
     }
 
-    /// Statistics of one node since its start, selected by [`Self::at`].
+    /// Returns statistics of one node since its start, selected by [`Self::at`].
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -134,8 +156,8 @@ impl CacheClient {
         Ok(*stats)
     }
 
-    /// Acknowledged changes that never reached the backing store (only with write-back), as known
-    /// to one node, selected by [`Self::at`].
+    /// Returns acknowledged changes that never reached the backing store (only with write-back), as
+    /// known to one node, selected by [`Self::at`].
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -157,7 +179,7 @@ impl CacheClient {
         }
     }
 
-    /// The cache view of one node, selected by [`Self::at`].
+    /// Returns the cache view of one node, selected by [`Self::at`].
     ///
     /// # Errors
     /// See [`CacheClient`].

@@ -20,8 +20,8 @@ const LEASE: Duration = Duration::from_secs(5);
 /// How long one request waits for another loader.
 const POLL: Duration = Duration::from_secs(5);
 
-/// Options of [`CacheClient::get_or_load`]. By default the value does not expire, and a caller waits as long as
-/// another one loads.
+/// Options of [`CacheClient::get_or_load`]. By default the value does not expire, and a caller
+/// waits for as long as another caller is loading it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Load {
     ttl: Option<Duration>,
@@ -31,7 +31,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// The defaults.
+    /// Creates the default options.
     pub fn new() -> Self {
         Self::default()
     }
@@ -46,14 +46,14 @@ impl Load {
     /// Adds a tag to a loaded value.
     ///
     /// # Errors
-    /// `InvalidArgument` with the broken rule.
+    /// Returns `InvalidArgument` if the tag is not a valid name.
     pub fn tag(mut self, tag: &str) -> Result<Self, Fault> {
         self.tags.push(Tag::parse("tag", tag)?);
         Ok(self)
     }
 
-    /// While another caller loads, accepts a value that has expired at most this long ago; and keeps a loaded value
-    /// for that. One that was deleted or invalidated is never returned.
+    /// Accepts a value that expired at most `stale` ago while another caller is loading, and keeps
+    /// loaded values that long after they expire. A deleted or invalidated value is never returned.
     #[must_use]
     pub fn stale_while_loading(mut self, stale: Duration) -> Self {
         self.stale = stale;
@@ -79,17 +79,17 @@ impl Load {
 pub enum Loaded {
     /// The cache had the value, or another caller has loaded it.
     Cached(Read),
-    /// This caller has loaded it.
+    /// This caller ran its loader.
     Fresh {
-        /// What the loader returned.
+        /// The value that the loader returned.
         value: Bytes,
-        /// Its version in the cache, or why it was not stored.
+        /// The value's version in the cache, or the reason why it was not stored.
         stored: Result<Changed, CacheError>,
     },
 }
 
 impl Loaded {
-    /// The bytes of the value.
+    /// Returns the bytes of the value.
     pub fn as_bytes(&self) -> &[u8] {
         match self {
             Self::Cached(read) => read.as_bytes().unwrap_or_default(),
@@ -98,7 +98,7 @@ impl Loaded {
     }
 }
 
-/// Why [`CacheClient::get_or_load`] has no value.
+/// An error from [`CacheClient::get_or_load`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError<E> {
     /// The cache cannot be used; or, with the code `Timeout`, another caller is still loading.
@@ -110,8 +110,24 @@ pub enum LoadError<E> {
 }
 
 impl CacheClient {
-    /// Reads a key, and if it is missing, loads and stores its value. Of all who miss the key at the same time, in
-    /// whatever process, one runs its loader, and the others wait for that value.
+    /// Reads a key, and loads and stores its value if it is missing.
+    ///
+    /// If several callers miss the key at the same time, even in different processes, one runs its
+    /// loader and the others wait for that value.
+    ///
+    /// ```no_run
+    /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    ///
+    /// use dsync::cache::{CacheClient, Load};
+    ///
+    /// let cache = CacheClient::new(&client);
+    /// let options = Load::new().ttl(Duration::from_secs(60));
+    /// let user = cache.get_or_load("user/17", &options, || query_user(17)).await?;
+    /// println!("{} bytes", user.as_bytes().len());
+    /// # Ok(()) }
+    /// # async fn query_user(_: u64) -> std::io::Result<String> { Ok(String::new()) }
+    /// ```
     ///
     /// If the key is set, deleted or invalidated while the loader runs, the value is returned but not stored. So a
     /// program that first changes its database and then deletes the key never leaves an old value in the cache.

@@ -23,7 +23,7 @@ pub struct Set {
 }
 
 impl Set {
-    /// Sets this value.
+    /// Creates an unconditional write of `value`, with no expiry and no tags.
     pub fn new(value: impl Into<Vec<u8>>) -> Self {
         let bytes = Bytes::from(value.into());
         Self { bytes, condition: Condition::Always, expiry: Expiry::Never, tags: Vec::new() }
@@ -43,21 +43,22 @@ impl Set {
         self
     }
 
-    /// Only if the key does not exist.
+    /// Writes the value only if the key does not exist.
     #[must_use]
     pub fn if_absent(mut self) -> Self {
         self.condition = Condition::Absent;
         self
     }
 
-    /// Only if the key exists.
+    /// Writes the value only if the key exists.
     #[must_use]
     pub fn if_present(mut self) -> Self {
         self.condition = Condition::Present;
         self
     }
 
-    /// Only if the key has this version, from [`Read::version`](super::Read::version).
+    /// Writes the value only if the key has this version, from
+    /// [`Read::version`](super::Read::version).
     #[must_use]
     pub fn if_version(mut self, version: u64) -> Self {
         self.condition = Condition::Version(version);
@@ -68,7 +69,7 @@ impl Set {
     /// ([`invalidate_tag`](super::CacheClient::invalidate_tag)).
     ///
     /// # Errors
-    /// `InvalidArgument` with the broken rule.
+    /// Returns `InvalidArgument` if the tag is not a valid name.
     pub fn tag(mut self, tag: &str) -> Result<Self, Fault> {
         self.tags.push(Tag::parse("tag", tag)?);
         Ok(self)

@@ -18,8 +18,8 @@ const PROGRAM_CHARS_MAX: usize = 32;
 
 impl Client {
     /// Creates a client for a cluster without a secret. `endpoints` is `host:port` of one or more
-    /// nodes of any role, separated by commas. The first call opens the connection. A call fails at
-    /// once if every endpoint refuses it.
+    /// nodes of any role, separated by commas. The first call opens the connection. A call fails
+    /// immediately if every endpoint refuses the connection.
     ///
     /// ```
     /// let client = dsync::Client::connect("10.0.0.1:8001,10.0.0.2:8001")?;
@@ -42,9 +42,9 @@ impl Client {
     /// | `DSCTL_AUTHORITY` | with the token: the fingerprints of the cluster's CAs, separated by commas |
     /// | `DSCTL_CLUSTER` | with a CA of your own: the name of the cluster in the nodes' certificates |
     ///
-    /// `dsctl token create` prints the last three. Unlike `dsctl`, the client reads no contexts, and
-    /// does not fall back to this machine: a program must not take its locks from a cluster that
-    /// happens to run there.
+    /// `dsctl token create` prints the last three variables. Unlike `dsctl`, the client does not
+    /// read contexts or fall back to localhost, because a program must not take its locks from a
+    /// cluster that happens to run there.
     ///
     /// # Errors
     /// `InvalidArgument`, with the name of the variable that is missing or invalid.
@@ -197,8 +197,8 @@ mod tests {
             (["a", "", ""], "DSCTL_ENDPOINTS: \"a\" is not an endpoint"),
             (["a:1", authority, ""], "must be set together"),
             (["a:1", "", token], "must be set together"),
-            (["a:1", token, token], "DSCTL_AUTHORITY: a fingerprint is"),
-            (["a:1", authority, &format!("x{token}")], "DSCTL_TOKEN: a token begins"),
+            (["a:1", token, token], "DSCTL_AUTHORITY: a fingerprint must be"),
+            (["a:1", authority, &format!("x{token}")], "DSCTL_TOKEN: a token must begin"),
         ] {
             let fault = from(values).unwrap_err();
             assert!(fault.message.contains(says), "{fault}");

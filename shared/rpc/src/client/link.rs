@@ -175,7 +175,8 @@ impl Link {
     pub(super) async fn lane_to(
         &self,
         routes: &Routes,
-        (role, wait): (Role, bool),
+        role: Role,
+        wait: bool,
         limit: Duration,
     ) -> Result<PooledConnection, ConnectError> {
         let begun = Instant::now();
@@ -191,7 +192,7 @@ impl Link {
         Err(ConnectError {
             address: self.address.clone(),
             class: Class::Busy,
-            detail: format!("dsd {node} belongs to no cluster yet, this client to {ours}"),
+            detail: format!("dsd {node} has not joined a cluster yet; expected cluster {ours}"),
             node: Some(node),
             elapsed: begun.elapsed(),
         })

@@ -45,8 +45,8 @@ pub(super) enum AttemptError {
 pub(super) enum Verdict<T> {
     Final(NodeAnswer<T>),
     Again(NodeAnswer<T>),
-    /// That endpoint has no way to the role, and another one may.
-    Elsewhere,
+    /// The endpoint cannot reach the request's role, so the call should try another endpoint.
+    TryOtherEndpoint,
 }
 
 /// One call with all of its attempts.
@@ -68,8 +68,8 @@ pub(super) struct CallInProgress<'a> {
     pause: Duration,
     /// The last connection error of each endpoint.
     failures: Vec<ConnectError>,
-    /// The endpoints that have no way to the role.
-    pub(super) useless: Vec<String>,
+    /// The endpoints that reported that they cannot reach the request's role.
+    pub(super) excluded: Vec<String>,
     /// The last refusal by a node that was reached.
     refusal: Option<Fault>,
     /// An attempt that may have been executed: the address and the error.
@@ -105,7 +105,7 @@ impl<'a> CallInProgress<'a> {
             turn: 0,
             pause: PAUSE_MIN,
             failures: Vec::new(),
-            useless: Vec::new(),
+            excluded: Vec::new(),
             refusal: None,
             in_doubt: None,
             broke: Vec::new(),
@@ -140,7 +140,7 @@ impl<'a> CallInProgress<'a> {
         let routes = &self.client.routes;
         let limit = routes.config.connect_timeout.min(self.left());
         let lane = match self.role() {
-            Some(role) => link.lane_to(routes, (role, self.rules.is_wait()), limit).await,
+            Some(role) => link.lane_to(routes, role, self.rules.is_wait(), limit).await,
             None => link.lane(routes, self.rules.is_wait(), limit).await,
         };
         let lane = lane.map_err(AttemptError::Connect)?;
@@ -181,7 +181,7 @@ impl<'a> CallInProgress<'a> {
                 if let Some(affinity) = self.affinity
                     && self.head.target.is_none()
                     && (answer.served_by != asked
-                        || !self.useless.is_empty() && answer.result.is_ok())
+                        || !self.excluded.is_empty() && answer.result.is_ok())
                 {
                     Routes::follow(routes, affinity, &answer.served_by, &answer.address);
                 }
@@ -202,11 +202,12 @@ impl<'a> CallInProgress<'a> {
         }
     }
 
-    /// Records how long the attempt of a write took. A silent node is not counted: it may be dead.
+    /// Records how long a write attempt took. Attempts without a reply are not recorded, because
+    /// the node may be dead.
     fn record_latency(&self, fault: Option<&Fault>) {
         let is_plain_write =
             self.affinity.is_some() && !(self.rules.is_read() || self.rules.is_slow);
-        // The time of a long poll counts only if its commit timed out.
+        // A long poll's duration is recorded only if its commit timed out.
         let counts = fault.map_or(!self.rules.is_wait(), |fault| fault.code == Code::Timeout);
         if is_plain_write && counts {
             let took = self.begun.elapsed().saturating_sub(self.sent + self.rules.wait);
@@ -260,13 +261,14 @@ impl<'a> CallInProgress<'a> {
     ) -> Verdict<R::Reply> {
         let Err(fault) = &answer.result else { return Verdict::Final(answer) };
         if fault.code == Code::WrongRole && R::IS_FOR_A_ROLE && self.head.target.is_none() {
-            self.useless.push(link.address().to_owned());
-            if self.client.routes.config.endpoints.iter().all(|one| self.useless.contains(one)) {
+            self.excluded.push(link.address().to_owned());
+            if self.client.routes.config.endpoints.iter().all(|one| self.excluded.contains(one)) {
                 return Verdict::Final(self.mark_uncertain(answer));
             }
-            // If no other endpoint answers, that is an outage: the role may well be there.
+            // If no other endpoint answers, report an outage rather than `WrongRole`, because an
+            // unreachable endpoint may serve the role.
             self.refusal.get_or_insert_with(|| Fault::unavailable(fault.message.clone()));
-            return Verdict::Elsewhere;
+            return Verdict::TryOtherEndpoint;
         }
         if !fault.retryable || fault.effect == Effect::Done {
             return Verdict::Final(answer);
@@ -330,7 +332,7 @@ impl<'a> CallInProgress<'a> {
     /// Whether retrying is useless.
     pub(super) fn is_over(&self) -> bool {
         let has_failed = |address: &String| {
-            self.useless.contains(address) || self.failures.iter().any(|it| it.address == *address)
+            self.excluded.contains(address) || self.failures.iter().any(|it| it.address == *address)
         };
         let all_failed = self.client.routes.config.endpoints.iter().all(has_failed);
         let hopeless = self.failures.iter().all(|error| error.class.is_wrong());
@@ -368,9 +370,9 @@ impl<'a> CallInProgress<'a> {
         if let Some(unknown_outcome) = self.in_doubt {
             let id = self.head.request_id;
             let hint = if self.unknown_outcome.may_repeat(self.begun.elapsed() + ATTEMPT_TIMEOUT) {
-                "repeat it with the same request id to learn its outcome"
+                "retry with the same request id to learn the outcome"
             } else {
-                "check whether it has, before you repeat it: the cluster may not know its id"
+                "check the outcome before retrying: the cluster may not recognize the request id"
             };
             return Fault::unknown(format!(
                 "request {id:032x} may have taken effect ({unknown_outcome})"
@@ -385,7 +387,7 @@ impl<'a> CallInProgress<'a> {
 }
 
 pub(super) fn no_endpoints() -> Fault {
-    Fault::new(Code::InvalidArgument, "no endpoints given").hint("give nodes as HOST:PORT")
+    Fault::new(Code::InvalidArgument, "no endpoints given").hint("specify nodes as HOST:PORT")
 }
 
 /// The fault for a refusal by a reachable node, with the connection errors appended: they matter
@@ -407,7 +409,7 @@ fn shut_out(failure: &ConnectError) -> Option<Fault> {
             "the credentials belong to another cluster: check --context and DSCTL_AUTHORITY"
         }
         Class::Plain => "the nodes do not use TLS: connect without a context (--context -)",
-        Class::Clock => "correct the clock of the machine that is wrong",
+        Class::Clock => "check the clocks of this machine and of the node",
         Class::Parse
         | Class::Dns
         | Class::Refused
@@ -447,17 +449,18 @@ fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> Fault {
     let all_wrong = !failures.is_empty() && failures.iter().all(|f| f.class.is_wrong());
     if !all_wrong {
         return Fault::unavailable(text)
-            .hint("is a dsd running there? `dsctl doctor` looks for the cause");
+            .hint("check that dsd is running at that address, or run `dsctl doctor`");
     }
     if any(Class::WrongCluster) {
         return Fault::new(Code::WrongCluster, text).hint("check the endpoints");
     }
     if any(Class::Version) {
-        return Fault::new(Code::Incompatible, text).hint("upgrade the older of the two");
+        return Fault::new(Code::Incompatible, text)
+            .hint("upgrade the client or the node, whichever is older");
     }
     if failures.iter().all(|f| f.class == Class::Parse) {
-        return Fault::new(Code::InvalidArgument, text).hint("an endpoint is HOST:PORT");
+        return Fault::new(Code::InvalidArgument, text).hint("write each endpoint as HOST:PORT");
     }
     Fault::new(Code::Incompatible, text)
-        .hint("check the endpoints: each is the host and port of a dsd")
+        .hint("check the endpoints: each must be the host and port of a dsd")
 }

@@ -76,18 +76,20 @@ impl Routes {
         }
     }
 
-    /// The link for an attempt. The first attempt goes to the node in charge; `turn` is the number
-    /// of failures of this call, and `useless` are the endpoints that have no way to its role.
+    /// Picks the link for an attempt. The first attempt goes to the node in charge. `turn` is the
+    /// number of failures of this call, and `excluded` lists the endpoints that cannot reach the
+    /// call's role.
     pub(super) fn pick(
         &self,
         affinity: Option<Affinity>,
         turn: usize,
-        useless: &[String],
+        excluded: &[String],
     ) -> Option<Arc<Link>> {
-        if !useless.is_empty() {
-            // The current endpoint stays: it may be the only one for calls to another role.
-            let is_left = |link: &&Arc<Link>| useless.iter().all(|one| one != link.address());
-            let left: Vec<_> = self.endpoints.iter().filter(is_left).collect();
+        if !excluded.is_empty() {
+            // Leave `self.current` unchanged, because it may be the only endpoint that can serve
+            // calls to another role.
+            let is_candidate = |link: &&Arc<Link>| excluded.iter().all(|one| one != link.address());
+            let left: Vec<_> = self.endpoints.iter().filter(is_candidate).collect();
             return left.get(turn.checked_rem(left.len())?).copied().cloned();
         }
         if turn == 0

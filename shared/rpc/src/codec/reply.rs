@@ -1,4 +1,4 @@
-//! What the codec knows of a reply: its error, and its optional fields.
+//! Gives the codec access to the error and the optional fields of a reply.
 
 use dsync_core::error::Fault;
 use serde::Serialize;
@@ -8,30 +8,31 @@ use crate::peer::PeerResponse;
 
 /// A reply of any service.
 pub trait Reply: Serialize {
-    /// The same reply with `fault` as its result, for one that is too large.
+    /// Returns a reply of the same kind whose result is `fault`. Used to replace a reply that is
+    /// too large to send.
     #[must_use]
     fn with_fault(&self, fault: Fault) -> Self;
 
-    /// Its error, if it is one.
+    /// Returns the reply's error, or `None` if the request succeeded.
     fn fault_mut(&mut self) -> Option<&mut Fault>;
 
-    /// Its optional fields, if its service has any.
+    /// Returns the reply's optional fields, if its service supports them.
     fn fields_mut(&mut self) -> Option<&mut ReplyFields> {
         None
     }
 }
 
-fn faulty<T>(answer: &NodeAnswer<T>, fault: Fault) -> NodeAnswer<T> {
+fn answer_with_fault<T>(answer: &NodeAnswer<T>, fault: Fault) -> NodeAnswer<T> {
     NodeAnswer::new(answer.served_by.clone(), answer.address.clone(), Err(fault))
 }
 
 impl Reply for NodeResponse {
     fn with_fault(&self, fault: Fault) -> Self {
         match self {
-            Self::Lock(answer) => Self::Lock(faulty(answer, fault)),
-            Self::Admin(answer) => Self::Admin(faulty(answer, fault)),
-            Self::Queue(answer) => Self::Queue(faulty(answer, fault)),
-            Self::Cache(answer) => Self::Cache(faulty(answer, fault)),
+            Self::Lock(answer) => Self::Lock(answer_with_fault(answer, fault)),
+            Self::Admin(answer) => Self::Admin(answer_with_fault(answer, fault)),
+            Self::Queue(answer) => Self::Queue(answer_with_fault(answer, fault)),
+            Self::Cache(answer) => Self::Cache(answer_with_fault(answer, fault)),
         }
     }
 

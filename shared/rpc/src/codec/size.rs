@@ -1,19 +1,20 @@
-//! What a message takes in memory, which may be thirty times its length.
+//! Estimates the memory that a decoded message uses, which can be thirty times its encoded length.
 
 use postcard::de_flavors::{self, Slice};
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// About what a number, or the length or the text of a string, takes besides its bytes.
+/// The estimated memory overhead of each number, string length and string body, in addition to its
+/// encoded bytes.
 const FIELD_BYTES: usize = 16;
 
 /// The size of a message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Its length on the wire.
+    /// The encoded length of the message.
     pub bytes: usize,
-    /// About what it takes in memory besides that.
+    /// The estimated memory that the message uses in addition to `bytes`.
     pub overhead: usize,
 }
 
@@ -23,7 +24,7 @@ impl Size {
         postcard::serialize_with_flavor(message, Self::default()).unwrap_or_default()
     }
 
-    /// About what it takes in memory.
+    /// Returns the estimated size of the message in memory.
     pub const fn in_memory(self) -> usize {
         self.bytes + self.overhead
     }
@@ -50,23 +51,28 @@ impl Flavor for Size {
     }
 }
 
-/// Decodes a message with at most so many texts; the rest of the bytes follows it.
+/// Decodes a message that contains at most `max_strings` strings, and returns it with the remaining
+/// bytes.
 pub(super) fn decode<T: DeserializeOwned>(
     bytes: &[u8],
-    texts: usize,
+    max_strings: usize,
 ) -> postcard::Result<(T, &[u8])> {
-    let mut from = postcard::Deserializer::from_flavor(Limited { from: Slice::new(bytes), texts });
+    let mut from = postcard::Deserializer::from_flavor(StringLimitedInput {
+        from: Slice::new(bytes),
+        strings_left: max_strings,
+    });
     let message = T::deserialize(&mut from)?;
     Ok((message, from.finalize()?))
 }
 
-/// The lists in requests have the types that the library exports, which cannot get a maximum.
-struct Limited<'de> {
+/// A deserializer input that limits the number of strings in a message. The limit is enforced here
+/// because the lists in requests have public types, which cannot be given a maximum length.
+struct StringLimitedInput<'de> {
     from: Slice<'de>,
-    texts: usize,
+    strings_left: usize,
 }
 
-impl<'de> de_flavors::Flavor<'de> for Limited<'de> {
+impl<'de> de_flavors::Flavor<'de> for StringLimitedInput<'de> {
     type Remainder = &'de [u8];
     type Source = &'de [u8];
 
@@ -82,7 +88,8 @@ impl<'de> de_flavors::Flavor<'de> for Limited<'de> {
 
     #[inline]
     fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
-        self.texts = self.texts.checked_sub(1).ok_or(postcard::Error::SerializeBufferFull)?;
+        self.strings_left =
+            self.strings_left.checked_sub(1).ok_or(postcard::Error::SerializeBufferFull)?;
         self.from.try_take_n(count)
     }
 

@@ -1,4 +1,4 @@
-//! The calls between nodes.
+//! The calls that one node makes to another over a [`PeerConnection`].
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ use crate::peer::{
 use crate::preamble::ClientHello;
 
 impl PeerConnection {
-    /// Connects to a node for Raft and greetings. `hail.plane` is `Peer` or `Bulk`.
+    /// Connects to a node for Raft and greetings. `client_hello.plane` must be `Peer` or `Bulk`.
     ///
     /// # Errors
-    /// [`ConnectError`]; only the greeting was sent.
+    /// Returns a [`ConnectError`] if connecting or the handshake fails. No request has been sent.
     ///
     /// # Cancel safety
     /// Cancel safe: no connection stays open.
@@ -34,7 +34,7 @@ impl PeerConnection {
         client_hello: &'a ClientHello,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Self, ConnectError>> {
-        // Boxed here, it is compiled here alone, and not in every crate that awaits it.
+        // Boxing the future compiles it once, here, rather than in every crate that awaits it.
         let opening = async move {
             let greeted = dial(net, address, client_hello, limit).await?;
             Ok(start(address, greeted, client_hello.plane, PeerClient::new))
@@ -42,7 +42,7 @@ impl PeerConnection {
         opening.boxed()
     }
 
-    fn ask(
+    fn send_request(
         &self,
         request: PeerRequest,
         limit: Duration,
@@ -53,7 +53,8 @@ impl PeerConnection {
     /// Exchanges greetings with another node.
     ///
     /// # Errors
-    /// [`CallError`]; the inner [`Fault`] is the other node's own.
+    /// Returns a [`CallError`] if there is no reply. The inner [`Fault`] is an error that the peer
+    /// returned.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -63,14 +64,15 @@ impl PeerConnection {
         from: Hello,
         limit: Duration,
     ) -> Result<Result<Hello, Fault>, CallError> {
-        let response = self.ask(PeerRequest::Hello { from }, limit).await?;
+        let response = self.send_request(PeerRequest::Hello { from }, limit).await?;
         if let PeerResponse::Hello(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 
     /// Makes a Raft call.
     ///
     /// # Errors
-    /// [`CallError`]; the inner [`Fault`] is the other node's own.
+    /// Returns a [`CallError`] if there is no reply. The inner [`Fault`] is an error that the peer
+    /// returned.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the call at the node, but it may have been executed.
@@ -81,14 +83,15 @@ impl PeerConnection {
         call: RaftCall,
         limit: Duration,
     ) -> Result<Result<RaftReply, Fault>, CallError> {
-        let response = self.ask(PeerRequest::Raft { to, call }, limit).await?;
+        let response = self.send_request(PeerRequest::Raft { to, call }, limit).await?;
         if let PeerResponse::Raft(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 
     /// Makes a call between cache nodes.
     ///
     /// # Errors
-    /// [`CallError`]; the inner [`Fault`] is the other node's own.
+    /// Returns a [`CallError`] if there is no reply. The inner [`Fault`] is an error that the peer
+    /// returned.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the call at the node, but it may have been executed.
@@ -99,14 +102,15 @@ impl PeerConnection {
         call: CacheCall,
         limit: Duration,
     ) -> Result<Result<CacheAnswer, Fault>, CallError> {
-        let response = self.ask(PeerRequest::Cache { from, call }, limit).await?;
+        let response = self.send_request(PeerRequest::Cache { from, call }, limit).await?;
         if let PeerResponse::Cache(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 
-    /// Reports why this node stops.
+    /// Reports to the peer why this node is exiting.
     ///
     /// # Errors
-    /// [`CallError`]; `Unreadable`: the node runs an earlier version, and nothing was sent.
+    /// Returns a [`CallError`] if there is no reply. If the peer is too old for this call, returns
+    /// `Unreadable` without sending anything.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -117,7 +121,7 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<(), Fault>, CallError> {
         if !self.format().has(Rule::ShutdownNotices) {
-            return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
+            return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
         }
         let request = match ShutdownReason::try_from(&exit) {
             Err(fault) => return Ok(Err(fault.into())),
@@ -125,17 +129,18 @@ impl PeerConnection {
             Ok(_) => PeerRequest::Exits { exit },
         };
         let (PeerResponse::Ends(reply) | PeerResponse::Exits(reply)) =
-            self.ask(request, limit).await?
+            self.send_request(request, limit).await?
         else {
             return Err(mismatch());
         };
         Ok(reply)
     }
 
-    /// Compares the tokens of the cluster.
+    /// Compares the cluster's access token list with the peer's copy.
     ///
     /// # Errors
-    /// [`CallError`]; `Unreadable`: it runs an earlier version.
+    /// Returns a [`CallError`] if there is no reply. If the peer is too old for this call, returns
+    /// `Unreadable` without sending anything.
     #[doc(hidden)]
     pub async fn tokens(
         &self,
@@ -143,16 +148,17 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<TokenNews, Fault>, CallError> {
         if !self.format().has(Rule::ClusterTokens) {
-            return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
+            return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
         }
-        let response = self.ask(PeerRequest::Tokens { news }, limit).await?;
+        let response = self.send_request(PeerRequest::Tokens { news }, limit).await?;
         if let PeerResponse::Tokens(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 
     /// Returns the last key that a `SCAN` cursor has passed, if the other node issued it.
     ///
     /// # Errors
-    /// [`CallError`]; `Unreadable` if the node runs an earlier version.
+    /// Returns a [`CallError`] if there is no reply. If the peer is too old for this call, returns
+    /// `Unreadable` without sending anything.
     #[doc(hidden)]
     pub async fn scan_cursor(
         &self,
@@ -160,9 +166,9 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<Option<Key>, Fault>, CallError> {
         if !self.format().has(Rule::ScanCursorLookup) {
-            return Err(CallError::Unreadable("it runs an earlier version".to_owned()));
+            return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
         }
-        let response = self.ask(PeerRequest::ScanCursor { cursor }, limit).await?;
+        let response = self.send_request(PeerRequest::ScanCursor { cursor }, limit).await?;
         if let PeerResponse::ScanCursor(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
 }

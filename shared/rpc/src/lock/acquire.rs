@@ -64,7 +64,7 @@ impl Session {
         let mut is_short = millis(self.ttl()) > DEFAULT_TTL_MS && !how.wait.is_zero();
         let (began, mut wait) = (Instant::now(), how.wait);
         loop {
-            let command = self.command(wants.to_vec(), owner.clone(), how, (wait, is_short));
+            let command = self.command(wants.to_vec(), owner.clone(), how, wait, is_short);
             match decide(&self.inner, command, wait, is_short.then_some(WAITING)).await {
                 Ok(Outcome::Granted(grants)) => return Ok(grants),
                 // This program was paused for longer than the short lease, and has lost its place.
@@ -91,7 +91,8 @@ impl Session {
         wants: Vec<LockSpec>,
         owner: Name,
         &Acquire { policy, age, max_hold, .. }: &Acquire,
-        (wait, is_short): (Duration, bool),
+        wait: Duration,
+        is_short: bool,
     ) -> Command {
         Command::from(lock::Acquire {
             wait_ms: millis(wait),

@@ -5,7 +5,7 @@ use dsync_core::lock::{CycleStep, Delay, Holder, Outcome};
 use dsync_core::name::Name;
 use dsync_core::{Code, Fault};
 
-/// Why a request for a lock failed.
+/// An error from a lock request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LockError {
     /// The session has expired or was closed. Its locks are released, now or soon. Open a new
@@ -17,13 +17,13 @@ pub enum LockError {
     WouldBlock {
         /// The holders.
         holders: Vec<Holder>,
-        /// Why it is not granted although nobody holds it.
+        /// The delay that keeps the lock from being granted although nobody holds it, if any.
         delay: Option<Delay>,
     },
-    /// Not granted within the wait. The request is withdrawn.
-    #[error("not granted in time")]
+    /// The lock was not granted before the wait timed out. The request is withdrawn.
+    #[error("the lock was not granted in time")]
     Timeout,
-    /// Waiting would cause a deadlock: this cycle of waiters.
+    /// Waiting would cause a deadlock. Contains the cycle of waiters.
     #[error("deadlock: {}", describe_cycle(.0))]
     Deadlock(Vec<CycleStep>),
     /// An older request holds the lock, or gets it next.
@@ -34,8 +34,8 @@ pub enum LockError {
         /// The owner of the older request.
         by: Name,
     },
-    /// The token does not hold the lock, or no longer.
-    #[error("the token does not hold the lock{}", held_by(.current))]
+    /// The token does not currently hold the lock.
+    #[error("the token does not hold the lock{}", current_holder(.current))]
     NotHolder {
         /// The current holders.
         current: Vec<Holder>,
@@ -50,6 +50,10 @@ pub enum LockError {
 
 fn held_by(holders: &[Holder]) -> String {
     holders.first().map(|holder| format!(" by {}", holder.owner)).unwrap_or_default()
+}
+
+fn current_holder(holders: &[Holder]) -> String {
+    holders.first().map(|holder| format!(", which is held by {}", holder.owner)).unwrap_or_default()
 }
 
 impl LockError {

@@ -35,12 +35,12 @@ pub struct StaleToken {
 }
 
 impl FencingGuard {
-    /// A guard that has not seen any token.
+    /// Creates a guard that has not seen any token.
     pub const fn new() -> Self {
         Self::starting_at(Token(0))
     }
 
-    /// A guard that starts with this token, for a resource that stores the largest one.
+    /// Creates a guard that starts with this token, for a resource that stores the largest one.
     pub const fn starting_at(largest: Token) -> Self {
         Self { largest: AtomicU64::new(largest.0) }
     }
@@ -57,7 +57,7 @@ impl FencingGuard {
         Ok(())
     }
 
-    /// The largest token seen.
+    /// Returns the largest token seen.
     pub fn largest(&self) -> Token {
         Token(self.largest.load(Ordering::Acquire))
     }

@@ -23,10 +23,10 @@ pub enum Loss {
     Revoked {
         /// The owner of the older request.
         by: Name,
-        /// Time until it is taken away, minus the time that this message needed.
+        /// The time until the lock is revoked, minus the transit time of this notification.
         grace: Duration,
     },
-    /// It was taken away: by force, or because it was held longer than its `max_hold`.
+    /// The lock was force-released, or was held for longer than its `max_hold`.
     Taken,
 }
 
@@ -67,29 +67,29 @@ impl LockGuard {
         self.ends_at.map_or(Duration::MAX, |at| at.saturating_sub(self.session.now()))
     }
 
-    /// The lock's name.
+    /// Returns the lock's name.
     pub fn name(&self) -> &Name {
         &self.grant.lock
     }
 
-    /// The fencing token. Pass it to the resource that the lock protects.
+    /// Returns the fencing token. Pass it to the resource that the lock protects.
     pub fn token(&self) -> Token {
         self.grant.token
     }
 
-    /// The mode of the lock.
+    /// Returns the mode of the lock.
     pub fn mode(&self) -> Mode {
         self.grant.mode
     }
 
-    /// How often this owner has acquired it; 1 for a new grant.
+    /// Returns how many times this owner has acquired the lock, which is 1 for a new grant.
     pub fn count(&self) -> u32 {
         self.grant.count
     }
 
-    /// Whether the [session's lease is valid](super::Session::is_valid), and the `max_hold` is not over. A
-    /// lock can also be taken away from a valid session, by force or by wound-wait.
-    /// [`LockGuard::lost`] reports that.
+    /// Returns whether the [session's lease is valid](super::Session::is_valid) and `max_hold` has
+    /// not elapsed. A lock can also be revoked from a valid session, by force or by wound-wait,
+    /// which [`LockGuard::lost`] reports.
     pub fn is_valid(&self) -> bool {
         self.session.is_valid() && !self.hold_left().is_zero()
     }
@@ -140,8 +140,8 @@ impl LockGuard {
     /// Releases the lock, and waits for the confirmation.
     ///
     /// # Errors
-    /// `NotHolder`: it was already lost. `Fault`: not confirmed; the release is retried in the
-    /// background.
+    /// Returns `NotHolder` if the lock was already lost. Returns `Fault` if the release was not
+    /// confirmed, in which case it is retried in the background.
     ///
     /// # Cancel safety
     /// The release continues in the background.
@@ -170,9 +170,9 @@ impl LockGuard {
         Err(LockError::of(outcome))
     }
 
-    /// Converts the lock to another mode. To `Shared` this is immediate. To `Exclusive` it waits,
-    /// ahead of all other requests, until the other shared holders have released it, and the lock
-    /// gets a new token.
+    /// Converts the lock to another mode. A conversion to `Shared` is immediate. A conversion to
+    /// `Exclusive` waits, ahead of all other requests, until the other shared holders have released
+    /// the lock, and assigns a new token.
     ///
     /// # Errors
     /// `Deadlock`: another shared holder is already converting. `Timeout`, `NotHolder`,
@@ -211,8 +211,8 @@ impl LockGuard {
 impl Drop for LockGuard {
     fn drop(&mut self) {
         if !self.released {
-            let grant = (self.grant.lock.clone(), self.grant.token);
-            self.session.release_in_background(self.releasing.take(), grant);
+            let (lock, token) = (self.grant.lock.clone(), self.grant.token);
+            self.session.release_in_background(self.releasing.take(), lock, token);
         }
     }
 }

@@ -8,8 +8,9 @@ use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
 use crate::lease::unexpected;
 
-/// The holders of a lock, with the notes and ages of their grants; at most 1 000. This needs no session:
-/// a program that was refused, or only follows a leader, learns where that one is.
+/// Returns up to 1 000 holders of a lock, with the notes and ages of their grants.
+///
+/// No session is needed, so any program can use this to find the current leader.
 ///
 /// # Errors
 /// `Incompatible` if the nodes run a version without notes; `Unavailable` or `Timeout` if no node answers

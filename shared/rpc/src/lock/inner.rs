@@ -196,7 +196,8 @@ impl Inner {
     pub(super) fn release_in_background(
         self: &Arc<Self>,
         begun: Option<Request>,
-        (lock, token): (Name, Token),
+        lock: Name,
+        token: Token,
     ) {
         let Some(runtime) = self.runtime() else { return };
         let inner = Arc::clone(self);

@@ -1,4 +1,4 @@
-//! A request of a session that may have to wait.
+//! Sends a session's lock request and waits for its outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use crate::api::{LockReply, LockRequest};
 use crate::client::CallOptions;
 use crate::wait::{Waiter, drive};
 
-/// How much longer than its wait an answer may take.
+/// The extra time allowed for a reply, beyond the wait that the request asks for.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// A request that is withdrawn in the background when this is dropped, unless its wait has left nothing.
+/// A request in flight. Dropping it withdraws the request in the background, unless nothing remains
+/// to be withdrawn.
 struct Pending<'a> {
     session: &'a Arc<Inner>,
     key: RequestKey,
-    /// The token of the grant that it converts.
+    /// The token of the grant being converted, if the request is a conversion.
     converting: Option<Token>,
     wait: Wait,
 }
@@ -28,7 +29,7 @@ struct Pending<'a> {
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
         if self.wait.withdrawal().is_some() {
-            // It stays outstanding until it is withdrawn.
+            // The request stays outstanding until the withdrawal completes.
             self.session.withdraw(self.key, self.converting);
         } else {
             self.session.answered(self.key);
@@ -36,8 +37,9 @@ impl Drop for Pending<'_> {
     }
 }
 
-/// Sends a command that may have to wait, and waits for its outcome. `waiting`: the short lease that the
-/// command asks for. A grant that has ended before it was confirmed is `Cancelled`.
+/// Sends a command that may be queued, and waits for its outcome. `waiting` is the short lease that
+/// the command requests while queued. Returns `Cancelled` if the grant ended before it was
+/// confirmed.
 ///
 /// # Errors
 /// `SessionLost`; `Timeout` if the cluster did not decide in time; `Fault`.
@@ -66,7 +68,8 @@ pub(super) async fn decide(
     let converting = if let Command::Convert { token, .. } = command { Some(token) } else { None };
     let request = session.request(command);
     let lease = waiting.map(|ttl| Lease { confirmed: session.now(), ttl });
-    // The lease of the session ends a wait at a cluster that does not answer.
+    // `patience` is unlimited, because the session's lease already ends the wait if the cluster
+    // stops answering.
     let limits = Limits { until, parks: false, deadline: until, patience: Duration::MAX };
     let (key, wait) = (request.key, Wait::ask(request, session.id, lease, limits));
     let mut pending = Pending { session, key, converting, wait };
@@ -133,10 +136,11 @@ impl Waiter for SessionWaiter<'_> {
         Ok(self.session.client.lock(request, options).await?.result?)
     }
 
-    /// Under a key of the session, whose answer the cluster need not remember for minutes.
+    /// Sends the command under a session key, so that the cluster does not have to keep the reply
+    /// for minutes.
     async fn execute(&self, command: Command) -> Result<LockReply, Failure> {
         let request = self.session.request(command);
-        let _answered = Answered(self.session, request.key);
+        let _answered = MarkAnsweredOnDrop(self.session, request.key);
         let reply = self.send(LockRequest::Do(request), None).await?;
         if reply == LockReply::Outcome(Outcome::SessionExpired) {
             self.session.end();
@@ -145,10 +149,11 @@ impl Waiter for SessionWaiter<'_> {
     }
 }
 
-/// Lets the cluster forget an answer, also if nobody has waited for it.
-struct Answered<'a>(&'a Inner, RequestKey);
+/// Marks a request as answered when dropped, so that the cluster can discard the reply even if the
+/// caller was cancelled.
+struct MarkAnsweredOnDrop<'a>(&'a Inner, RequestKey);
 
-impl Drop for Answered<'_> {
+impl Drop for MarkAnsweredOnDrop<'_> {
     fn drop(&mut self) {
         self.0.answered(self.1);
     }

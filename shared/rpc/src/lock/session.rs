@@ -26,14 +26,14 @@ use crate::lease::unexpected;
 pub struct SessionOptions {
     /// Lease: the session ends if the cluster receives no keep-alive for this time. 1 s to 24 h.
     pub ttl: Duration,
-    /// A label for people: `user@host`.
+    /// A human-readable label for the owner, such as `user@host`.
     pub owner: String,
-    /// Any text of at most 4 096 bytes.
+    /// A free-form description of at most 4 096 bytes.
     pub meta: String,
 }
 
 impl SessionOptions {
-    /// Options with a lease of 15 s for this owner.
+    /// Creates options with a lease of 15 s for this owner.
     pub fn new(owner: impl Into<String>) -> Self {
         let ttl = Duration::from_millis(DEFAULT_TTL_MS);
         Self { ttl, owner: owner.into(), meta: String::new() }
@@ -54,16 +54,17 @@ impl SessionOptions {
     }
 }
 
-/// Options of a request for a lock.
+/// Options of a request for a lock. To attach a note to the grant, use [`Session::with_note`].
 #[derive(Debug, Clone)]
 pub struct Acquire {
     /// The mode.
     pub mode: Mode,
-    /// Maximum wait, up to 24 h; zero: do not wait.
+    /// The maximum wait, up to 24 h. Zero fails immediately if the lock is unavailable.
     pub wait: Duration,
     /// What to do if the lock is held.
     pub policy: Policy,
-    /// Age for wound-wait and wait-die; keep it for retries. 0: that of the session.
+    /// The age for wound-wait and wait-die, or 0 for the session's age. Use the same age for
+    /// retries.
     pub age: u64,
     /// The lock is released after this time, even if the session is still valid.
     pub max_hold: Option<Duration>,
@@ -73,18 +74,18 @@ pub struct Acquire {
 }
 
 impl Acquire {
-    /// Options for this mode, with a wait of 30 s.
+    /// Creates options for this mode, with a wait of 30 s.
     pub const fn mode(mode: Mode) -> Self {
         let wait = Duration::from_secs(30);
         Self { mode, wait, policy: Policy::Detect, age: 0, max_hold: None, owner: None }
     }
 
-    /// Options for an exclusive lock.
+    /// Creates options for an exclusive lock.
     pub const fn exclusive() -> Self {
         Self::mode(Mode::Exclusive)
     }
 
-    /// Options for a shared lock.
+    /// Creates options for a shared lock.
     pub const fn shared() -> Self {
         Self::mode(Mode::Shared)
     }
@@ -96,8 +97,8 @@ impl Acquire {
         self
     }
 
-    /// Sets the time after which the lock is taken away, however long the session lasts: a task that
-    /// hangs does not hold it for ever.
+    /// Sets the maximum time for which the lock is held, even if the session is still valid. This
+    /// keeps a hung task from holding the lock forever.
     #[must_use]
     pub const fn max_hold(mut self, max_hold: Duration) -> Self {
         self.max_hold = Some(max_hold);
@@ -112,13 +113,16 @@ impl Acquire {
     }
 }
 
-/// A session. Clones share its locks: if two tasks request the same exclusive lock with clones of
+/// A lease under which a client acquires locks. See the [module documentation](crate::lock) for an
+/// example.
+///
+/// Clones share the session's locks: if two tasks request the same exclusive lock with clones of
 /// one session, **both** get it, with the same token, because the owner is the same. Give each task
 /// its own session, or its own owner label ([`Acquire::owner`]).
 ///
-/// The session renews its lease in the background, after every third of it. When the last clone and
-/// the last guard are dropped, it is closed in the background; if the runtime ends, its end waits for
-/// that, at most a second.
+/// The session renews its lease in the background each time a third of the lease has elapsed. When
+/// the last clone and the last guard are dropped, the session is closed in the background. A
+/// runtime that is shutting down waits up to a second for that.
 #[derive(Clone)]
 pub struct Session {
     pub(super) inner: Arc<Inner>,
@@ -168,42 +172,42 @@ impl Session {
         Ok(Self { inner, note: Arc::default() })
     }
 
-    /// A clone that acquires its locks with a note, such as the address of a leader. Others read it with
-    /// [`holders`](super::holders) or `dsctl lock show`. A note has at most 1 024 bytes; until an upgrade to
-    /// format 3 is finished, requests with one fail with `Incompatible`.
+    /// Returns a clone that acquires its locks with a note, such as the address of a leader. Others
+    /// read it with [`holders`](super::holders) or `dsctl lock show`. A note has at most 1 024
+    /// bytes; until an upgrade to format 3 is finished, requests with one fail with `Incompatible`.
     #[must_use]
     pub fn with_note(&self, note: &str) -> Self {
         Self { inner: Arc::clone(&self.inner), note: note.into() }
     }
 
-    /// Its id.
+    /// Returns the session's id.
     pub fn id(&self) -> SessionId {
         self.inner.id
     }
 
-    /// Its owner.
+    /// Returns the session's owner label.
     pub fn owner(&self) -> &Name {
         &self.inner.owner
     }
 
-    /// The lease.
+    /// Returns the duration of the lease.
     pub fn ttl(&self) -> Duration {
         self.inner.lease().ttl
     }
 
-    /// The time, on the network's boot clock, after which others may get the locks. Every
+    /// Returns the time, on the network's boot clock, after which others may get the locks. Every
     /// acknowledged keep-alive extends it.
     pub fn deadline(&self) -> Duration {
         self.inner.lease().deadline()
     }
 
-    /// Time until [`Self::deadline`].
+    /// Returns the time until [`Self::deadline`].
     pub fn time_left(&self) -> Duration {
         self.inner.time_left()
     }
 
-    /// Whether nobody else can have been granted the locks of this session, except those that were
-    /// taken away; [`LockGuard::lost`] reports these.
+    /// Returns whether the lease is still valid. While it is, nobody else can be granted this
+    /// session's locks unless they are revoked, which [`LockGuard::lost`] reports.
     ///
     /// The result can be outdated immediately: see the module's documentation on fencing.
     pub fn is_valid(&self) -> bool {
@@ -223,7 +227,8 @@ impl Session {
     /// that follows an expired lease.
     ///
     /// # Errors
-    /// `Fault`: not confirmed; then the lease expires.
+    /// Returns `Fault` if the cluster did not confirm the close. The session then ends when its
+    /// lease expires.
     ///
     /// # Cancel safety
     /// The session is no longer valid in any case, and is closed in the background.
@@ -256,7 +261,7 @@ impl Session {
         self.acquire_many(&[(lock, how.mode)], how).await?.pop().ok_or_else(no_grant)
     }
 
-    /// Acquires a lock without waiting; `None`: someone else holds it.
+    /// Acquires a lock without waiting. Returns `None` if the lock is unavailable.
     ///
     /// # Errors
     /// Same as [`Self::acquire`].
@@ -293,10 +298,11 @@ impl Session {
         self.request_locks(locks, how).await
     }
 
-    /// The holder of the lock with this token; `None`: the token is not valid, or no longer.
+    /// Returns the holder that has `token`, or `None` if the token does not currently hold the
+    /// lock.
     ///
     /// # Errors
-    /// `Fault`.
+    /// Returns `Fault` if the name is invalid or the request fails.
     ///
     /// # Cancel safety
     /// Cancel safe.

@@ -1,4 +1,4 @@
-//! This side of a connection.
+//! Helpers for the local end of a connection.
 
 use std::any::Any;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -7,7 +7,7 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 
 use super::Stream;
-use crate::secure::below_tls;
+use crate::secure::stream_under_tls;
 
 /// The address at which a connection has arrived; `None`: it is not plain TCP.
 pub fn local_address(stream: &Stream) -> Option<SocketAddr> {
@@ -15,8 +15,8 @@ pub fn local_address(stream: &Stream) -> Option<SocketAddr> {
     stream.downcast_ref::<TcpStream>()?.local_addr().ok()
 }
 
-/// The address from which this machine reaches another one, by its routes. Nothing is sent.
-pub fn source_for(to: IpAddr) -> Option<IpAddr> {
+/// Returns the local address that the routing table selects for reaching `to`. No packet is sent.
+pub fn source_address_for(to: IpAddr) -> Option<IpAddr> {
     let any: IpAddr =
         if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
@@ -24,11 +24,11 @@ pub fn source_for(to: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// Lets the current runtime watch an accepted connection, so that it no longer waits for the thread that accepted
-/// it. Without a free descriptor it stays as it is.
-pub fn adopt(stream: &mut Stream) {
-    if let Some(below) = below_tls(stream) {
-        return adopt(below);
+/// Moves an accepted connection to the current runtime, so that its I/O no longer depends on the
+/// thread that accepted it. Does nothing if no file descriptor is available.
+pub fn move_to_current_runtime(stream: &mut Stream) {
+    if let Some(below) = stream_under_tls(stream) {
+        return move_to_current_runtime(below);
     }
     let stream: &mut dyn Any = &mut **stream;
     if let Some(socket) = stream.downcast_mut::<TcpStream>()

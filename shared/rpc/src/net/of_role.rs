@@ -1,4 +1,5 @@
-//! The network of one role in a process that has all: its connections lead to the same role of other nodes.
+//! A network wrapper for one role of a node that runs all roles. Its connections reach the same
+//! role on other nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use dsync_core::node::Role;
 
 use super::{Listener, Net, Network, Stream};
 
-/// The same network, on which every greeting names this role.
+/// Wraps `inner` so that the greeting of every outgoing connection names `role`.
 pub fn of_role(inner: Net, role: Role) -> Net {
     Arc::new(OfRole { inner, role })
 }

@@ -147,7 +147,7 @@ fn tune(stream: &TcpStream) {
 /// Splits `host:port` or `[v6]:port`; the returned host has no brackets.
 ///
 /// # Errors
-/// `InvalidInput` with the broken rule.
+/// Returns `InvalidInput` if the host or the port is missing or malformed.
 pub fn split_address(address: &str) -> io::Result<(&str, u16)> {
     let bad = |why: &str| {
         let text: String = address.chars().take(64).collect();

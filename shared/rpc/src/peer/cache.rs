@@ -86,20 +86,24 @@ pub enum CacheCall {
         /// The keys, each only if it still has this version.
         keys: Vec<(Key, u64)>,
     },
-    /// To a home node: several requests. It answers as soon as it has some answers. Since format 4, like all that follow.
+    /// Sends several requests to a home node, which replies as soon as some answers are ready.
+    /// Since format 4, like the variants that follow unless noted.
     Batch {
         /// Epoch of the sender's view.
         epoch: u64,
         /// The requests.
         calls: Vec<HomeCall>,
     },
-    /// To a home node: asks for more answers to a batch.
+    /// Asks a home node for the remaining answers to a batch.
     Rest(u64),
-    /// To the leader: several writes, or reads of keys. The replies to writes have no values.
+    /// Sends several writes or key reads to the leader of the backing store. Replies to writes omit
+    /// the values.
     MemoryBatch(Vec<StoreRequest>),
-    /// Has the node send a heartbeat now, and so learn of all removals. The reply is `Renewed`.
+    /// Asks the node to send a heartbeat immediately, so that it learns of all removals. The reply
+    /// is `Renewed`.
     Refresh,
-    /// Several `Revoke` calls. The reply waits for none of them. Since format 5.
+    /// Revokes several cache lines. Unlike `Revoke`, the node replies without waiting for writes in
+    /// progress. Since format 5.
     RevokeBatch(Vec<(Key, Revocation)>),
 }
 
@@ -119,16 +123,16 @@ pub enum RevokeReply {
 /// One request of a batch for a home node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HomeCall {
-    /// As [`CacheCall::Line`].
+    /// Requests a cache line, like [`CacheCall::Line`].
     Line(Key, Session, Right),
-    /// As [`CacheCall::Execute`].
+    /// Executes a change, like [`CacheCall::Execute`].
     Execute(Key, Merged),
 }
 
-/// The answer to it.
+/// A home node's answer to one [`HomeCall`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HomeAnswer {
-    /// Not possible at the moment; nothing was done.
+    /// The request cannot be served at the moment, and was not executed.
     NotNow(String),
     /// Reply to `Line`.
     Granted {
@@ -136,7 +140,7 @@ pub enum HomeAnswer {
         right: Right,
         /// The value and version of the key.
         item: Item<Value>,
-        /// Number of the grant.
+        /// The id of the grant.
         gid: GrantId,
         /// Time until the key expires.
         ttl_ms: Option<u64>,
@@ -217,16 +221,16 @@ pub enum CacheAnswer {
     Evicted,
     /// Reply to `Batch` and `Rest`.
     Answers {
-        /// Each with the place of its request in the batch.
+        /// The answers that are ready, each with the index of its request in the batch.
         answers: Vec<(u32, HomeAnswer)>,
-        /// The number for `Rest`, if some are missing.
+        /// The id to pass to `Rest` if some answers are still outstanding.
         rest: Option<u64>,
     },
-    /// Reply to `MemoryBatch`, for each request.
+    /// Reply to `MemoryBatch`, with one result per request.
     MemoryBatch(Vec<BatchReply>),
     /// Reply to `Memory` for a heartbeat. Since format 4.
     Heartbeat(Box<(HeartbeatReply, News)>),
-    /// Reply to `RevokeBatch`, for each revocation.
+    /// Reply to `RevokeBatch`, with one result per revocation.
     RevokeBatch(Vec<RevokeReply>),
 }
 
@@ -241,7 +245,7 @@ impl From<StoreReply> for CacheAnswer {
 }
 
 impl CacheAnswer {
-    /// The reply of the backing store, if it is one.
+    /// Extracts the backing store's reply. Returns `None` for other kinds of answers.
     pub fn into_store_reply(self) -> Option<StoreReply> {
         if let Self::Heartbeat(both) = self {
             return Some(StoreReply::Seen(HeartbeatReply { news: Some(both.1), ..both.0 }));

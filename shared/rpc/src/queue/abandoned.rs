@@ -1,4 +1,5 @@
-//! Returns the jobs of a pop whose answer nobody has received. For the library and the gateways of nodes.
+//! Requeues the jobs of a pop whose reply was never received. Used by this library and by the
+//! nodes' gateways.
 
 use std::time::Duration;
 
@@ -6,46 +7,50 @@ use dsync_core::queue::LEASE_MAX_MS;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-/// Pause after an attempt that got no answer.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The delay before retrying an attempt that got no reply.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The pops of this process that wait for the end of an outage. The jobs of any more return when their leases end.
+/// Limits how many abandoned pops in this process keep retrying during an outage. Beyond the limit,
+/// jobs are requeued only when their leases expire.
 static WAITING: Semaphore = Semaphore::const_new(4_096);
 
-/// What became of the command that returns the jobs.
+/// The outcome of one attempt to requeue the jobs of an abandoned pop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Returned {
-    /// The queue has taken back so many.
+    /// The number of jobs that were requeued.
     Jobs(u64),
     /// The queue could not be reached.
     Unanswered,
-    /// It would be refused again.
+    /// The command was refused, and a retry would be refused too.
     Refused,
 }
 
-/// Sends that command until the queue has answered, however long it is away. A pop may arrive `overtaken` later than
-/// the command. `patience` is dropped when the first attempt has failed, for those who do not wait out an outage.
-pub async fn give_back<F: Future<Output = Returned>>(
+/// Calls `send` to requeue the jobs of an abandoned pop, and retries during an outage.
+///
+/// The pop may reach the queue up to `pop_delay` after the command, so the command is repeated once
+/// if it finds no jobs. `wait_guard` is dropped as soon as an attempt gets no reply, which unblocks
+/// callers that should not wait for an outage to end.
+pub async fn requeue_with_retries<F: Future<Output = Returned>>(
     send: impl Fn() -> F,
-    overtaken: Duration,
-    patience: impl Sized,
+    pop_delay: Duration,
+    wait_guard: impl Sized,
 ) {
     let until = Instant::now() + Duration::from_millis(LEASE_MAX_MS);
-    let (mut patience, mut permit, mut found_none) = (Some(patience), None, false);
+    let (mut wait_guard, mut permit, mut found_none) = (Some(wait_guard), None, false);
     loop {
         match send().await {
             Returned::Jobs(0) if !found_none => {
                 found_none = true;
-                sleep(if permit.is_some() { AGAIN } else { overtaken }).await;
+                sleep(if permit.is_some() { RETRY_DELAY } else { pop_delay }).await;
             }
             Returned::Jobs(_) | Returned::Refused => return,
             Returned::Unanswered => {
-                drop(patience.take());
+                drop(wait_guard.take());
                 permit = permit.or_else(|| WAITING.try_acquire().ok());
                 if permit.is_none() || Instant::now() >= until {
                     return;
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -67,7 +72,7 @@ mod tests {
             answers.set(answers.get() + 1);
             Returned::Jobs(0)
         };
-        give_back(send, Duration::ZERO, ()).await;
+        requeue_with_retries(send, Duration::ZERO, ()).await;
         assert_eq!(answers.get(), 2);
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct Acks {
 impl ListCall for Acks {
     type Item = Receipt;
     type Answer = Settled;
-    const CAN_RIDE: bool = true;
+    const CAN_PIGGYBACK: bool = true;
 
     fn size(receipt: &Receipt) -> usize {
         receipt.id.as_str().len() + RECEIPT_BYTES

@@ -38,7 +38,9 @@ impl Fill {
     }
 }
 
-/// Collects jobs for one push.
+/// Use [`Producer::push_many`](super::Producer::push_many) instead, which batches automatically.
+///
+/// Collects [`NewJob`]s into batches that each fit into one push.
 ///
 /// # Limits
 /// 1 000 jobs, 768 KiB of payloads and headers, and one frame. A single job that is too large is
@@ -49,7 +51,9 @@ pub struct Batcher {
     fill: Fill,
 }
 
-/// A [`Batcher`] for jobs with their options.
+/// Use [`Producer::push_many`](super::Producer::push_many) instead, which batches automatically.
+///
+/// Like [`Batcher`], but collects [`Submission`]s, which include all job options.
 #[derive(Debug, Default)]
 pub struct SubmissionBatcher {
     jobs: Vec<Submission>,
@@ -57,13 +61,13 @@ pub struct SubmissionBatcher {
 }
 
 impl Batcher {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Adds a job. If it does not fit, returns the collected jobs, which must be pushed first.
-    #[must_use = "the jobs given back must be pushed"]
+    #[must_use = "the returned jobs must be pushed"]
     pub fn add(&mut self, job: NewJob) -> Option<Vec<NewJob>> {
         self.fill.add(&mut self.jobs, &Fill::of(&job, job.size()), job)
     }
@@ -73,25 +77,25 @@ impl Batcher {
         self.fill.take(&mut self.jobs)
     }
 
-    /// Number of collected jobs.
+    /// Returns the number of collected jobs.
     pub fn len(&self) -> usize {
         self.jobs.len()
     }
 
-    /// True if there are no collected jobs.
+    /// Returns true if there are no collected jobs.
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
     }
 }
 
 impl SubmissionBatcher {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Adds a job. If it does not fit, returns the collected jobs, which must be pushed first.
-    #[must_use = "the jobs given back must be pushed"]
+    #[must_use = "the returned jobs must be pushed"]
     pub fn add(&mut self, job: Submission) -> Option<Vec<Submission>> {
         self.fill.add(&mut self.jobs, &Fill::of(&job.job, job.size()), job)
     }
@@ -101,12 +105,12 @@ impl SubmissionBatcher {
         self.fill.take(&mut self.jobs)
     }
 
-    /// Number of collected jobs.
+    /// Returns the number of collected jobs.
     pub fn len(&self) -> usize {
         self.jobs.len()
     }
 
-    /// True if there are no collected jobs.
+    /// Returns true if there are no collected jobs.
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
     }

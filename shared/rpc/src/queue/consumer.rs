@@ -33,20 +33,21 @@ const ROUND_MIN: Duration = Duration::from_millis(5);
 /// Options of a consumer.
 #[derive(Debug, Clone)]
 pub struct ConsumerOptions {
-    /// Lease of each job: if this program dies, another consumer gets the job after this time. 100
-    /// ms to 24 h; zero: the default of the queue, or else 30 s.
+    /// Lease of each job: if this program dies, another consumer gets the job after this time. The
+    /// range is 100 ms to 24 h. Zero selects the default of the queue, or else 30 s.
     pub lease: Duration,
     /// Number of jobs that [`Consumer::run`] processes at the same time.
     pub concurrency: u32,
     /// Name of the consumer, for display: `user@host`.
     pub name: String,
-    /// After [`shutdown`](Consumer::shutdown), time for handlers to finish; then they are stopped,
-    /// and their jobs are returned without counting the delivery.
+    /// How long handlers may keep running after [`shutdown`](Consumer::shutdown). They are then
+    /// stopped, and their jobs are requeued without using an attempt.
     pub grace: Duration,
 }
 
 impl ConsumerOptions {
-    /// The lease of the queue, one job at a time, and a grace period of 30 s.
+    /// Creates options with the queue's default lease, one job at a time, and a grace period of
+    /// 30 s.
     pub fn new(name: impl Into<String>) -> Self {
         let (lease, grace) = (Duration::ZERO, Duration::from_secs(30));
         Self { lease, concurrency: 1, name: name.into(), grace }
@@ -59,7 +60,7 @@ impl ConsumerOptions {
         self
     }
 
-    /// Sets the number of jobs at the same time.
+    /// Sets the number of jobs that are processed concurrently.
     #[must_use]
     pub fn concurrency(mut self, jobs: u32) -> Self {
         self.concurrency = jobs.max(1);
@@ -74,7 +75,7 @@ impl ConsumerOptions {
     }
 }
 
-/// Pops jobs from one queue or several; clones are the same consumer.
+/// Pops jobs from one or more queues. Clones share the same consumer. Start with [`Consumer::run`].
 #[derive(Debug, Clone)]
 pub struct Consumer {
     pub(super) client: Client,
@@ -91,7 +92,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// Creates a consumer of that queue.
+    /// Creates a consumer of `queue`.
     ///
     /// # Errors
     /// `InvalidArgument`: a name is not valid.
@@ -99,12 +100,13 @@ impl Consumer {
         Self::weighted(client, &[(queue, 1)], options)
     }
 
-    /// Creates a consumer of up to 100 queues, each with a weight. Those that have jobs are served
-    /// in proportion to their weights; one that is empty or paused leaves its share to the others.
-    /// The concurrency is that of all together.
+    /// Creates a consumer of up to 100 queues, each with a weight.
+    ///
+    /// Queues that have jobs are served in proportion to their weights, and an empty or paused
+    /// queue leaves its share to the others. The concurrency limit applies to all queues together.
     ///
     /// # Errors
-    /// `InvalidArgument`: a name is not valid or comes twice, a weight is 0, or there are no queues
+    /// `InvalidArgument`: a name is not valid or is repeated, a weight is 0, or there are no queues
     /// or too many.
     pub fn weighted(
         client: &Client,
@@ -114,14 +116,14 @@ impl Consumer {
         let invalid = |why: String| QueueError::from(Fault::new(Code::InvalidArgument, why));
         let (Some((first, _)), ..=QUEUES_MAX) = (queues.first(), queues.len()) else {
             let count = queues.len();
-            return Err(invalid(format!("a consumer has 1 to {QUEUES_MAX} queues, not {count}")));
+            return Err(invalid(format!("a consumer needs 1 to {QUEUES_MAX} queues, not {count}")));
         };
         let unheard = Arc::new(watch::Sender::new(0));
         let mut sources: Vec<Source> = Vec::new();
         for (queue, weight) in queues {
             let queue = Name::parse("queue", queue)?;
             if *weight == 0 {
-                return Err(invalid(format!("the weight of {queue} is 0; the least is 1")));
+                return Err(invalid(format!("the weight of {queue} must be at least 1")));
             }
             if sources.iter().any(|source| source.queue == queue) {
                 return Err(invalid(format!("the queue {queue} is named twice")));
@@ -129,8 +131,16 @@ impl Consumer {
             let (consumer, unheard) = (Name::parse("consumer", &options.name)?, unheard.clone());
             let (client, lease) = (client.clone(), options.lease);
             let acks = Gatherer::new(Acks { client: client.clone(), queue: queue.clone() });
-            let acks_go_alone = false.into();
-            sources.push(Source { client, queue, consumer, acks, acks_go_alone, lease, unheard });
+            let send_acks_separately = false.into();
+            sources.push(Source {
+                client,
+                queue,
+                consumer,
+                acks,
+                send_acks_separately,
+                lease,
+                unheard,
+            });
         }
         Ok(Self {
             client: client.clone(),
@@ -145,33 +155,37 @@ impl Consumer {
         })
     }
 
-    /// Lets [`Self::run`] hold up to so many jobs beyond those that run (at most 1 000), and go on
-    /// while as many acknowledgements are on their way. This pays off if a job takes less time than
-    /// a request.
+    /// Lets [`Self::run`] prefetch up to `jobs` jobs (at most 1 000) in addition to the running
+    /// ones, and continue while that many acknowledgements are in flight. This helps if a job takes
+    /// less time than a request.
     ///
-    /// Only a worker with quick jobs fetches ahead, and a job that has not started within a second
-    /// is returned uncounted. If the program dies, the jobs that it holds lose an attempt.
+    /// The worker prefetches only while its jobs finish quickly. A job that has not started within
+    /// a second is requeued without using an attempt. If the program dies, each prefetched job
+    /// loses an attempt.
     #[must_use]
     pub fn prefetch(mut self, jobs: u32) -> Self {
         self.prefetch = jobs;
         self
     }
 
-    /// The queue; of several, the first.
+    /// Returns the name of the consumer's queue, or of the first one if there are several.
     pub fn queue(&self) -> &Name {
         &self.first
     }
 
-    /// All its queues.
+    /// Returns the names of all of the consumer's queues.
     pub fn queues(&self) -> impl Iterator<Item = &Name> {
         self.sources.iter().map(|source| &source.queue)
     }
 
-    /// Pops the next job; waits at most `wait` for one. `None`: there was none, or the queue is
-    /// paused.
+    /// Prefer [`Self::run`], unless you need to pop and acknowledge jobs yourself.
+    ///
+    /// Pops the next job, waiting at most `wait` for one. Returns `None` if no job became available
+    /// or the queue is paused.
     ///
     /// # Errors
-    /// `Fault`: `InvalidArgument` (the lease), or no node answered within the client's timeout.
+    /// Returns `Fault` if the lease is out of range (`InvalidArgument`), or if no node answered
+    /// within the client's timeout.
     ///
     /// # Cancel safety
     /// No job is lost. If a job was being delivered at that moment and the node did not notice, it
@@ -181,7 +195,7 @@ impl Consumer {
     }
 
     /// Like [`Self::next`], but pops up to `max` of the available jobs (maximum 1 000). With
-    /// several queues, they are the share of one of them.
+    /// several queues, all jobs come from one queue, up to its weighted share of `max`.
     ///
     /// # Errors
     /// See [`Self::next`].
@@ -252,11 +266,11 @@ impl Consumer {
         self.turns.lock().count(at, jobs, self.client.net().boot_time());
     }
 
-    /// Waits until the jobs of abandoned calls are returned. If the program exits before that,
-    /// these jobs are delivered again when their leases end, which counts as a failed delivery.
+    /// Waits until the jobs of cancelled pops are requeued. If the program exits before that, these
+    /// jobs are delivered again when their leases end, which counts as a failed delivery.
     ///
     /// # Cancel safety
-    /// Cancel safe: the jobs are still returned.
+    /// Cancel safe: the jobs are still requeued.
     pub async fn given_back(&self) {
         let mut unheard = self.unheard.subscribe();
         // The sender lives as long as `self`, so this cannot fail.
@@ -270,7 +284,7 @@ impl Consumer {
     }
 
     /// Like [`Self::shutdown`], without the grace period: running handlers are stopped, and their
-    /// jobs are returned without counting the delivery. For a second stop signal.
+    /// jobs are requeued without using an attempt. Typically called on a second stop signal.
     pub fn shutdown_now(&self) {
         self.stop.cancel();
         self.stop_now.cancel();

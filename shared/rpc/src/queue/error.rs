@@ -6,7 +6,7 @@ use dsync_core::{Code, Effect, Fault};
 
 use super::producer::Pushed;
 
-/// Why a request to a queue failed.
+/// An error from a queue request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueueError {
     /// The queue is full; the text has its limit. The job was not added. Push it again later, with
@@ -18,24 +18,26 @@ pub enum QueueError {
         /// The limit, as text.
         limit: String,
     },
-    /// The lease was lost: another consumer has or will get the job. Or it is not extended, as the
-    /// job was cancelled or is past its time limit. Nothing was done.
+    /// The lease was lost, so another consumer has or will get the job. Also returned if the lease
+    /// cannot be extended because the job was cancelled or exceeded its time limit. Nothing was
+    /// changed.
     #[error("the lease of {receipt} was lost")]
     Stale {
-        /// The delivery.
+        /// The receipt of the delivery.
         receipt: Receipt,
     },
-    /// Any other error. `effect` tells whether it may have been executed.
+    /// Any other error. `effect` shows whether the request may have been executed.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// The id is taken, and the job has [`IfExists::Refuse`](super::IfExists). It was not added.
+    /// A job with this id exists, and the push used [`IfExists::Refuse`](super::IfExists). The new
+    /// job was not added.
     #[error("{queue}: the job {id} exists, and is {}", .state.as_str())]
     Exists {
         /// The queue.
         queue: Name,
-        /// The id.
+        /// The job's id.
         id: JobId,
-        /// The state of the job that has it.
+        /// The state of the existing job.
         state: State,
     },
     /// The queue has seen a larger fencing token: the producer has lost its lock. The job was not
@@ -44,7 +46,7 @@ pub enum QueueError {
     StaleFence {
         /// The queue.
         queue: Name,
-        /// The largest token that it has seen.
+        /// The largest token that the queue has seen.
         largest: u64,
     },
     /// The queue has no job with this id.
@@ -52,7 +54,7 @@ pub enum QueueError {
     NoSuchJob {
         /// The queue.
         queue: Name,
-        /// The id.
+        /// The job's id.
         id: JobId,
     },
     /// The change is not possible in the state of the job. Nothing was done.
@@ -60,14 +62,14 @@ pub enum QueueError {
     WrongState {
         /// The queue.
         queue: Name,
-        /// The id.
+        /// The job's id.
         id: JobId,
-        /// Its state.
+        /// The job's current state.
         state: State,
     },
 }
 
-/// Not all of several jobs were pushed.
+/// An error from pushing several jobs, with the results that are known.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{error} (after {} jobs were pushed)", .pushed.iter().filter(|one| !one.status.is_refusal()).count())]
 pub struct PushAllError {
@@ -92,7 +94,7 @@ impl QueueError {
         matches!(self, Self::Fault(fault) if fault.effect == Effect::Unknown)
     }
 
-    /// True if a retry may succeed: the cluster cannot be reached, or is unavailable.
+    /// Returns true if a retry may succeed: the cluster cannot be reached, or is unavailable.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Full { .. } => true,

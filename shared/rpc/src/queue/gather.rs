@@ -24,8 +24,8 @@ const PATIENCE: Duration = Duration::from_millis(20);
 pub(super) trait ListCall: Send + Sync + 'static {
     type Item: Clone + Send + Sync;
     type Answer: Send;
-    /// Another request may [take the items along](Gatherer::riders).
-    const CAN_RIDE: bool = false;
+    /// Whether waiting items may [piggyback](Gatherer::take_for_piggyback) on another request.
+    const CAN_PIGGYBACK: bool = false;
 
     /// The bytes of an item in a request, or more.
     fn size(item: &Self::Item) -> usize;
@@ -70,11 +70,11 @@ impl<C: ListCall> Gatherer<C> {
     /// An item that still waits is not sent. A call goes on while somebody waits for its answer.
     pub(super) async fn ask(self: &Arc<Self>, item: C::Item) -> Result<C::Answer, QueueError> {
         let (reply, answer) = oneshot::channel();
-        self.put([(item, reply)], &Handle::current());
+        self.enqueue([(item, reply)], &Handle::current());
         answer.await.unwrap_or_else(|_| Err(Fault::unknown("the call was abandoned").into()))
     }
 
-    fn put(self: &Arc<Self>, requests: impl IntoIterator<Item = Request<C>>, runtime: &Handle) {
+    fn enqueue(self: &Arc<Self>, requests: impl IntoIterator<Item = Request<C>>, runtime: &Handle) {
         let is_first = {
             let mut waiting = self.waiting.lock();
             let was_empty = waiting.is_empty();
@@ -87,16 +87,18 @@ impl<C: ListCall> Gatherer<C> {
         }
     }
 
-    /// Takes the items that wait, for a request that leaves now; `None`: there are none, or more than fit into it.
-    pub(super) fn riders(self: &Arc<Self>) -> Option<Riders<C>> {
+    /// Takes the waiting items so that they can piggyback on a request that is about to be sent.
+    /// Returns `None` if there are no items, or too many for one request.
+    pub(super) fn take_for_piggyback(self: &Arc<Self>) -> Option<Piggybacked<C>> {
         let mut waiting = self.waiting.lock();
         waiting.retain(|(_, reply)| !reply.is_closed());
         let requests =
             (1..=BATCH_MAX).contains(&waiting.len()).then(|| std::mem::take(&mut *waiting))?;
-        Some(Riders { of: Arc::clone(self), requests, runtime: Handle::current() })
+        Some(Piggybacked { of: Arc::clone(self), requests, runtime: Handle::current() })
     }
 
-    /// Returns when the items that wait now are being sent, so that a request can follow them.
+    /// Waits until the currently queued items are being sent, so that the caller's request can
+    /// follow them.
     pub(super) async fn departure(&self) {
         let left = self.left.notified();
         if !self.waiting.lock().is_empty() {
@@ -151,15 +153,17 @@ impl<C: ListCall> Gatherer<C> {
     }
 }
 
-/// Items that travel with another request. Unless that brings their answers, they are sent again by themselves.
-pub(super) struct Riders<C: ListCall> {
+/// Items that piggyback on another request. If this is dropped before they are answered, the items
+/// are queued again to be resent.
+pub(super) struct Piggybacked<C: ListCall> {
     of: Arc<Gatherer<C>>,
     requests: Vec<Request<C>>,
-    /// Where they left: they may be dropped in a thread without a runtime.
+    /// The runtime for resending the items, because this value may be dropped on a thread without a
+    /// runtime.
     runtime: Handle,
 }
 
-impl<C: ListCall> Riders<C> {
+impl<C: ListCall> Piggybacked<C> {
     pub(super) fn items(&self) -> Vec<C::Item> {
         self.requests.iter().map(|(item, _)| item.clone()).collect()
     }
@@ -171,9 +175,9 @@ impl<C: ListCall> Riders<C> {
     }
 }
 
-impl<C: ListCall> Drop for Riders<C> {
+impl<C: ListCall> Drop for Piggybacked<C> {
     fn drop(&mut self) {
-        self.of.put(std::mem::take(&mut self.requests), &self.runtime);
+        self.of.enqueue(std::mem::take(&mut self.requests), &self.runtime);
     }
 }
 
@@ -186,8 +190,9 @@ struct Departure<C: ListCall> {
 impl<C: ListCall> Departure<C> {
     async fn run(mut self) {
         let of = Arc::clone(&self.of);
-        if C::CAN_RIDE {
-            // The task that sends the other request may be ready as well.
+        if C::CAN_PIGGYBACK {
+            // Yield first, so that a task that is about to send another request can take these
+            // items with it.
             tokio::task::yield_now().await;
         }
         let _turn = tokio::time::timeout(PATIENCE, of.turns.acquire()).await;
@@ -313,12 +318,12 @@ mod tests {
         for (item, answer, calls) in [(1, Some(7), 0), (2, None, 1)] {
             let mut asking = gatherer.ask(item).boxed();
             assert!(futures::poll!(&mut asking).is_pending());
-            let riders = gatherer.riders().unwrap();
-            assert_eq!(riders.items(), [item]);
+            let piggybacked = gatherer.take_for_piggyback().unwrap();
+            assert_eq!(piggybacked.items(), [item]);
             sleep(PATIENCE).await;
             match answer {
-                Some(answer) => riders.answer(vec![answer]),
-                None => drop(riders),
+                Some(answer) => piggybacked.answer(vec![answer]),
+                None => drop(piggybacked),
             }
             assert_eq!(asking.await, Ok(answer.unwrap_or(4)));
             assert_eq!(gatherer.call.0.lock().len(), calls);

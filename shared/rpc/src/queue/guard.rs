@@ -57,14 +57,14 @@ pub(super) struct JobLease {
 #[derive(Clone)]
 pub struct Delivered(pub(super) Arc<JobLease>);
 
-/// A leased job. The guard renews the lease after every third of it.
+/// A leased job. The guard renews the lease each time a third of it has elapsed.
 ///
 /// Report the result with [`ack`](Self::ack), [`nack`](Self::nack), [`reject`](Self::reject) or
 /// [`release`](Self::release). If the guard is dropped without that, it only stops renewing: the
 /// job is delivered again when the lease ends, and the delivery counts as failed. So a job that
 /// makes its consumer return early or panic moves to the dead letters after its last attempt,
 /// instead of being delivered again immediately and forever.
-#[must_use = "the lease is not kept up when the guard is dropped"]
+#[must_use = "the lease is no longer renewed once the guard is dropped"]
 pub struct JobGuard {
     job: Delivered,
     acks: Arc<Gatherer<Acks>>,
@@ -177,78 +177,79 @@ impl JobLease {
 }
 
 impl Delivered {
-    /// The queue.
+    /// Returns the name of the job's queue.
     pub fn queue(&self) -> &Name {
         &self.0.queue
     }
 
-    /// The job's id.
+    /// Returns the job's id.
     pub fn id(&self) -> &JobId {
         &self.0.delivery.receipt.id
     }
 
-    /// The receipt of this delivery: its token is larger than those of earlier deliveries in the
-    /// queue.
+    /// Returns the receipt of this delivery: its token is larger than those of earlier deliveries
+    /// in the queue.
     pub fn receipt(&self) -> &Receipt {
         &self.0.delivery.receipt
     }
 
-    /// The payload.
+    /// Returns the payload.
     pub fn payload(&self) -> &[u8] {
         &self.0.delivery.payload
     }
 
-    /// Its headers.
+    /// Returns the job's headers.
     pub fn headers(&self) -> &[(String, String)] {
         &self.0.delivery.headers
     }
 
-    /// The value of a header.
+    /// Returns the value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers().iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str())
     }
 
-    /// The priority, 0 to 9.
+    /// Returns the priority, 0 to 9.
     pub fn priority(&self) -> u8 {
         self.0.delivery.priority
     }
 
-    /// The number of this delivery, from 1.
+    /// Returns the number of this delivery, starting at 1.
     pub fn attempt(&self) -> u32 {
         self.0.delivery.attempt
     }
 
-    /// Maximum number of deliveries; 0: no limit.
+    /// Returns the maximum number of deliveries, or 0 if there is no limit.
     pub fn max_attempts(&self) -> u32 {
         self.0.delivery.max_attempts
     }
 
-    /// Time between the push and the delivery.
+    /// Returns the time between the push and the delivery.
     pub fn age(&self) -> Duration {
         Duration::from_millis(self.0.delivery.age_ms)
     }
 
-    /// The error of the last failed delivery.
+    /// Returns the error of the last failed delivery.
     pub fn last_error(&self) -> Option<&str> {
         self.0.delivery.last_error.as_deref()
     }
 
-    /// The length of the lease.
+    /// Returns the length of the lease.
     pub fn lease(&self) -> Duration {
         self.0.lease().ttl
     }
 
-    /// Its group.
+    /// Returns the job's group, if it has one.
     pub fn group(&self) -> Option<&str> {
         self.header(GROUP_HEADER)
     }
 
-    /// The time limit of this delivery.
+    /// Returns the time limit of this delivery.
     pub fn time_limit(&self) -> Option<Duration> {
         self.0.limit.map(|limit| limit.length)
     }
 
-    /// Reports how far the work is, in at most 1 KiB. A lookup of the job shows the last report.
+    /// Reports the job's progress as a text of at most 1 KiB. A lookup of the job shows the latest
+    /// report.
     ///
     /// # Errors
     /// `Stale`: the work must stop, and [`Self::stop_reason`] says why. `Fault`: the text is too
@@ -269,7 +270,7 @@ impl Delivered {
     /// whose upgrade is not finished keeps no results.
     ///
     /// # Errors
-    /// `LimitReached`: it has more than 64 KiB.
+    /// Returns `LimitReached` if the result is larger than 64 KiB.
     pub fn set_result(&self, result: impl Into<Vec<u8>>) -> Result<(), QueueError> {
         let result = JobResult(result.into());
         check(&Command::ack_with_result(self.receipt().clone(), result.clone()))?;
@@ -277,14 +278,15 @@ impl Delivered {
         Ok(())
     }
 
-    /// Why the work must stop; `None`: it may go on.
+    /// Returns the reason why the work must stop, or `None` if it may continue.
     pub fn stop_reason(&self) -> Option<StopReason> {
         self.0.stop_reason().inspect(|reason| {
             self.0.observed_stop.get_or_init(|| *reason);
         })
     }
 
-    /// True while the lease is valid and the work may go on, as far as this side knows.
+    /// Returns true while the lease is valid and the work may continue, as far as this client
+    /// knows.
     ///
     /// # Time
     /// Counted from the time the last acknowledged extension was sent; before the first one, from
@@ -293,8 +295,8 @@ impl Delivered {
         self.stop_reason().is_none()
     }
 
-    /// The time, on the network's boot clock, after which another consumer may get the job. Every
-    /// acknowledged extension moves it.
+    /// Returns the time, on the network's boot clock, after which another consumer may get the job.
+    /// Every acknowledged extension moves it.
     pub fn deadline(&self) -> Duration {
         let is_lost = self.0.stop.get() == Some(&StopReason::LeaseLost);
         if is_lost { Duration::ZERO } else { self.0.lease().deadline() }
@@ -363,7 +365,8 @@ impl JobGuard {
     }
 
     async fn say_once(&self, command: &Command) -> Result<Settled, QueueError> {
-        // With a pop, the confirmation may wait. A renewal meanwhile would find the job gone, and count it as lost.
+        // An ack that piggybacks on a pop may be confirmed late. A renewal in that interval would
+        // find the job gone and report it as lost, so send the ack alone if a renewal is due soon.
         let is_due = self.job.0.lease().renew_at() < self.job.0.now() + ACK_AND_POP_WAIT * 2;
         if is_due || !matches!(command, Command::Finish(ack) if ack.result.is_none()) {
             // Boxed, so that the future of an ack stays small.
@@ -375,7 +378,7 @@ impl JobGuard {
         }
     }
 
-    /// The job, for reading and sharing.
+    /// Returns a cloneable handle to the job.
     pub fn delivered(&self) -> Delivered {
         self.job.clone()
     }
@@ -396,7 +399,7 @@ impl JobGuard {
             match self.say(Command::ack_with_result(receipt.clone(), result)).await {
                 // The work is done, and must not be repeated for want of a place for its result.
                 Err(error) if is_too_new(&error) => {
-                    tracing::warn!(%receipt, %error, "the result of a job is not kept");
+                    tracing::warn!(%receipt, %error, "the cluster cannot store the job's result");
                 }
                 said => return said.map(drop),
             }
@@ -450,7 +453,8 @@ impl JobGuard {
     /// Like [`Self::release`], but the job is delivered again only after `delay`, at most 30 days.
     ///
     /// # Errors
-    /// See [`Self::ack`]; and `Incompatible` until the upgrade of the cluster to format 4 is finished.
+    /// Same as [`Self::ack`]. Also returns `Incompatible` until the cluster has finished its
+    /// upgrade to format 4.
     ///
     /// # Cancel safety
     /// See [`Self::ack`].

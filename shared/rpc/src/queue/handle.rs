@@ -34,8 +34,8 @@ const LOOK_MAX: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// Every call can fail with a `Fault`: `InvalidArgument`, `Unavailable`, or `Incompatible` until an
-/// upgrade of the cluster is finished. A change of a job fails with `NoSuchJob` if the job is not
-/// in the queue, as after its end.
+/// upgrade of the cluster is finished. Changing a job fails with `NoSuchJob` if the job is not in
+/// the queue, for example because it has finished.
 ///
 /// # Cancel safety
 /// If a future is dropped, its change may or may not have been made.
@@ -48,13 +48,13 @@ pub struct Queue {
 /// How a job has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finished {
-    /// It was acknowledged; with its result, if it has one.
+    /// The job was acknowledged. Contains its result, if it has one.
     Done(Option<Vec<u8>>),
-    /// It was cancelled.
+    /// The job was cancelled.
     Cancelled,
-    /// It is a dead letter.
+    /// The job became a dead letter.
     Dead {
-        /// Why.
+        /// The reason why the job became a dead letter.
         cause: String,
         /// The errors of its last deliveries, oldest first.
         errors: Vec<String>,
@@ -62,7 +62,7 @@ pub enum Finished {
 }
 
 impl Queue {
-    /// Creates the handle; this sends nothing.
+    /// Creates a handle for the queue `name`, without contacting the cluster.
     ///
     /// # Errors
     /// `InvalidArgument`: the name is not valid.
@@ -70,7 +70,7 @@ impl Queue {
         Ok(Self { client: client.clone(), name: Name::parse("queue", name)? })
     }
 
-    /// Its name.
+    /// Returns the name of the queue.
     pub fn name(&self) -> &Name {
         &self.name
     }
@@ -99,7 +99,8 @@ impl Queue {
         self.apply_setting(Command::Resume).await
     }
 
-    /// Its defaults, and its limits for groups and rates. They are empty if it does not exist.
+    /// Returns the queue's job defaults, group limit and rate limit. The settings are empty if the
+    /// queue does not exist.
     ///
     /// # Errors
     /// See [`Queue`].
@@ -109,8 +110,17 @@ impl Queue {
         Ok(details.and_then(|details| details.settings).unwrap_or_default())
     }
 
-    /// Changes some settings, and creates the queue if necessary. Only those that `edit` changes are sent, so what
-    /// others change at the same time stays; except in a cluster whose upgrade to format 4 is not finished.
+    /// Changes some settings, and creates the queue if necessary.
+    ///
+    /// Only the settings that `edit` changes are sent, so concurrent changes to other settings are
+    /// preserved. Until the cluster has finished its upgrade to format 4, all settings are replaced
+    /// instead.
+    ///
+    /// ```no_run
+    /// # async fn example(mails: dsync::queue::Queue) -> Result<(), dsync::queue::QueueError> {
+    /// mails.update(|settings| settings.max_attempts = Some(10)).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// See [`Queue`].
@@ -126,7 +136,9 @@ impl Queue {
         }
     }
 
-    /// Replaces **all** settings, and creates the queue if necessary. To change some, use [`update`](Self::update).
+    /// Prefer [`update`](Self::update); this method replaces **all** settings.
+    ///
+    /// Creates the queue if necessary.
     ///
     /// # Errors
     /// See [`Queue`].
@@ -139,7 +151,7 @@ impl Queue {
         if outcome == Outcome::Set { Ok(()) } else { Err(QueueError::of(outcome)) }
     }
 
-    /// Creates the queue, so that it exists while it is empty. One that exists keeps its settings.
+    /// Creates the queue, so that it exists even while empty. An existing queue keeps its settings.
     ///
     /// # Errors
     /// See [`Queue`].
@@ -147,8 +159,8 @@ impl Queue {
         self.update(|_| ()).await
     }
 
-    /// Forgets the largest fencing token of that name, or of pushes without a name. Returns whether
-    /// there was one.
+    /// Clears the largest fencing token recorded for the fence `name`, or for the unnamed fence if
+    /// `name` is `None`. Returns whether a token was recorded.
     ///
     /// # Errors
     /// See [`Queue`].
@@ -159,7 +171,7 @@ impl Queue {
         Ok(count > 0)
     }
 
-    /// All that the queue knows of a job, with its whole payload.
+    /// Returns everything that the queue stores about a job, including its full payload.
     ///
     /// # Errors
     /// See [`Queue`].
@@ -167,18 +179,22 @@ impl Queue {
         lookup(&self.client, &self.name, &JobId::parse(id)?, true).await
     }
 
-    /// Waits at most `wait` until a job is done, cancelled or dead; `None`: it is not. If another
-    /// job with its id follows it, this waits for that one. An outage does not end the wait.
+    /// Waits at most `wait` until a job is done, cancelled or dead. Returns `None` on timeout.
+    ///
+    /// If another job with the same id follows the job, this waits for that one. An outage does not
+    /// end the wait. To wait for a job that you push yourself, use
+    /// [`Producer::push_and_wait`](super::Producer::push_and_wait).
     ///
     /// # Errors
-    /// `NoSuchJob`: the queue does not know the job, or has forgotten its end or its result; see
-    /// [`Job::retention`](super::Job::retention). Else see [`Queue`].
+    /// Returns `NoSuchJob` if the job is unknown, or if its outcome or result is no longer retained
+    /// (see [`Job::retention`](super::Job::retention)). For other errors, see [`Queue`].
     pub async fn wait(&self, id: &str, wait: Duration) -> Result<Option<Finished>, QueueError> {
-        self.wait_for(JobId::parse(id)?, 0, wait).await
+        self.wait_for_generation(JobId::parse(id)?, 0, wait).await
     }
 
-    /// The same for one generation; 0: for whichever job has the id.
-    pub(super) async fn wait_for(
+    /// Like [`Self::wait`], but waits for one generation of the job id. Generation 0 matches
+    /// whichever job has the id.
+    pub(super) async fn wait_for_generation(
         &self,
         id: JobId,
         generation: u64,
@@ -206,11 +222,13 @@ impl Queue {
         }
     }
 
-    /// Cancels a job, and returns the state that it had. A ready or delayed one is removed. The
-    /// consumer of a leased one is told at its next renewal; if it finishes before, the job is done.
+    /// Cancels a job, and returns its previous state.
+    ///
+    /// A ready or delayed job is removed. The consumer of a leased job is notified at its next
+    /// renewal. If the consumer finishes before then, the job counts as done.
     ///
     /// # Errors
-    /// `WrongState`: it is dead. Else see [`Queue`].
+    /// Returns `WrongState` if the job is dead. For other errors, see [`Queue`].
     pub async fn cancel(&self, id: &str) -> Result<State, QueueError> {
         self.change(id, JobChange::Cancel).await
     }
@@ -218,7 +236,8 @@ impl Queue {
     /// Makes a delayed job ready.
     ///
     /// # Errors
-    /// `WrongState`: it is leased or dead, or waits for its group. Else see [`Queue`].
+    /// Returns `WrongState` if the job is leased, dead, or waiting for its group. For other errors,
+    /// see [`Queue`].
     pub async fn run_now(&self, id: &str) -> Result<(), QueueError> {
         self.reschedule(id, Duration::ZERO).await
     }
@@ -226,7 +245,7 @@ impl Queue {
     /// Sets a new delay for a ready or delayed job, counted from now.
     ///
     /// # Errors
-    /// `WrongState`: it is leased or dead. Else see [`Queue`].
+    /// Returns `WrongState` if the job is leased or dead. For other errors, see [`Queue`].
     pub async fn reschedule(&self, id: &str, delay: Duration) -> Result<(), QueueError> {
         let change = JobChange::Reschedule { delay_ms: millis(delay), at_ms: None };
         self.change(id, change).await.map(drop)
@@ -241,11 +260,11 @@ impl Queue {
         self.change(id, change).await.map(drop)
     }
 
-    /// Takes a leased job from its consumer, which may still be at work on it. The delivery does not
-    /// count as an attempt, and the reason is kept with the errors of the job.
+    /// Takes a leased job from its consumer, which may still be processing it. The delivery does
+    /// not count as an attempt, and the reason is kept with the errors of the job.
     ///
     /// # Errors
-    /// `WrongState`: it is not leased. Else see [`Queue`].
+    /// Returns `WrongState` if the job is not leased. For other errors, see [`Queue`].
     pub async fn force_release(&self, id: &str, reason: &str) -> Result<(), QueueError> {
         let change = JobChange::ForceRelease { reason: reason.to_owned(), token: None };
         self.change(id, change).await.map(drop)

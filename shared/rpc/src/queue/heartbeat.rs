@@ -91,7 +91,7 @@ async fn beat(held: &JobLease) -> Option<Duration> {
     let receipt = &held.delivery.receipt;
     let (lease, left) = (held.lease(), held.time_left());
     if left.is_zero() {
-        note_end(held, "it expired before an extension was acknowledged");
+        note_end(held, "the lease expired before an extension was acknowledged");
         return None;
     }
     // There must be time for another attempt before the lease ends.
@@ -100,7 +100,7 @@ async fn beat(held: &JobLease) -> Option<Duration> {
     match extend(held, None, options).await {
         Ok(()) => Some(Duration::ZERO),
         Err(QueueError::Stale { .. }) => {
-            note_end(held, "the node says so");
+            note_end(held, "the node refused to extend the lease");
             None
         }
         Err(error) => {

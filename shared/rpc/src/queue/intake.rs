@@ -191,7 +191,7 @@ async fn release(mut jobs: Vec<JobGuard>) -> usize {
         match release_part(part).await {
             Ok(count) => returned += count,
             Err(error) => {
-                tracing::warn!(%error, "jobs that were not started return when their leases end");
+                tracing::warn!(%error, "cannot requeue unstarted jobs; their leases will expire");
             }
         }
     }

@@ -58,7 +58,7 @@ impl Job {
     /// Sets the id, such as that of an order: 1 to 128 bytes without spaces.
     ///
     /// # Errors
-    /// `InvalidArgument` with the broken rule.
+    /// Returns `InvalidArgument` if the id is not valid.
     pub fn id(mut self, id: &str) -> Result<Self, Fault> {
         self.0.job.id = JobId::parse(id)?;
         Ok(self)
@@ -79,7 +79,8 @@ impl Job {
         self
     }
 
-    /// Sets the time of the first delivery, instead of a delay. The clock of the cluster counts.
+    /// Sets the time of the first delivery, instead of a delay. The time is compared with the
+    /// cluster's clock.
     #[must_use]
     pub fn at(mut self, time: SystemTime) -> Self {
         self.0.options.at_ms = Some(instant_ms(time));
@@ -87,8 +88,8 @@ impl Job {
         self
     }
 
-    /// Sets the maximum number of deliveries, after which the job moves to the dead letters; 0: no
-    /// limit.
+    /// Sets the maximum number of deliveries, after which the job moves to the dead letters. Zero
+    /// means no limit.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {
         self.0.job.max_attempts = attempts;
@@ -96,8 +97,8 @@ impl Job {
         self
     }
 
-    /// Sets the delay after the first failed delivery, which doubles after each one, and its
-    /// maximum. Varied by up to a quarter in either direction.
+    /// Sets the retry delay, which starts at `base` and doubles after each failed delivery, up to
+    /// `max`. A jitter of up to 25 % is applied in either direction.
     #[must_use]
     pub fn backoff(mut self, base: Duration, max: Duration) -> Self {
         self.0.job.backoff = Backoff { base_ms: millis(base), max_ms: millis(max) };
@@ -120,14 +121,14 @@ impl Job {
         self
     }
 
-    /// Sets what happens if its id is taken. The default is [`IfExists::Keep`].
+    /// Sets what happens if a job with the same id exists. The default is [`IfExists::Keep`].
     #[must_use]
     pub fn if_exists(mut self, mode: IfExists) -> Self {
         self.0.options.if_exists = mode;
         self
     }
 
-    /// Puts it into a group, such as that of a customer. The queue can limit how many jobs of a
+    /// Assigns the job to a group, such as one per customer. The queue can limit how many jobs of a
     /// group run at the same time.
     ///
     /// # Errors
@@ -137,30 +138,30 @@ impl Job {
         Ok(self)
     }
 
-    /// Limits each delivery to this time, at most 30 days; zero: no limit. Then the handler is
-    /// stopped, and the delivery has failed.
+    /// Sets the time limit of each delivery, at most 30 days. Zero means no limit. A handler that
+    /// exceeds the limit is stopped, and the delivery counts as failed.
     #[must_use]
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.0.options.timeout_ms = millis(limit).max(u64::from(!limit.is_zero()));
         self
     }
 
-    /// Sets how long the queue keeps the end and the result of the job, at most 30 days.
+    /// Sets how long the queue keeps the outcome and the result of the job, at most 30 days.
     #[must_use]
     pub fn retention(mut self, time: Duration) -> Self {
         self.0.options.retention_ms = Some(millis(time));
         self
     }
 
-    /// The push is refused if the queue has seen a larger token than this one of a lock.
+    /// Attaches a lock's fencing token. The push is refused if the queue has seen a larger token.
     #[must_use]
     pub fn fence(mut self, token: Token) -> Self {
         self.0.options.fence = Some(Fence { name: None, token: token.0 });
         self
     }
 
-    /// Like [`Self::fence`], but only tokens of this name are compared: for producers under
-    /// different locks.
+    /// Like [`Self::fence`], but compares only tokens that have the same `name`. Use this if
+    /// producers hold different locks.
     ///
     /// # Errors
     /// `InvalidArgument`: the name is not valid.
@@ -174,23 +175,29 @@ impl Job {
         self.0.options.retention_ms.is_some()
     }
 
-    /// The id.
+    /// Returns the job's id.
     pub fn job_id(&self) -> &JobId {
         &self.0.job.id
     }
 
-    /// Converts it to the network format, with all its options.
+    /// Prefer passing the job to [`Producer::push`](super::Producer::push), which converts it.
+    ///
+    /// Converts the job to the wire format, with all its options.
     pub fn into_submission(self) -> Submission {
         self.0
     }
 
-    /// Converts it to the network format, **without** what a [`NewJob`] cannot say: its group, time
-    /// limit, retention, fence and `if_exists`, and that it leaves something to the queue.
+    /// Use [`Self::into_submission`] instead, which keeps all options.
+    ///
+    /// Converts the job to a [`NewJob`], which **drops** its group, time limit, retention, fence
+    /// and `if_exists`, and does not use the queue's defaults.
     pub fn into_new_job(self) -> NewJob {
         self.0.job
     }
 
-    /// The job as [`Self::into_new_job`] gives it.
+    /// Use [`Self::into_submission`] instead, which keeps all options.
+    ///
+    /// Borrows the [`NewJob`] that [`Self::into_new_job`] would return.
     pub fn as_new_job(&self) -> &NewJob {
         &self.0.job
     }

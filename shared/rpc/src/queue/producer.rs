@@ -20,8 +20,8 @@ use super::job::{Job, fill_delays};
 use crate::api::Durability;
 use crate::client::Client;
 
-/// Pushes jobs to one queue. Clones are the same producer: jobs that several tasks push at the same
-/// moment travel in one request.
+/// Pushes jobs to one queue. Clones share the same producer, which batches concurrent pushes from
+/// several tasks into one request.
 #[derive(Clone)]
 pub struct Producer(Arc<Gatherer<Pushes>>);
 
@@ -42,42 +42,57 @@ struct Pushes {
 /// The result of a push.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pushed {
-    /// Its id.
+    /// The job's id.
     pub id: JobId,
-    /// The result.
+    /// Whether the job was added, was a duplicate, or was refused.
     pub status: Status,
     /// The durability that was reached.
     pub durability: Durability,
 }
 
-/// What happened to a pushed job.
+/// The outcome of pushing one job.
+///
+/// Use it to detect a duplicate push, which is not an error by default:
+///
+/// ```no_run
+/// # async fn example(mails: dsync::queue::Producer) -> Result<(), dsync::queue::QueueError> {
+/// use dsync::queue::{Job, Status};
+///
+/// let pushed = mails.push(Job::new("to: ada").id("welcome-17")?).await?;
+/// if let Status::Duplicate(state) = pushed.status {
+///     println!("the job was already pushed, and is {state:?}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Status {
-    /// It was added to the queue.
+    /// The job was added to the queue.
     Created,
-    /// A job with this id was pushed before; with the state of that job.
+    /// A job with this id was already pushed, so nothing was added. Contains the state of that job.
     Duplicate(State),
-    /// The queue is full; the text has the limit. Not from [`Producer::push`].
+    /// The queue is full, and the text describes the limit. [`Producer::push`] returns an error
+    /// instead.
     Refused(String),
-    /// It was added in place of a ready, delayed or dead job with its id.
+    /// The job replaced a ready, delayed or dead job with the same id.
     Replaced,
-    /// It is added when the job that has its id has ended.
+    /// The job will be added when the existing job with the same id has finished.
     Follows,
-    /// A duplicate with [`IfExists::Refuse`]. Not from [`Producer::push`].
+    /// The job is a duplicate, and was pushed with [`IfExists::Refuse`]. [`Producer::push`] returns
+    /// an error instead.
     Exists(State),
-    /// The queue has seen this larger fencing token. Not from [`Producer::push`].
+    /// The queue has seen this larger fencing token. [`Producer::push`] returns an error instead.
     StaleFence(u64),
 }
 
 impl Status {
-    /// Whether [`Producer::push`] reports it as an error.
+    /// Returns whether [`Producer::push`] reports it as an error.
     pub const fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Exists(_) | Self::StaleFence(_))
     }
 }
 
 impl Producer {
-    /// Creates a producer for that queue. A queue is created by its first job.
+    /// Creates a producer for `queue`. A queue is created by its first job.
     ///
     /// # Errors
     /// `InvalidArgument`: the name is not valid.
@@ -86,51 +101,82 @@ impl Producer {
         Ok(Self(Gatherer::new(Pushes { client: client.clone(), queue, durability: None })))
     }
 
-    /// Pushes wait until they have reached this durability. The default is that of the store.
+    /// Sets the durability that a push must reach before it returns. The default depends on the
+    /// store.
     #[must_use]
     pub fn durability(self, durability: Durability) -> Self {
         Self(Gatherer::new(Pushes { durability: Some(durability), ..self.0.call().clone() }))
     }
 
-    /// The queue.
+    /// Returns the name of the queue.
     pub fn queue(&self) -> &Name {
         &self.0.call().queue
     }
 
-    /// Pushes a job, unless it was pushed before. Retries within the client's timeout.
+    /// Pushes a job, unless it was pushed before. Retries within the client's timeout. The returned
+    /// [`Status`] shows whether the job was a duplicate.
+    ///
+    /// ```no_run
+    /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use dsync::queue::{Job, Producer};
+    ///
+    /// let mails = Producer::new(&client, "mails")?;
+    /// let pushed = mails.push(Job::new("to: ada").priority(5)).await?;
+    /// println!("pushed job {}", pushed.id);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
-    /// `Full`: the queue is full. `Exists`, `StaleFence`: the job asked for that check.
-    /// `Fault`: `InvalidArgument`, `LimitReached` (too large),
-    /// `Unavailable`; with `Effect::Unknown` the job may be in the queue: push the same [`Job`]
-    /// again.
+    /// Returns `Full` if the queue is full, and `Exists` or `StaleFence` if a check that the job
+    /// requested fails. A `Fault` can be `InvalidArgument`, `LimitReached` (the job is too large)
+    /// or `Unavailable`. After `Effect::Unknown`, the job may be in the queue, and it is safe to
+    /// push the same [`Job`] again.
     ///
     /// # Cancel safety
     /// If the future is dropped, the job may or may not be in the queue; it is safe to push it
     /// again.
     pub async fn push(&self, job: impl Borrow<Job>) -> Result<Pushed, QueueError> {
         let job = job.borrow().clone().into_submission();
-        // What changes another job, or needs another right, shares its fate with no other push.
-        // Neither does a follow-up, which may be accepted when others are refused.
+        // Do not batch a push that changes another job or needs another right, so that it succeeds
+        // or fails independently. The same applies to a follow-up push, which may be accepted when
+        // others are refused.
         let pushed = if job.options.if_exists == IfExists::Keep && !super::follow_up::is_in_job() {
             Some(self.0.ask(job).await?)
         } else {
             self.submit(vec![job]).await?.pop()
         };
-        self.accepted(pushed)
+        self.check_accepted(pushed)
     }
 
-    fn accepted(&self, pushed: Option<Pushed>) -> Result<Pushed, QueueError> {
+    fn check_accepted(&self, pushed: Option<Pushed>) -> Result<Pushed, QueueError> {
         let pushed = pushed.ok_or_else(|| QueueError::of(Outcome::Pushed(Vec::new())))?;
         self.refusal(&pushed).map_or(Ok(pushed), Err)
     }
 
-    /// Pushes a job, and [waits](Queue::wait) at most `wait` for its end. `None`: it has not ended,
-    /// and stays in the queue. Its end is kept for an hour, unless the job or the queue has a
-    /// retention. It is the end of this job or of one that has replaced it, even if another has its id by then.
+    /// Pushes a job, and [waits](Queue::wait) at most `wait` for it to finish.
+    ///
+    /// Returns `None` on timeout, and the job stays in the queue. The outcome is kept for an hour,
+    /// unless the job or the queue sets a retention. The returned outcome belongs to this job or to
+    /// one that replaced it, even if another job has reused the id since.
+    ///
+    /// ```no_run
+    /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    ///
+    /// use dsync::queue::{Finished, Job, Producer};
+    ///
+    /// let reports = Producer::new(&client, "reports")?;
+    /// match reports.push_and_wait(Job::new("sales"), Duration::from_secs(60)).await? {
+    ///     // The handler sets the result with `Delivered::set_result`.
+    ///     Some(Finished::Done(result)) => println!("result: {result:?}"),
+    ///     Some(other) => println!("the job did not succeed: {other:?}"),
+    ///     None => println!("the job has not finished yet"),
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
-    /// Those of [`Self::push`] and of [`Queue::wait`].
+    /// Returns the errors of [`Self::push`] and [`Queue::wait`].
     ///
     /// # Cancel safety
     /// See [`Self::push`].
@@ -151,8 +197,8 @@ impl Producer {
         };
         let (mut pushed, generation) =
             self.0.call().push(vec![job.into_submission()], awaited).await?;
-        let pushed = self.accepted(pushed.pop())?;
-        queue.wait_for(pushed.id, generation, wait).await
+        let pushed = self.check_accepted(pushed.pop())?;
+        queue.wait_for_generation(pushed.id, generation, wait).await
     }
 
     fn refusal(&self, pushed: &Pushed) -> Option<QueueError> {
@@ -174,9 +220,18 @@ impl Producer {
     /// Pushes several jobs in order, with as few requests as possible. If the queue refuses one,
     /// the others are still pushed.
     ///
+    /// ```no_run
+    /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use dsync::queue::{Job, Producer};
+    ///
+    /// let mails = Producer::new(&client, "mails")?;
+    /// mails.push_many(&[Job::new("to: ada"), Job::new("to: bob")]).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
-    /// The first refusal, with the result of every job. Else see [`Self::push`], with the
-    /// results so far.
+    /// If any job is refused, returns the first refusal and the result of every job. Other errors
+    /// are those of [`Self::push`], and include the results so far.
     ///
     /// # Cancel safety
     /// See [`Self::push`].
@@ -188,11 +243,14 @@ impl Producer {
         }
     }
 
-    /// Like [`Self::push_many`], for a caller that reads the result of each job: it is `Ok` even if
-    /// the queue took only some of them.
+    /// Use [`Self::push_many`] instead, which returns an error if any job is refused.
+    ///
+    /// This method returns `Ok` even if the queue accepted only some of the jobs, so the caller
+    /// must check each status.
     ///
     /// # Errors
-    /// The last refusal, if all were refused. Else see [`Self::push`], with the results so far.
+    /// If all jobs are refused, returns the last refusal. Other errors are those of [`Self::push`],
+    /// and include the results so far.
     ///
     /// # Cancel safety
     /// See [`Self::push`].
@@ -225,6 +283,8 @@ impl Producer {
         }
     }
 
+    /// Use [`Self::push_many`] instead, which batches automatically.
+    ///
     /// Pushes the jobs from a [`Batcher`](super::Batcher).
     ///
     /// # Errors
@@ -236,6 +296,8 @@ impl Producer {
         self.submit(jobs.into_iter().map(Submission::from).collect()).await
     }
 
+    /// Use [`Self::push_many`] instead, which batches automatically.
+    ///
     /// Pushes the jobs from a [`SubmissionBatcher`].
     ///
     /// # Errors
@@ -262,7 +324,8 @@ impl ListCall for Pushes {
 }
 
 impl Pushes {
-    /// The results, and the generation if the queue has told one.
+    /// Pushes `jobs` with the command that `command` builds. Returns the result of each job, and
+    /// the job's generation if the queue reported one.
     async fn push(
         &self,
         mut jobs: Vec<Submission>,

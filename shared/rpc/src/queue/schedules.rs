@@ -16,19 +16,20 @@ use crate::api::{QueueReply, QueueRequest};
 use crate::client::{CallOptions, Client};
 use crate::dial::millis;
 
-/// A job with the times at which it is pushed. Its id is ignored, and it cannot have a delay or a
-/// fence. Its payload may have 64 KiB.
+/// A job and the schedule on which it is pushed. The job's id is ignored, and it cannot have a
+/// delay or a fence. Its payload is limited to 64 KiB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recurring(Schedule);
 
 impl Recurring {
-    /// At the times of a crontab expression such as `0 3 * * 1-5`, in a time zone such as
-    /// `Europe/Berlin` or `UTC`.
+    /// Schedules `job` at the times of a crontab expression such as `0 3 * * 1-5`, in a time zone
+    /// such as `Europe/Berlin` or `UTC`.
     pub fn cron(expression: &str, zone: &str, job: Job) -> Self {
         Self::of(Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() }, job)
     }
 
-    /// At the multiples of an interval since 1970: whole seconds, at most 366 days.
+    /// Schedules `job` at every multiple of `interval` since 1970. The interval must be whole
+    /// seconds, and at most 366 days.
     pub fn every(interval: Duration, job: Job) -> Self {
         Self::of(Timing::Every { interval_ms: millis(interval) }, job)
     }
@@ -37,7 +38,7 @@ impl Recurring {
         Self(Schedule { timing, missed: Missed::default(), job: job.into_submission() })
     }
 
-    /// Sets which times get a job after an outage; by default the latest one.
+    /// Sets which missed runs are pushed after an outage. By default, only the latest one is.
     #[must_use]
     pub fn missed(mut self, missed: Missed) -> Self {
         self.0.missed = missed;
@@ -77,7 +78,7 @@ pub struct Schedules {
 }
 
 impl Schedules {
-    /// Creates a handle for the schedules of that queue.
+    /// Creates a handle for the schedules of `queue`.
     ///
     /// # Errors
     /// `InvalidArgument`: the name is not valid.
@@ -85,7 +86,8 @@ impl Schedules {
         Ok(Self { client: client.clone(), queue: Name::parse("queue", queue)? })
     }
 
-    /// Adds a schedule, or replaces the one with this name. Adding the same again changes nothing.
+    /// Adds a schedule, or replaces the one with this name. Adding an identical schedule changes
+    /// nothing.
     ///
     /// # Errors
     /// `LimitReached`: the job is too large, or the queue has 1 000 schedules.
@@ -105,7 +107,7 @@ impl Schedules {
         self.change(name, ScheduleChange::Pause).await.map(drop)
     }
 
-    /// Lets a schedule go on with its next time from now.
+    /// Resumes a paused schedule, starting with its next future run.
     ///
     /// # Errors
     /// `NotFound`: there is no such schedule.
@@ -130,7 +132,7 @@ impl Schedules {
         Ok(self.change(name, ScheduleChange::Delete).await? == ScheduleStatus::Deleted)
     }
 
-    /// All schedules, sorted by name.
+    /// Returns all schedules, sorted by name.
     ///
     /// # Errors
     /// See [`Schedules`].

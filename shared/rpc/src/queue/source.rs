@@ -10,11 +10,11 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::abandoned::{Returned, give_back};
+use super::abandoned::{Returned, requeue_with_retries};
 use super::acks::Acks;
 use super::call::{CommandOptions, ask, send, unexpected};
 use super::error::QueueError;
-use super::gather::{Gatherer, Riders};
+use super::gather::{Gatherer, Piggybacked};
 use super::guard::JobGuard;
 use crate::api::{ACK_AND_POP_WAIT, AckAndPop};
 use crate::client::Client;
@@ -36,8 +36,9 @@ pub(super) struct Source {
     pub(super) queue: Name,
     pub(super) consumer: Name,
     pub(super) acks: Arc<Gatherer<Acks>>,
-    /// A pop has succeeded without the acknowledgements that it carried, as at a node of an earlier version.
-    pub(super) acks_go_alone: AtomicBool,
+    /// Set once a pop has succeeded without confirming its piggybacked acknowledgements, as happens
+    /// with older nodes. Acknowledgements are then sent separately.
+    pub(super) send_acks_separately: AtomicBool,
     /// Zero: that of the queue.
     pub(super) lease: Duration,
     /// Number of the consumer's abandoned pops that may have leased jobs.
@@ -70,27 +71,30 @@ impl Source {
 
     /// Pops once.
     pub(super) async fn take(&self, max: u32, wait: Duration) -> Result<Taken, QueueError> {
-        let riders = (!self.acks_go_alone.load(Ordering::Relaxed)).then(|| self.acks.riders());
-        let Some(riders) = riders.flatten() else { return self.take_with(None, max, wait).await };
+        let piggybacked = (!self.send_acks_separately.load(Ordering::Relaxed))
+            .then(|| self.acks.take_for_piggyback());
+        let Some(piggybacked) = piggybacked.flatten() else {
+            return self.take_with_acks(None, max, wait).await;
+        };
         let begun = Instant::now();
-        let taken = self.take_with(Some(riders), max, wait.min(ACK_AND_POP_WAIT)).await?;
+        let taken = self.take_with_acks(Some(piggybacked), max, wait.min(ACK_AND_POP_WAIT)).await?;
         let left = wait.saturating_sub(begun.elapsed());
         if !taken.jobs.is_empty() || left.is_zero() {
             return Ok(taken);
         }
-        self.take_with(None, max, left).await
+        self.take_with_acks(None, max, left).await
     }
 
-    async fn take_with(
+    async fn take_with_acks(
         &self,
-        riders: Option<Riders<Acks>>,
+        piggybacked: Option<Piggybacked<Acks>>,
         max: u32,
         wait: Duration,
     ) -> Result<Taken, QueueError> {
         // Behind the acknowledgements, which may let further jobs through a limit.
         self.acks.departure().await;
         let sent = self.client.net().boot_time();
-        let (popped, mut unheard) = self.pop(riders, max, wait).await?;
+        let (popped, mut unheard) = self.pop(piggybacked, max, wait).await?;
         let jobs = self.still_held(popped.jobs, sent).await?;
         unheard.armed = false;
         Ok(Taken { jobs, next: popped.next_ms.map(Duration::from_millis) })
@@ -135,7 +139,7 @@ impl Source {
     /// returned unless the caller receives them.
     async fn pop(
         &self,
-        riders: Option<Riders<Acks>>,
+        piggybacked: Option<Piggybacked<Acks>>,
         max: u32,
         wait: Duration,
     ) -> Result<(Popped, PendingPop<'_>), QueueError> {
@@ -150,8 +154,8 @@ impl Source {
         let opts = CommandOptions { wait, request_id: request, ..CommandOptions::default() };
         let runtime = Handle::current();
         let mut unheard = PendingPop { source: self, request, runtime, armed: true };
-        let answer = match riders {
-            Some(riders) => self.ack_and_pop(riders, &command, opts).await,
+        let answer = match piggybacked {
+            Some(piggybacked) => self.ack_and_pop(piggybacked, &command, opts).await,
             None => ask(&self.client, &self.queue, command, opts).await.map(|(outcome, _)| outcome),
         };
         // Without an answer, it may have taken jobs.
@@ -165,20 +169,20 @@ impl Source {
 
     async fn ack_and_pop(
         &self,
-        riders: Riders<Acks>,
+        piggybacked: Piggybacked<Acks>,
         pop: &Command,
         opts: CommandOptions,
     ) -> Result<Outcome, QueueError> {
         dsync_core::queue::check(pop)?;
-        let done = riders.items();
+        let done = piggybacked.items();
         let receipts = done.len();
         let request = AckAndPop::request(&self.queue, done, pop, opts.wait);
         let reply = send(&self.client, request.ok_or_else(|| unexpected(pop))?, opts).await?;
         let (settled, outcome) =
             reply.into_acks_and_pop(receipts).ok_or_else(|| unexpected(&"to a pop"))?;
         match settled {
-            Some(settled) => riders.answer(settled),
-            None => self.acks_go_alone.store(true, Ordering::Relaxed),
+            Some(settled) => piggybacked.answer(settled),
+            None => self.send_acks_separately.store(true, Ordering::Relaxed),
         }
         Ok(outcome)
     }
@@ -187,7 +191,7 @@ impl Source {
     fn give_back(&self, request: u128, runtime: &Handle) {
         let (client, queue) = (self.client.clone(), self.queue.clone());
         self.unheard.send_modify(|count| *count += 1);
-        let unheard = Unheard(Arc::clone(&self.unheard));
+        let unheard = AbandonedPopGuard(Arc::clone(&self.unheard));
         runtime.spawn(async move {
             let send = || async {
                 match ask(&client, &queue, Command::abandon(request), CommandOptions::default())
@@ -198,15 +202,15 @@ impl Source {
                     Ok(_) | Err(_) => Returned::Refused,
                 }
             };
-            give_back(send, OVERTAKEN, unheard).await;
+            requeue_with_retries(send, OVERTAKEN, unheard).await;
         });
     }
 }
 
-/// Counts as an abandoned pop until it is dropped.
-struct Unheard(Arc<watch::Sender<usize>>);
+/// Decrements the consumer's count of abandoned pops when dropped.
+struct AbandonedPopGuard(Arc<watch::Sender<usize>>);
 
-impl Drop for Unheard {
+impl Drop for AbandonedPopGuard {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::call::stats;
 use super::consumer::Consumer;
 use super::error::QueueError;
-use super::follow_up::in_handler;
+use super::follow_up::run_as_handler;
 use super::guard::{Delivered, JobGuard};
 use super::intake::{Intake, Place};
 use super::stop::StopReason;
@@ -37,14 +37,14 @@ const LAST_STEP: Duration = Duration::from_secs(1);
 /// Why a handler did not complete a job. Any error can be converted to `Retry` with `?`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// Deliver it again later; after the last attempt, move it to the dead letters.
+    /// Deliver the job again later; after the last attempt, move it to the dead letters.
     Retry {
         /// The delay; `None`: the backoff of the job.
         delay: Option<Duration>,
         /// The reason, stored with the job.
         error: String,
     },
-    /// Move it to the dead letters without further attempts.
+    /// Move the job to the dead letters without further attempts.
     Reject {
         /// The reason, stored with the job.
         error: String,
@@ -52,17 +52,17 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Deliver it again after its own backoff.
+    /// Deliver the job again after its own backoff.
     pub fn retry(error: impl fmt::Display) -> Self {
         Self::Retry { delay: None, error: error.to_string() }
     }
 
-    /// Deliver it again after this delay, at most 30 days.
+    /// Deliver the job again after this delay, at most 30 days.
     pub fn retry_in(delay: Duration, error: impl fmt::Display) -> Self {
         Self::Retry { delay: Some(delay), error: error.to_string() }
     }
 
-    /// Do not deliver it again.
+    /// Do not deliver the job again.
     pub fn reject(error: impl fmt::Display) -> Self {
         Self::Reject { error: error.to_string() }
     }
@@ -122,7 +122,7 @@ impl<'a> Pops<'a> {
                 Ok(jobs.unwrap_or_default())
             }
             Err(error) if error.is_retryable() => {
-                tracing::warn!(%error, "cannot take jobs; retrying");
+                tracing::warn!(%error, "cannot pop jobs; retrying");
                 self.in_flight = Some(later(self.pause));
                 self.pause = (self.pause * 2).min(RETRY_MAX);
                 Ok(Vec::new())
@@ -136,16 +136,33 @@ impl Consumer {
     /// Runs until [`shutdown`](Consumer::shutdown): pops jobs and calls `handler` for each, with up
     /// to `concurrency` jobs at the same time.
     ///
+    /// ```no_run
+    /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use dsync::queue::{Consumer, ConsumerOptions, Delivered, Failure};
+    ///
+    /// async fn send_mail(job: Delivered) -> Result<(), Failure> {
+    ///     let text = std::str::from_utf8(job.payload()).map_err(Failure::reject)?;
+    ///     println!("sending {text}");
+    ///     Ok(())
+    /// }
+    ///
+    /// let options = ConsumerOptions::new("mailer@host7").concurrency(8);
+    /// Consumer::new(&client, "mails", options)?.run(send_mail).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// `Ok` acknowledges the job, [`Failure::Retry`] and a panic lead to another delivery, and
-    /// [`Failure::Reject`] moves it to the dead letters. The lease is renewed meanwhile; if it is
-    /// lost, the handler is stopped at its next `.await`, because another consumer may have the
-    /// job. So is that of a job that is cancelled, or past its time limit, which counts as a
-    /// failure. A handler that learns of this itself, as from [`Delivered::lost`], is treated as
-    /// stopped even if it then returns `Ok`. If the cluster does not answer, this waits for it.
+    /// [`Failure::Reject`] moves the job to the dead letters.
+    ///
+    /// The lease is renewed while the handler runs. If the lease is lost, the handler is stopped at
+    /// its next `.await`, because another consumer may have the job. The handler is also stopped if
+    /// the job is cancelled or exceeds its time limit; the latter counts as a failure. A handler
+    /// that observes the stop itself, for example through [`Delivered::lost`], is treated as
+    /// stopped even if it then returns `Ok`. During an outage, the consumer keeps retrying.
     ///
     /// # Errors
-    /// A permanent `Fault` (another cluster, an invalid lease), after the current jobs are
-    /// finished.
+    /// Returns a `Fault` that retries cannot fix, such as a wrong cluster or an invalid lease,
+    /// after the running jobs have finished.
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers; their jobs are delivered again when their leases
@@ -192,7 +209,8 @@ impl Consumer {
             {
                 let (handler, delivered) = (Arc::clone(&handler), job.delivered());
                 // The call itself may panic before it returns a future.
-                let handling = tokio::spawn(in_handler(async move { handler(delivered).await }));
+                let handling =
+                    tokio::spawn(run_as_handler(async move { handler(delivered).await }));
                 working.spawn(see_through(job, place, handling, hurry.clone()));
             }
             if pops.is_drained() && working.is_empty() && intake.is_empty() {
@@ -303,7 +321,7 @@ async fn see_through(
             drop(tokio::time::timeout(LAST_STEP, handling).await);
             return match tokio::time::timeout(GIVING_BACK, job.release()).await {
                 Ok(released) => note_settled(&receipt, released),
-                Err(_) => note(&receipt, "the return of a job was not confirmed in time"),
+                Err(_) => note(&receipt, "requeuing the job was not confirmed in time"),
             };
         }
     };

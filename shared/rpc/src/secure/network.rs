@@ -59,8 +59,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// From when to when that certificate of the chain is valid which expires first, in seconds since 1970, and its place
-    /// in the chain.
+    /// Finds the certificate in the chain that expires first. Returns its validity period, in
+    /// seconds since 1970, and its index in the chain.
     #[doc(hidden)]
     pub fn validity(&self) -> Option<((u64, u64), usize)> {
         let current = Arc::clone(&self.current.read());
@@ -126,6 +126,8 @@ impl fmt::Debug for SecureNetwork {
 }
 
 impl SecureNetwork {
+    /// Clients should use [`Self::for_client`] instead, which also sends an access token.
+    ///
     /// Connects to nodes with trusted certificates. A node presents its own certificate; a client
     /// has none.
     #[expect(clippy::expect_used, reason = "ring has cipher suites of TLS 1.3")]
@@ -148,9 +150,9 @@ impl SecureNetwork {
         Self { inner, connector: TlsConnector::from(Arc::new(config)), token: None }
     }
 
-    /// The network of a client for a cluster with a secret: sends the token on every connection,
-    /// and only to nodes with trusted certificates. `dsctl token create` prints the needed
-    /// values.
+    /// Creates a client's network for a cluster with a secret. The token is sent on every
+    /// connection, and only to nodes with trusted certificates. `dsctl token create` prints the
+    /// required values.
     pub fn for_client(inner: Net, trust: Trust, token: Token) -> Self {
         Self { token: Some(token), ..Self::new(inner, trust, None) }
     }
@@ -199,7 +201,9 @@ impl Network for SecureNetwork {
     }
 }
 
-/// Performs handshakes with callers.
+/// Clients should use [`SecureNetwork::for_client`] instead; this is the server side of TLS.
+///
+/// Performs the handshakes of incoming connections.
 #[derive(Clone)]
 pub struct Acceptor {
     tls: TlsAcceptor,
@@ -214,7 +218,8 @@ impl fmt::Debug for Acceptor {
 }
 
 impl Acceptor {
-    /// Presents this certificate. Callers can have a trusted certificate or none.
+    /// Creates an acceptor that presents the certificate `me`. Callers may present a trusted
+    /// certificate or none.
     #[expect(clippy::expect_used, reason = "ring has cipher suites of TLS 1.3")]
     pub fn new(trust: Trust, me: Arc<Credentials>) -> Self {
         let provider = provider();
@@ -244,7 +249,8 @@ impl Acceptor {
         self
     }
 
-    /// Presents this certificate to HTTP clients, and requests none from them.
+    /// Creates an acceptor for HTTP clients, which presents the certificate `me` and requests no
+    /// client certificate.
     pub fn for_http(me: Arc<Credentials>) -> Self {
         Self { tls: TlsAcceptor::from(Arc::new(for_web(me))), web: None }
     }
@@ -285,13 +291,13 @@ impl Acceptor {
             Ok(stream) => Ok(Box::new(stream)),
             // Node.js and asyncio send no alert when they reject a certificate.
             Err(error) if !ours && Self::is_hang_up(&error) => Err(io::Error::other(
-                "the client hung up after it got the certificate, which it may not trust",
+                "the client hung up after receiving the certificate, which it may not trust",
             )),
             Err(error) => Err(error),
         }
     }
 
-    /// Whether an error of [`Self::accept`] only means that the caller has gone.
+    /// Returns whether an error from [`Self::accept`] only means that the client disconnected.
     #[doc(hidden)]
     pub fn is_hang_up(error: &io::Error) -> bool {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
@@ -315,28 +321,30 @@ fn for_web(me: Arc<Credentials>) -> ServerConfig {
     config
 }
 
-/// The node at the other end of an encrypted connection, from its certificate.
+/// Returns the node at the other end of an encrypted connection, from its certificate.
 ///
-/// `None`: the connection is not encrypted, or the caller is a client.
+/// Returns `None` if the connection is not encrypted or the caller is a client.
 pub fn member_of(stream: &Stream) -> Option<Member> {
-    member_in(certificate_of(stream)?)
+    member_in(peer_certificate(stream)?)
 }
 
-/// The same node in that role, if its certificate has the role; else as [`member_of`].
-pub fn member_as(stream: &Stream, role: Option<Role>) -> Option<Member> {
-    let all = members_in(certificate_of(stream)?);
+/// Returns the peer's identity for `role`, if its certificate includes that role. Otherwise behaves
+/// like [`member_of`].
+pub fn member_for_role(stream: &Stream, role: Option<Role>) -> Option<Member> {
+    let all = members_in(peer_certificate(stream)?);
     let first = all.first()?.clone();
     let wanted = Member { role: role.unwrap_or(first.role), ..first.clone() };
     Some(if all.contains(&wanted) { wanted } else { first })
 }
 
-/// The connection that carries an accepted one; `None`: it is not encrypted.
-pub(crate) fn below_tls(stream: &mut Stream) -> Option<&mut Stream> {
+/// Returns the stream underneath an accepted TLS connection, or `None` if the connection is not
+/// encrypted.
+pub(crate) fn stream_under_tls(stream: &mut Stream) -> Option<&mut Stream> {
     let stream: &mut dyn Any = &mut **stream;
     Some(&mut stream.downcast_mut::<server::TlsStream<Prefixed>>()?.get_mut().0.stream)
 }
 
-fn certificate_of(stream: &Stream) -> Option<&CertificateDer<'static>> {
+fn peer_certificate(stream: &Stream) -> Option<&CertificateDer<'static>> {
     let stream: &dyn Any = &**stream;
     let dialed = stream.downcast_ref::<client::TlsStream<Stream>>();
     let accepted = stream.downcast_ref::<server::TlsStream<Prefixed>>();

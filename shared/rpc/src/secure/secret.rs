@@ -44,13 +44,14 @@ impl ClusterSecret {
     /// Parses base64; surrounding white space and a byte order mark are ignored.
     ///
     /// # Errors
-    /// What is wrong with the text, without showing it.
+    /// Fails if the text is not 32 bytes in base64. The message does not include the text.
     pub fn parse(text: &str) -> Result<Self, String> {
         let bytes = STANDARD
             .decode(text.trim_start_matches('\u{feff}').trim())
-            .map_err(|_| "it is not base64".to_owned())?;
+            .map_err(|_| "the secret is not base64".to_owned())?;
         let count = bytes.len();
-        let bytes = bytes.try_into().map_err(|_| format!("it has {count} bytes, not 32"))?;
+        let bytes =
+            bytes.try_into().map_err(|_| format!("the secret has {count} bytes, not 32"))?;
         Ok(Self(bytes))
     }
 
@@ -69,7 +70,7 @@ impl ClusterSecret {
         derived
     }
 
-    /// The private key (Ed25519) of the cluster's CA.
+    /// Returns the private key (Ed25519) of the cluster's CA.
     pub fn authority_key(&self) -> [u8; 32] {
         self.derive("ca")
     }
@@ -80,24 +81,24 @@ impl ClusterSecret {
         self.derive("ca/web")
     }
 
-    /// The fingerprint of the CA's public key.
+    /// Returns the fingerprint of the CA's public key.
     #[expect(clippy::expect_used, reason = "any 32 bytes are a private key of Ed25519")]
     pub fn authority(&self) -> Fingerprint {
         let pair = Ed25519KeyPair::from_seed_unchecked(&self.authority_key()).expect("32 bytes");
         Fingerprint::of_key(&[&ED25519_SPKI, pair.public_key().as_ref()].concat())
     }
 
-    /// The token for this right.
+    /// Returns the token for this right.
     pub fn token(&self, right: Right) -> Token {
         Token::new(right, self.derive(&format!("token/{right}")))
     }
 
-    /// The password of the cluster's own Redis.
+    /// Returns the password of the cluster's own Redis.
     pub fn redis_password(&self) -> String {
         URL_SAFE_NO_PAD.encode(self.derive("redis"))
     }
 
-    /// SHA-256 of that password in hexadecimal, as used in Redis ACLs.
+    /// Returns the SHA-256 of the Redis password in hexadecimal, as used in Redis ACLs.
     pub fn redis_password_hash(&self) -> String {
         hex(&sha256(self.redis_password().as_bytes()))
     }
@@ -116,16 +117,16 @@ impl Fingerprint {
     /// Parses `sha256:` followed by 43 base64 characters.
     ///
     /// # Errors
-    /// The broken rule.
+    /// Fails if the text does not have that form.
     pub fn parse(text: &str) -> Result<Self, String> {
         let bytes = text.strip_prefix("sha256:").and_then(|rest| URL_SAFE_NO_PAD.decode(rest).ok());
         let bytes = bytes.and_then(|bytes| bytes.try_into().ok());
         bytes
             .map(Self)
-            .ok_or_else(|| "a fingerprint is sha256: followed by 43 characters".to_owned())
+            .ok_or_else(|| "a fingerprint must be sha256: followed by 43 characters".to_owned())
     }
 
-    /// The first characters, used as the name of the cluster in certificates.
+    /// Returns the first characters, used as the name of the cluster in certificates.
     pub fn short(&self) -> String {
         URL_SAFE_NO_PAD.encode(self.0).chars().take(16).collect()
     }
@@ -161,7 +162,7 @@ impl Token {
     /// Parses a token, ignoring surrounding white space.
     ///
     /// # Errors
-    /// That it is not a token, without showing the text.
+    /// Fails if the text is not a token. The message does not include the text.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let right = text.strip_prefix("dsync-").and_then(|rest| rest.split_once('-'));
@@ -171,15 +172,15 @@ impl Token {
         {
             return Ok(Self(text.to_owned()));
         }
-        Err("a token begins with dsync-reader-, dsync-writer- or dsync-admin-".to_owned())
+        Err("a token must begin with dsync-reader-, dsync-writer- or dsync-admin-".to_owned())
     }
 
-    /// The text, for the code that must send it or show it to its owner.
+    /// Returns the secret text of the token, for sending it or showing it to its owner.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// SHA-256 of the text, which nodes compare and files store.
+    /// Returns the SHA-256 of the token, which nodes compare and store.
     pub fn hash(&self) -> [u8; 32] {
         sha256(self.0.as_bytes())
     }

@@ -60,12 +60,13 @@ impl Trust {
         Err(Error::InvalidCertificate(CertificateError::Other(other)))
     }
 
-    /// Checks whether other nodes of the cluster accept that chain for a node now.
+    /// Checks whether the other nodes of the cluster would currently accept `chain` as a node's
+    /// certificate chain.
     ///
     /// # Errors
-    /// Why they reject it.
+    /// Returns the reason why the chain would be rejected.
     pub fn accepts(&self, chain: &[CertificateDer<'static>]) -> Result<(), String> {
-        let (leaf, others) = chain.split_first().ok_or("it sent no certificate")?;
+        let (leaf, others) = chain.split_first().ok_or("the certificate chain is empty")?;
         let provider = super::network::provider();
         let now = UnixTime::now();
         for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
@@ -76,11 +77,11 @@ impl Trust {
                     error,
                     Error::InvalidCertificate(CertificateError::ExpiredContext { .. })
                 ) {
-                    "it has expired: make a new one, or correct the clock".to_owned()
+                    "the certificate has expired: renew it, or correct the clock".to_owned()
                 } else if is(CertificateError::NotValidYet) {
-                    "it is not valid yet: is the clock right?".to_owned()
+                    "the certificate is not valid yet: check the clock".to_owned()
                 } else if is(CertificateError::UnknownIssuer) {
-                    "no CA in TLS_CA has signed it for servers and clients".to_owned()
+                    "no CA in TLS_CA has signed the certificate for servers and clients".to_owned()
                 } else {
                     error.to_string()
                 }
@@ -113,7 +114,7 @@ impl Trust {
     }
 }
 
-/// The fingerprints of the certificates in a PEM text.
+/// Returns the fingerprints of the certificates in a PEM text.
 ///
 /// # Errors
 /// There is no certificate, or an invalid one.
@@ -121,21 +122,21 @@ pub fn authorities_in(pem: &[u8]) -> Result<Vec<Fingerprint>, String> {
     let mut found = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem) {
         let certificate = certificate.map_err(|error| error.to_string())?;
-        let authority = anchor(&certificate).ok_or("one of its certificates cannot be read")?;
+        let authority = anchor(&certificate).ok_or("one of the certificates cannot be read")?;
         found.push(Fingerprint::of_key(&spki_for_anchor(&authority)));
     }
-    if found.is_empty() { Err("it has no PEM certificate".to_owned()) } else { Ok(found) }
+    if found.is_empty() { Err("no PEM certificate was found".to_owned()) } else { Ok(found) }
 }
 
-/// The name of the cluster in the first certificate of a PEM text.
+/// Returns the name of the cluster in the first certificate of a PEM text.
 ///
 /// # Errors
 /// There is no certificate, or it does not contain a node.
 pub fn cluster_in(pem: &[u8]) -> Result<String, String> {
-    let first = CertificateDer::pem_slice_iter(pem).next().ok_or("it has no PEM certificate")?;
+    let first = CertificateDer::pem_slice_iter(pem).next().ok_or("no PEM certificate was found")?;
     let certificate = first.map_err(|error| error.to_string())?;
     let member =
-        member_in(&certificate).ok_or("its certificate has no dsync://CLUSTER/ROLE/NODE_ID")?;
+        member_in(&certificate).ok_or("the certificate has no dsync://CLUSTER/ROLE/NODE_ID")?;
     Ok(member.cluster)
 }
 
@@ -152,12 +153,14 @@ fn name_in(leaf: &EndEntityCert<'_>) -> Option<Member> {
     leaf.valid_uri_names().find_map(Member::parse)
 }
 
-/// The node in a certificate. The handshake has already verified it.
+/// Returns the node that a certificate names. This function does not verify the certificate; the
+/// handshake does.
 pub fn member_in(certificate: &CertificateDer<'_>) -> Option<Member> {
     name_in(&EndEntityCert::try_from(certificate).ok()?)
 }
 
-/// All nodes in a certificate: a process with all roles is named in each.
+/// Returns all node identities in a certificate. A node that runs all roles has one identity per
+/// role.
 pub fn members_in(certificate: &CertificateDer<'_>) -> Vec<Member> {
     let Ok(leaf) = EndEntityCert::try_from(certificate) else { return Vec::new() };
     leaf.valid_uri_names().filter_map(Member::parse).collect()
@@ -179,8 +182,8 @@ fn reason(error: &webpki::Error) -> CertificateError {
     }
 }
 
-/// From when to when a certificate is valid, in seconds since 1970. webpki tells these dates only in its errors, and
-/// checks them before all else.
+/// Returns a certificate's validity period, in seconds since 1970. webpki exposes these dates only
+/// in its errors, and checks them before anything else, so this function provokes those errors.
 pub(super) fn validity(der: &CertificateDer<'_>) -> Option<(u64, u64)> {
     let certificate = EndEntityCert::try_from(der).ok()?;
     let error_at = |seconds| {
@@ -314,7 +317,7 @@ impl fmt::Display for TlsError {
 }
 
 impl TlsError {
-    /// Classifies the error of an encrypted connection; `None`: it has another cause.
+    /// Classifies the error of an encrypted connection. Returns `None` if it has another cause.
     #[expect(clippy::wildcard_enum_match_arm, reason = "rustls has more errors than advice is for")]
     pub fn of(error: &io::Error) -> Option<Self> {
         let error = error.get_ref()?.downcast_ref::<Error>()?;
@@ -355,7 +358,7 @@ impl TlsError {
         Self::of(error).map_or_else(|| error.to_string(), |tls_error| tls_error.to_string())
     }
 
-    /// The description.
+    /// Returns a description of the error.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Plain => {

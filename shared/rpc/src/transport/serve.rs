@@ -46,12 +46,13 @@ pub trait Service<Req, Resp>: Sync {
     }
 }
 
-/// A reply that waits to be written.
+/// A reply that is waiting to be written to the connection.
 #[derive(Debug)]
 pub struct Answered<Resp> {
     /// The reply.
     pub reply: Box<Resp>,
-    /// Its share of the node's memory, which is dropped when it is in the connection's buffer.
+    /// The reply's reservation in the node's memory budget, released when the reply is written to
+    /// the connection's buffer.
     pub memory: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -196,7 +197,7 @@ async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
     // Never full, because it has room for the replies to all requests in flight.
     let config = Config { pending_response_buffer: room.in_flight };
     let channel = BaseChannel::new(config, wire);
-    turns.drive(run(channel, service, (&limit, busy), room, stop)).await
+    turns.drive(run(channel, service, &limit, busy, room, stop)).await
 }
 
 type Wire<'a, Req, Resp> = BaseChannel<
@@ -208,7 +209,8 @@ type Wire<'a, Req, Resp> = BaseChannel<
 async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
     channel: Wire<'_, Req, Resp>,
     service: &dyn Service<Req, Resp>,
-    (limit, busy): (&Arc<InFlightLimit>, &(dyn Fn() + Sync)),
+    limit: &Arc<InFlightLimit>,
+    busy: &(dyn Fn() + Sync),
     room: ConnectionLimits,
     stop: &CancellationToken,
 ) -> io::Result<()> {

@@ -8,7 +8,8 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-/// The interval between samples, and so the largest error. Shorter steps are measured by the wall clock.
+/// The interval between CPU time samples, which is also the maximum measurement error. Shorter
+/// steps are measured with the wall clock.
 const RESOLUTION: Duration = Duration::from_micros(500);
 
 thread_local! {
@@ -20,7 +21,7 @@ fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
-/// Runs `step`, and returns its result and about how much CPU time it has used.
+/// Runs `step`, and returns its result and the approximate CPU time that it used.
 pub fn time_step<T>(step: impl FnOnce() -> T) -> (T, Duration) {
     let begun = Instant::now();
     let recent = SAMPLE.get().filter(|(at, _)| begun.saturating_duration_since(*at) < RESOLUTION);

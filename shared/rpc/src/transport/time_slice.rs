@@ -1,7 +1,8 @@
-//! Lets other tasks in after costly work.
+//! Makes a task yield after CPU-intensive work.
 //!
-//! tokio makes a task yield after 128 operations on its channels and sockets, whatever it has computed between them.
-//! Here computing counts as such operations, so that the next real one yields.
+//! tokio makes a task yield after 128 operations on channels and sockets, regardless of how much it
+//! computes between them. This module charges computation to the same budget, so that the task
+//! yields at its next real operation once the budget is used up.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -12,12 +13,13 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::time_step;
 
-/// The time that counts as one operation: a task runs for about a millisecond.
+/// The CPU time that counts as one operation, chosen so that a task's budget lasts about a
+/// millisecond.
 const OPERATION: Duration = Duration::from_micros(8);
-/// The bytes that are encoded or decoded in that time.
+/// The number of encoded or decoded bytes that count as one operation.
 const OPERATION_BYTES: usize = 2 * 1024;
 
-fn spend(operations: u128) {
+fn consume_budget(operations: u128) {
     let mut cx = Context::from_waker(Waker::noop());
     for _ in (0..operations).take_while(|_| has_budget_remaining()) {
         if let Poll::Ready(operation) = poll_proceed(&mut cx) {
@@ -26,17 +28,18 @@ fn spend(operations: u128) {
     }
 }
 
-/// Counts the work on a message of this length.
-pub(crate) fn spend_bytes(bytes: usize) {
-    spend(u128::try_from(bytes / OPERATION_BYTES).unwrap_or(u128::MAX));
+/// Charges the encoding or decoding of `bytes` bytes to the task's cooperative budget.
+pub(crate) fn consume_budget_for_bytes(bytes: usize) {
+    consume_budget(u128::try_from(bytes / OPERATION_BYTES).unwrap_or(u128::MAX));
 }
 
-/// Runs `work`, and counts the time of each of its steps. No step begins once the task has had its time.
-pub async fn fairly<F: Future + ?Sized>(mut work: Pin<&mut F>) -> F::Output {
+/// Runs `work`, and charges the CPU time of each poll to the task's cooperative budget. Yields
+/// instead of polling once the budget is used up.
+pub async fn run_cooperatively<F: Future + ?Sized>(mut work: Pin<&mut F>) -> F::Output {
     poll_fn(|cx| {
         drop(ready!(poll_proceed(cx)));
         let (step, cpu_time) = time_step(|| work.as_mut().poll(cx));
-        spend(cpu_time.as_nanos() / OPERATION.as_nanos());
+        consume_budget(cpu_time.as_nanos() / OPERATION.as_nanos());
         step
     })
     .await
@@ -56,10 +59,10 @@ mod tests {
         let (counted, seen) = (Arc::clone(&done), Arc::clone(&done));
         let costly = tokio::spawn(async move {
             let step = async || {
-                spend_bytes(1 << 20);
+                consume_budget_for_bytes(1 << 20);
                 counted.fetch_add(1, SeqCst);
             };
-            let steps = (0..10).map(async |_| fairly(pin!(step())).await);
+            let steps = (0..10).map(async |_| run_cooperatively(pin!(step())).await);
             futures::future::join_all(steps).await;
         });
         assert_eq!(tokio::spawn(async move { seen.load(SeqCst) }).await.unwrap(), 1);

@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{CacheReply, CacheRequest, GetResult};
 
-/// Requests about keys of up to 1 024 bytes. A node of an earlier version gets the [`CacheRequest`] of the same name
-/// instead, if that can say the same.
+/// Requests about keys of up to 1 024 bytes. A node of an earlier version gets the [`CacheRequest`]
+/// of the same name instead, if that can express the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyRequest {
     /// See [`CacheRequest::Get`].
     Get {
         /// The keys.
         keys: Vec<LongKey>,
-        /// The age of an acceptable copy.
+        /// The maximum age of a stale copy that the caller accepts.
         max_stale_ms: Option<u64>,
     },
     /// See [`CacheRequest::Do`].
@@ -34,32 +34,32 @@ pub enum KeyRequest {
     },
     /// Lists keys, sorted by name. [`CacheReply::into_page`] reads the reply.
     Keys {
-        /// Which keys.
+        /// Selects the keys by prefix or tag.
         of: Selector,
         /// Only keys after this one.
         after: Option<LongKey>,
         /// Maximum number.
         limit: u32,
     },
-    /// Reads a key. If it is missing, makes the caller its loader, or waits for the one that there is. The reply is
-    /// [`CacheReply::Load`].
+    /// Reads a key. If it is missing, makes the caller its loader, or waits for the current loader.
+    /// The reply is [`CacheReply::Load`].
     Load {
         /// The key.
         key: LongKey,
-        /// How long the caller is the loader, unless it renews that.
+        /// How long the caller remains the loader, unless it renews the lease.
         lease_ms: u64,
         /// How long to wait for another loader.
         wait_ms: u64,
-        /// While another one loads, accept a value that has expired at most this long ago.
+        /// While another caller is loading, accept a value that expired at most this long ago.
         stale_ms: u64,
     },
     /// Renews a load, or ends it. The reply is [`CacheReply::Found`].
     RenewLoad {
         /// The key.
         key: LongKey,
-        /// From [`LoadTurn::Yours`].
+        /// The ticket from [`LoadTurn::Yours`].
         ticket: u64,
-        /// How long it lasts from now; 0 ends it.
+        /// The new lease, counted from now. Zero ends the load.
         lease_ms: u64,
     },
     /// Removes the fence of a key. The reply is [`CacheReply::Found`].
@@ -69,19 +69,20 @@ pub enum KeyRequest {
     },
     /// Deletes all keys but those with a prefix, and ends all loads. The reply is [`CacheReply::Invalidated`].
     InvalidateExcept {
-        /// The prefix.
+        /// Keys with this prefix are kept.
         prefix: String,
     },
-    /// Deletes keys as one removal, for Redis clients. The reply is [`CacheReply::Invalidated`]. Since format 4.
+    /// Deletes keys in a single removal, on behalf of Redis clients. The reply is
+    /// [`CacheReply::Invalidated`]. Since format 4.
     #[doc(hidden)]
     Flush {
-        /// Those with one of these prefixes,
+        /// Keys that start with any of these prefixes are deleted.
         #[doc(hidden)]
         prefixes: Vec<String>,
-        /// and those without this one.
+        /// If set, keys that do not start with this prefix are deleted too.
         #[doc(hidden)]
         outside: Option<String>,
-        /// Answer as soon as no node serves their values, with a count of 0.
+        /// Whether to reply, with a count of 0, as soon as no node serves the deleted values.
         #[doc(hidden)]
         is_async: bool,
     },
@@ -92,8 +93,8 @@ pub enum KeyRequest {
 pub enum LoadTurn {
     /// The value: the current one, or a stale one while another caller loads.
     Value(GetResult),
-    /// The caller loads the value, and fills the key with this ticket. It is 0 if the cache is full: then the
-    /// value will not be stored.
+    /// The caller must load the value and store it with this ticket. The ticket is 0 if the cache
+    /// is full, in which case the value will not be stored.
     Yours(u64),
     /// Another caller is still loading.
     Busy,
@@ -134,7 +135,7 @@ impl KeyRequest {
         })
     }
 
-    /// The format that the backing store needs to serve it.
+    /// Returns the minimum format that the backing store needs to serve this request.
     #[doc(hidden)]
     pub fn store_format(&self) -> Format {
         let of = |key: &LongKey| if key.is_long() { Rule::LongKeys.since() } else { Format::FIRST };
@@ -182,7 +183,8 @@ impl CacheRequest {
 }
 
 impl CacheReply {
-    /// The keys in a reply to [`KeyRequest::Keys`] by a node of any version, and whether more follow.
+    /// Returns the keys in a reply to [`KeyRequest::Keys`] from a node of any version, and whether
+    /// more pages follow.
     pub fn into_page(self) -> Option<(Vec<LongKeyView>, bool)> {
         if let Self::Keys { items, more } = self {
             let items = items.into_iter().filter_map(|view| view.convert(|key| Some(key.into())));
