@@ -1,25 +1,28 @@
-//! What happens to a change whose caller has gone, or does not learn its outcome.
+//! Rules for finishing a change whose caller has disconnected or does not learn the outcome.
 //!
-//! Most cache adapters never repeat a command, so the node finishes deletes and unconditional writes. Otherwise the
-//! old value would stay. Only the command decides this, never the way in which the key was written.
+//! Most cache adapters never retry a command, so the node finishes deletes and unconditional
+//! writes. Otherwise the outdated value would stay. This depends only on the command, not on how
+//! the key was written.
 //!
-//! The node must spare later writes, and uses two versions of the store for that:
-//! - `known` is the last one that it had seen when it accepted the change. Values up to it are older than the change.
-//! - `bound` is the first one that the store reports afterwards. Values above it are left alone.
+//! To preserve later writes, the node uses two versions of the store:
+//! - `known` is the last version that the node had seen when it accepted the change. Values up to
+//!   this version are older than the change.
+//! - `bound` is the first version that the store reports afterwards. Newer values are left alone.
 //!
-//! A delete removes any value up to `bound`. A write replaces a value up to `known`. It only evicts a value between
-//! the two, which may be newer than its own, and it never creates a key.
+//! A delete removes any value up to `bound`. A write replaces a value up to `known`. It only evicts
+//! a value between the two, which may be newer than its own, and it never creates a key.
 
 use super::edit::{Edit, EditKind};
 use super::item::{Expiry, Item};
 use super::op::{Condition, Op, Value};
 
-/// Whether a node finishes this edit without its caller.
-pub fn is_finished(edit: &Edit) -> bool {
+/// Returns whether a node should finish this edit even if its caller goes away.
+pub fn should_finish(edit: &Edit) -> bool {
     edit.deletes() || edit.replaces()
 }
 
-/// Returns the change that removes the value which `op` has made outdated, if that was set up to version `bound`.
+/// Returns an operation that removes the value outdated by `op`, provided that the value was set at
+/// or before version `bound`.
 pub fn removal(op: &Op, bound: u64) -> Op {
     let edit = op.action.edit();
     let kind = if let EditKind::Remove { up_to, if_evictable } = edit.kind {
@@ -34,7 +37,7 @@ pub fn removal(op: &Op, bound: u64) -> Op {
     Op::named(op.request, Edit { kind, expiry: Expiry::Kept, fence: None, ..edit }.into())
 }
 
-/// The next step that finishes a write.
+/// The next step in finishing an abandoned write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteStep {
     /// The key already has the new value.

@@ -129,7 +129,8 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
     /// [`took`](Self::took) after the write was executed.
     pub fn decide_write<I: PartialEq, O: Operation>(
         &self,
-        (partition, by): (&P, &Writer<N>),
+        partition: &P,
+        by: &Writer<N>,
         known: &KeyState<I, O::Value, O::Outcome>,
         id: &I,
         change: &Change<O::Value, O>,
@@ -205,7 +206,7 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
         id: (N, u64),
         change: &Change<V, O>,
     ) -> super::line_events::WriteResult<V, Out> {
-        let outcome = match self.gate.decide_write((&(), by), &self.known, &id, change) {
+        let outcome = match self.gate.decide_write(&(), by, &self.known, &id, change) {
             WriteDecision::Fenced => return super::line_events::WriteResult::Fenced,
             WriteDecision::Repeated(outcome) => outcome,
             WriteDecision::Take { changed, outcome } => {

@@ -39,11 +39,11 @@ pub enum WritePayload {
         /// Its version.
         version: u64,
     },
-    /// Like `Apply`, for several changes. Since format 4.
+    /// Like `Apply`, but for several changes merged into one. Since format 4.
     Merged(Merged),
 }
 
-/// Uses the variant of the first format if it can.
+/// Encodes a single change as `Apply`, which all formats support.
 impl From<Merged> for WritePayload {
     fn from(change: Merged) -> Self {
         if change.earlier == 0 { Self::Apply(change.op) } else { Self::Merged(change) }
@@ -125,25 +125,26 @@ pub enum Command {
     Invalidating(Selector),
     /// Removes the fence of a key.
     ClearFence(Key),
-    /// Does what `Invalidating` does, and records a [removal](super::removal). The result is `Claimed` with the last
-    /// version that it takes, or false if there are too many. Since format 4, like all that follow.
+    /// Like `Invalidating`, but also records a [removal](super::removal). Returns `Claimed` with
+    /// the highest version that the removal covers, or `Is(false)` if too many removals are
+    /// pending. This and all later variants require format 4.
     BeginRemoval {
-        /// A repetition has the same.
+        /// Identifies the removal. A retry uses the same id.
         id: u64,
-        /// The node that carries it out.
+        /// The node that executes the removal.
         by: Name,
-        /// Its keys.
+        /// The keys to remove.
         scope: Scope,
     },
-    /// Forgets the removal with this id, which is done.
+    /// Deletes the record of the finished removal with this id.
     EndRemoval(u64),
-    /// Sets by how many milliseconds the time since 1970 is ahead of cluster time. Redis has its own clock.
+    /// Sets the offset of Unix time from cluster time, in milliseconds. Redis uses its own clock.
     SetClock(u64),
 }
 
 impl Command {
-    /// Its place among commands that wait.
-    pub fn place(&self) -> (Priority, OrderKey) {
+    /// Returns the priority and ordering key with which this command is queued.
+    pub fn queue_position(&self) -> (Priority, OrderKey) {
         let (priority, key) = match self {
             Self::Write { key, write, .. } => {
                 (write.op().map_or(Priority::Work, |op| op.action.priority()), key)
@@ -201,7 +202,7 @@ pub enum CommandResult {
 }
 
 impl Command {
-    /// The change, if it is a write that the store evaluates.
+    /// Returns the operation if this command is a write that the store evaluates.
     pub const fn op(&self) -> Option<&Op> {
         if let Self::Write { write, .. } = self { write.op() } else { None }
     }
@@ -269,7 +270,7 @@ pub enum Selector {
 }
 
 impl Selector {
-    pub(super) fn has(&self, key: &str, tags: &[Tag]) -> bool {
+    pub(super) fn matches(&self, key: &str, tags: &[Tag]) -> bool {
         match self {
             Self::Prefix(prefix) => key.starts_with(prefix),
             Self::Tag(tag) => tags.contains(tag),
@@ -386,7 +387,8 @@ pub enum StoreReply {
     Seen(HeartbeatReply),
 }
 
-/// The reply to one request of a batch; or whether it had an effect, if it must be repeated by itself.
+/// The reply to one request of a batch. `Err` means that the request must be retried individually,
+/// and says whether it may have taken effect.
 pub type BatchReply = Result<StoreReply, Effect>;
 
 impl WritePayload {
@@ -397,8 +399,8 @@ impl WritePayload {
         }
     }
 
-    /// How many versions it passes over if it changes the key.
-    pub(super) fn skip(&self) -> u64 {
+    /// Returns how many version numbers this write skips if it changes the key.
+    pub(super) fn skipped_versions(&self) -> u64 {
         if let Self::Merged(merged) = self { merged.earlier.into() } else { 0 }
     }
 

@@ -171,7 +171,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Handles the acknowledgement of a revocation. Late and repeated ones have no effect.
     pub fn acknowledged<V>(&mut self, node: &N, id: u64, kept: bool) -> Effects<N, V, O> {
         let mut out = Vec::new();
-        let is_awaited = self.awaits(node, id);
+        let is_awaited = self.awaits_ack(node, id);
         let Some(serving) = self.serving.as_mut().filter(|_| is_awaited) else { return out };
         serving.waiting.remove(node);
         self.taken(node, kept);
@@ -255,7 +255,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
                     return out;
                 }
                 let gid = numbers.grant();
-                let right = self.give(node.clone(), *session, gid, (*right, told.1));
+                let right = self.give(node.clone(), *session, gid, *right, told.1);
                 self.given = Some(told);
                 out.push(HomeEffect::Grant { request, right, item: item.clone(), gid });
             }
@@ -317,26 +317,27 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         matches!(serving.request.want, HomeRequest::Execute(_)).then_some(serving.request.id)
     }
 
-    /// Whether the key can be written in the backing store now. The home may remember an item, and use it to answer
-    /// [`HomeEffect::Read`], only until this is true after a step.
+    /// Returns whether the key may currently be written in the backing store. Once this is true
+    /// after a step, the home must drop any cached item with which it answers [`HomeEffect::Read`].
     pub fn may_be_written(&self) -> bool {
         matches!(self.holders, Holders::Exclusive(..))
             || !self.unfenced.is_empty()
             || self.executing().is_some()
     }
 
-    /// Records the version of the value that an owner keeps, before its downgrade is acknowledged. Otherwise a copy
-    /// that it has written would be revoked as stale. Returns false if the acknowledgement is late.
-    pub fn keeps_version(&mut self, node: &N, id: u64, version: u64) -> bool {
-        let is_awaited = self.awaits(node, id);
+    /// Records the version that an owner keeps after a downgrade. Call this before handling the
+    /// acknowledgement; otherwise a copy that the owner wrote would be revoked as stale. Returns
+    /// false if the acknowledgement is late.
+    pub fn record_version(&mut self, node: &N, id: u64, version: u64) -> bool {
+        let is_awaited = self.awaits_ack(node, id);
         if is_awaited {
             self.given = Some((version, true));
         }
         is_awaited
     }
 
-    /// Whether the current request waits for the acknowledgement of this revocation.
-    fn awaits(&self, node: &N, id: u64) -> bool {
+    /// Returns whether the current request is waiting for `node` to acknowledge revocation `id`.
+    fn awaits_ack(&self, node: &N, id: u64) -> bool {
         let waiting = self.serving.as_ref().and_then(|serving| serving.waiting.get(node));
         waiting.is_some_and(|(expected, _)| *expected == id)
     }
@@ -383,7 +384,8 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         node: N,
         session: Session,
         gid: GrantId,
-        (wanted, present): (Right, bool),
+        wanted: Right,
+        present: bool,
     ) -> Right {
         let holder = Holder { session, gid };
         // A request that was sent before the node got the key does not revoke that grant.

@@ -12,7 +12,7 @@ use crate::format::{Format, Rule};
 use crate::lanes::Priority;
 use crate::{Code, Fault};
 
-/// A change of a key, in the general form that every [`Action`] can be given.
+/// A change of a key in its most general form. Every [`Action`] can be expressed as an `Edit`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Edit {
     /// What happens to the value.
@@ -28,15 +28,15 @@ pub struct Edit {
 /// What an [`Edit`] does to the value. Append only: the variant's number is stored on disk.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EditKind {
-    /// Sets it.
+    /// Sets the value.
     Set(Value),
     /// Deletes the key.
     Delete,
     /// Adds to the decimal number that the key holds; a missing key counts as 0.
     Increment(i64),
-    /// Keeps it, under a new version. The key must exist.
+    /// Keeps the value and assigns a new version. The key must exist.
     Touch,
-    /// Sets it as the result of a load, unless the key was changed since the load began.
+    /// Stores the result of a load, unless the key has changed since the load began.
     Fill {
         /// The value.
         value: Value,
@@ -45,15 +45,19 @@ pub enum EditKind {
         /// How long the value is kept after it has expired, for readers who wait for the next load.
         stale_ms: u64,
     },
-    /// Sets it. Unlike `Set`, it does not make a lock of a key that must be absent: the condition only guards a read.
+    /// Sets the value. Unlike `Set`, this does not pin the key as a possible lock when the
+    /// condition is `Absent`, because the condition only validates an earlier read.
     Store(Value),
-    /// Deletes the key, unless it was set anew after this version. So it may be late, or be repeated. Since format 4.
+    /// Deletes the key unless it was created or overwritten after version `up_to`, which makes the
+    /// edit safe to delay or repeat. Since format 4.
     #[doc(hidden)]
     Remove {
-        /// The version. A later increment, touch or conditional write builds on the old value, and does not count.
+        /// The highest version to delete. A later increment, touch or conditional write builds on
+        /// the old value, so it does not protect the key.
         #[doc(hidden)]
         up_to: u64,
-        /// Only if the policy is `evict`, and the key is not fenced. Format 4 also spares a pinned key.
+        /// If true, deletes the key only if the policy is `evict` and the key has no fence. Format
+        /// 4 also keeps a pinned key.
         #[doc(hidden)]
         if_evictable: bool,
     },
@@ -72,19 +76,20 @@ impl Edit {
         Self { kind, condition: Condition::Always, expiry, fence: None }
     }
 
-    /// Whether it is a plain write: the new value owes nothing to the one that the key has.
+    /// Returns whether this is an unconditional write, whose value does not depend on the old one.
     pub(super) fn replaces(&self) -> bool {
         matches!(self.kind, EditKind::Set(_) | EditKind::Store(_))
             && self.condition == Condition::Always
     }
 
-    /// Whether it deletes the key.
+    /// Returns whether this edit deletes the key.
     #[doc(hidden)]
     pub const fn deletes(&self) -> bool {
         matches!(self.kind, EditKind::Delete | EditKind::Remove { .. })
     }
 
-    /// The effect on an item, and the outcome. Fences, tickets and the bounds of `Remove` are checked by the backing store.
+    /// Returns the edit's effect on `item` and its outcome. The backing store checks fences,
+    /// tickets and the limits of `Remove` separately.
     pub(super) fn apply(&self, item: &Item<Value>) -> (Changed<Value>, Outcome) {
         if !self.condition.holds(item) {
             return (Changed::Not, Outcome::Unmet(item.value.is_some().then_some(item.version)));
@@ -122,7 +127,7 @@ impl Action {
         }
     }
 
-    /// The first format that has it.
+    /// Returns the first format that supports this action.
     #[doc(hidden)]
     pub fn since(&self) -> Format {
         let Self::Edit(edit) = self else { return Format::FIRST };
@@ -133,7 +138,8 @@ impl Action {
         }
     }
 
-    /// Clients of Redis renew a lock by a new time to live, and release it by a delete.
+    /// Returns the scheduling priority. Touches and deletes have their own, because Redis clients
+    /// renew a lock by setting its TTL and release it by deleting the key.
     pub(super) fn priority(&self) -> Priority {
         match self {
             Self::Edit(edit) if edit.kind == EditKind::Touch => Priority::Renewal,
@@ -143,7 +149,7 @@ impl Action {
         }
     }
 
-    /// The value that it sets.
+    /// Returns the value that this action sets, if any.
     #[doc(hidden)]
     pub fn value(&self) -> Option<&Value> {
         match self {
@@ -223,7 +229,7 @@ fn check_within(action: &Action, ttl_max_ms: u64) -> Result<(), Fault> {
         if bytes > VALUE_MAX {
             let text = format!("the value has {bytes} bytes, the limit is {VALUE_MAX}");
             return Err(Fault::new(Code::LimitReached, text)
-                .hint("store it elsewhere, and a reference to it here"));
+                .hint("store the value elsewhere and cache a reference to it"));
         }
         if tags > TAGS_MAX {
             return bad(
@@ -236,23 +242,24 @@ fn check_within(action: &Action, ttl_max_ms: u64) -> Result<(), Fault> {
     if let EditKind::Fill { stale_ms, .. } = edit.kind
         && stale_ms > TTL_MAX_MS
     {
-        let text = format!("a stale value is wanted for {stale_ms} ms, the limit is {TTL_MAX_MS}");
-        return bad(text, "use about the time that a load takes");
+        let text =
+            format!("the maximum age of a stale value is {stale_ms} ms, the limit is {TTL_MAX_MS}");
+        return bad(text, "set the maximum age to roughly the duration of one load");
     }
     match edit.expiry {
         Expiry::After(0) | Expiry::AfterIfNone(0) => bad(
             "the time to live is 0".to_owned(),
-            "it must be at least 1 ms; without one the key stays until it is deleted",
+            "use at least 1 ms, or omit the time to live for a key that does not expire",
         ),
         Expiry::After(ttl) | Expiry::AfterIfNone(ttl) if ttl > ttl_max_ms => bad(
             format!("the time to live is {ttl} ms, the limit is {ttl_max_ms} ms"),
-            "without one the key stays until it is deleted",
+            "omit the time to live for a key that does not expire",
         ),
         Expiry::At(moment) if moment > TTL_STORED_MAX_MS => bad(
             format!(
-                "the key would expire {moment} ms after 1970, the limit is {TTL_STORED_MAX_MS}"
+                "the expiry time is {moment} (Unix time in ms), the limit is {TTL_STORED_MAX_MS}"
             ),
-            "without a time the key stays until it is deleted",
+            "omit the expiry time for a key that does not expire",
         ),
         Expiry::At(_)
         | Expiry::Kept

@@ -2,16 +2,18 @@
 //! remove what they are told to.
 //!
 //! A store keeps the keys that may be evicted in the order of their last change. From [`HIGH_PERCENT`] of the limit on,
-//! a node looks at some of them, asks all nodes how often each was used, and evicts those that are worth least, until
-//! the store is at [`LOW_PERCENT`]. The youngest tenth is spared, unless a write waits and there is nothing else.
+//! a node looks at some of them, asks all nodes how often each was used, and evicts those that are
+//! worth least, until the store is at [`LOW_PERCENT`]. The youngest tenth is spared, unless a write
+//! waits and there is nothing else.
 //!
 //! Half of a sample comes from the keys that have just ceased to be young, because most keys that nobody reads again
 //! are there. So a scan passes through without displacing what is in use, as in W-TinyLFU.
 //!
 //! # Locks
-//! A small value that was set on condition that the key is missing, with a time to live, may be a lock. It is
-//! never evicted, until a plain write replaces it. That is a guess, so once pins take [`PINNED_PERCENT`], a long-lived
-//! key is stored unpinned. A pin that was granted stays.
+//! A small value that was set with a TTL, on condition that the key is missing, may be a lock. Such
+//! a key is *pinned*: it is not evicted until an unconditional write replaces it. This is only a
+//! heuristic, so once pins use [`PINNED_PERCENT`] of the limit, new long-lived keys are stored
+//! unpinned. Existing pins are kept.
 
 use std::fmt;
 
@@ -22,15 +24,18 @@ use super::op::{Action, Condition, Key};
 
 /// Maximum size of a value that may be a lock.
 pub const LOCK_BYTES_MAX: usize = 128;
-/// Django creates a session as a lock is taken, and may never write it again. Its key contains this.
+/// The substring that identifies Django's session keys. They are not pinned, although Django
+/// creates them in the same way as locks and may never write them again.
 pub(super) const SESSION_NAME: &str = "django.contrib.sessions.cache";
-/// With less time to live, such a key may be a lock that is named after a session.
+/// Minimum TTL of a Django session key. A shorter-lived key may be a lock named after a session.
 pub(super) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
-/// Once pins take this share of the limit, a cache that evicts refuses new fences and does not pin long-lived keys.
+/// Once pinned data uses this percentage of the limit, an evicting cache refuses new fences and
+/// stops pinning long-lived keys.
 pub const PINNED_PERCENT: u64 = 50;
-/// Short-lived keys are pinned up to this share, and refused beyond it.
+/// Short-lived locks are pinned until pinned data uses this percentage of the limit, and are
+/// refused after that.
 pub const PINNED_PERCENT_MAX: u64 = 75;
-/// The longest time to live of a short-lived key.
+/// Maximum TTL with which a key counts as short-lived for pinning.
 pub(super) const SHORT_TTL_MAX_MS: u64 = 3_600_000;
 /// Eviction begins at this share of the limit,
 pub const HIGH_PERCENT: u64 = 95;
@@ -50,13 +55,13 @@ const YOUNG: u64 = 10;
 /// What a full cache does. Append only: the variant's number is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Policy {
-    /// As before format 3: it refuses writes. With Raft, less is counted than is in use; Redis has no limit but
-    /// its own.
+    /// Refuses writes, as before format 3. With Raft, the counted size is lower than the memory in
+    /// use. With Redis, only the server's own limit applies.
     #[default]
     Legacy,
-    /// It evicts the keys that are used least.
+    /// Evicts the least used keys.
     Evict,
-    /// It refuses writes.
+    /// Refuses writes.
     Refuse,
 }
 
@@ -64,7 +69,7 @@ impl Policy {
     /// All policies.
     pub const ALL: [Self; 3] = [Self::Legacy, Self::Evict, Self::Refuse];
 
-    /// Its name in commands, JSON and metrics.
+    /// Returns the policy's name in commands, JSON and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Legacy => "legacy",
@@ -77,13 +82,13 @@ impl Policy {
 /// How full the backing store is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Usage {
-    /// What it does when it is full.
+    /// What the store does when it is full.
     pub policy: Policy,
-    /// Its size and its limit, as the policy counts them.
+    /// The store's size and limit, as the policy counts them.
     pub size: Size,
-    /// The memory that keys, fences and loads take. Only with [`Policy::Legacy`] does it differ from `size`.
+    /// The memory used by keys, fences and loads. Differs from `size` only with [`Policy::Legacy`].
     pub counted_bytes: u64,
-    /// The part of it that cannot be evicted: possible locks, fences and loads.
+    /// The part of `counted_bytes` that cannot be evicted: possible locks, fences and loads.
     pub pinned_bytes: u64,
     /// Number of keys that can be evicted.
     pub evictable: u64,
@@ -92,25 +97,26 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The share of the limit that is in use; `None`: there is no limit.
+    /// Returns the percentage of the limit that is in use, or `None` if there is no limit.
     pub fn percent(&self) -> Option<u64> {
         self.size.bytes.saturating_mul(100).checked_div(self.size.limit)
     }
 
-    /// Whether so many more bytes fit.
+    /// Returns whether `bytes` more bytes fit.
     #[doc(hidden)]
     pub fn has_room(&self, bytes: u64) -> bool {
         self.size.limit == 0 || self.size.bytes.saturating_add(bytes) <= self.size.limit
     }
 
-    /// Whether so many more bytes fit once all keys are evicted that can be.
+    /// Returns whether `bytes` more bytes would fit after evicting all evictable keys.
     #[doc(hidden)]
     pub fn can_have_room(&self, bytes: u64) -> bool {
         let fits = self.pinned_bytes.saturating_add(bytes) <= self.size.limit;
         self.has_room(bytes) || (fits && self.evictable > 0)
     }
 
-    /// The bytes above this share of the room that what is pinned leaves; 0 if it does not evict.
+    /// Returns by how many bytes unpinned data exceeds `percent` of the capacity that is not
+    /// pinned. Returns 0 if the store does not evict.
     #[doc(hidden)]
     pub fn above(&self, percent: u64) -> u64 {
         if self.policy != Policy::Evict || self.size.limit == 0 {
@@ -121,8 +127,8 @@ impl Usage {
     }
 }
 
-/// Whether a store with this usage would store the key without the pin that it usually gets.
-pub fn misses_pin(usage: &Usage, key: &Key, action: &Action) -> bool {
+/// Returns whether `action` sets a possible lock that a store with this usage would not pin.
+pub fn is_stored_unpinned(usage: &Usage, key: &Key, action: &Action) -> bool {
     let Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) } = action else {
         return false;
     };
@@ -134,7 +140,7 @@ pub fn misses_pin(usage: &Usage, key: &Key, action: &Action) -> bool {
         && !key.as_str().contains(SESSION_NAME)
 }
 
-/// For people: `1200 keys, 60.8 of 64.0 MiB (95 %), policy evict, 300 evicted`.
+/// Formats the usage as `1200 keys, 60.8 of 64.0 MiB (95 %), policy evict, 300 evicted`.
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Size { keys, bytes, limit } = self.size;
@@ -189,8 +195,8 @@ fn spread((first, length): Run, count: u64, random: u64) -> Vec<Run> {
     (0..runs).map(|run| (first + run * step + offset, RUN)).collect()
 }
 
-/// The keys of a sample to evict, given how often each was used recently: enough to free `bytes`, but only the
-/// worst part of the sample.
+/// Chooses the keys to evict from a sample with recent use counts. Returns enough keys to free
+/// `bytes`, but never more than the least valuable quarter of the sample.
 pub fn victims(mut sample: Vec<(Candidate, u32)>, bytes: u64) -> Vec<Candidate> {
     // Counts stop at 15 on each node, so that a high one stands for many more reads. Among equals the oldest goes.
     let worth = |(one, reads): &(Candidate, u32)| {

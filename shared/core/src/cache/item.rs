@@ -83,7 +83,7 @@ pub enum Expiry {
     Never,
     /// The key expires after this many milliseconds.
     After(u64),
-    /// The same if the key has no time to live; otherwise it is unchanged.
+    /// Like `After` if the key has no time to live; otherwise the time to live is unchanged.
     AfterIfNone(u64),
     /// The key expires at this time, in milliseconds since 1970. Since format 4.
     #[doc(hidden)]
@@ -91,7 +91,8 @@ pub enum Expiry {
 }
 
 impl Expiry {
-    /// When a key expires that would have expired at `before`. For `At`, both times are since 1970.
+    /// Returns a key's new expiry time, given its previous one, `before`. For `At`, `now` and the
+    /// result are Unix times.
     #[doc(hidden)]
     pub fn until(self, now: u64, before: Option<u64>) -> Option<u64> {
         let after = |ms: u64| Some(now.saturating_add(ms.max(1)));

@@ -10,27 +10,28 @@ pub const KEY_MAX: usize = 1_024;
 
 /// A key of the cache: 1 to 1 024 bytes of UTF-8 without control characters.
 ///
-/// It is encoded like a [`Name`]. Programs before format 3 can read it only if it is one.
+/// A key is encoded like a [`Name`]. Releases before format 3 can only read keys of up to 255
+/// bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<str>);
 
 checked_text!(Key, "key");
 
 impl Key {
-    /// Creates a key from a text; `what` describes it in the error.
+    /// Parses a key. `what` names the argument in the error message.
     ///
     /// # Errors
-    /// `InvalidArgument` with the broken rule.
+    /// Returns `InvalidArgument`, naming the rule that `text` violates.
     pub fn parse(what: &str, text: &str) -> Result<Self, Fault> {
         checked(what, text, ("key", KEY_MAX)).map(Self)
     }
 
-    /// The key as a name; `None`: it has more than 255 bytes.
+    /// Converts the key to a name. Returns `None` if it is longer than 255 bytes.
     pub fn as_name(&self) -> Option<Name> {
         Name::of_checked(&self.0)
     }
 
-    /// Whether it has more than 255 bytes.
+    /// Returns whether the key is longer than 255 bytes.
     pub fn is_long(&self) -> bool {
         self.0.len() > NAME_MAX
     }

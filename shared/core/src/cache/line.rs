@@ -11,7 +11,8 @@
 //! | M | exclusive, dirty | – | – |
 //! | `M_F` | exclusive, dirty | – | the dirty value |
 //!
-//! Three rules are easy to overlook. `tests/suites/mutants` shows that the model checks each of them:
+//! Three rules are easy to overlook. `tests/suites/mutants` shows that the model checks each of
+//! them:
 //! - A pending miss remembers the highest grant number of all revocations it has seen. A grant with
 //!   that number or a lower one is not kept.
 //! - A reader that arrives after a revocation was acknowledged does not get an older grant's value.
@@ -306,7 +307,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         self.pending_write() == Some(id)
     }
 
-    /// The id of the write to which the backing store has not replied.
+    /// Returns the id of the write that is waiting for the backing store's reply, if any.
     pub fn pending_write(&self) -> Option<u64> {
         self.writing.as_ref().map(|writing| writing.id)
     }

@@ -29,7 +29,7 @@ mod write;
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
 
-/// By how many milliseconds the store's time of day may differ from the leader's.
+/// How far the store's wall clock may drift from the leader's before it is corrected.
 const CLOCK_TOLERANCE_MS: u64 = 10;
 
 /// One log entry of the backing store.
@@ -49,7 +49,7 @@ pub struct BackingMachine {
     pub(super) records: Records,
     pub(super) marks: Marks,
     pub(super) invalidations: Invalidations,
-    /// Sorted by id.
+    /// The pending removals, sorted by id.
     pub(super) removals: Vec<Removal>,
     /// `None`: the cluster has no origin yet, so it is unknown whether it is new.
     pub(super) policy: Option<Policy>,
@@ -86,7 +86,8 @@ impl BackingMachine {
         self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
     }
 
-    /// Number of keys at the time of the last entry, without those of the doctor, which no listing shows.
+    /// Returns the number of keys as of the last entry. Excludes the doctor's probe keys, which
+    /// listings do not show either.
     pub fn keys(&self) -> u64 {
         let all = self.records.by_key.range_from::<str>(Bound::Included(PROBE_NAME));
         let probes =
@@ -106,12 +107,12 @@ impl BackingMachine {
         self.records.bytes() + self.marks.bytes()
     }
 
-    /// The memory that its keys take.
+    /// Returns the memory used by all keys, fences and loads, in bytes.
     pub fn cost(&self) -> u64 {
         self.records.cost().0 + self.marks.bytes()
     }
 
-    fn pinned(&self) -> u64 {
+    fn pinned_bytes(&self) -> u64 {
         self.records.cost().1 + self.marks.bytes()
     }
 
@@ -144,23 +145,31 @@ impl BackingMachine {
         self.gate.serving()
     }
 
-    /// What a node learns with its heartbeat, given the leader's stamps.
+    /// Builds the store's status for a heartbeat reply, including the leader's `stamps`.
     pub fn news(&self, stamps: Vec<(Name, u64)>) -> News {
         News {
             versions: self.gate.versions(),
             removals: self.removals.clone(),
             stamps,
-            expiring: self.records.expiring(),
+            expiring: self.records.expiring_count(),
             expired: self.records.expired,
         }
     }
 
-    /// The command that must come first if cluster time `now` is `wall_ms` since 1970: cluster time stands still without
-    /// a leader, and moments must not. `sets_moment`: a write with one follows.
-    pub fn clock_correction(&self, now: u64, wall_ms: u64, sets_moment: bool) -> Option<Command> {
+    /// Returns a `SetClock` command if the store's clock has drifted from Unix time `wall_ms` at
+    /// cluster time `now`. Cluster time stops while there is no leader, but absolute expiry times
+    /// must not move. The clock only matters if a key has such a time, or if a write is about to
+    /// set one (`sets_absolute_expiry`).
+    pub fn clock_correction(
+        &self,
+        now: u64,
+        wall_ms: u64,
+        sets_absolute_expiry: bool,
+    ) -> Option<Command> {
         let ahead = wall_ms.saturating_sub(now);
         let is_off = ahead.abs_diff(self.records.clock) > CLOCK_TOLERANCE_MS;
-        (is_off && (sets_moment || self.records.has_moments())).then_some(Command::SetClock(ahead))
+        (is_off && (sets_absolute_expiry || self.records.has_absolute_expiries()))
+            .then_some(Command::SetClock(ahead))
     }
 
     /// When an empty log entry would remove something. Rounded to seconds, because many keys may
@@ -182,7 +191,8 @@ impl BackingMachine {
         }
         let results = batch.commands.iter().map(|command| self.execute_command(command)).collect();
         if !self.format.has(Rule::CountExpiredKeys) {
-            // Its snapshots lack the count, so replicas would differ.
+            // Snapshots in older formats omit this counter, so keeping it would make replicas
+            // diverge.
             self.records.expired = 0;
         }
         results
@@ -212,11 +222,11 @@ impl BackingMachine {
             }
             Query::Keys { of, after, limit } => {
                 let rest = |last| Query::Keys { of: of.clone(), after: Some(last), limit: *limit };
-                self.page(now, (of, false), after.as_ref(), *limit).map_err(rest)?
+                self.page(now, of, false, after.as_ref(), *limit).map_err(rest)?
             }
             Query::KeysAndExpired { of, after } => {
                 let rest = |last| Query::KeysAndExpired { of: of.clone(), after: Some(last) };
-                self.page(now, (of, true), after.as_ref(), PAGE_MAX).map_err(rest)?
+                self.page(now, of, true, after.as_ref(), PAGE_MAX).map_err(rest)?
             }
             Query::Size => QueryResult::Size(self.size(now)),
             Query::Usage => QueryResult::Usage(self.usage(now)),
@@ -234,11 +244,12 @@ impl BackingMachine {
     fn page(
         &self,
         now: u64,
-        of: (&Selector, bool),
+        of: &Selector,
+        with_expired: bool,
         after: Option<&Key>,
         limit: u32,
     ) -> Result<QueryResult, Key> {
-        let (keys, more) = self.records.page(now, of, after, limit)?;
+        let (keys, more) = self.records.page(now, of, with_expired, after, limit)?;
         Ok(QueryResult::Keys { keys, more })
     }
 
@@ -252,7 +263,7 @@ impl BackingMachine {
             policy: self.policy.unwrap_or_default(),
             size: self.size(now),
             counted_bytes: self.cost(),
-            pinned_bytes: self.pinned(),
+            pinned_bytes: self.pinned_bytes(),
             evictable: self.records.evictable(),
             evicted: self.evicted,
         }
@@ -330,7 +341,7 @@ impl BackingMachine {
             return CommandResult::Is(false);
         }
         let up_to = self.gate.versions();
-        scope.listings().iter().for_each(|of| self.invalidations.note(up_to, of));
+        scope.covering_selectors().iter().for_each(|of| self.invalidations.note(up_to, of));
         self.removals.push(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
         self.removals.sort_by_key(|removal| removal.id);
         CommandResult::Claimed(up_to)

@@ -201,6 +201,6 @@ impl Invalidations {
     /// Whether one since this ticket may cover the key with this value.
     pub(super) fn cover(&self, ticket: u64, key: &Key, value: &Value) -> bool {
         let mut since = self.latest.iter().rev().take_while(|(version, _)| *version >= ticket);
-        self.floor >= ticket || since.any(|(_, of)| of.has(key.as_str(), &value.tags))
+        self.floor >= ticket || since.any(|(_, of)| of.matches(key.as_str(), &value.tags))
     }
 }

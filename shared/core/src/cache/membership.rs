@@ -9,8 +9,8 @@
 //!   mistake, it does no harm. When a node starts, existing heartbeats may be from dead nodes:
 //!   except for members, they count only after they change.
 //! - A home serves in a new epoch once every member has confirmed that it uses the new view and the
-//!   excluded nodes have been [silent](super::silence) for a lease, or all earlier leases have expired.
-//!   Then the backing store refuses writes of earlier epochs.
+//!   excluded nodes have been [silent](super::silence) for a lease, or all earlier leases have
+//!   expired. Then the backing store refuses writes of earlier epochs.
 //! - If the backing store has lost acknowledged data, it is unknown which leases are still valid.
 //!   Then all known nodes count as silent, and a node that knows nothing also waits for their
 //!   longest lease. So all nodes should have the same lease if the backing store can lose data.
@@ -66,7 +66,8 @@ pub struct Membership {
     /// Heartbeats of other runs, including those with the name of this node.
     heartbeats: VecMap<Name, (Member, Heartbeat)>,
     silence: Silence,
-    /// The epoch in which a member has taken over, having found all earlier leases ended.
+    /// The epoch in which the store reports that a member has taken over, which proves that all
+    /// earlier leases have ended.
     served: Option<u64>,
     /// How often the backing store was read.
     store_reads: u64,
@@ -224,13 +225,14 @@ impl Membership {
         self.seen_at + with_margin(self.view.longest_lease())
     }
 
-    /// When no node uses an earlier view any more, by what is known now.
+    /// Returns the earliest time by which all nodes are known to have stopped using earlier views.
     fn takeover_time(&self) -> u64 {
         if self.served == Some(self.view.epoch) {
             return 0;
         }
         let ready = |one: &Member| *one == self.me || self.ready.contains(&one.node);
-        let early = self.silence.over(&self.view).filter(|_| self.view.members.iter().all(ready));
+        let early =
+            self.silence.last_lease_end(&self.view).filter(|_| self.view.members.iter().all(ready));
         early.unwrap_or(u64::MAX).min(self.all_over())
     }
 
@@ -338,7 +340,8 @@ impl Membership {
             .collect();
         live.retain(|member| member.node != self.me.node);
         live.insert(self.me.clone());
-        // A new leader of the store cannot vouch for a silence yet. Excluding the node now would stop all homes.
+        // Keep members that may still have a lease. A new leader of the store cannot yet prove that
+        // a node has been silent, and excluding the node now would stop all homes.
         for one in &self.view.members {
             let may_have_lease = self.silence.lease_end(one).is_some_and(|end| sent < end);
             if may_have_lease && live.iter().all(|other| other.node != one.node) {
@@ -364,7 +367,7 @@ impl Membership {
             let settled = now >= self.all_over() && served;
             let next = if forgotten {
                 let keeps = reply.run == RAFT_RUN;
-                view_anew((&self.view, &reply.view), &reply.run, &live, keeps)
+                view_anew(&self.view, &reply.view, &reply.run, &live, keeps)
             } else {
                 next_view(&self.view, &live, settled)
             };

@@ -1,8 +1,9 @@
-//! Lets changes of one key that wait at the same time share a write.
+//! Merges concurrent changes of one key into a single write.
 //!
-//! A key takes one write at a time, so a counter would be as slow as the backing store. Changes can be merged if the
-//! result of each follows from that of the last: overwrites, and increments. The store knows them as one write, so a
-//! repetition executes all of them or none.
+//! A key has only one write in flight at a time, so without merging a counter would be limited by
+//! the latency of the backing store. Overwrites and increments can be merged, because the result of
+//! each can be derived from the final result. The store sees them as one write, so a retry executes
+//! all of them or none.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,9 +17,10 @@ const MERGED_MAX: usize = 256;
 /// One change that has the effect of several.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Merged {
-    /// The change.
+    /// The combined operation.
     pub op: Op,
-    /// How many came before the last one. The store passes over as many versions, so that each has its own.
+    /// The number of merged changes minus one. The store skips this many version numbers, so that
+    /// each change gets its own.
     pub earlier: u16,
 }
 
@@ -36,7 +38,7 @@ impl Operation for Merged {
         self.op.apply(item)
     }
 
-    /// Only the store passes over versions.
+    /// A merged change is always written through, because only the store can skip versions.
     fn may_wait(&self, item: &Item<Value>) -> bool {
         self.earlier == 0 && self.op.may_wait(item)
     }
@@ -46,14 +48,14 @@ impl Operation for Merged {
     }
 }
 
-/// What a change does, if it can be merged.
+/// The kinds of change that can be merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Overwrite,
     Add(i64, (Condition, Expiry)),
 }
 
-fn kind(action: &Action) -> Option<Kind> {
+fn merge_kind(action: &Action) -> Option<Kind> {
     let Edit { kind, condition, expiry, fence: None } = action.edit() else { return None };
     match (kind, condition, expiry) {
         (EditKind::Set(_), Condition::Always, Expiry::Never | Expiry::After(_)) => {
@@ -66,13 +68,14 @@ fn kind(action: &Action) -> Option<Kind> {
     }
 }
 
-/// Whether a change only sets a missing key. Rate limiters send one before each increment.
+/// Returns whether `action` only sets a missing key. Rate limiters send one before each increment.
 pub const fn only_creates(action: &Action) -> bool {
     matches!(action, Action::Set { condition: Condition::Absent, .. })
 }
 
-/// Returns the outcome of a change that [`only_creates`] and was waiting when a write with this outcome was sent.
-/// It is ordered right after that write, where it fails. Returns `None` if it needs a write of its own.
+/// Returns the outcome of a set-if-absent change that was queued when another write of the key was
+/// sent. If that write stored a value, the change is ordered right after it and fails. Otherwise
+/// returns `None`, and the change must be sent separately.
 pub const fn outcome_of_creation(write: Outcome, version: u64) -> Option<Outcome> {
     if matches!(write, Outcome::Set | Outcome::Number(_)) {
         Some(Outcome::Unmet(Some(version)))
@@ -81,48 +84,49 @@ pub const fn outcome_of_creation(write: Outcome, version: u64) -> Option<Outcome
     }
 }
 
-/// Whether a change leaves nothing of what the key had.
+/// Returns whether `action` is an unconditional, unfenced set of both the value and the TTL.
 pub fn overwrites(action: &Action) -> bool {
-    kind(action) == Some(Kind::Overwrite)
+    merge_kind(action) == Some(Kind::Overwrite)
 }
 
-/// Whether a change can share a write with others.
+/// Returns whether `action` can share a write with other changes.
 pub fn can_merge(action: &Action) -> bool {
-    kind(action).is_some() || only_creates(action)
+    merge_kind(action).is_some() || only_creates(action)
 }
 
-/// Whether the write with this id is a merged one whose last change has the id `change`. Its outcome is that change's.
-pub(super) const fn ends_with(write: u128, change: u128) -> bool {
+/// Returns whether `write` is the id of a merged write whose last change has the id `change`. If
+/// so, both have the same outcome.
+pub(super) const fn is_last_change_of(write: u128, change: u128) -> bool {
     write >> 64 == change << 64 >> 64
 }
 
-/// Changes that share a write, in their order.
+/// An ordered group of changes that are sent as one write.
 #[derive(Debug, Clone)]
 pub struct Group {
     last: Op,
-    /// What they do together.
+    /// The combined effect of the changes, or `None` if the first one cannot be merged.
     kind: Option<Kind>,
-    /// The id of each, and what it adds.
+    /// The request id and the increment of each change. The increment is 0 for other kinds.
     parts: Vec<(u128, i64)>,
 }
 
-fn part(op: &Op, kind: Option<Kind>) -> (u128, i64) {
+fn id_and_increment(op: &Op, kind: Option<Kind>) -> (u128, i64) {
     (op.request, if let Some(Kind::Add(by, _)) = kind { by } else { 0 })
 }
 
 impl Group {
-    /// A group of one change.
+    /// Creates a group that contains only `first`.
     pub fn new(first: Op) -> Self {
-        let kind = kind(&first.action);
-        Self { parts: vec![part(&first, kind)], kind, last: first }
+        let kind = merge_kind(&first.action);
+        Self { parts: vec![id_and_increment(&first, kind)], kind, last: first }
     }
 
-    /// Adds a change; false if it needs a write of its own.
+    /// Adds a change to the group. Returns false if it cannot be merged and needs its own write.
     pub fn join(&mut self, op: &Op) -> bool {
-        let own = kind(&op.action);
+        let own = merge_kind(&op.action);
         let together = match (self.kind, own) {
             (Some(Kind::Overwrite), Some(Kind::Overwrite)) => own,
-            // With one sign, no partial sum overflows unless the whole does.
+            // Require equal signs, so that no partial sum overflows unless the total does.
             (Some(Kind::Add(sum, options)), Some(Kind::Add(by, its)))
                 if options == its && (sum < 0) == (by < 0) =>
             {
@@ -130,18 +134,19 @@ impl Group {
             }
             _ => None,
         };
-        // Only the store can recognise a repetition.
+        // Do not merge a retry with its original, because only the store can deduplicate them.
         let is_repeated = self.parts.iter().any(|(id, _)| *id == op.request);
         if together.is_none() || is_repeated || self.parts.len() >= MERGED_MAX {
             return false;
         }
-        self.parts.push(part(op, own));
+        self.parts.push(id_and_increment(op, own));
         (self.kind, self.last) = (together, op.clone());
         true
     }
 
-    /// Their write. Its id is none of theirs: if one of them was executed before, the others still are. But it begins
-    /// with half of the last one's, whose caller may repeat it until the key changes again.
+    /// Returns the combined write. A write of several changes gets a new id, so that it is executed
+    /// even if one of them was executed before. That id starts with the low half of the last
+    /// change's id, so that its caller can safely retry until the key changes again.
     pub fn merged(&self) -> Merged {
         let earlier = u16::try_from(self.parts.len() - 1).unwrap_or(u16::MAX);
         if earlier == 0 {
@@ -158,8 +163,9 @@ impl Group {
         Merged { op: Op { request, action }, earlier }
     }
 
-    /// The outcome and the version of each, from those of their write. `None`: it was refused, perhaps for the sake of
-    /// one of them, so each must try by itself.
+    /// Derives each change's outcome and version from those of the combined write. Returns `None`
+    /// if a write of several changes was refused: a single change may be the cause, so each must be
+    /// retried individually.
     pub fn split(&self, mut outcome: Outcome, version: u64) -> Option<Vec<(Outcome, u64)>> {
         if self.parts.len() > 1 && !matches!(outcome, Outcome::Set | Outcome::Number(_)) {
             return None;

@@ -8,13 +8,14 @@
 //!
 //! - [`mod@line`]: a key at a node; [`line_events`]: its inputs and effects.
 //! - [`directory`]: a key at its home.
-//! - [`session`]: leases, on both sides; [`silence`]: when that of a dead node has ended.
+//! - [`session`]: leases, on both sides; [`silence`]: when a dead node's lease has expired.
 //! - [`removal`]: flushes and invalidations that the backing store remembers.
 //! - [`store`]: the local store of a node, with its eviction policy.
 //! - [`backing`]: fences, versions and repeated writes; [`command`]: commands and queries of the
 //!   backing store.
-//! - [`edit`]: changes of a value; [`merge`]: several in one write; [`marks`]: fences and loads; [`eviction`]: which keys leave a full
-//!   backing store; [`cost`]: the memory that they take.
+//! - [`edit`]: changes of a value; [`merge`]: several changes in one write; [`marks`]: fences and
+//!   loads; [`eviction`]: which keys a full backing store evicts; [`cost`]: the memory that keys
+//!   use.
 //! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis; [`pacing`]: how fast commands
 //!   go to a slow one.
 //!

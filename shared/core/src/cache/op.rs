@@ -213,7 +213,8 @@ pub enum Outcome {
     /// Between nodes only: a removal covers the value, which must be deleted first.
     #[doc(hidden)]
     BeingRemoved,
-    /// Between nodes only: a new lock or fence would exceed the share of the cache that is never evicted.
+    /// Between nodes only: a new lock or fence would exceed the share of the cache that is never
+    /// evicted.
     #[doc(hidden)]
     PinsFull,
 }
@@ -223,8 +224,8 @@ pub fn no_room(used: u64, limit: u64) -> String {
     if used == limit {
         // Nodes with STORE=raft use this to report that they refuse writes, regardless of the
         // limit.
-        return "the cache takes no more: see `dsctl doctor cluster health` whether the disks or \
-                the memory of its nodes are nearly full"
+        return "the cache is refusing new data: run `dsctl doctor cluster health` to check whether \
+                the disks or the memory of its nodes are nearly full"
             .to_owned();
     }
     format!("the cache is full: {used} of {limit} bytes are in use")

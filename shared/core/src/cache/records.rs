@@ -35,14 +35,14 @@ pub(super) type LastWrite = (WriteId, Option<Outcome>);
 pub(super) struct Record {
     pub(super) value: Value,
     pub(super) version: u64,
-    /// When the key expires: in cluster time, unless it `is_moment`.
+    /// When the key expires, in Unix time if `is_moment` is set and in cluster time otherwise.
     pub(super) until: Option<u64>,
     pub(super) last: LastWrite,
-    /// The version at which it was last set anew, if it was changed since; otherwise 0.
+    /// The version at which the key was last created or overwritten, or 0 if that is `version`.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) set_at: u64,
-    /// `until` is a time since 1970, which goes on while the cluster is down.
+    /// Whether `until` is in Unix time, which keeps advancing while the cluster is down.
     #[serde(skip)]
     #[record(tag = 2, since = 4)]
     pub(super) is_moment: bool,
@@ -83,9 +83,9 @@ pub(super) struct Records {
     /// `None` is never stored: it comes before all keys of a tag.
     by_tag: BTreeSet<(Tag, Option<Key>)>,
     due: RankMap<(u64, Key), ()>,
-    /// The same for the keys that end at a moment.
-    due_moments: RankMap<(u64, Key), ()>,
-    /// The time since 1970, less cluster time.
+    /// Like `due`, but for keys with an absolute expiry, ordered by Unix time.
+    due_absolute: RankMap<(u64, Key), ()>,
+    /// Unix time minus cluster time, in milliseconds.
     pub(super) clock: u64,
     /// Number of keys that have expired so far.
     pub(super) expired: u64,
@@ -115,14 +115,14 @@ impl Record {
         u64::try_from(bytes).unwrap_or(u64::MAX).saturating_add(OVERHEAD)
     }
 
-    /// The version at which it was last set anew.
+    /// Returns the version at which the key was last created or overwritten.
     pub(super) fn first_version(&self) -> u64 {
         if self.set_at == 0 { self.version } else { self.set_at }
     }
 }
 
 impl Records {
-    /// When a record expires, in cluster time.
+    /// Returns when `record` expires, in cluster time.
     pub(super) fn until(&self, record: &Record) -> Option<u64> {
         Some(record.until?.saturating_sub(if record.is_moment { self.clock } else { 0 }))
     }
@@ -136,18 +136,18 @@ impl Records {
         self.until(record).is_some_and(|until| until <= now)
     }
 
-    fn due_of(&mut self, record: &Record) -> &mut RankMap<(u64, Key), ()> {
-        if record.is_moment { &mut self.due_moments } else { &mut self.due }
+    fn expiry_index_mut(&mut self, record: &Record) -> &mut RankMap<(u64, Key), ()> {
+        if record.is_moment { &mut self.due_absolute } else { &mut self.due }
     }
 
-    /// Whether any key ends at a moment.
-    pub(super) fn has_moments(&self) -> bool {
-        self.due_moments.first().is_some()
+    /// Returns whether any key has an absolute expiry time.
+    pub(super) fn has_absolute_expiries(&self) -> bool {
+        self.due_absolute.first().is_some()
     }
 
-    /// Number of keys that have an end.
-    pub(super) fn expiring(&self) -> u64 {
-        u64::try_from(self.due.len() + self.due_moments.len()).unwrap_or(u64::MAX)
+    /// Returns the number of keys that have an expiry time.
+    pub(super) fn expiring_count(&self) -> u64 {
+        u64::try_from(self.due.len() + self.due_absolute.len()).unwrap_or(u64::MAX)
     }
 
     /// Creates the collection from stored keys, with the traits of format 3 if they were stored.
@@ -228,7 +228,7 @@ impl Records {
     }
 
     fn first_due(&self) -> Option<(u64, &Key)> {
-        let firsts = [(&self.due, 0), (&self.due_moments, self.clock)].map(|(due, ahead)| {
+        let firsts = [(&self.due, 0), (&self.due_absolute, self.clock)].map(|(due, ahead)| {
             due.first().map(|((until, key), ())| (until.saturating_sub(ahead), key))
         });
         firsts.into_iter().flatten().min()
@@ -257,16 +257,16 @@ impl Records {
     /// Number of existing keys, and of expired ones that are kept.
     pub(super) fn count(&self, now: u64) -> u64 {
         let over = self.due.count_while(|(until, _)| *until <= now)
-            + self.due_moments.count_while(|(until, _)| until.saturating_sub(self.clock) <= now);
+            + self.due_absolute.count_while(|(until, _)| until.saturating_sub(self.clock) <= now);
         u64::try_from(self.by_key.len().saturating_sub(over)).unwrap_or(u64::MAX)
     }
 
     /// Stores an existing key.
     pub(super) fn put(&mut self, key: Key, record: &Record, traits: Traits) {
-        // The record is replaced in place, and the indexes share the text of the key that the tree has.
+        // Reuse the stored key, so that the tree and the indexes share one allocation for it.
         let key = self.by_key.get_key_value(&key).map_or(key, |(known, _)| known.clone());
         if let Some(before) = self.by_key.insert(key.clone(), record.clone()) {
-            self.unlist(&key, &before);
+            self.remove_from_indexes(&key, &before);
         }
         self.forget(&key);
         let cost = record.cost(&key);
@@ -276,7 +276,8 @@ impl Records {
             self.by_tag.insert((tag.clone(), Some(key.clone())));
         }
         if let Some(until) = record.until {
-            self.due_of(record).insert((until.saturating_add(traits.stale_ms), key.clone()), ());
+            self.expiry_index_mut(record)
+                .insert((until.saturating_add(traits.stale_ms), key.clone()), ());
         }
         if traits.is_lock {
             self.cost_of_locks += cost;
@@ -291,12 +292,12 @@ impl Records {
     /// Records that a key was deleted.
     pub(super) fn remove(&mut self, key: &Key) {
         if let Some(record) = self.by_key.remove(key) {
-            self.unlist(key, &record);
+            self.remove_from_indexes(key, &record);
         }
     }
 
-    /// Takes a record out of the indexes and the counts.
-    fn unlist(&mut self, key: &Key, record: &Record) {
+    /// Removes a record from the indexes and the size counters.
+    fn remove_from_indexes(&mut self, key: &Key, record: &Record) {
         let (traits, cost) = (self.traits.remove(key).unwrap_or_default(), record.cost(key));
         self.bytes = self.bytes.saturating_sub(record.size(key));
         self.cost -= cost;
@@ -304,7 +305,8 @@ impl Records {
             self.by_tag.remove(&(tag.clone(), Some(key.clone())));
         }
         if let Some(until) = record.until {
-            self.due_of(record).remove(&(until.saturating_add(traits.stale_ms), key.clone()));
+            self.expiry_index_mut(record)
+                .remove(&(until.saturating_add(traits.stale_ms), key.clone()));
         }
         if traits.is_lock {
             self.cost_of_locks -= cost;
@@ -370,7 +372,8 @@ impl Records {
     pub(super) fn page(
         &self,
         now: u64,
-        (of, with_expired): (&Selector, bool),
+        of: &Selector,
+        with_expired: bool,
         after: Option<&Key>,
         limit: u32,
     ) -> Result<(Vec<KeyView>, bool), Key> {
@@ -387,14 +390,16 @@ impl Records {
                 };
                 let all = self.by_key.range_from::<str>(from);
                 let begin = all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str()));
-                page((self, now, is_gone), begin, limit)
+                page(self, now, is_gone, begin, limit)
             }
             Selector::Tag(tag) => {
                 let from = Bound::Excluded((tag.clone(), after.cloned()));
                 let all = self.by_tag.range((from, Bound::Unbounded));
                 let keys = all.map_while(|(of, key)| key.as_ref().filter(|_| of == tag));
                 page(
-                    (self, now, is_gone),
+                    self,
+                    now,
+                    is_gone,
                     keys.filter_map(|key| self.by_key.get_key_value(key)),
                     limit,
                 )
@@ -404,7 +409,9 @@ impl Records {
 }
 
 fn page<'a>(
-    (all, now, is_gone): (&Records, u64, impl Fn(&Key, &Record) -> bool),
+    all: &Records,
+    now: u64,
+    is_gone: impl Fn(&Key, &Record) -> bool,
     records: impl Iterator<Item = (&'a Key, &'a Record)>,
     limit: u32,
 ) -> Result<(Vec<KeyView>, bool), Key> {

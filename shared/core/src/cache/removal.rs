@@ -1,8 +1,9 @@
-//! Removals of many keys. The backing store remembers each until it is done, so it outlives its caller and its node.
+//! Bulk removals of keys. The backing store records each removal until it is finished, so that it
+//! survives the loss of its caller or its node.
 //!
-//! A removal covers the values that were in its scope when the store recorded it: those up to a version. One node
-//! deletes them one by one. Meanwhile the store takes no change that builds on such a value, and nodes that know of the
-//! removal serve none: both make the node delete it first.
+//! A removal covers the values in its scope up to the version at which it was recorded. One node
+//! deletes them one by one. Meanwhile the store refuses changes that depend on such a value, and
+//! nodes that know of the removal do not serve it. In both cases the node deletes the value first.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +12,10 @@ use super::op::{KEY_MAX, Tag};
 use super::view::View;
 use crate::name::Name;
 
-/// Maximum number of removals that the store remembers: the reply to each heartbeat has them all.
+/// Maximum number of pending removals. It is small because every heartbeat reply lists them all.
 pub const REMOVALS_MAX: usize = 64;
 
-/// Some keys.
+/// The set of keys that a removal applies to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Scope {
     pub(super) any: Vec<Selector>,
@@ -22,7 +23,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The keys of any of the selectors, and all that do not have the prefix `outside`.
+    /// Creates a scope of the keys that match a selector in `any` or lack the prefix `outside`.
     pub fn new(mut any: Vec<Selector>, outside: Option<String>) -> Self {
         let has_no_keys =
             |prefix: &str| prefix.len() > KEY_MAX || prefix.contains(char::is_control);
@@ -33,14 +34,14 @@ impl Scope {
         Self { any, outside }
     }
 
-    /// Whether a key with these tags is among them.
-    pub fn has(&self, key: &str, tags: &[Tag]) -> bool {
+    /// Returns whether a key with these tags is in the scope.
+    pub fn contains(&self, key: &str, tags: &[Tag]) -> bool {
         self.outside.as_ref().is_some_and(|prefix| !key.starts_with(prefix))
-            || self.any.iter().any(|of| of.has(key, tags))
+            || self.any.iter().any(|of| of.matches(key, tags))
     }
 
-    /// The listings that have all of them, and perhaps others.
-    pub fn listings(&self) -> Vec<Selector> {
+    /// Returns selectors that together match every key in the scope, and possibly other keys.
+    pub fn covering_selectors(&self) -> Vec<Selector> {
         if self.outside.is_some() {
             vec![Selector::Prefix(String::new())]
         } else {
@@ -49,27 +50,28 @@ impl Scope {
     }
 }
 
-/// A removal that is not done yet.
+/// A bulk removal of keys that has not finished yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Removal {
-    /// A repetition of its request has the same.
+    /// Identifies the removal. A retry of the request uses the same id.
     pub id: u64,
-    /// The node that has begun it.
+    /// The node that started the removal.
     pub by: Name,
-    /// Its keys.
+    /// The keys to remove.
     pub scope: Scope,
-    /// The last version that it takes.
+    /// The highest version that the removal covers.
     pub up_to: u64,
 }
 
 impl Removal {
-    /// The node that carries it out.
+    /// Returns the node that executes the removal: the one that started it if it is still a member,
+    /// and otherwise the first member of the view.
     pub fn worker<'a>(&self, view: &'a View) -> Option<&'a Name> {
         view.member(&self.by).or(view.members.first()).map(|member| &member.node)
     }
 }
 
-/// Whether one of these removals takes this version of a key.
+/// Returns whether any of `removals` covers this version of `key`.
 pub fn covers(removals: &[Removal], key: &str, tags: &[Tag], version: u64) -> bool {
-    removals.iter().any(|removal| version <= removal.up_to && removal.scope.has(key, tags))
+    removals.iter().any(|removal| version <= removal.up_to && removal.scope.contains(key, tags))
 }

@@ -23,10 +23,10 @@ use crate::tree::Tree;
 use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
 
-/// Latest version of the snapshot format, which has the optional fields of the keys.
+/// The latest snapshot version, which adds the optional fields of key records.
 pub const SNAPSHOT_VERSION: u32 = 4;
-/// The version with a [`Tail`]. There is no version 2: that number is what nodes of the first format read, and
-/// refuse, in a snapshot of format 2.
+/// The first snapshot version with a [`Tail`]. Version 2 is unused: format 1 nodes read that number
+/// from a format 2 snapshot, and therefore refuse it.
 const TAIL_VERSION: u32 = 3;
 const FIRST_VERSION: u32 = 1;
 /// Added to the versions when a backup is restored and the clock does not help, so that versions
@@ -46,7 +46,7 @@ pub struct Snapshot {
     end: End,
 }
 
-/// What format 4 has after the appendix.
+/// The fields that format 4 stores after the appendix of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct End {
     removals: Vec<Removal>,
@@ -67,7 +67,7 @@ struct Head {
     gone: Tree<Key, Tombstone>,
 }
 
-/// What follows since format 3.
+/// The snapshot fields that were added in format 3.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Tail {
     policy: Option<Policy>,
@@ -131,7 +131,7 @@ impl BackingMachine {
             invalidations: self.invalidations.clone(),
         });
         let head = Head {
-            version: self.version(),
+            version: self.snapshot_version(),
             index: self.index,
             now_ms: self.now_ms,
             limit: self.limit,
@@ -144,8 +144,8 @@ impl BackingMachine {
         Snapshot { head, tail, end: End { removals: self.removals.clone(), clock, expired } }
     }
 
-    /// The version of snapshots in the active format.
-    fn version(&self) -> u32 {
+    /// Returns the snapshot version that the active format uses.
+    fn snapshot_version(&self) -> u32 {
         match self.format {
             format if format.has(Rule::Records) => SNAPSHOT_VERSION,
             format if format.has(Rule::CacheEdits) => TAIL_VERSION,
@@ -219,7 +219,7 @@ impl BackingMachine {
     /// Same as [`restore`](Self::restore). `Internal`: an impossible counter. This is checked
     /// because a backup comes from outside and reaches all nodes.
     pub fn restore_backup(&self, backup: Snapshot, floor: u64) -> Result<Self, Fault> {
-        if backup.tail.is_some() && backup.head.version > self.version() {
+        if backup.tail.is_some() && backup.head.version > self.snapshot_version() {
             let text = "the backup needs the latest format: finish the upgrade of the cache nodes";
             return Err(Fault::new(Code::Incompatible, text));
         }

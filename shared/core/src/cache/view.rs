@@ -194,17 +194,18 @@ pub struct HeartbeatReply {
     pub run: String,
     /// The heartbeats, one per name.
     pub beats: Vec<MemberHeartbeat>,
-    /// What format 4 adds. Between nodes it travels beside the reply, whose bytes are released.
+    /// The fields added in format 4. Nodes send them separately, because the encoding of this reply
+    /// must stay compatible with earlier releases.
     #[serde(skip)]
     pub news: Option<News>,
 }
 
-/// What a node learns with each renewal of its lease.
+/// The state of the backing store that a node receives with each heartbeat reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct News {
     /// The version of the last change.
     pub versions: u64,
-    /// The removals that are not done, by id.
+    /// The pending removals, sorted by id.
     pub removals: Vec<Removal>,
     /// The [stamps](super::silence) of the heartbeats.
     pub stamps: Vec<(Name, u64)>,
@@ -245,12 +246,7 @@ pub fn next_view(now: &View, live: &VecSet<Member>, settled: bool) -> View {
 /// different view. All nodes in either view may still have leases, and there may have been others.
 /// So the new view is marked as [anew](View::is_anew), unless the backing store `keeps` its data
 /// and only the proposer is behind.
-pub fn view_anew(
-    (now, found): (&View, &View),
-    run: &str,
-    live: &VecSet<Member>,
-    keeps: bool,
-) -> View {
+pub fn view_anew(now: &View, found: &View, run: &str, live: &VecSet<Member>, keeps: bool) -> View {
     let before = [&now.members, &now.silent, &found.members, &found.silent].into_iter().flatten();
     let silent: VecSet<Member> = before.chain(live.iter().filter(|_| !keeps)).cloned().collect();
     View {
@@ -346,18 +342,18 @@ mod tests {
         let (a, b) = (member("a", 1), member("b", 1));
         let live: VecSet<Member> = [a.clone()].into_iter().collect();
         let (none, one) = (View::default(), view(slice::from_ref(&a)));
-        let restarted = view_anew((&one, &none), "s", &live, false);
+        let restarted = view_anew(&one, &none, "s", &live, false);
         assert_eq!((restarted.epoch, restarted.run.as_str()), (5, "s"));
         assert_eq!((&restarted.members, &restarted.silent), (&vec![a.clone()], &vec![a.clone()]));
         let found = View { epoch: 2, ..view(slice::from_ref(&b)) };
-        let both = view_anew((&one, &found), "s", &live, false);
+        let both = view_anew(&one, &found, "s", &live, false);
         assert_eq!(both.silent, [a.clone(), b.clone()], "by what others began meanwhile");
         assert_eq!(both.excluded().collect::<Vec<_>>(), [&b], "a is a member");
         assert!(!both.writes_through() && one.writes_through(), "who wrote back is not known");
-        let first = view_anew((&none, &none), "s", &live, false);
+        let first = view_anew(&none, &none, "s", &live, false);
         assert!(first.is_first() && restarted.is_first() && !both.is_first());
         assert_eq!((first.epoch, first.silent), (1, vec![a]), "there may have been a view");
-        let first = view_anew((&none, &none), "raft", &live, true);
+        let first = view_anew(&none, &none, "raft", &live, true);
         assert!(first.silent.is_empty(), "there was none");
         let (early, late) = (next_view(&both, &live, false), next_view(&both, &live, true));
         assert!(early.is_anew() && early.silent == both.silent && !late.is_anew());
@@ -375,8 +371,8 @@ mod tests {
         let left = view_without(&first, &back, true);
         let later = next_view(&left, &[a.clone(), c.clone()].into(), true);
         assert!(left.back && later.back, "the view before may never have been taken over");
-        assert!(view_anew((&View::default(), &later), "s", &[a].into(), false).back);
-        assert!(!view_anew((&View::default(), &through), "s", &[c].into(), false).back);
+        assert!(view_anew(&View::default(), &later, "s", &[a].into(), false).back);
+        assert!(!view_anew(&View::default(), &through, "s", &[c].into(), false).back);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::cache::eviction::{
 use crate::cache::item::{Expiry, Item};
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
-use crate::cache::merge::{Merged, ends_with};
+use crate::cache::merge::{Merged, is_last_change_of};
 use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::removal::covers;
@@ -42,22 +42,26 @@ impl BackingMachine {
             ),
         };
         let id = match known.last {
-            Some((last, _)) if self.format.has(Rule::MergedWrites) && ends_with(last, id) => last,
+            Some((last, _))
+                if self.format.has(Rule::MergedWrites) && is_last_change_of(last, id) =>
+            {
+                last
+            }
             Some(_) | None => id,
         };
-        let decision = self.gate.decide_write((&partition_of(key), by), &known, &id, &change);
+        let decision = self.gate.decide_write(&partition_of(key), by, &known, &id, &change);
         let outcome = match decision {
             WriteDecision::Fenced => return CommandResult::Fenced,
             WriteDecision::Repeated(outcome) => outcome,
-            WriteDecision::Take { .. } if self.builds_on_removed(key, &edit) => {
+            WriteDecision::Take { .. } if self.depends_on_removed_value(key, &edit) => {
                 Some(Outcome::BeingRemoved)
             }
-            WriteDecision::Take { .. } if self.spares(key, &edit) => {
+            WriteDecision::Take { .. } if self.is_exempt_from_remove(key, &edit) => {
                 Some(Outcome::Unmet(Some(known.item.version)))
             }
             WriteDecision::Take { mut changed, outcome } => {
                 if let Some(item) = &mut changed {
-                    item.version = item.version.saturating_add(write.skip());
+                    item.version = item.version.saturating_add(write.skipped_versions());
                 }
                 match self.take(key, &edit, changed, (id, outcome)) {
                     Ok(outcome) => outcome,
@@ -69,8 +73,9 @@ impl BackingMachine {
         CommandResult::Written { item, outcome, ttl_ms }
     }
 
-    /// Whether an edit depends on a value that a removal covers. Nodes delete those by their versions.
-    fn builds_on_removed(&self, key: &Key, edit: &Edit) -> bool {
+    /// Returns whether `edit` depends on a value that a pending removal covers. Deletes of an exact
+    /// version are exempt, because that is how nodes execute the removal.
+    fn depends_on_removed_value(&self, key: &Key, edit: &Edit) -> bool {
         let is_blind =
             edit.replaces() && !matches!(edit.expiry, Expiry::Kept | Expiry::AfterIfNone(_));
         let is_exact =
@@ -81,8 +86,9 @@ impl BackingMachine {
             && self.records.get(self.now_ms, key).is_some_and(is_covered)
     }
 
-    /// Whether the value of a key is beyond the bounds of a `Remove`.
-    fn spares(&self, key: &Key, edit: &Edit) -> bool {
+    /// Returns whether `edit` is a `Remove` that must keep the current value, because the value is
+    /// too new or is not evictable.
+    fn is_exempt_from_remove(&self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
         let is_evictable = self.policy == Some(Policy::Evict)
             && (self.format.has(Rule::EvictOutdatedPins) || !self.records.traits(key).is_lock)
@@ -113,8 +119,8 @@ impl BackingMachine {
                 if edit.fence.is_some() {
                     mark.outlive(before.map_or(Some(now), |record| self.records.until(record)));
                 }
-                if is_new_fence && self.do_pins_take(PINNED_PERCENT) {
-                    self.end_load(key, edit, &mark);
+                if is_new_fence && self.pins_reach_percent(PINNED_PERCENT) {
+                    self.cancel_load(key, edit, &mark);
                     return Ok(Some(Outcome::PinsFull));
                 }
                 self.make_room(key, None, &mark)?;
@@ -129,7 +135,7 @@ impl BackingMachine {
                 self.gate.took(version);
             }
             Some(Item { version, value: Some(value) }) => {
-                let record = self.succeeding(
+                let record = self.build_next_record(
                     before,
                     edit,
                     Record { value, version, last, ..Record::default() },
@@ -137,18 +143,18 @@ impl BackingMachine {
                 let mut traits = self.traits(key, edit, &record);
                 mark.outlive(self.records.until(&record));
                 let is_new_lock = traits.is_lock && before.is_none();
-                if (is_new_lock || is_new_fence) && self.do_pins_take(PINNED_PERCENT) {
+                if (is_new_lock || is_new_fence) && self.pins_reach_percent(PINNED_PERCENT) {
                     traits.is_lock = self.records.ttl_ms(now, &record) <= Some(SHORT_TTL_MAX_MS);
                     if is_new_fence
                         || !self.format.has(Rule::PinReserve)
-                        || (traits.is_lock && self.do_pins_take(PINNED_PERCENT_MAX))
+                        || (traits.is_lock && self.pins_reach_percent(PINNED_PERCENT_MAX))
                     {
-                        self.end_load(key, edit, &mark);
+                        self.cancel_load(key, edit, &mark);
                         return Ok(Some(Outcome::PinsFull));
                     }
                 }
                 self.make_room(key, Some(&record), &mark)
-                    .inspect_err(|_| self.end_load(key, edit, &mark))?;
+                    .inspect_err(|_| self.cancel_load(key, edit, &mark))?;
                 self.records.put(key.clone(), &record, traits);
                 self.gate.took(version);
             }
@@ -157,16 +163,17 @@ impl BackingMachine {
         Ok(last.1)
     }
 
-    /// For an edit that finds no room: the source has changed all the same.
-    fn end_load(&mut self, key: &Key, edit: &Edit, passed: &Mark) {
+    /// Cancels the key's load when an edit is refused for lack of space, because the source data
+    /// has changed even though the edit was not stored.
+    fn cancel_load(&mut self, key: &Key, edit: &Edit, passed: &Mark) {
         if !matches!(edit.kind, EditKind::Fill { .. }) {
             let known = self.marks.get(self.now_ms, key);
             self.marks.put(key, Mark { load: passed.load, ..known });
         }
     }
 
-    /// Gives a new record its end, and what it keeps of the one before.
-    fn succeeding(&self, before: Option<&Record>, edit: &Edit, new: Record) -> Record {
+    /// Completes the record `new` with its expiry time and the fields inherited from `before`.
+    fn build_next_record(&self, before: Option<&Record>, edit: &Edit, new: Record) -> Record {
         let is_moment = match edit.expiry {
             Expiry::At(_) => true,
             Expiry::Kept | Expiry::AfterIfNone(_) => before.is_some_and(|record| record.is_moment),
@@ -179,12 +186,13 @@ impl BackingMachine {
         Record { until, is_moment, set_at: continued.map_or(0, Record::first_version), ..new }
     }
 
-    /// Whether locks and marks take this share of the cache, without those that have expired.
-    fn do_pins_take(&mut self, percent: u64) -> bool {
+    /// Returns whether unexpired locks, fences and loads use at least `percent` of an evicting
+    /// cache. Removes expired entries as needed to decide that.
+    fn pins_reach_percent(&mut self, percent: u64) -> bool {
         let has_share = self.format.has(Rule::PinnedShare)
             && self.policy == Some(Policy::Evict)
             && self.limit > 0;
-        while has_share && self.pinned() >= self.limit / 100 * percent {
+        while has_share && self.pinned_bytes() >= self.limit / 100 * percent {
             if !self.sweep_one() {
                 return true;
             }
@@ -192,7 +200,8 @@ impl BackingMachine {
         false
     }
 
-    /// Removes a key or a mark that has expired; false: there is none. Keys since format 2.
+    /// Removes one expired key or mark, and returns false if there is none. Before format 2, keys
+    /// are not removed here.
     fn sweep_one(&mut self) -> bool {
         let now = self.now_ms;
         if self.format.has(Rule::SweepWhenFull)
@@ -204,7 +213,8 @@ impl BackingMachine {
         self.marks.sweep_one(now)
     }
 
-    /// The traits of a key after an edit. A lock stays one when it is renewed, which no plain write does.
+    /// Returns the traits of a key after an edit. A lock stays pinned when it is renewed, but an
+    /// unconditional write is not a renewal.
     fn traits(&self, key: &Key, edit: &Edit, record: &Record) -> Traits {
         if !self.format.has(Rule::Eviction) {
             return Traits::unknown(record);
@@ -246,7 +256,7 @@ impl BackingMachine {
             if after <= before || limit == 0 || used.saturating_add(after - before) <= limit {
                 return Ok(());
             }
-            // Expired keys do not count, even if the entry does not remove all of them.
+            // Expired keys must not count against the limit, even if the regular sweep left some.
             if !self.sweep_one() {
                 let evicts = self.policy == Some(Policy::Evict);
                 let full = CommandResult::Full { used, limit };

@@ -65,7 +65,8 @@ fn view(epoch: u64) -> View {
 impl World {
     fn takes_over(&self) -> bool {
         let view = view(self.observed_epoch);
-        !view.silent.is_empty() && self.silence.over(&view).is_some_and(|end| end <= self.now)
+        !view.silent.is_empty()
+            && self.silence.last_lease_end(&view).is_some_and(|end| end <= self.now)
     }
 }
 
@@ -92,7 +93,7 @@ impl Model for Setup {
             Act::Elect => world.term += 1,
             Act::Replace => world.epoch += 1,
             Act::Count => {
-                world.leaders[leader].note(&member().node);
+                world.leaders[leader].record_heartbeat(&member().node);
                 (world.heartbeats, world.counted) = (last.heartbeats + 1, Some((last.now, leader)));
             }
             Act::Renew => {
@@ -103,7 +104,8 @@ impl Model for Setup {
             }
             Act::Read => {
                 let term = if *self == Self::StampsWithoutTerm { 0 } else { world.term };
-                world.answer = Some((last.epoch, last.leaders[leader].of(&view(last.epoch), term)));
+                world.answer =
+                    Some((last.epoch, last.leaders[leader].for_view(&view(last.epoch), term)));
             }
             Act::Observe => {
                 let (epoch, stamps) = world.answer.take()?;

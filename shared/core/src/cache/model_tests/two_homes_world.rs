@@ -361,7 +361,7 @@ impl Setup {
             }
             Message::Acknowledge { node, id, kept, epoch, item } => {
                 let entry = &mut world.homes[place(epoch)].entry;
-                if let Some(item) = item.filter(|it| entry.keeps_version(&node, id, it.version)) {
+                if let Some(item) = item.filter(|it| entry.record_version(&node, id, it.version)) {
                     self.keep(world, epoch, item);
                 }
                 Self::home(world, epoch, |entry, _, _| entry.acknowledged(&node, id, kept));

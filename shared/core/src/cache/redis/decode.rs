@@ -1,6 +1,6 @@
 //! Decodes the replies of the scripts.
 
-use super::record::{member, outcome, removal, tags, view};
+use super::record::{member, outcome, parse_removal, tags, view};
 use crate::cache::command::{
     Command, CommandResult, KeyView, Query, QueryResult, Size, StoreReply, StoreRequest,
     WritePayload,
@@ -87,7 +87,8 @@ fn sample(reply: Reply) -> Read<Vec<Candidate>> {
     {
         let traits = traits.text()?;
         let bytes = traits.split('+').next().and_then(|bytes| bytes.parse().ok());
-        let bytes = bytes.ok_or_else(|| format!("the script answered {traits:?} for a size"))?;
+        let bytes = bytes
+            .ok_or_else(|| format!("the cache script returned an invalid size: {traits:?}"))?;
         all.push(Candidate { key: key(name)?, version: version.count()?, bytes });
     }
     Ok(all)
@@ -137,7 +138,7 @@ fn executed(write: Option<&WritePayload>, reply: Reply) -> Read<CommandResult> {
         ("c", None) => return Ok(CommandResult::Claimed(next().count()?)),
         ("n", None) => return Ok(CommandResult::Is(false)),
         ("a" | "s" | "h", Some(write)) => write,
-        (other, _) => return Err(format!("the script answered {other:?} to a command")),
+        (other, _) => return Err(format!("the cache script returned an unknown reply: {other:?}")),
     };
     let (version, outcome) = (next().count()?, outcome(&next().text()?)?);
     let ttl_ms = if kind == "a" { None } else { next().count_or_none()? };
@@ -186,22 +187,22 @@ fn key_view(reply: Reply) -> Read<KeyView> {
 fn seen(run: &str, reply: Reply) -> Read<HeartbeatReply> {
     let [view_is, serving, all, more] = reply.array()?;
     let mut beats = Vec::new();
-    for (count, of) in pairs(all)? {
+    for (count, of) in decode_pairs(all)? {
         beats.push(MemberHeartbeat { member: member(&of.bytes()?)?, count: count.count()? });
     }
     // Redis does not sort them.
     beats.sort();
     let view = view(&view_is.bytes()?)?;
-    let news = if matches!(more, Reply::List(_)) { Some(news(run, more)?) } else { None };
+    let news = if matches!(more, Reply::List(_)) { Some(decode_news(run, more)?) } else { None };
     Ok(HeartbeatReply { view, serving: serving.count()?, run: run.to_owned(), beats, news })
 }
 
-fn pairs(list: Reply) -> Read<impl Iterator<Item = (Reply, Reply)>> {
+fn decode_pairs(list: Reply) -> Read<impl Iterator<Item = (Reply, Reply)>> {
     let mut all = list.list()?.into_iter();
     Ok(std::iter::from_fn(move || all.next().zip(all.next())))
 }
 
-fn news(run: &str, reply: Reply) -> Read<News> {
+fn decode_news(run: &str, reply: Reply) -> Read<News> {
     let [versions, removals, beats, expiring, expired] = reply.array()?;
     let mut news = News {
         versions: versions.count()?,
@@ -209,15 +210,17 @@ fn news(run: &str, reply: Reply) -> Read<News> {
         expired: expired.count()?,
         ..News::default()
     };
-    for (id, text) in pairs(removals)? {
+    for (id, text) in decode_pairs(removals)? {
         let (id, text) = (id.text()?.parse().ok(), text.text()?);
-        let read = id.and_then(|id| removal(id, &text));
-        news.removals
-            .push(read.ok_or_else(|| format!("the script answered {text:?} for a removal"))?);
+        let read = id.and_then(|id| parse_removal(id, &text));
+        news.removals.push(
+            read.ok_or_else(|| format!("the cache script returned an invalid removal: {text:?}"))?,
+        );
     }
     news.removals.sort_by_key(|removal| removal.id);
-    // A heartbeat has its time, its count and its run, so it never comes back in one run of the server.
-    for (node, beat) in pairs(beats)? {
+    // A stored heartbeat includes its time, counter and node incarnation, so its hash does not
+    // repeat within one run of the server and can serve as a stamp.
+    for (node, beat) in decode_pairs(beats)? {
         let node = Name::parse("NODE_ID", &node.text()?).map_err(|fault| fault.message)?;
         news.stamps.push((node, hash_of(0, &(run, beat.bytes()?))));
     }

@@ -1,7 +1,7 @@
 //! Encodes requests as arguments of a script.
 
 use super::KEY;
-use super::record::{member_bytes, removal_text, selector_text, tags_text, view_bytes};
+use super::record::{encode_removal, encode_selector, member_bytes, tags_text, view_bytes};
 use crate::cache::command::{
     Command, EVICTING, HeartbeatRequest, PAGE_BYTES, PAGE_MAX, Query, Selector, StoreRequest,
     WriteId, WritePayload, Writer,
@@ -29,7 +29,7 @@ pub fn encode(request: &StoreRequest, limit: u64) -> Call {
 
 fn encode_command(command: &Command, limit: u64) -> Args {
     match command {
-        Command::Write { key, by, id, write } => encode_write((key, by, *id), write, limit),
+        Command::Write { key, by, id, write } => encode_write(key, by, *id, write, limit),
         Command::Fence { partition, node, session, skip } => vec![
             b"F".to_vec(),
             fence(*partition, node),
@@ -55,10 +55,12 @@ fn encode_command(command: &Command, limit: u64) -> Args {
         Command::RenewLoad { key, ticket, lease_ms } => {
             vec![b"N".to_vec(), text(key), number(*ticket), number(*lease_ms)]
         }
-        Command::Invalidating(of) => vec![b"V".to_vec(), selector_text(of).into_bytes()],
+        Command::Invalidating(of) => vec![b"V".to_vec(), encode_selector(of).into_bytes()],
         Command::BeginRemoval { id, by, scope } => {
-            let mut args = vec![b"B".to_vec(), number(*id), removal_text(by, scope)];
-            args.extend(scope.listings().iter().map(|of| selector_text(of).into_bytes()));
+            let mut args = vec![b"B".to_vec(), number(*id), encode_removal(by, scope)];
+            args.extend(
+                scope.covering_selectors().iter().map(|of| encode_selector(of).into_bytes()),
+            );
             args
         }
         Command::EndRemoval(id) => vec![b"D".to_vec(), number(*id)],
@@ -100,7 +102,7 @@ fn writer(by: &Writer, partition: u16) -> [Vec<u8>; 3] {
     }
 }
 
-fn encode_write((key, by, id): (&Key, &Writer, WriteId), write: &WritePayload, limit: u64) -> Args {
+fn encode_write(key: &Key, by: &Writer, id: WriteId, write: &WritePayload, limit: u64) -> Args {
     let (edit, put) = match write {
         WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => {
             (op.action.edit(), None)
@@ -111,10 +113,10 @@ fn encode_write((key, by, id): (&Key, &Writer, WriteId), write: &WritePayload, l
     };
     let (kind, own_number, stale_ms) = match (&edit.kind, put) {
         (_, Some(version)) => (b'P', version, 0),
-        (EditKind::Set(_), None) => (b'S', write.skip(), 0),
+        (EditKind::Set(_), None) => (b'S', write.skipped_versions(), 0),
         (EditKind::Store(_), None) => (b'O', 0, 0),
         (EditKind::Delete, None) => (b'D', 0, 0),
-        (EditKind::Increment(_), None) => (b'I', write.skip(), 0),
+        (EditKind::Increment(_), None) => (b'I', write.skipped_versions(), 0),
         (EditKind::Remove { up_to, if_evictable }, None) => {
             (if *if_evictable { b'E' } else { b'R' }, *up_to, 0)
         }

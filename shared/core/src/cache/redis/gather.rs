@@ -1,4 +1,5 @@
-//! Several writes, or reads of keys, in one call of a script. Each is executed by itself, in their order.
+//! Batches several writes, or several reads, into one script call. The script executes them
+//! independently and in order.
 
 use super::KEY;
 use crate::redis::{Call, Reply};
@@ -8,7 +9,7 @@ const WRITES_MAX: usize = 64;
 /// A call takes no further write when it has this size.
 const BYTES_MAX: usize = 128 * 1024;
 
-/// Writes for one call, or reads.
+/// A batch of writes, or a batch of reads, for one script call.
 #[derive(Debug, Default)]
 pub struct Gathered {
     args: Vec<Vec<u8>>,
@@ -22,7 +23,7 @@ impl Gathered {
         self.writes < WRITES_MAX && self.bytes < BYTES_MAX
     }
 
-    /// Adds the call that [`encode`](super::encode) has made of a write, or of a `Get`.
+    /// Adds a write or a `Get` that was encoded by [`encode`](super::encode).
     pub fn push(&mut self, write: Call) {
         self.writes += 1;
         self.bytes += write.args.iter().map(Vec::len).sum::<usize>();

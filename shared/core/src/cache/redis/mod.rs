@@ -44,8 +44,8 @@ pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
     ))
 });
 
-/// Goes before [`COMMANDS`] and takes one more argument: fails with the code `ROLLEDBACK` if the store has older data
-/// than it had.
+/// A prelude to [`COMMANDS`] that takes one more argument. It fails with the code `ROLLEDBACK` if
+/// the store has reverted to older data.
 pub const ROLLBACK: &str = include_str!("lua/rollback.lua");
 
 /// The script for reads. It writes nothing.

@@ -95,23 +95,23 @@ pub(super) fn tags(text: &str) -> Read<Arc<[Tag]>> {
     tags.map(|tag| Name::parse("tag", tag).map_err(|fault| fault.message)).collect()
 }
 
-pub(super) fn selector_text(of: &Selector) -> String {
+pub(super) fn encode_selector(of: &Selector) -> String {
     match of {
         Selector::Prefix(prefix) => format!("p{prefix}"),
         Selector::Tag(tag) => format!("t{tag}"),
     }
 }
 
-/// A removal without its version, which the script puts before it.
-pub(super) fn removal_text(by: &Name, scope: &Scope) -> Vec<u8> {
+/// Encodes a removal without its version, which the script prepends.
+pub(super) fn encode_removal(by: &Name, scope: &Scope) -> Vec<u8> {
     let mut lines = vec![by.to_string()];
-    lines.extend(scope.any.iter().map(selector_text));
+    lines.extend(scope.any.iter().map(encode_selector));
     lines.extend(scope.outside.iter().map(|prefix| format!("o{prefix}")));
     lines.join("\n").into_bytes()
 }
 
-/// Reads a removal as the script has stored it.
-pub(super) fn removal(id: u64, text: &str) -> Option<Removal> {
+/// Parses a removal in the format in which the script stores it.
+pub(super) fn parse_removal(id: u64, text: &str) -> Option<Removal> {
     let (up_to, lines) = text.split_once(' ')?;
     let (mut lines, mut scope) = (lines.split('\n'), Scope::new(Vec::new(), None));
     let by = Name::parse("NODE_ID", lines.next()?).ok()?;
@@ -128,7 +128,7 @@ pub(super) fn removal(id: u64, text: &str) -> Option<Removal> {
 
 /// Reads the outcome of a write in the script's format.
 pub(super) fn outcome(text: &str) -> Read<Option<Outcome>> {
-    let bad = || format!("the script answered {text:?} for an outcome");
+    let bad = || format!("the cache script returned an invalid outcome: {text:?}");
     let outcome = match text.split_at_checked(1).ok_or_else(bad)? {
         ("P", "") => return Ok(None),
         ("S", "") => Outcome::Set,
