@@ -26,11 +26,13 @@ pub(super) struct ActiveView {
     pub(super) closing: bool,
     /// It gives up its cache lines because the node stops.
     pub(super) leaving: bool,
-    /// How many sessions are about to end. The node writes through meanwhile, or a busy one would always have dirty keys.
-    pub(super) saving: usize,
-    /// Like `until` once the node has served, and across changes of the view: those only make requests wait.
-    up_until: u64,
-    /// From the last heartbeat.
+    /// Number of sessions that are flushing dirty keys before they end. Meanwhile the node uses
+    /// write-through, because a busy node would otherwise never run out of dirty keys.
+    pub(super) flushing_sessions: usize,
+    /// The time until which the node reports itself as available. Once the node has served, this
+    /// follows `until`, but a view change does not reset it, because that only delays requests.
+    available_until: u64,
+    /// The store's state as reported in the last heartbeat reply.
     pub(super) news: Arc<News>,
     /// The sessions with the members, in the same order.
     leases: Vec<Option<NodeLease>>,
@@ -50,26 +52,26 @@ impl ActiveView {
         (self.until, self.serving, self.closing) = (0, false, self.leaving);
     }
 
-    /// Takes the node's own lease in this view, and whether it is a home.
+    /// Records when the node's lease in this view expires, and whether it serves as a home.
     pub(super) fn renew(&mut self, until: u64, serving: bool, now: u64) {
         (self.until, self.serving) = (until, serving);
-        if serving || now < self.up_until {
-            self.up_until = self.up_until.max(until);
+        if serving || now < self.available_until {
+            self.available_until = self.available_until.max(until);
         }
     }
 
-    /// Why clients should use another node.
+    /// Returns the reason why clients should use another node, or `None` if this node can serve.
     pub(super) fn cannot_serve(&self, now: u64) -> Option<&'static str> {
         if self.leaving {
             Some("this node is stopping")
-        } else if now < self.up_until {
+        } else if now < self.available_until {
             None
         } else if now >= self.until {
             Some("this node has no lease, so it serves no keys")
         } else {
             Some(
-                "the cache nodes wait until all leases from before their start, and those of failed \
-                 nodes, have expired",
+                "the cache nodes are waiting for the leases of earlier runs and of failed nodes \
+                 to expire",
             )
         }
     }

@@ -1,7 +1,7 @@
 //! Serves batches as a home node.
 //!
-//! A key may have to wait for a revocation, and must not hold up the others. So a reply has the answers that are there,
-//! and a number under which the sender asks for the rest.
+//! A request that waits for a revocation must not delay the others in its batch. Each reply
+//! therefore contains the answers that are ready, and an id with which the sender fetches the rest.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -21,37 +21,37 @@ use super::outbox::BATCH_BYTES;
 use super::remote_calls::{Cache, count};
 use super::to_homes::VIEW_CHANGED;
 
-/// How long the rest of a batch is kept for its sender, who asks for it at once.
-const KEPT: Duration = Duration::from_secs(10);
+/// How long a partly answered batch is kept. Its sender normally asks for the rest immediately.
+const RETENTION: Duration = Duration::from_secs(10);
 
 /// A request that the directory has not answered.
 #[derive(Debug)]
-struct Asked {
-    place: u32,
+struct PendingRequest {
+    index: u32,
     is_change: bool,
     answer: oneshot::Receiver<HomeAnswer>,
 }
 
-/// What is left of a batch. The directory goes on with it, whether anybody waits or not.
+/// The unanswered requests of a batch. The directory processes them even if this is dropped.
 #[derive(Debug)]
-pub(super) struct Pending(Vec<Asked>);
+pub(super) struct Pending(Vec<PendingRequest>);
 
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Waits for an answer, and takes as many as are there and fit into a reply.
+    /// Waits for at least one answer, then returns all ready answers that fit into one reply.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn some(&mut self) -> Vec<(u32, HomeAnswer)> {
+    pub(super) async fn next_answers(&mut self) -> Vec<(u32, HomeAnswer)> {
         poll_fn(|cx| {
             let (mut answers, mut bytes) = (Vec::new(), 0);
-            self.0.retain_mut(|Asked { place, is_change, answer }| {
+            self.0.retain_mut(|PendingRequest { index, is_change, answer }| {
                 let polled = (bytes < BATCH_BYTES).then(|| answer.poll_unpin(cx));
                 let Some(Poll::Ready(answer)) = polled else { return true };
-                // A change may have been sent to the backing store.
+                // If the directory dropped a change, it may already have reached the backing store.
                 let answer = match answer {
                     Ok(answer) => answer,
                     Err(_) if *is_change => HomeAnswer::Unknown,
@@ -60,7 +60,7 @@ impl Pending {
                 if let HomeAnswer::Granted { item, .. } = &answer {
                     bytes += item.value.as_ref().map_or(0, |value| value.bytes.as_slice().len());
                 }
-                answers.push((*place, answer));
+                answers.push((*index, answer));
                 false
             });
             if answers.is_empty() && !self.0.is_empty() {
@@ -73,23 +73,23 @@ impl Pending {
     }
 }
 
-/// The rests of batches, between a reply and the next request.
+/// Partly answered batches, kept until their senders ask for the remaining answers.
 #[derive(Debug, Default)]
-pub(super) struct Rests(Mutex<Numbered>);
+pub(super) struct PartialBatches(Mutex<BatchesById>);
 
 #[derive(Debug, Default)]
-struct Numbered {
+struct BatchesById {
     last: u64,
     kept: BTreeMap<u64, (Instant, Pending)>,
 }
 
-impl Rests {
-    /// The next reply to a batch.
+impl PartialBatches {
+    /// Builds the next reply to a batch, and stores the requests that are still unanswered.
     pub(super) async fn reply(&self, mut pending: Pending) -> CacheAnswer {
-        let answers = pending.some().await;
+        let answers = pending.next_answers().await;
         let rest = (!pending.is_empty()).then(|| {
-            let Numbered { last, kept } = &mut *self.0.lock();
-            while let Some(old) = kept.first_entry().filter(|it| it.get().0.elapsed() > KEPT) {
+            let BatchesById { last, kept } = &mut *self.0.lock();
+            while let Some(old) = kept.first_entry().filter(|it| it.get().0.elapsed() > RETENTION) {
                 old.remove();
             }
             *last += 1;
@@ -99,18 +99,19 @@ impl Rests {
         CacheAnswer::Answers { answers, rest }
     }
 
-    /// Takes the rest with this number.
+    /// Removes and returns the partly answered batch with this number.
     pub(super) fn take(&self, number: u64) -> Result<Pending, Fault> {
         let kept = self.0.lock().kept.remove(&number);
-        kept.map(|(_, pending)| pending).ok_or_else(|| Fault::unknown("the answers are forgotten"))
+        kept.map(|(_, pending)| pending)
+            .ok_or_else(|| Fault::unknown("the home node no longer has the results of this batch"))
     }
 }
 
 impl Cache {
-    /// Hands the requests of a node to the directory.
+    /// Submits a batch of requests from `node` to the directory.
     ///
     /// # Errors
-    /// The answer for all of them, if this node does not serve in that epoch.
+    /// Returns one answer for the whole batch if this node is not serving in `epoch`.
     pub(super) fn begin_batch(
         &self,
         node: &Name,
@@ -126,14 +127,14 @@ impl Cache {
             if view.epoch < epoch {
                 shared.notifier.look();
             }
-            let why = format!("{} does not serve at the moment", shared.me.node);
+            let why = format!("{} is not serving cache requests at the moment", shared.me.node);
             return Err(CacheAnswer::NotNow(why).into());
         }
         let mut work = Vec::new();
-        let asked = calls.into_iter().zip(0..).map(|(call, place)| {
+        let asked = calls.into_iter().zip(0..).map(|(call, index)| {
             let (is_change, (answer, more)) = match call {
                 HomeCall::Line(key, session, right) => {
-                    (false, shared.home.line(node, session, (&key, right)))
+                    (false, shared.home.line(node, session, &key, right))
                 }
                 HomeCall::Execute(key, change) => {
                     count(&shared.counters.executed);
@@ -141,7 +142,7 @@ impl Cache {
                 }
             };
             work.extend(more);
-            Asked { place, is_change, answer }
+            PendingRequest { index, is_change, answer }
         });
         let pending = Pending(asked.collect());
         self.perform_at_home(work);
@@ -151,9 +152,11 @@ impl Cache {
     /// Answers a single request.
     pub(super) async fn answer_one(&self, node: &Name, epoch: u64, call: HomeCall) -> CacheAnswer {
         match self.begin_batch(node, epoch, vec![call]) {
-            Ok(mut pending) => {
-                pending.some().await.pop().map_or(CacheAnswer::Unknown, |(_, answer)| answer.into())
-            }
+            Ok(mut pending) => pending
+                .next_answers()
+                .await
+                .pop()
+                .map_or(CacheAnswer::Unknown, |(_, answer)| answer.into()),
             Err(refusal) => *refusal,
         }
     }
@@ -166,26 +169,26 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_that_waits_holds_up_no_other_and_an_abandoned_rest_is_forgotten() {
         let batch = || -> (Vec<_>, Pending) {
-            let asked = (0..3).map(|place| {
+            let asked = (0..3).map(|index| {
                 let (told, answer) = oneshot::channel();
-                (told, Asked { place, is_change: place == 0, answer })
+                (told, PendingRequest { index, is_change: index == 0, answer })
             });
             let (mut told, asked): (Vec<_>, Vec<_>) = asked.unzip();
             told.pop().unwrap().send(HomeAnswer::Unknown).unwrap();
             (told, Pending(asked))
         };
-        let (rests, (waiting, pending)) = (Rests::default(), batch());
+        let (partial_batches, (waiting, pending)) = (PartialBatches::default(), batch());
         let first = CacheAnswer::Answers { answers: vec![(2, HomeAnswer::Unknown)], rest: Some(1) };
-        assert_eq!(rests.reply(pending).await, first);
+        assert_eq!(partial_batches.reply(pending).await, first);
         drop(waiting);
         let answers = vec![(0, HomeAnswer::Unknown), (1, HomeAnswer::NotNow(VIEW_CHANGED.into()))];
-        let last = rests.reply(rests.take(1).unwrap()).await;
+        let last = partial_batches.reply(partial_batches.take(1).unwrap()).await;
         assert_eq!(last, CacheAnswer::Answers { answers, rest: None });
 
         let ((_one, abandoned), (_other, later)) = (batch(), batch());
-        rests.reply(abandoned).await;
-        tokio::time::sleep(KEPT * 2).await;
-        rests.reply(later).await;
-        assert_eq!([2, 3].map(|number| rests.take(number).is_ok()), [false, true]);
+        partial_batches.reply(abandoned).await;
+        tokio::time::sleep(RETENTION * 2).await;
+        partial_batches.reply(later).await;
+        assert_eq!([2, 3].map(|number| partial_batches.take(number).is_ok()), [false, true]);
     }
 }

@@ -34,7 +34,10 @@ impl Cache {
     /// Evicts keys that still have these versions.
     pub(super) async fn evict_here(&self, epoch: u64, keys: Vec<(Key, u64)>) -> CacheAnswer {
         if self.serves() != Some(epoch) {
-            return CacheAnswer::NotNow(format!("{} does not serve now", self.shared.me.node));
+            return CacheAnswer::NotNow(format!(
+                "{} is not serving cache requests at the moment",
+                self.shared.me.node
+            ));
         }
         let (mut answers, mut work) = (Vec::new(), Vec::new());
         for (key, version) in keys {
@@ -87,7 +90,7 @@ impl Cache {
         }
         for Revoked { key, request, .. } in revoked {
             // Nobody needs the outcome: the next look at the store shows it.
-            self.perform_at_home(home.executed(epoch, &key, (request, Executed::Unknown)));
+            self.perform_at_home(home.executed(epoch, &key, request, Executed::Unknown));
         }
     }
 }

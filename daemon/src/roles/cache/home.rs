@@ -269,10 +269,11 @@ impl Home {
         &self,
         node: &Name,
         session: Session,
-        (key, right): (&Key, Right),
+        key: &Key,
+        right: Right,
     ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
         let by = Some((node.clone(), session));
-        self.request(session.epoch, key, (by, HomeRequest::Line(right)), Awaited::Line)
+        self.request(session.epoch, key, by, HomeRequest::Line(right), Awaited::Line)
     }
 
     /// Executes a change here, in this epoch only.
@@ -282,12 +283,7 @@ impl Home {
         key: &Key,
         change: Merged,
     ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
-        self.request(
-            epoch,
-            key,
-            (None, HomeRequest::Execute(Task::Change(change))),
-            Awaited::Execute,
-        )
+        self.request(epoch, key, None, HomeRequest::Execute(Task::Change(change)), Awaited::Execute)
     }
 
     /// Evicts a key that has this version, in this epoch only.
@@ -297,19 +293,15 @@ impl Home {
         key: &Key,
         version: u64,
     ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
-        self.request(
-            epoch,
-            key,
-            (None, HomeRequest::Execute(Task::Evict(version))),
-            Awaited::Execute,
-        )
+        self.request(epoch, key, None, HomeRequest::Execute(Task::Evict(version)), Awaited::Execute)
     }
 
     fn request(
         &self,
         epoch: u64,
         key: &Key,
-        (by, want): (Option<(Name, Session)>, HomeRequest<Task>),
+        by: Option<(Name, Session)>,
+        want: HomeRequest<Task>,
         asked: impl FnOnce(oneshot::Sender<HomeAnswer>) -> Awaited,
     ) -> (oneshot::Receiver<HomeAnswer>, Vec<HomeWork>) {
         let (sender, answer) = oneshot::channel();
@@ -347,7 +339,9 @@ impl Home {
         &self,
         epoch: u64,
         key: &Key,
-        (node, id, kept): (&Name, u64, bool),
+        node: &Name,
+        id: u64,
+        kept: bool,
     ) -> Vec<HomeWork> {
         self.at(epoch, key, |entry, _, _| entry.acknowledged(node, id, kept))
     }
@@ -384,7 +378,8 @@ impl Home {
         &self,
         epoch: u64,
         key: &Key,
-        (request, executed): (u64, Executed),
+        request: u64,
+        executed: Executed,
     ) -> Vec<HomeWork> {
         let answer = match executed {
             Executed::Done(outcome, version) => HomeAnswer::Executed(outcome, version),

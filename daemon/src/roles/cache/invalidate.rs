@@ -94,7 +94,7 @@ impl CacheRole {
         until: Instant,
     ) -> Result<u64, Fault> {
         let (mut told, deleted) = self.begin_or_join(request, of);
-        let late = || unfinished(&deleted, Fault::unknown("the time ran out"));
+        let late = || unfinished(&deleted, Fault::unknown("the request timed out"));
         let done = tokio::time::timeout_at(until, told.wait_for(Option::is_some)).await;
         let done = done.map_err(|_| late())?.map_err(|_| late())?;
         done.clone().map_or_else(|| Err(late()), |(_, result)| result)
@@ -124,7 +124,7 @@ impl CacheRole {
                 // It continues even if nobody waits any more.
                 let deleting = async move {
                     let scope = Scope::new(vec![of], None);
-                    let result = role.cache.invalidate((request, &scope), &deleted_now, None).await;
+                    let result = role.cache.invalidate(request, &scope, &deleted_now, None).await;
                     sender.send_replace(Some((Instant::now(), result)));
                 };
                 spawn(deleting);
@@ -139,7 +139,8 @@ impl CacheRole {
         both
     }
 
-    /// Deletes keys for a request that is never repeated. `is_async`: returns 0 as soon as no node serves them.
+    /// Deletes the keys in `scope` and returns their number, for a request that is never retried.
+    /// With `is_async`, returns 0 as soon as no node serves those keys any more.
     pub(super) async fn flush(
         &self,
         scope: Scope,
@@ -148,7 +149,7 @@ impl CacheRole {
     ) -> Result<u64, Fault> {
         let (cache, (tell, recorded)) = (self.cache.clone(), oneshot::channel());
         let deleting = spawn(async move {
-            cache.invalidate((rand::random(), &scope), &AtomicU64::new(0), Some(tell)).await
+            cache.invalidate(rand::random(), &scope, &AtomicU64::new(0), Some(tell)).await
         });
         let hidden = async {
             recorded.await.ok()?;
@@ -158,22 +159,25 @@ impl CacheRole {
         tokio::select! {
         Ok(result) = deleting => result,
         Some(none) = hidden, if is_async => Ok(none),
-        () = tokio::time::sleep_until(until) => Err(Fault::unknown("the time ran out")),
+        () = tokio::time::sleep_until(until) => Err(Fault::unknown("the request timed out")),
         }
     }
 }
 
 impl Cache {
-    /// A node learns the format of Redis late, and its scripts follow the store.
-    fn has_loads(&self) -> bool {
+    /// Returns whether the store may track loads. Always true with Redis, because a node learns
+    /// that store's format late, while the scripts always use the current one.
+    fn tracks_loads(&self) -> bool {
         self.shared.backing.format().has(Rule::CacheLoads)
             || self.shared.backing.store() == Store::Redis
     }
 
-    /// `recorded` is told if the store has taken it as a [removal](super::removals).
+    /// Deletes the keys in `scope` and returns their number. Signals `recorded` if the store has
+    /// recorded the invalidation as a [removal](super::removals).
     async fn invalidate(
         &self,
-        (request, scope): (u128, &Scope),
+        request: u128,
+        scope: &Scope,
         deleted: &AtomicU64,
         recorded: Option<oneshot::Sender<()>>,
     ) -> Result<u64, Fault> {
@@ -182,8 +186,8 @@ impl Cache {
             running.finish(deleted).await?;
             return Ok(deleted.load(Ordering::Relaxed));
         }
-        let listings = scope.listings();
-        if self.has_loads() {
+        let listings = scope.covering_selectors();
+        if self.tracks_loads() {
             // First, so that a value is either refused or listed, whenever its load ends.
             for of in &listings {
                 self.run(Command::Invalidating(of.clone()), Instant::now() + BUDGET).await?;
@@ -191,15 +195,16 @@ impl Cache {
         }
         for of in &listings {
             let delete = |view: KeyView, until| async move {
-                Ok(scope.has(view.key.as_str(), &view.tags) && self.delete(of, view, until).await?)
+                Ok(scope.contains(view.key.as_str(), &view.tags)
+                    && self.delete(of, view, until).await?)
             };
-            self.walk(of, deleted, delete).await?;
+            self.delete_matching(of, deleted, delete).await?;
         }
         Ok(deleted.load(Ordering::Relaxed))
     }
 
-    /// Passes each key of a listing to `delete`, and counts those that it has deleted.
-    pub(super) async fn walk<F: Future<Output = Result<bool, Fault>>>(
+    /// Calls `delete` for each key that matches `of`, and counts the deletions in `deleted`.
+    pub(super) async fn delete_matching<F: Future<Output = Result<bool, Fault>>>(
         &self,
         of: &Selector,
         deleted: &AtomicU64,
@@ -210,7 +215,7 @@ impl Cache {
             let _turn = self.shared.removals.pages.acquire().await;
             // Not the caller's time: deletions that it cuts short would take effect, and not be counted.
             let until = end.min(Instant::now() + BUDGET);
-            let query = if self.has_loads() {
+            let query = if self.tracks_loads() {
                 Query::KeysAndExpired { of: of.clone(), after }
             } else {
                 Query::Keys { of: of.clone(), after, limit: PAGE_MAX }

@@ -26,7 +26,8 @@ use self::file::NoteFile;
 use crate::telemetry::wall_ms;
 
 /// Maximum number of dirty keys of a node. When the view changes, the node must write all of them
-/// in the rest of its lease, about a second, and loses those that are late. A busy machine did not manage 2 000.
+/// in the remainder of its lease, about a second, or lose them. 2 000 is too many for a busy
+/// machine.
 static DIRTY_MAX: TunableLimit = TunableLimit::new("cache: dirty keys", 1, 250);
 /// Size of an entry in a reply, besides its key and node.
 const ENTRY_BYTES: usize = 40;

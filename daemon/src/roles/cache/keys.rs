@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use super::remote_calls::{Cache, count};
 use super::removals::is_removed;
-use super::room::pins_full;
+use super::room::pins_full_error;
 use super::table::{KeyLine, ReadResult, WaiterReply, Waiting};
 use super::to_homes::VIEW_CHANGED;
 use crate::roles::leader::stopping;
@@ -41,7 +41,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const LINE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout of a read from the backing store.
 const PAST: Duration = Duration::from_millis(500);
-const CONTENDED: &str = "other nodes keep taking the key";
+const CONTENDED: &str = "the key is contended by other nodes";
 
 /// The result of an attempt.
 #[derive(Debug, Clone)]
@@ -71,7 +71,7 @@ impl Cache {
         take: impl FnOnce(&Item<Value>, &KeyLine) -> T,
     ) -> Option<T> {
         let active = self.shared.active.read();
-        self.shared.table.hit(key, (&active, self.now()), take)
+        self.shared.table.hit(key, &active, self.now(), take)
     }
 
     /// Reads a key.
@@ -87,21 +87,24 @@ impl Cache {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<GetResult, Fault> {
-        // A node that has had no lease learns of removals only while it waits.
+        // Check the removals both before and after the read, because a node without a lease only
+        // learns of them while the read is waiting.
         let before = self.news();
         loop {
-            let got = self.get_any(key, max_stale_ms, until).await?;
-            let takes =
+            let got = self.get_ignoring_removals(key, max_stale_ms, until).await?;
+            let is_covered =
                 |news: &News| is_removed(news, key.as_str(), got.value.as_ref(), got.version);
-            if matches!(got.from, Source::Stale(_)) || !(takes(&before) || takes(&self.news())) {
+            if matches!(got.from, Source::Stale(_))
+                || !(is_covered(&before) || is_covered(&self.news()))
+            {
                 return Ok(got);
             }
-            self.remove_first(key, got.version, until).await?;
+            self.delete_covered_value(key, got.version, until).await?;
         }
     }
 
-    /// The same, also if a removal covers the value.
-    async fn get_any(
+    /// Reads a key without checking whether a pending removal covers its value.
+    async fn get_ignoring_removals(
         &self,
         key: &Key,
         max_stale_ms: Option<u64>,
@@ -247,7 +250,7 @@ impl Cache {
         self.change_while(key, op, until, &|| true)
     }
 
-    /// The same, but it begins no further attempt once it is not wanted.
+    /// Like [`Self::change`], but starts no further attempt once `is_wanted` returns false.
     pub(super) async fn change_while(
         &self,
         key: &Key,
@@ -266,12 +269,12 @@ impl Cache {
         let (mut pause, mut is_contended) = (PAUSE, false);
         loop {
             if !is_wanted() {
-                return Err(self.unavailable("the change was called off"));
+                return Err(self.unavailable("the change was cancelled"));
             }
             let attempt = if is_contended {
                 Box::pin(self.change_at_home(key, op.clone().into(), until)).await
-            } else if can_merge(&op.action) && self.merges() {
-                self.attempt_with_others(key, &op, until).await
+            } else if can_merge(&op.action) && self.is_merging_enabled() {
+                self.attempt_merged(key, &op, until).await
             } else {
                 self.attempt(key, op.clone().into(), until).await
             };
@@ -281,17 +284,18 @@ impl Cache {
                     if Instant::now() + PAUSE_MAX < until {
                         continue;
                     }
-                    "the cache is full, and other writes took the room that was made".to_owned()
+                    "the cache is full, and other writes used the space freed by eviction"
+                        .to_owned()
                 }
                 Attempt::Done(Changed { outcome: Outcome::PinsFull, .. }) => {
-                    return Err(pins_full());
+                    return Err(pins_full_error());
                 }
                 Attempt::Done(Changed { outcome: Outcome::BeingRemoved, version }) => {
-                    self.remove_first(key, version, until).await?;
+                    self.delete_covered_value(key, version, until).await?;
                     continue;
                 }
                 Attempt::Done(changed) => {
-                    self.shared.abandoned.saw(changed.version);
+                    self.shared.abandoned.observe_version(changed.version);
                     self.count_if_unpinned(key, &op, changed.outcome);
                     return Ok(changed);
                 }
@@ -314,14 +318,15 @@ impl Cache {
         }
     }
 
-    /// With write-back, a node answers single changes by itself, and would have to send merged ones to the store.
-    fn merges(&self) -> bool {
+    /// Returns whether concurrent changes of a key may be merged. With write-back they are not,
+    /// because the node can apply single changes locally but must send merged ones to the store.
+    fn is_merging_enabled(&self) -> bool {
         let shared = &*self.shared;
         shared.config.write == WritePolicy::Through
             && shared.backing.format().has(Rule::MergedWrites)
     }
 
-    /// Tries a change once.
+    /// Makes one attempt at a change, either through this node's cache line or at the key's home.
     pub(super) fn attempt<'a>(
         &'a self,
         key: &'a Key,
@@ -385,9 +390,12 @@ impl Cache {
                     return Attempt::Again(VIEW_CHANGED.to_owned());
                 }
             }
-            let told = self.send_change(epoch, (key.clone(), change), until);
+            let told = self.send_change(epoch, key.clone(), change, until);
             let Ok(Ok(answer)) = tokio::time::timeout_at(until, told).await else {
-                return Attempt::Unknown(format!("its home {} did not answer", home.node));
+                return Attempt::Unknown(format!(
+                    "the key's home node {} did not answer",
+                    home.node
+                ));
             };
             answer
         };
@@ -401,15 +409,16 @@ impl Cache {
             }
             Ok(CacheAnswer::NotNow(why)) => Attempt::Again(why),
             Ok(CacheAnswer::Unknown) => Attempt::Unknown(format!(
-                "its home {} got no answer in time, from {} or from a node with a copy",
+                "the key's home node {} timed out waiting for {} or for a node with a copy",
                 home.node,
                 shared.backing.name()
             )),
             Ok(_) => Attempt::Unknown(format!("{} sent an unexpected reply", home.node)),
             Err(fault) if fault.effect == Effect::None => Attempt::Again(fault.message),
-            Err(fault) => {
-                Attempt::Unknown(format!("its home {} did not answer: {fault}", home.node))
-            }
+            Err(fault) => Attempt::Unknown(format!(
+                "the key's home node {} did not answer: {fault}",
+                home.node
+            )),
         }
     }
 
@@ -444,8 +453,8 @@ fn unknown(key: &Key, why: &str) -> Fault {
         ..Fault::unknown(format!("{key}: {why}; the change may have taken effect"))
     }
     .hint(
-        "read the key to find out; if nobody else changes it, you can also repeat the request \
-         with the same request id",
+        "read the key to check whether it changed; if nobody else changes it, you can also repeat \
+         the request with the same request id",
     )
 }
 

@@ -71,7 +71,8 @@ impl Lines {
     pub(super) fn new(
         config: Config,
         first: u64,
-        (journal, evictions_pending): (Arc<Journal>, Arc<Notify>),
+        journal: Arc<Journal>,
+        evictions_pending: Arc<Notify>,
     ) -> Self {
         Self {
             store: Shard::new(config),

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::backing::BackingStore;
 use super::remote_calls::Cache;
-use super::table::bytes_for_home;
+use super::table::recent_items_capacity;
 use crate::task::spawn;
 use crate::telemetry::wall_ms;
 
@@ -191,7 +191,7 @@ impl Members {
             reply.as_ref().err().and_then(|fault| fault.cause.clone());
         match reply {
             Ok(StoreReply::Seen(seen)) => {
-                self.cache.hear_news(begun, &seen);
+                self.cache.record_heartbeat_reply(begun, &seen);
                 let now = self.cache.now();
                 let mut standing = self.standing.lock();
                 let actions = standing.on_store_read(sent, now, &seen);
@@ -256,9 +256,11 @@ impl Members {
         );
         self.give_up().await;
         cache.report_departed(&view);
-        // A node with write-back needs the store's latest version with each grant, which only a read gives.
+        // Write-back nodes need the store's latest version with each grant. Only a read of the
+        // store returns that, so recent items are disabled if there is such a node.
         let writes_back = view.members.iter().any(|member| member.writes_back);
-        let recent_bytes = if writes_back { 0 } else { bytes_for_home(&cache.shared.config) };
+        let recent_bytes =
+            if writes_back { 0 } else { recent_items_capacity(&cache.shared.config) };
         cache.shared.home.begin(view.epoch, recent_bytes);
         let epoch = view.epoch;
         cache.shared.active.write().adopt(view, cache.now());

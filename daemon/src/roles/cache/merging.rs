@@ -1,5 +1,5 @@
-//! Holds back changes of a key while another one of this node is under way, and then sends them as one.
-//! [`dsync_core::cache::merge`] decides which.
+//! Queues changes of a key while this node has a write of that key in flight, and then sends them
+//! as one write. [`dsync_core::cache::merge`] decides which changes can be merged.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -17,83 +17,87 @@ use super::keys::Attempt;
 use super::remote_calls::Cache;
 use crate::task::spawn;
 
-/// The keys that are being written, each with the changes that wait.
+/// The keys with a write in flight, each with the changes queued behind that write.
 #[derive(Debug, Default)]
-pub(super) struct Writing(Mutex<HashMap<Key, VecDeque<Waiter>>>);
+pub(super) struct WriteQueues(Mutex<HashMap<Key, VecDeque<Waiter>>>);
 
-/// A change that waits. Its caller owns it, so it is gone when the caller gives up.
+/// A queued change. The caller owns it, so it is dropped when the caller stops waiting.
 #[derive(Debug)]
-struct Held {
+struct QueuedChange {
     op: Op,
     until: Instant,
     is_sent: AtomicBool,
 }
 
-/// `None`: nothing was done, and the change must try by itself.
+/// Sends the result to the caller of a queued change. `None` means that the change was not executed
+/// and must be sent individually.
 type Caller = oneshot::Sender<Option<Attempt<Changed>>>;
-type Waiter = (Weak<Held>, Caller);
+type Waiter = (Weak<QueuedChange>, Caller);
 
-/// The right to write a key. It passes to those that wait.
-struct Turn<'a>(&'a Cache, &'a Key);
+/// The exclusive right to write a key. Dropping it starts writing the queued changes.
+struct WriteGuard<'a>(&'a Cache, &'a Key);
 
-impl Drop for Turn<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        let mut keys = self.0.shared.writing.0.lock();
+        let mut keys = self.0.shared.write_queues.0.lock();
         if let Some((key, waiting)) = keys.remove_entry(self.1).filter(|it| !it.1.is_empty()) {
             keys.insert(key.clone(), waiting);
             drop(keys);
-            // Without a runtime the node has ended.
+            // If there is no runtime, the node has shut down and cannot spawn a task.
             if tokio::runtime::Handle::try_current().is_ok() {
-                spawn(self.0.clone().write_waiting(key));
+                spawn(self.0.clone().write_queued(key));
             }
         }
     }
 }
 
-/// The changes that one write answers.
+/// A group of changes that are sent as one write, and the callers that wait for its result.
 struct SharedWrite {
     group: Group,
     callers: Vec<Caller>,
-    /// The callers that only create the key. Their changes are not sent.
+    /// The callers of set-if-absent changes, which are not sent but answered from the write's
+    /// result.
     creators: Vec<Caller>,
-    /// The last deadline in the group.
+    /// The latest deadline of any change in the group.
     until: Instant,
 }
 
-impl Writing {
-    /// Takes the first changes that can share a write. `None` ends the turn.
-    fn next(&self, key: &Key) -> Option<SharedWrite> {
+impl WriteQueues {
+    /// Dequeues the next changes of `key` that can share a write. If there are none, marks the key
+    /// as idle and returns `None`.
+    fn take_next_write(&self, key: &Key) -> Option<SharedWrite> {
         let mut keys = self.0.lock();
         let waiting = keys.get_mut(key)?;
         let (mut next, mut creators) = (None::<SharedWrite>, VecDeque::new());
-        let begin = |held: &Held, caller| {
-            held.is_sent.store(true, Ordering::Relaxed);
-            let group = Group::new(held.op.clone());
-            SharedWrite { group, callers: vec![caller], creators: Vec::new(), until: held.until }
+        let begin = |queued: &QueuedChange, caller| {
+            queued.is_sent.store(true, Ordering::Relaxed);
+            let group = Group::new(queued.op.clone());
+            SharedWrite { group, callers: vec![caller], creators: Vec::new(), until: queued.until }
         };
         while let Some((weak, caller)) = waiting.pop_front() {
-            let Some(held) = weak.upgrade() else { continue };
-            if only_creates(&held.op.action) {
-                creators.push_back((held, caller));
+            let Some(queued) = weak.upgrade() else { continue };
+            if only_creates(&queued.op.action) {
+                creators.push_back((queued, caller));
             } else if let Some(write) = &mut next {
-                if !write.group.join(&held.op) {
+                if !write.group.join(&queued.op) {
                     waiting.push_front((weak, caller));
                     break;
                 }
-                held.is_sent.store(true, Ordering::Relaxed);
+                queued.is_sent.store(true, Ordering::Relaxed);
                 write.callers.push(caller);
-                write.until = write.until.max(held.until);
+                write.until = write.until.max(queued.until);
             } else {
-                next = Some(begin(&held, caller));
+                next = Some(begin(&queued, caller));
             }
         }
         if let Some(write) = &mut next {
             write.creators = creators.into_iter().map(|(_, caller)| caller).collect();
-        } else if let Some((held, caller)) = creators.pop_front() {
-            // The others keep waiting, because an increment may arrive that answers them all.
-            next = Some(begin(&held, caller));
-            waiting
-                .extend(creators.into_iter().map(|(held, caller)| (Arc::downgrade(&held), caller)));
+        } else if let Some((queued, caller)) = creators.pop_front() {
+            // Keep the other set-if-absent changes queued: one later increment can answer them all.
+            next = Some(begin(&queued, caller));
+            waiting.extend(
+                creators.into_iter().map(|(queued, caller)| (Arc::downgrade(&queued), caller)),
+            );
         } else {
             keys.remove(key);
         }
@@ -102,53 +106,55 @@ impl Writing {
 }
 
 impl Cache {
-    /// Tries a change once, together with others if the key is busy.
+    /// Makes one attempt at a change. If the key has a write in flight, the change is queued and
+    /// may be merged with others.
     ///
     /// # Cancel safety
-    /// A change that still waits is not sent.
-    pub(super) async fn attempt_with_others(
+    /// A change that is still queued when the future is dropped is never sent.
+    pub(super) async fn attempt_merged(
         &self,
         key: &Key,
         op: &Op,
         until: Instant,
     ) -> Attempt<Changed> {
-        let writing = &self.shared.writing;
-        let waits = match writing.0.lock().entry(key.clone()) {
+        let write_queues = &self.shared.write_queues;
+        let waits = match write_queues.0.lock().entry(key.clone()) {
             Entry::Vacant(free) => {
                 free.insert(VecDeque::new());
                 None
             }
             Entry::Occupied(mut busy) => {
-                let held = Arc::new(Held { op: op.clone(), until, is_sent: false.into() });
-                let (caller, told) = oneshot::channel();
-                busy.get_mut().push_back((Arc::downgrade(&held), caller));
-                Some((held, told))
+                let queued =
+                    Arc::new(QueuedChange { op: op.clone(), until, is_sent: false.into() });
+                let (caller, reply) = oneshot::channel();
+                busy.get_mut().push_back((Arc::downgrade(&queued), caller));
+                Some((queued, reply))
             }
         };
-        let Some((held, told)) = waits else {
-            let _turn = Turn(self, key);
+        let Some((queued, reply)) = waits else {
+            let _guard = WriteGuard(self, key);
             return self.attempt(key, op.clone().into(), until).await;
         };
-        match tokio::time::timeout_at(until, told).await {
+        match tokio::time::timeout_at(until, reply).await {
             Ok(Ok(Some(attempt))) => attempt,
             Ok(Ok(None)) => self.attempt(key, op.clone().into(), until).await,
             Ok(Err(_)) | Err(_) => {
-                // Under the lock, so that it is not sent after this look.
-                let _keys = writing.0.lock();
-                if Arc::into_inner(held).is_some_and(|held| !held.is_sent.into_inner()) {
-                    Attempt::Again("an earlier change of the key is still under way".to_owned())
+                // Hold the lock, so that the change cannot be sent after this check.
+                let _keys = write_queues.0.lock();
+                if Arc::into_inner(queued).is_some_and(|queued| !queued.is_sent.into_inner()) {
+                    Attempt::Again("an earlier change of the key is still in progress".to_owned())
                 } else {
-                    Attempt::Unknown("its write was not answered in time".to_owned())
+                    Attempt::Unknown("the write was not confirmed in time".to_owned())
                 }
             }
         }
     }
 
-    async fn write_waiting(self, key: Key) {
+    async fn write_queued(self, key: Key) {
         while let Some(SharedWrite { group, mut callers, creators, until }) =
-            self.shared.writing.next(&key)
+            self.shared.write_queues.take_next_write(&key)
         {
-            let deserted = async {
+            let all_callers_gone = async {
                 for caller in &mut callers {
                     caller.closed().await;
                 }
@@ -156,7 +162,7 @@ impl Cache {
             let attempt = tokio::select! {
                 biased;
                 attempt = self.attempt(&key, group.merged(), until) => attempt,
-                () = deserted => continue,
+                () = all_callers_gone => continue,
             };
             let refusal = if let Attempt::Done(Changed { outcome, version }) = attempt {
                 outcome_of_creation(outcome, version)

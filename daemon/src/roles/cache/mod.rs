@@ -5,8 +5,10 @@
 //! - `table`, `lines`: the cache lines of this node, and the requests that wait for them;
 //! - `home`: the directory of the keys that this node is the home of, and the sessions of other
 //!   nodes;
-//! - `to_homes`, `at_home`, `to_store`: batches of reads and changes, from an `outbox`; `merging`: those of one key;
-//! - `remote_calls`, `store_calls`, `revocation`: single requests to other nodes and to the backing store;
+//! - `to_homes`, `at_home`, `to_store`: batches of reads and changes, collected in an `outbox`;
+//! - `merging`: combines concurrent changes of one key;
+//! - `remote_calls`, `store_calls`, `revocation`: single requests to other nodes and to the backing
+//!   store;
 //! - `members`: heartbeats and the view; `sessions`: leases of nodes with home nodes;
 //! - `requests`: what clients ask; `keys`: reads and changes, with retries; `loads`: get-or-load;
 //! - `room`: when keys are evicted; `evictions`: how their home does it;
@@ -108,10 +110,10 @@ pub struct CacheRole {
 #[derive(Debug)]
 pub struct Hit(pub Option<Bytes>);
 
-/// How the cache stands at one of its nodes.
+/// The availability and expiry statistics of the cache, as seen by one node.
 #[derive(Debug, Clone, Copy)]
 pub struct CacheState {
-    /// Why clients should use another node. All health checks say what this says.
+    /// Why this node cannot serve clients, or `None` if it can. All health checks report this.
     pub cannot_serve: Option<&'static str>,
     /// Number of keys that will expire.
     pub expiring: u64,
@@ -159,11 +161,11 @@ impl CacheRole {
             home: Home::new(&me, seed.rotate_left(17)),
             backing,
             peers,
-            writing: merging::Writing::default(),
+            write_queues: merging::WriteQueues::default(),
             to_homes: outbox::Outbox::default(),
             to_store: outbox::Outbox::default(),
             to_holders: outbox::Outbox::default(),
-            rests: at_home::Rests::default(),
+            partial_batches: at_home::PartialBatches::default(),
             notifier,
             stop,
             store_mismatch,
@@ -193,13 +195,13 @@ impl CacheRole {
         Self { cache, members, forwarder }
     }
 
-    /// Current problems.
+    /// Returns the current problems with the backing store and with this node's membership.
     pub fn problems(&self) -> Vec<Problem> {
         let own = self.cache.shared.problem.lock().clone();
         self.cache.shared.backing.problems().into_iter().chain(own).collect()
     }
 
-    /// Why its Redis cannot be used, or has not executed the last command.
+    /// Returns why Redis is unusable or why the last command failed. Always `None` with Raft.
     pub fn store_failure(&self) -> Option<Box<Cause>> {
         self.cache.shared.backing.failure()
     }
@@ -214,25 +216,25 @@ impl CacheRole {
         self.cache.hit_with(key, |item, _| Hit(item.value.as_ref().map(|it| it.bytes.clone())))
     }
 
-    /// How the cache stands at this node.
+    /// Returns this node's availability and the cache's expiry statistics.
     pub fn state(&self) -> CacheState {
         let (now, active) = (self.cache.now(), self.cache.shared.active.read());
         let (expiring, expired) = (active.news.expiring, active.news.expired);
         CacheState { cannot_serve: active.cannot_serve(now), expiring, expired }
     }
 
-    /// That it evicts values before they are read.
-    pub fn waste(&self) -> Option<Problem> {
+    /// Returns a problem if the cache is evicting values before they are read.
+    pub fn early_eviction_problem(&self) -> Option<Problem> {
         self.cache.shared.room.turnover.lock().problem(self.cache.now())
     }
 
-    /// Writes the dirty keys and finishes abandoned changes, and from now on writes through. The node still serves, and renews its
-    /// leases: once it leaves, it has only the rest of them.
+    /// Writes the dirty keys, finishes abandoned changes, and switches to write-through. The node
+    /// keeps serving and renewing its leases meanwhile, which it can no longer do once it leaves.
     pub async fn write_back(&self) {
         let (cache, shared) = (&self.cache, &*self.cache.shared);
         shared.journal.close();
         while (shared.table.dirty() > 0 && self.has_lease())
-            || (shared.abandoned.are_unfinished() && self.state().cannot_serve.is_none())
+            || (shared.abandoned.has_unfinished() && self.state().cannot_serve.is_none())
         {
             cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -279,13 +281,15 @@ impl CacheRole {
             return answer;
         }
         let request = request.widened();
-        if removes_many(&request) && self.state().cannot_serve.is_none() {
-            // In a task, because it may have to wait for another node before it has begun.
+        if is_bulk_removal(&request) && self.state().cannot_serve.is_none() {
+            // Use a task that outlives the caller, because the request may have to wait for another
+            // node before the removal has begun.
             let (role, head) = (self.clone(), head.clone());
             let done =
                 spawn(async move { Box::pin(role.work_on(&head, request, within)).await }).await;
-            return done
-                .unwrap_or_else(|_| self.forwarder.answer(Err(Fault::unknown("the node stops"))));
+            return done.unwrap_or_else(|_| {
+                self.forwarder.answer(Err(Fault::unknown("the node is shutting down")))
+            });
         }
         // This is large, and less frequent than a hit. The box keeps hits fast.
         let working: BoxFuture<'_, _> = Box::pin(self.work_on(head, request, within));
@@ -314,8 +318,11 @@ impl CacheRole {
         request: CacheRequest,
         within: Duration,
     ) -> NodeAnswer<CacheReply> {
-        let budget =
-            if removes_many(&request) { INVALIDATE } else { BUDGET + request.wait().min(WAIT_MAX) };
+        let budget = if is_bulk_removal(&request) {
+            INVALIDATE
+        } else {
+            BUDGET + request.wait().min(WAIT_MAX)
+        };
         let until = answer_by(Instant::now() + within.min(budget));
         if let Err(fault) = admit(&request) {
             return self.forwarder.answer(Err(fault));
@@ -342,7 +349,7 @@ impl CacheRole {
                 }
             }
         }
-        // What is rare is boxed: each request copies this future.
+        // Rare paths are boxed to keep this future small, because every request copies it.
         if (!self.has_lease() || self.cache.is_leaving())
             && let Some(answer) = Box::pin(self.elsewhere(head, &request, until)).await
         {
@@ -405,7 +412,7 @@ impl CacheRole {
     }
 }
 
-const fn removes_many(request: &CacheRequest) -> bool {
+const fn is_bulk_removal(request: &CacheRequest) -> bool {
     matches!(
         request,
         CacheRequest::Invalidate { .. }

@@ -1,14 +1,14 @@
-//! Collects what comes during one turn of the event loop. No timer waits for company.
+//! Batches the requests that arrive during one turn of the event loop, without using a timer.
 
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 
 /// Maximum number of requests in a batch.
 pub(super) const BATCH_MAX: usize = 64;
-/// A batch takes no further request, or answer, when it has this size.
+/// The size in bytes at which a batch of requests or answers is full.
 pub(super) const BATCH_BYTES: usize = 128 * 1024;
 
-/// Requests that wait to be sent. While there are any, one task is on its way to take them.
+/// A queue of requests to send. While it is not empty, one task is scheduled to drain it.
 #[derive(Debug)]
 pub(super) struct Outbox<T>(Mutex<Vec<T>>);
 
@@ -19,32 +19,33 @@ impl<T> Default for Outbox<T> {
 }
 
 impl<T> Outbox<T> {
-    /// Adds a request; true if the caller must start that task.
+    /// Adds a request. Returns true if the outbox was empty, in which case the caller must spawn a
+    /// task to drain it.
     pub(super) fn put(&self, request: T) -> bool {
         let mut waiting = self.0.lock();
         waiting.push(request);
         waiting.len() == 1
     }
 
-    /// Takes all, after the other tasks that are ready have added theirs.
+    /// Yields, so that other ready tasks can add their requests, and then drains the outbox.
     pub(super) async fn take(&self) -> Vec<T> {
         tokio::task::yield_now().await;
         std::mem::take(&mut *self.0.lock())
     }
 }
 
-/// Cuts requests into batches of at most `most`. Each comes with what it must have in common with the others of its
-/// batch, and with its size.
-pub(super) fn batches<K: Ord + Copy, T>(
+/// Splits `(kind, size, request)` tuples into batches of one kind each. A batch is full when it has
+/// `max_len` requests or reaches [`BATCH_BYTES`].
+pub(super) fn split_into_batches<K: Ord + Copy, T>(
     requests: impl Iterator<Item = (K, usize, T)>,
-    most: usize,
+    max_len: usize,
 ) -> Vec<(K, Vec<T>)> {
     let (mut all, mut open) = (Vec::new(), VecMap::<K, (usize, Vec<T>)>::new());
     for (kind, size, request) in requests {
         let (bytes, batch) = open.get_or_default(kind);
         *bytes += size;
         batch.push(request);
-        if batch.len() >= most || *bytes >= BATCH_BYTES {
+        if batch.len() >= max_len || *bytes >= BATCH_BYTES {
             *bytes = 0;
             all.push((kind, std::mem::take(batch)));
         }
@@ -63,6 +64,6 @@ mod tests {
         let requests = [('a', 1), ('b', BATCH_BYTES), ('a', 1), ('b', 1), ('a', 1)];
         let numbered = requests.into_iter().zip(0..).map(|((kind, size), at)| (kind, size, at));
         let wanted = [('b', vec![1]), ('a', vec![0, 2]), ('a', vec![4]), ('b', vec![3])];
-        assert_eq!(batches(numbered, 2), wanted);
+        assert_eq!(split_into_batches(numbered, 2), wanted);
     }
 }

@@ -48,7 +48,9 @@ impl Cache {
             }
             CacheCall::Refresh => {
                 let refreshed = tokio::time::timeout_at(until, self.refresh()).await;
-                refreshed.map_err(|_| self.unavailable("no heartbeat was answered"))?;
+                refreshed.map_err(|_| {
+                    self.unavailable("the backing store did not answer a heartbeat in time")
+                })?;
                 CacheAnswer::Renewed
             }
             CacheCall::Prepare(view) => CacheAnswer::View(self.prepared(view).await),
@@ -63,12 +65,16 @@ impl Cache {
                 self.answer_one(node, epoch, HomeCall::Execute(key, op.into())).await
             }
             CacheCall::Batch { epoch, calls } => match self.begin_batch(node, epoch, calls) {
-                Ok(pending) => shared.rests.reply(pending).await,
+                Ok(pending) => shared.partial_batches.reply(pending).await,
                 Err(refusal) => *refusal,
             },
-            CacheCall::Rest(number) => shared.rests.reply(shared.rests.take(number)?).await,
+            CacheCall::Rest(number) => {
+                shared.partial_batches.reply(shared.partial_batches.take(number)?).await
+            }
             CacheCall::Revoke { key, revocation } => self.give_back(&key, revocation).await,
-            CacheCall::RevokeBatch(all) => CacheAnswer::RevokeBatch(self.give_back_batch(all)),
+            CacheCall::RevokeBatch(all) => {
+                CacheAnswer::RevokeBatch(self.handle_revocation_batch(all))
+            }
             CacheCall::Reads(keys) => CacheAnswer::Reads(shared.table.reads(&keys)),
             CacheCall::Evict { epoch, keys } => self.evict_here(epoch, keys).await,
             CacheCall::Directory { key } => {

@@ -55,7 +55,8 @@ impl Peers {
     pub fn new(
         net: Net,
         own_greeting: OwnGreeting,
-        (node, incarnation): (Name, u64),
+        node: Name,
+        incarnation: u64,
         cluster: watch::Receiver<Option<ClusterId>>,
     ) -> Self {
         let routes = Mutex::default();
@@ -96,7 +97,10 @@ impl Peers {
     ) -> Result<CacheAnswer, Fault> {
         let shared = &*self.shared;
         let Some(store) = self.store() else {
-            return Err(Fault::unavailable(format!("{} has no store yet", shared.node)));
+            return Err(Fault::unavailable(format!(
+                "{} has not identified its backing store yet",
+                shared.node
+            )));
         };
         let from =
             CacheSender { node: shared.node.clone(), incarnation: shared.incarnation, store, to };
@@ -165,7 +169,7 @@ impl Peers {
     }
 
     fn failed(&self, address: &str, error: &CallError) -> Fault {
-        let why = format!("{} asked {address}: {error}", self.shared.node);
+        let why = format!("the request from {} to {address} failed: {error}", self.shared.node);
         let code = dsync_core::Code::Unavailable;
         if error.not_executed() {
             Fault::unavailable(why)

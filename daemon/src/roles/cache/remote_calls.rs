@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::abandoned::Abandoned;
 use super::active_view::ActiveView;
-use super::at_home::Rests;
+use super::at_home::PartialBatches;
 use super::backing::BackingStore;
 use super::evictions::Evictions;
 use super::fences::Fenced;
@@ -39,16 +39,16 @@ use super::invalidate::Invalidation;
 use super::journal::Journal;
 use super::loads::Watchers;
 use super::members::ViewNotifier;
-use super::merging::Writing;
+use super::merging::WriteQueues;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use super::removals::Removals;
 use super::revocation_batches::PendingRevocation;
 use super::room::Room;
-use super::store_calls::{Answered, Tried};
+use super::store_calls::{Answered, AttemptHistory};
 use super::table::{Ctx, Table, Work};
-use super::to_homes::{Letter, VIEW_CHANGED};
-use super::to_store::Errand;
+use super::to_homes::{QueuedHomeCall, VIEW_CHANGED};
+use super::to_store::StoreOp;
 use crate::task::spawn;
 
 /// Maximum time for one answer of the backing store, before the request is repeated.
@@ -75,11 +75,11 @@ pub(super) struct Shared {
     pub(super) home: Home,
     pub(super) backing: BackingStore,
     pub(super) peers: Peers,
-    pub(super) writing: Writing,
-    pub(super) to_homes: Outbox<Letter>,
-    pub(super) to_store: Outbox<(Key, Errand)>,
+    pub(super) write_queues: WriteQueues,
+    pub(super) to_homes: Outbox<QueuedHomeCall>,
+    pub(super) to_store: Outbox<(Key, StoreOp)>,
     pub(super) to_holders: Outbox<PendingRevocation>,
-    pub(super) rests: Rests,
+    pub(super) partial_batches: PartialBatches,
     /// Notifies the membership task.
     pub(super) notifier: ViewNotifier,
     pub(super) stop: CancellationToken,
@@ -91,7 +91,7 @@ pub(super) struct Shared {
     pub(super) ending: AtomicUsize,
     /// Why the node has no lease.
     pub(super) problem: Mutex<Option<Problem>>,
-    /// Why the last heartbeat has failed, if that is known.
+    /// Why the last heartbeat failed, if the cause is known.
     pub(super) heartbeat_failure: Mutex<Option<Box<dsync_core::error::Cause>>>,
     /// The epoch that the node uses.
     pub(super) adopted: watch::Sender<u64>,
@@ -159,8 +159,11 @@ impl Cache {
     ) -> R {
         let (result, work) = {
             let active = self.shared.active.read();
-            let policy =
-                if active.saving > 0 { WritePolicy::Through } else { self.shared.config.write };
+            let policy = if active.flushing_sessions > 0 {
+                WritePolicy::Through
+            } else {
+                self.shared.config.write
+            };
             step(Ctx { now: self.now(), active: &active, policy, gives_up })
         };
         self.perform(work);
@@ -172,17 +175,17 @@ impl Cache {
         for work in work {
             match work {
                 Work::Ask { key, request, right, session } => {
-                    self.ask_home(key, request, right, session);
+                    self.request_line(key, request, right, session);
                 }
                 Work::Write { key, id, change: Change::Apply(change), session }
-                    // In the first format, an id may be that of a write with another value.
+                    // Without derived ids, an earlier write of another value may have the same id.
                     if overwrites(&change.op.action) && self.shared.backing.format().has(Rule::DerivedWriteIds) =>
                 {
-                    self.send_to_store(key, Errand::Overwrite { id, change, session });
+                    self.send_to_store(key, StoreOp::Overwrite { id, change, session });
                 }
                 Work::Write { key, id, change, session } => {
-                    let (cache, tried) = (self.clone(), Tried::never());
-                    spawn(async move { cache.write((key, id, session), change, tried).await });
+                    let (cache, history) = (self.clone(), AttemptHistory::first_attempt());
+                    spawn(async move { cache.write(key, id, session, change, history).await });
                 }
                 Work::Lost { key, version, certain } => self.lose(&key, version, certain),
             }
@@ -219,7 +222,7 @@ impl Cache {
         }
     }
 
-    /// The home node of a key, and the epoch.
+    /// Returns the home node of `key` and the epoch of the current view.
     pub(super) fn home_of(&self, key: &Key) -> Option<(Member, u64)> {
         let active = self.shared.active.read();
         active.home(key).map(|(_, member)| (member.clone(), active.view.epoch))
@@ -235,9 +238,11 @@ impl Cache {
     /// Writes the change of a cache line until the backing store has answered.
     pub(super) async fn write(
         &self,
-        (key, id, session): (Key, u64, Session),
+        key: Key,
+        id: u64,
+        session: Session,
         change: Change<Value, Merged>,
-        tried: Tried,
+        history: AttemptHistory,
     ) {
         let shared = &*self.shared;
         let by = Writer::Holder(shared.me.node.clone(), session);
@@ -255,7 +260,7 @@ impl Cache {
         };
         let command = Command::Write { key: key.clone(), by, id: write_id, write };
         let wanted = || shared.table.awaits_write(&key, id);
-        let (sent, written, repeated) = self.command_after(tried, command, wanted).await;
+        let (sent, written, repeated) = self.retry_command(history, command, wanted).await;
         if repeated {
             // An earlier copy may still be in transit, and would take effect after later changes.
             // Ending the session makes the home node fence it off before anybody else gets the key.
@@ -287,17 +292,22 @@ impl Cache {
             Answered::Done(_) | Answered::NotDone(_) => WriteResult::Fenced,
             Answered::Unknown => WriteResult::Unknown,
         };
-        self.written(&key, id, written);
+        self.complete_line_write(&key, id, written);
     }
 
-    /// Tells a cache line the result of its write.
-    pub(super) fn written(&self, key: &Key, id: u64, written: WriteResult<Value, Outcome>) {
+    /// Reports the result of write `id` to the key's cache line.
+    pub(super) fn complete_line_write(
+        &self,
+        key: &Key,
+        id: u64,
+        written: WriteResult<Value, Outcome>,
+    ) {
         let version = if let WriteResult::Done { item, .. } = &written { item.version } else { 0 };
         self.with(false, |ctx| {
             let step = self.shared.table.step(key, ctx, |line, env| line.written(env, id, written));
             ((), step)
         });
-        self.shared.abandoned.write_ended(id, version);
+        self.shared.abandoned.notify_write_finished(id, version);
     }
 
     /// Returns a cache line to its home.
@@ -319,9 +329,14 @@ impl Cache {
         }
     }
 
-    pub(super) async fn read_for_home(&self, epoch: u64, key: Key, tried: Tried) -> Vec<HomeWork> {
-        // Reading a key that has just expired takes a commit.
-        let until = tried.begun + READ + self.shared.backing.commit_allowance();
+    pub(super) async fn read_for_home(
+        &self,
+        epoch: u64,
+        key: Key,
+        history: AttemptHistory,
+    ) -> Vec<HomeWork> {
+        // Allow extra time, because reading a key that has just expired requires a commit.
+        let until = history.begun + READ + self.shared.backing.commit_allowance();
         let found = self.read_memory(&key, until).await.ok();
         self.shared.home.read(epoch, &key, found)
     }
@@ -352,9 +367,11 @@ impl Cache {
 
     pub(super) async fn execute(
         &self,
-        (epoch, key, request): (u64, Key, u64),
+        epoch: u64,
+        key: Key,
+        request: u64,
         change: Merged,
-        mut tried: Tried,
+        mut history: AttemptHistory,
     ) -> Vec<HomeWork> {
         let shared = &*self.shared;
         let node = shared.home.executor();
@@ -363,10 +380,10 @@ impl Cache {
             let (by, id) = (Writer::Holder(node.clone(), session), change.op.request);
             let command = Command::Write { key: key.clone(), by, id, write: change.clone().into() };
             let is_home = || self.is_home_in(epoch);
-            let (_, done, repeated) = self.command_after(tried, command, is_home).await;
+            let (_, done, repeated) = self.retry_command(history, command, is_home).await;
             if repeated {
-                // An earlier copy may still be in transit. It is fenced off before the key is used
-                // again, also if it was sent in an earlier session.
+                // An earlier copy may still be in transit. Fence it off before the key is used
+                // again, even if it was sent in an earlier session.
                 shared.home.execute_anew(session);
                 self.fence_off(partition_of(&key), &node, session, 0).await;
             }
@@ -375,16 +392,15 @@ impl Cache {
                 Answered::Done(CommandResult::Fenced)
                     if shared.home.executing(epoch) != session =>
                 {
-                    tried = Tried::never();
+                    history = AttemptHistory::first_attempt();
                     continue;
                 }
-                Answered::Done(done) => {
-                    Executed::of(&done).unwrap_or_else(|| Executed::Not(VIEW_CHANGED.to_owned()))
-                }
+                Answered::Done(done) => Executed::from_result(&done)
+                    .unwrap_or_else(|| Executed::Not(VIEW_CHANGED.to_owned())),
                 Answered::NotDone(why) => Executed::Not(why.message),
                 Answered::Unknown => Executed::Unknown,
             };
         };
-        shared.home.executed(epoch, &key, (request, executed))
+        shared.home.executed(epoch, &key, request, executed)
     }
 }

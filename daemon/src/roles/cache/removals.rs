@@ -1,5 +1,6 @@
-//! Carries out the [removals](dsync_core::cache::removal) that the backing store remembers. Each heartbeat lists them,
-//! so every node with a lease soon knows of one, and another node goes on if its own has gone.
+//! Executes the [removals](dsync_core::cache::removal) recorded in the backing store. Every
+//! heartbeat reply lists them, so all nodes with a lease soon learn of a removal, and another node
+//! resumes it if the node that started it has left.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,17 +25,19 @@ use super::BUDGET;
 use super::remote_calls::Cache;
 use crate::task::{join_few, spawn};
 
-/// How long a removal stays recorded if its command was sent twice: a late copy would begin it again.
-const LATE_COPIES: Duration = Duration::from_secs(60);
+/// How long a finished removal stays recorded if its command was sent twice. Otherwise a delayed
+/// copy of the command would start the removal again.
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(60);
 
-/// The removals at this node.
+/// This node's state for executing removals.
 #[derive(Debug)]
 pub(super) struct Removals {
-    /// The ids of those that it works on.
+    /// The ids of the removals that this node is executing.
     running: Mutex<BTreeSet<u64>>,
-    /// When the last heartbeat was sent that has been answered, and the view that it has found.
-    heard: watch::Sender<Option<(Instant, View)>>,
-    /// A turn for each page of keys that is being deleted. This work outlives its callers, so their limits do not bound it.
+    /// The send time of the last answered heartbeat, and the view in its reply.
+    last_heartbeat: watch::Sender<Option<(Instant, View)>>,
+    /// Limits how many pages of keys are deleted concurrently. Removals outlive their callers, so
+    /// the limits on clients do not bound this work.
     pub(super) pages: Semaphore,
 }
 
@@ -42,47 +45,47 @@ impl Default for Removals {
     fn default() -> Self {
         Self {
             running: Mutex::default(),
-            heard: watch::Sender::default(),
+            last_heartbeat: watch::Sender::default(),
             pages: Semaphore::new(REMOVALS_MAX),
         }
     }
 }
 
-/// A removal that this node works on.
-pub(super) struct Running {
+/// A removal that this node is executing.
+pub(super) struct RunningRemoval {
     cache: Cache,
     removal: Removal,
     since: Instant,
     was_repeated: bool,
 }
 
-impl Drop for Running {
+impl Drop for RunningRemoval {
     fn drop(&mut self) {
         self.cache.shared.removals.running.lock().remove(&self.removal.id);
     }
 }
 
-/// Whether a removal covers this value.
+/// Returns whether a pending removal covers this version of `key`.
 pub(super) fn is_removed(news: &News, key: &str, value: Option<&Value>, version: u64) -> bool {
     !news.removals.is_empty()
         && value.is_some_and(|value| covers(&news.removals, key, &value.tags, version))
 }
 
 impl Cache {
-    /// What the last heartbeat has told.
+    /// Returns the store's state as reported in the last heartbeat reply.
     pub(super) fn news(&self) -> Arc<News> {
         Arc::clone(&self.shared.active.read().news)
     }
 
-    /// Takes the reply to a heartbeat, before it renews the lease.
-    pub(super) fn hear_news(&self, sent: Instant, reply: &HeartbeatReply) {
+    /// Records a heartbeat reply. Call this before the reply is used to renew the lease.
+    pub(super) fn record_heartbeat_reply(&self, sent: Instant, reply: &HeartbeatReply) {
         let news = reply.news.clone().unwrap_or_default();
-        self.shared.abandoned.saw(news.versions);
+        self.shared.abandoned.observe_version(news.versions);
         self.shared.active.write().news = Arc::new(news);
-        self.shared.removals.heard.send_replace(Some((sent, reply.view.clone())));
+        self.shared.removals.last_heartbeat.send_replace(Some((sent, reply.view.clone())));
     }
 
-    /// Takes up the removals that are this node's, and that it does not work on.
+    /// Starts the pending removals that are assigned to this node and are not running yet.
     pub(super) fn resume_removals(&self) {
         let (shared, news) = (&*self.shared, self.news());
         for removal in &news.removals {
@@ -91,28 +94,32 @@ impl Cache {
                 && self.serves().is_some()
                 && shared.removals.running.lock().insert(removal.id)
             {
-                let running = self.running(removal.clone());
+                let running = self.track_removal(removal.clone());
                 spawn(async move {
                     if let Err(fault) = running.finish(&AtomicU64::new(0)).await {
-                        tracing::warn!("an invalidation will go on later: {fault}");
+                        tracing::warn!(
+                            "an invalidation was interrupted and will be resumed: {fault}"
+                        );
                     }
                 });
             }
         }
     }
 
-    fn running(&self, removal: Removal) -> Running {
-        Running { cache: self.clone(), removal, since: Instant::now(), was_repeated: false }
+    fn track_removal(&self, removal: Removal) -> RunningRemoval {
+        RunningRemoval { cache: self.clone(), removal, since: Instant::now(), was_repeated: false }
     }
 
-    /// Records a removal; `None`: that is not possible, so it lasts only as long as this node and the store.
+    /// Records a removal in the backing store. Returns `None` if that is not possible, in which
+    /// case the deletion does not survive a failure of this node or the store.
     pub(super) async fn begin_removal(
         &self,
         request: u128,
         scope: &Scope,
-    ) -> Result<Option<Running>, Fault> {
+    ) -> Result<Option<RunningRemoval>, Fault> {
         let shared = &*self.shared;
-        // Such nodes give versions by themselves, which do not tell what came first.
+        // Write-back nodes assign versions locally, so versions would not show whether a write came
+        // before the removal.
         let writes_back = shared.me.writes_back
             || shared.active.read().view.members.iter().any(|one| one.writes_back);
         if writes_back || !shared.backing.format().has(Rule::DurableRemovals) {
@@ -121,17 +128,20 @@ impl Cache {
         let (id, by) = (hash_of(0, &(request, scope)), shared.me.node.clone());
         let command = Command::BeginRemoval { id, by: by.clone(), scope: scope.clone() };
         shared.removals.running.lock().insert(id);
-        let mut running = self.running(Removal { id, by, scope: scope.clone(), up_to: 0 });
+        let mut running = self.track_removal(Removal { id, by, scope: scope.clone(), up_to: 0 });
         let until = Instant::now() + BUDGET;
         let (_, answered, was_repeated) = self.command(command, || Instant::now() < until).await;
-        let CommandResult::Claimed(up_to) = self.result_of(answered)? else { return Ok(None) };
+        let CommandResult::Claimed(up_to) = self.answer_to_result(answered)? else {
+            return Ok(None);
+        };
         (running.removal.up_to, running.since, running.was_repeated) =
             (up_to, Instant::now(), was_repeated);
         Ok(Some(running))
     }
 
-    /// Deletes a value that a removal covers, for a request that has met it.
-    pub(super) fn remove_first<'a>(
+    /// Deletes a value that a pending removal covers, so that the request that found it can
+    /// proceed.
+    pub(super) fn delete_covered_value<'a>(
         &'a self,
         key: &'a Key,
         version: u64,
@@ -139,25 +149,28 @@ impl Cache {
     ) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async move {
             let deleted = self.delete_if(key, Condition::Version(version), until).await;
-            // The request itself has done nothing.
+            // Report an error without effect, because the caller's own request has not been
+            // executed.
             deleted.map(drop).map_err(|_| self.unavailable(&format!("{key} is being invalidated")))
         })
     }
 
-    /// Returns the view that a heartbeat finds which is sent from now on.
+    /// Triggers a new heartbeat and returns the view in its reply.
     pub(super) async fn refresh(&self) -> Option<View> {
         let now = Instant::now();
         self.shared.notifier.look();
-        self.heard_after(now).await
+        self.wait_for_heartbeat_after(now).await
     }
 
-    async fn heard_after(&self, now: Instant) -> Option<View> {
-        let mut heard = self.shared.removals.heard.subscribe();
-        let heard = heard.wait_for(|last| last.as_ref().is_some_and(|(sent, _)| *sent > now)).await;
-        heard.ok()?.as_ref().map(|(_, view)| view.clone())
+    async fn wait_for_heartbeat_after(&self, now: Instant) -> Option<View> {
+        let mut last_heartbeat = self.shared.removals.last_heartbeat.subscribe();
+        let last_heartbeat = last_heartbeat
+            .wait_for(|last| last.as_ref().is_some_and(|(sent, _)| *sent > now))
+            .await;
+        last_heartbeat.ok()?.as_ref().map(|(_, view)| view.clone())
     }
 
-    /// Returns when all nodes with a lease know of the removals that the store has now.
+    /// Waits until every node with a lease knows of the removals that are currently recorded.
     pub(super) async fn announce_removals(&self) {
         let begun = Instant::now();
         let Some(view) = self.refresh().await else { return std::future::pending().await };
@@ -173,7 +186,8 @@ impl Cache {
         };
         let others: Vec<_> =
             view.members.iter().filter(|one| **one != self.shared.me).cloned().collect();
-        // Until the view serves, nodes outside it may have leases.
+        // Wait for leases to expire if a member did not confirm, or if the view is not serving yet,
+        // because nodes outside it may then still have leases.
         if join_few(others.into_iter().map(tell)).await.contains(&false)
             || self.serves() != Some(view.epoch)
         {
@@ -182,32 +196,37 @@ impl Cache {
     }
 }
 
-impl Running {
-    /// Deletes its keys. After an error the store still has it, and the next heartbeat takes it up again.
+impl RunningRemoval {
+    /// Deletes the keys that the removal covers. After an error the removal stays recorded in the
+    /// store, and is resumed after the next heartbeat.
     pub(super) async fn finish(self, deleted: &AtomicU64) -> Result<(), Fault> {
-        for of in self.removal.scope.listings() {
-            self.cache.walk(&of, deleted, |view, until| self.delete(view, until)).await?;
+        for of in self.removal.scope.covering_selectors() {
+            self.cache
+                .delete_matching(&of, deleted, |view, until| self.delete(view, until))
+                .await?;
         }
         spawn(async move {
             if self.was_repeated {
-                sleep(LATE_COPIES).await;
+                sleep(DUPLICATE_WINDOW).await;
             }
             drop(
                 self.cache.run(Command::EndRemoval(self.removal.id), Instant::now() + BUDGET).await,
             );
-            // Until then, the list of the last heartbeat would have it taken up again.
-            self.cache.heard_after(Instant::now()).await;
+            // Stay in `track_removal` until the next heartbeat. The previous reply still lists this
+            // removal, which would otherwise be resumed.
+            self.cache.wait_for_heartbeat_after(Instant::now()).await;
         });
         Ok(())
     }
 
-    /// A restore brings back old versions, and drops the removal.
+    /// Returns whether the store still lists this removal, as far as the node knows. Restoring a
+    /// backup drops the removal and brings back old versions, which must not be deleted.
     fn is_recorded(&self) -> bool {
         let is_known = self
             .cache
             .shared
             .removals
-            .heard
+            .last_heartbeat
             .borrow()
             .as_ref()
             .is_some_and(|(sent, _)| *sent > self.since);

@@ -98,7 +98,7 @@ impl CacheRole {
             match self.forwarder.forward_request(&member.address, &head, request, until).await {
                 Ok(answer) => match answer.result {
                     Ok(CacheReply::Line(line)) => Ok(line),
-                    Ok(_) => Err("it sent an unexpected reply".to_owned()),
+                    Ok(_) => Err("the node sent an unexpected reply".to_owned()),
                     Err(fault) => Err(fault.message),
                 },
                 Err(fault) => Err(fault.message),

@@ -36,7 +36,8 @@ pub(crate) const TOGETHER: usize = 64;
 const TOGETHER_FIRST: usize = 4;
 /// A request stops waiting for a loader so long before its time is over.
 const LAST_LOOK: Duration = Duration::from_millis(500);
-/// Maximum size of the prefixes of a flush: the reply to each heartbeat has those of all removals.
+/// Maximum total size of the prefixes in one flush. It is small because every heartbeat reply
+/// includes the prefixes of all pending removals.
 const PREFIXES_BYTES: usize = 4 * 1024;
 
 impl CacheRole {
@@ -53,7 +54,7 @@ impl CacheRole {
             request.spec().since
         };
         if format > Format::FIRST {
-            self.cache.require(format, until).await?;
+            self.cache.require_format(format, until).await?;
         }
         match request {
             CacheRequest::Key(request) => self.about_keys(head.request_id, request, until).await,
@@ -77,9 +78,10 @@ impl CacheRole {
             CacheRequest::Get { .. }
             | CacheRequest::Do { .. }
             | CacheRequest::Inspect { .. }
-            | CacheRequest::Line { .. } => {
-                Err(Fault::new(Code::Internal, "the request was not widened"))
-            }
+            | CacheRequest::Line { .. } => Err(Fault::new(
+                Code::Internal,
+                "the cache request was not converted to its long-key form",
+            )),
         }
     }
 
@@ -169,11 +171,11 @@ impl CacheRole {
         let (mut rest, mut some) = (keys, TOGETHER_FIRST);
         while !rest.is_empty() {
             let (now, later) = rest.split_at(some.min(rest.len()));
-            let read = self.read_some((now, room), max_stale_ms, until).await?;
+            let read = self.read_some(now, room, max_stale_ms, until).await?;
             let is_full = read.len() < now.len();
             room -= read.iter().map(size).sum::<usize>();
             all.extend(read);
-            // The first value always fits. The client requests the rest again.
+            // The reply always has at least one value, and the client requests the remaining keys.
             if is_full {
                 break;
             }
@@ -182,10 +184,12 @@ impl CacheRole {
         Ok(CacheReply::Read(all))
     }
 
-    /// Reads keys side by side, and returns the first ones that fit into `room`. The others are dropped as they come.
+    /// Reads `keys` concurrently, and returns the leading results that fit into `max_bytes`. The
+    /// other results are dropped as they arrive.
     async fn read_some(
         &self,
-        (keys, room): (&[Key], usize),
+        keys: &[Key],
+        max_bytes: usize,
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<Vec<GetResult>, Fault> {
@@ -199,7 +203,7 @@ impl CacheRole {
         let mut fetches: FuturesUnordered<_> = fetches.collect();
         let mut bytes: usize = read.iter().flatten().map(size).sum();
         loop {
-            while bytes > room {
+            while bytes > max_bytes {
                 bytes -= read.pop().flatten().as_ref().map_or(0, size);
             }
             if read.iter().all(Option::is_some) {
@@ -224,7 +228,7 @@ impl CacheRole {
         let op = |request, action| {
             if named { Op::named(request, action) } else { Op { request, action } }
         };
-        // Most requests have one key, and need no scheduler.
+        // Fast path: most requests change a single key, so there is nothing to run concurrently.
         let changes = match <[_; 1]>::try_from(changes) {
             Ok([(key, action)]) => {
                 return vec![self.cache.accept(key, op(request, action)).run(until).await];
@@ -277,7 +281,8 @@ impl CacheRole {
         }
     }
 
-    /// A page without the keys that are being removed. It is not empty if more follow.
+    /// Returns a page of keys, excluding those that are being removed, and whether more follow.
+    /// Only the last page can be empty.
     async fn visible_page(
         &self,
         of: &Selector,
@@ -332,8 +337,9 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
         KeyRequest::Flush { prefixes, .. }
             if prefixes.iter().map(String::len).sum::<usize>() > PREFIXES_BYTES =>
         {
-            let text = format!("the prefixes of a flush have more than {PREFIXES_BYTES} bytes");
-            return Err(Fault::new(Code::InvalidArgument, text).hint("invalidate them one by one"));
+            let text = format!("the prefixes to flush exceed {PREFIXES_BYTES} bytes in total");
+            return Err(Fault::new(Code::InvalidArgument, text)
+                .hint("invalidate the prefixes one at a time"));
         }
         KeyRequest::Flush { prefixes, .. } => prefixes.len().max(1),
         KeyRequest::Do { changes } => {
@@ -341,13 +347,18 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
             changes.len()
         }
         KeyRequest::Load { lease_ms: 0, .. } => {
-            return Err(Fault::new(Code::InvalidArgument, "the lease of a load is 0"));
+            return Err(Fault::new(
+                Code::InvalidArgument,
+                "the lease of a load must be at least 1 ms",
+            ));
         }
         KeyRequest::Load { lease_ms, .. } | KeyRequest::RenewLoad { lease_ms, .. }
             if *lease_ms > LOAD_LEASE_MAX_MS =>
         {
-            let text = "the lease of a load is longer than an hour";
-            return Err(Fault::new(Code::InvalidArgument, text).hint("renew a shorter one"));
+            let text = "the lease of a load must not be longer than an hour";
+            return Err(
+                Fault::new(Code::InvalidArgument, text).hint("use a shorter lease and renew it")
+            );
         }
         KeyRequest::Inspect { .. }
         | KeyRequest::Line { .. }
@@ -358,9 +369,9 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
         | KeyRequest::InvalidateExcept { .. } => 1,
     };
     if count == 0 || count > KEYS_MAX {
-        let text = format!("a request with {count} keys: allowed are 1 to {KEYS_MAX}");
+        let text = format!("the request has {count} keys, but must have 1 to {KEYS_MAX}");
         return Err(
-            Fault::new(Code::InvalidArgument, text).hint("split them into several requests")
+            Fault::new(Code::InvalidArgument, text).hint("split the keys into several requests")
         );
     }
     Ok(())

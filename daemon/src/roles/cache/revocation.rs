@@ -12,7 +12,7 @@ use super::evictions::Revoked;
 use super::home::{HomeWork, Task, WorkKind};
 use super::remote_calls::{Cache, PAUSE, PAUSE_MAX};
 use super::revocation_batches::PendingRevocation;
-use super::to_store::Errand;
+use super::to_store::StoreOp;
 use crate::task::spawn;
 
 impl Cache {
@@ -23,10 +23,10 @@ impl Cache {
             match what {
                 WorkKind::Read => match self.read_recent(epoch, &key) {
                     Some(more) => work.extend(more),
-                    None => self.send_to_store(key, Errand::Read { epoch }),
+                    None => self.send_to_store(key, StoreOp::Read { epoch }),
                 },
                 WorkKind::Execute { request, task: Task::Change(change) } => {
-                    self.send_to_store(key, Errand::Execute { epoch, request, change });
+                    self.send_to_store(key, StoreOp::Execute { epoch, request, change });
                 }
                 WorkKind::Execute { request, task: Task::Evict(version) } => {
                     revoked.push(Revoked { epoch, key, request, version });
@@ -47,7 +47,8 @@ impl Cache {
         }
     }
 
-    /// Until an upgrade is finished, every grant follows a read of the store, as older nodes expect.
+    /// Answers a read from the home's recent items, if possible. This is disabled until the upgrade
+    /// is finished, because older nodes expect every grant to follow a read of the store.
     fn read_recent(&self, epoch: u64, key: &Key) -> Option<Vec<HomeWork>> {
         if !self.shared.backing.format().has(Rule::RevocationBatches) {
             return None;
@@ -62,7 +63,7 @@ impl Cache {
     }
 
     /// Repeats one revocation until it is acknowledged or its session has ended.
-    pub(super) async fn revoke_alone(self, pending: PendingRevocation) {
+    pub(super) async fn revoke_individually(self, pending: PendingRevocation) {
         self.perform_at_home(self.send_revocation(pending).await);
     }
 
@@ -85,7 +86,7 @@ impl Cache {
             };
             match answer {
                 Ok(CacheAnswer::Acknowledged { kept }) => {
-                    return shared.home.acknowledged(epoch, &key, (&from, id, kept));
+                    return shared.home.acknowledged(epoch, &key, &from, id, kept);
                 }
                 Ok(CacheAnswer::Over) => return shared.home.end(&from, session),
                 Ok(_) | Err(_) => {}

@@ -1,6 +1,6 @@
 //! Sends revocations in one batch for each node, and answers such batches.
 //!
-//! A batch is only the first attempt. A revocation that it does not settle is repeated on its own.
+//! A batch is sent only once. Revocations that it does not complete are retried individually.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use dsync_core::name::Name;
 use tokio::time::Instant;
 
 use super::home::RecentItem;
-use super::outbox::{BATCH_BYTES, BATCH_MAX, batches};
+use super::outbox::{BATCH_BYTES, BATCH_MAX, split_into_batches};
 use super::remote_calls::{Cache, count};
 use super::table::Revoked;
 use crate::task::spawn;
@@ -33,7 +33,7 @@ impl Cache {
     pub(super) fn revoke(&self, pending: PendingRevocation) {
         let cache = self.clone();
         if !self.shared.backing.format().has(Rule::RevocationBatches) {
-            spawn(cache.revoke_alone(pending));
+            spawn(cache.revoke_individually(pending));
         } else if self.shared.to_holders.put(pending) {
             spawn(async move { cache.send_revocations(cache.shared.to_holders.take().await) });
         }
@@ -45,7 +45,7 @@ impl Cache {
             let holder = view.members.iter().position(|member| member.node == one.from)?;
             Some((holder, one.key.as_str().len(), one))
         });
-        for (holder, batch) in batches(addressed, BATCH_MAX) {
+        for (holder, batch) in split_into_batches(addressed, BATCH_MAX) {
             if let Some(holder) = view.members.get(holder) {
                 spawn(self.clone().revoke_batch(holder.clone(), batch));
             }
@@ -56,7 +56,7 @@ impl Cache {
         let (shared, sent) = (&*self.shared, self.now());
         let all = batch.iter().map(|one| (one.key.clone(), one.revocation)).collect();
         let replies = if holder == shared.me {
-            self.give_back_batch(all)
+            self.handle_revocation_batch(all)
         } else {
             let until = Instant::now() + Duration::from_millis(holder.lease_ms);
             let call = CacheCall::RevokeBatch(all);
@@ -68,17 +68,17 @@ impl Cache {
         let (home, mut replies, mut work) = (&shared.home, replies.into_iter(), Vec::new());
         for pending in batch {
             let PendingRevocation { epoch, ref key, ref from, revocation } = pending;
-            let acknowledged = |kept| home.acknowledged(epoch, key, (from, revocation.id, kept));
+            let acknowledged = |kept| home.acknowledged(epoch, key, from, revocation.id, kept);
             work.extend(match replies.next() {
                 Some(RevokeReply::Dropped) => acknowledged(false),
                 Some(RevokeReply::Kept(None)) => acknowledged(true),
                 Some(RevokeReply::Kept(Some((item, ttl_ms)))) => {
                     let recent = RecentItem { item, ttl_ms, sent, received: self.now() };
-                    home.downgraded(epoch, key, from, revocation.id, recent)
+                    home.acknowledge_downgrade(epoch, key, from, revocation.id, recent)
                 }
                 Some(RevokeReply::Over) => home.end(from, revocation.session),
                 Some(RevokeReply::Busy) | None => {
-                    spawn(self.clone().revoke_alone(pending));
+                    spawn(self.clone().revoke_individually(pending));
                     continue;
                 }
             });
@@ -86,8 +86,8 @@ impl Cache {
         self.perform_at_home(work);
     }
 
-    /// Gives up the cache lines that have no write in progress.
-    pub(super) fn give_back_batch(&self, all: Vec<(Key, Revocation)>) -> Vec<RevokeReply> {
+    /// Handles a batch of revocations. Replies `Busy` for cache lines with a write in flight.
+    pub(super) fn handle_revocation_batch(&self, all: Vec<(Key, Revocation)>) -> Vec<RevokeReply> {
         let table = &self.shared.table;
         let mut bytes_left = u64::try_from(BATCH_BYTES).unwrap_or(0);
         let mut item_of = |key: &Key| {

@@ -11,8 +11,8 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::eviction::{
-    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, misses_pin, sample,
-    victims,
+    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, is_stored_unpinned,
+    sample, victims,
 };
 use dsync_core::cache::op::{Key, Op, Outcome};
 use dsync_core::cache::store::hash_of;
@@ -81,10 +81,11 @@ impl Cache {
         }
     }
 
-    /// Counts a key that was stored without its pin. The store does not report that, so this uses its last usage.
+    /// Increments the `unpinned` counter if this write stored a possible lock without pinning it.
+    /// The store does not report that, so it is inferred from the last known usage.
     pub(super) fn count_if_unpinned(&self, key: &Key, op: &Op, outcome: Outcome) {
         if outcome == Outcome::Set
-            && self.last_usage().is_some_and(|usage| misses_pin(&usage, key, &op.action))
+            && self.last_usage().is_some_and(|usage| is_stored_unpinned(&usage, key, &op.action))
         {
             count(&self.shared.counters.unpinned);
         }
@@ -175,7 +176,7 @@ impl Cache {
         waiters.iter().map(|(bytes, _)| *bytes).max().unwrap_or(0)
     }
 
-    /// Adds how often each key was used lately, at all nodes together.
+    /// Pairs each eviction candidate with its number of recent uses, summed over all nodes.
     async fn with_reads(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
         let keys: Vec<Key> = found.iter().map(|one| one.key.clone()).collect();
         let members = self.shared.active.read().view.members.clone();
@@ -193,7 +194,7 @@ impl Cache {
         if *member == self.shared.me || keys.is_empty() {
             return self.shared.table.reads(keys);
         }
-        let answer = self.ask_briefly(member, CacheCall::Reads(keys.to_vec())).await;
+        let answer = self.call_with_short_timeout(member, CacheCall::Reads(keys.to_vec())).await;
         if let Some(CacheAnswer::Reads(counts)) = answer { counts } else { Vec::new() }
     }
 
@@ -209,13 +210,13 @@ impl Cache {
             if home == self.shared.me {
                 self.evict_here(epoch, keys).await;
             } else {
-                self.ask_briefly(&home, CacheCall::Evict { epoch, keys }).await;
+                self.call_with_short_timeout(&home, CacheCall::Evict { epoch, keys }).await;
             }
         });
         join_all(asked).await;
     }
 
-    pub(super) async fn ask_briefly(
+    pub(super) async fn call_with_short_timeout(
         &self,
         member: &Member,
         call: CacheCall,
@@ -231,26 +232,29 @@ impl Cache {
 fn no_room(usage: &Usage, bytes: u64) -> Fault {
     let (limit, pinned) = (usage.size.limit, usage.pinned_bytes);
     if bytes > limit {
-        let text = format!("the key needs {bytes} bytes, and the whole cache has {limit}");
+        let text = format!("the key needs {bytes} bytes, but the cache is limited to {limit}");
         let fault = Fault::new(Code::LimitReached, text)
             .hint("raise CACHE_MEMORY_BYTES on all cache nodes");
         return Fault { retryable: true, ..fault };
     }
-    too_many_pins(&format!("the cache is full: {pinned} of {limit} bytes are"))
+    pinned_keys_error(&format!(
+        "the cache is full: {pinned} of {limit} bytes are used by possible locks and fences"
+    ))
 }
 
-/// The error for a new lock or fence beyond their share.
-pub(super) fn pins_full() -> Fault {
-    too_many_pins("the cache takes no new lock or fence: at least half of it is")
+/// Returns the error for a new lock or fence that would exceed the pinned share of the cache.
+pub(super) fn pins_full_error() -> Fault {
+    pinned_keys_error(
+        "cannot add a lock or fence: possible locks and fences use at least half of the cache",
+    )
 }
 
-fn too_many_pins(how_much: &str) -> Fault {
-    let text =
-        format!("{how_much} possible locks and fences, which are never evicted before their time");
+fn pinned_keys_error(summary: &str) -> Fault {
+    let text = format!("{summary}; they are pinned and cannot be evicted until they expire");
     let hint = format!(
-        "raise CACHE_MEMORY_BYTES, or use fewer of them: values of at most {LOCK_BYTES_MAX} bytes \
-         that were set with NX stay for their time to live, and fences for an hour after their key \
-         is gone"
+        "raise CACHE_MEMORY_BYTES, or use fewer locks and fences: values of at most \
+         {LOCK_BYTES_MAX} bytes that were set with NX are pinned until they expire, and fences are \
+         kept for an hour after their key is gone"
     );
     Fault { retryable: true, ..Fault::new(Code::LimitReached, text).hint(hint) }
 }

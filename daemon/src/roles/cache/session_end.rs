@@ -1,4 +1,4 @@
-//! Ends a session of this node of its own accord.
+//! Lets this node end its own session with a home node.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,12 +11,13 @@ use tokio::time::{Instant, sleep};
 use super::remote_calls::Cache;
 
 impl Cache {
-    /// Ends the session with the home of a key. The dirty keys would be lost with it, so they are written first.
-    /// The caller's own write counts as unanswered meanwhile, and `is_dirty` says whether it is one of them.
+    /// Ends the session with the home of `key`. Dirty keys would be lost with the session, so they
+    /// are written first. `is_dirty` means that the caller's own write is for a dirty key; that
+    /// write stays unanswered meanwhile, so it is not waited for.
     pub(super) async fn end_session(&self, key: &Key, session: Session, is_dirty: bool) {
         let shared = &*self.shared;
         let until = Instant::now() + Duration::from_millis(shared.config.lease_ms);
-        shared.active.write().saving += 1;
+        shared.active.write().flushing_sessions += 1;
         shared.ending.fetch_add(usize::from(is_dirty), Ordering::Relaxed);
         while shared.table.dirty() > shared.ending.load(Ordering::Relaxed) && Instant::now() < until
         {
@@ -25,6 +26,6 @@ impl Cache {
         }
         self.apply_hints(key, session, CacheAnswer::Over);
         shared.ending.fetch_sub(usize::from(is_dirty), Ordering::Relaxed);
-        shared.active.write().saving -= 1;
+        shared.active.write().flushing_sessions -= 1;
     }
 }

@@ -121,7 +121,7 @@ impl Cache {
                 let pause = Duration::from_millis(ms.min(100));
                 tokio::time::sleep(pause).await;
                 Err(format!(
-                    "{} waits until the lease of this node's previous run has expired",
+                    "{} is waiting for the lease of this node's previous run to expire",
                     home.node
                 ))
             }
@@ -148,7 +148,10 @@ impl Cache {
                     shared.notifier.look();
                 }
                 if view.epoch == epoch {
-                    CacheAnswer::NotNow(format!("{} does not serve yet", shared.me.node))
+                    CacheAnswer::NotNow(format!(
+                        "{} is not serving cache requests yet",
+                        shared.me.node
+                    ))
                 } else {
                     CacheAnswer::View(view)
                 }

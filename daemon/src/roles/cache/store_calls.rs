@@ -27,17 +27,17 @@ pub(super) enum Answered {
     Unknown,
 }
 
-/// What came before an attempt.
+/// The history of a store request that may be a retry.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Tried {
-    /// When the first one began.
+pub(super) struct AttemptHistory {
+    /// When the first attempt began.
     pub(super) begun: Instant,
-    /// An earlier copy may have been executed, or may still be.
+    /// Whether an earlier attempt may have been executed, or may still be.
     pub(super) is_uncertain: bool,
 }
 
-impl Tried {
-    pub(super) fn never() -> Self {
+impl AttemptHistory {
+    pub(super) fn first_attempt() -> Self {
         Self { begun: Instant::now(), is_uncertain: false }
     }
 }
@@ -56,13 +56,13 @@ impl Cache {
         command: Command,
         wanted: impl Fn() -> bool,
     ) -> (u64, Answered, bool) {
-        self.command_after(Tried::never(), command, wanted).await
+        self.retry_command(AttemptHistory::first_attempt(), command, wanted).await
     }
 
-    /// The same for a command that may have been part of a batch.
-    pub(super) async fn command_after(
+    /// Like [`Self::command`], for a command that may already have been attempted in a batch.
+    pub(super) async fn retry_command(
         &self,
-        Tried { begun, is_uncertain }: Tried,
+        AttemptHistory { begun, is_uncertain }: AttemptHistory,
         command: Command,
         wanted: impl Fn() -> bool,
     ) -> (u64, Answered, bool) {
@@ -123,11 +123,11 @@ impl Cache {
     ) -> Result<CommandResult, Fault> {
         let sending = Box::pin(self.command(command, || Instant::now() < until));
         let answered = tokio::time::timeout_at(until, sending).await;
-        self.result_of(answered.map_or(Answered::Unknown, |(_, answered, _)| answered))
+        self.answer_to_result(answered.map_or(Answered::Unknown, |(_, answered, _)| answered))
     }
 
-    /// The result of a command, or the error for its caller.
-    pub(super) fn result_of(&self, answered: Answered) -> Result<CommandResult, Fault> {
+    /// Converts the store's answer into the command's result or an error for the caller.
+    pub(super) fn answer_to_result(&self, answered: Answered) -> Result<CommandResult, Fault> {
         match answered {
             Answered::Done(done) => Ok(done),
             Answered::NotDone(why) => {
@@ -140,11 +140,11 @@ impl Cache {
         }
     }
 
-    /// Checks that the backing store has this format.
+    /// Checks that the backing store uses at least `format`.
     ///
     /// # Errors
     /// `Incompatible`: the upgrade is not finished. `Unavailable`: that is unknown.
-    pub(super) async fn require(&self, format: Format, until: Instant) -> Result<(), Fault> {
+    pub(super) async fn require_format(&self, format: Format, until: Instant) -> Result<(), Fault> {
         let backing = &self.shared.backing;
         let until = until.min(Instant::now() + FORMING);
         while backing.format() < format {
@@ -153,8 +153,8 @@ impl Cache {
                 break;
             }
             if is_settled {
-                let text =
-                    "this needs the latest format: finish the upgrade of the cache nodes first";
+                let text = "this request needs the latest format: finish the upgrade of the cache \
+                            nodes first";
                 return Err(
                     Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
                 );

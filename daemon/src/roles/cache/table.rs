@@ -27,8 +27,8 @@ const SHARD_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum number of shards.
 const SHARDS_MAX: u64 = 16;
 
-/// The part of the memory for copies in which the home keeps its recent items.
-pub(super) const fn bytes_for_home(config: &CacheConfig) -> u64 {
+/// Returns the part of the node's cache memory that is reserved for the home's recent items.
+pub(super) const fn recent_items_capacity(config: &CacheConfig) -> u64 {
     config.bytes / 32
 }
 
@@ -169,13 +169,13 @@ impl Table {
         let count = (config.bytes / SHARD_BYTES).clamp(1, SHARDS_MAX);
         let entries = (config.entries > 0).then(|| config.entries.div_ceil(count));
         let limits =
-            Limits { bytes: Some((config.bytes - bytes_for_home(config)) / count), entries };
+            Limits { bytes: Some((config.bytes - recent_items_capacity(config)) / count), entries };
         let shard = Config { policy: config.policy, limits, seed };
         let evictions_pending = Arc::<Notify>::default();
         // The numbers of writes must be unique for the node.
         let lines = |number: u64| {
-            let shared = (Arc::clone(journal), Arc::clone(&evictions_pending));
-            Mutex::new(Lines::new(shard, first | (number << 40), shared))
+            let (journal, pending) = (Arc::clone(journal), Arc::clone(&evictions_pending));
+            Mutex::new(Lines::new(shard, first | (number << 40), journal, pending))
         };
         Self { shards: (0..count).map(lines).collect(), seed, evictions_pending }
     }
@@ -195,7 +195,8 @@ impl Table {
     pub(super) fn hit<T>(
         &self,
         key: &str,
-        (active, now): (&ActiveView, u64),
+        active: &ActiveView,
+        now: u64,
         take: impl FnOnce(&Item<Value>, &KeyLine) -> T,
     ) -> Option<T> {
         let mut shard = self.shard(key).lock();
@@ -307,7 +308,7 @@ impl Table {
         self.shard(key).lock().store.peek(key).is_some_and(|line| line.awaits_write(id))
     }
 
-    /// The id of the write that the key's cache line has in progress.
+    /// Returns the id of the in-flight write of the key's cache line, if any.
     pub(super) fn pending_write(&self, key: &Key) -> Option<u64> {
         self.shard(key).lock().store.peek(key)?.pending_write()
     }
@@ -319,7 +320,7 @@ impl Table {
         Some((item.clone(), session, until))
     }
 
-    /// The item of a key and its remaining time to live, if it can be read here. This does not count as a use.
+    /// Returns a key's item and remaining TTL if it is readable locally. Does not count as a use.
     pub(super) fn peek(&self, key: &Key, ctx: Ctx<'_>) -> Option<(Item<Value>, Option<u64>)> {
         let shard = self.shard(key).lock();
         let line = shard.store.peek(key)?;
@@ -355,12 +356,12 @@ impl Table {
         self.shards.iter().for_each(|shard| shard.lock().store.count_uses(each));
     }
 
-    /// Counts a change as a use of its key.
+    /// Records a use of `key`, so that eviction considers writes as well as reads.
     pub(super) fn count_use(&self, key: &Key) {
         self.shard(key).lock().store.note_access(key);
     }
 
-    /// How often each key was read or changed here lately.
+    /// Returns how often each key was recently read or changed at this node.
     pub(super) fn reads(&self, keys: &[Key]) -> Vec<u8> {
         let reads = |key| u8::try_from(self.shard(key).lock().store.uses(key)).unwrap_or(u8::MAX);
         keys.iter().map(reads).collect()

@@ -1,5 +1,5 @@
-//! Sends requests for cache lines, and changes, to the homes of their keys: a batch for each home, with one task and
-//! one deadline.
+//! Sends cache line requests and changes to the home nodes of their keys. Requests are batched per
+//! home, and each batch has one task and one deadline.
 
 use std::time::Duration;
 
@@ -15,134 +15,139 @@ use dsync_core::format::Rule;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::outbox::{BATCH_MAX, batches};
+use super::outbox::{BATCH_MAX, split_into_batches};
 use super::remote_calls::{ANSWER, Cache};
 use crate::task::spawn;
 
-/// How long the home node of an earlier view has to report the result of a change: it may have just
-/// asked the backing store, and waits a second for it.
+/// How long to wait after a view change for the previous home to report the result of a change.
+/// That node may have just sent the change to the backing store, with a timeout of one second.
 const OLD_HOME_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub(super) const VIEW_CHANGED: &str = "the cache view has changed";
 
-/// What a home has answered, or why it has not.
-pub(super) type Told = Result<CacheAnswer, Fault>;
+/// The answer from a home node, or the error that prevented it.
+pub(super) type HomeResult = Result<CacheAnswer, Fault>;
 
-/// A request that waits for its batch.
+/// A request for a home node that is waiting to be batched.
 #[derive(Debug)]
-pub(super) struct Letter {
+pub(super) struct QueuedHomeCall {
     epoch: u64,
     call: HomeCall,
-    asker: Asker,
+    requester: Requester,
 }
 
-/// Who gets the answer.
+/// The recipient of a home node's answer.
 #[derive(Debug)]
-enum Asker {
-    /// A cache line, which has asked at the time `sent`.
+enum Requester {
+    /// A cache line, which made its request at time `sent`.
     Line { key: Key, request: u64, session: Session, sent: u64 },
-    /// The caller of a change, who waits until that time.
-    Change(oneshot::Sender<Told>, Instant),
+    /// The caller of a change, and its deadline.
+    Change(oneshot::Sender<HomeResult>, Instant),
 }
 
 impl Cache {
-    /// Requests a cache line.
-    pub(super) fn ask_home(&self, key: Key, request: u64, right: Right, session: Session) {
+    /// Requests access to `key` from its home node, on behalf of the key's cache line.
+    pub(super) fn request_line(&self, key: Key, request: u64, right: Right, session: Session) {
         let call = HomeCall::Line(key.clone(), session, right);
-        let asker = Asker::Line { key, request, session, sent: self.now() };
-        self.post(Letter { epoch: session.epoch, call, asker });
+        let requester = Requester::Line { key, request, session, sent: self.now() };
+        self.enqueue_home_call(QueuedHomeCall { epoch: session.epoch, call, requester });
     }
 
-    /// Sends a change, unless the receiver is dropped at once.
+    /// Queues a change for the key's home. The change is discarded if the returned receiver is
+    /// dropped before the batch is sent.
     pub(super) fn send_change(
         &self,
         epoch: u64,
-        (key, change): (Key, Merged),
+        key: Key,
+        change: Merged,
         until: Instant,
-    ) -> oneshot::Receiver<Told> {
-        let (told, answer) = oneshot::channel();
-        let (call, asker) = (HomeCall::Execute(key, change), Asker::Change(told, until));
-        self.post(Letter { epoch, call, asker });
+    ) -> oneshot::Receiver<HomeResult> {
+        let (reply, answer) = oneshot::channel();
+        let (call, requester) = (HomeCall::Execute(key, change), Requester::Change(reply, until));
+        self.enqueue_home_call(QueuedHomeCall { epoch, call, requester });
         answer
     }
 
-    fn post(&self, letter: Letter) {
-        if self.shared.to_homes.put(letter) {
+    fn enqueue_home_call(&self, queued: QueuedHomeCall) {
+        if self.shared.to_homes.put(queued) {
             let cache = self.clone();
-            spawn(async move { cache.send_letters(cache.shared.to_homes.take().await) });
+            spawn(async move { cache.send_home_calls(cache.shared.to_homes.take().await) });
         }
     }
 
-    fn send_letters(&self, letters: Vec<Letter>) {
+    fn send_home_calls(&self, queued_calls: Vec<QueuedHomeCall>) {
         let (mut late, active) = (Vec::new(), self.shared.active.read());
         let epoch = active.view.epoch;
-        let addressed = letters.into_iter().filter_map(|letter| {
-            let (key, is_change, value) = match &letter.call {
+        let addressed = queued_calls.into_iter().filter_map(|queued| {
+            let (key, is_change, value) = match &queued.call {
                 HomeCall::Line(key, ..) => (key, false, None),
                 HomeCall::Execute(key, change) => (key, true, change.op.action.value()),
             };
-            let Some((home, _)) = active.home(key).filter(|_| letter.epoch == epoch) else {
-                late.push(letter.asker);
+            let Some((home, _)) = active.home(key).filter(|_| queued.epoch == epoch) else {
+                late.push(queued.requester);
                 return None;
             };
             let size = key.as_str().len() + value.map_or(0, |value| value.bytes.as_slice().len());
-            Some(((home, is_change), size, letter))
+            Some(((home, is_change), size, queued))
         });
-        // Earlier versions know no batches.
-        let most = if self.shared.backing.format().has(Rule::CacheBatches) { BATCH_MAX } else { 1 };
-        for ((home, _), letters) in batches(addressed, most) {
+        // Nodes of earlier releases do not support batches.
+        let max_len =
+            if self.shared.backing.format().has(Rule::CacheBatches) { BATCH_MAX } else { 1 };
+        for ((home, _), queued_calls) in split_into_batches(addressed, max_len) {
             if let Some(home) = active.view.members.get(home).cloned() {
-                spawn(self.clone().send_batch(home, epoch, letters));
+                spawn(self.clone().send_batch(home, epoch, queued_calls));
             }
         }
         drop(active);
-        for asker in late {
-            self.tell(asker, Err(Fault::unavailable(VIEW_CHANGED)));
+        for requester in late {
+            self.deliver_answer(requester, Err(Fault::unavailable(VIEW_CHANGED)));
         }
     }
 
-    async fn send_batch(self, home: Member, epoch: u64, letters: Vec<Letter>) {
-        let (mut calls, mut askers, mut deadline) = (Vec::new(), Vec::new(), None);
-        for Letter { call, asker, .. } in letters {
-            if let Asker::Change(told, until) = &asker {
-                if told.is_closed() {
+    async fn send_batch(self, home: Member, epoch: u64, queued_calls: Vec<QueuedHomeCall>) {
+        let (mut calls, mut requesters, mut deadline) = (Vec::new(), Vec::new(), None);
+        for QueuedHomeCall { call, requester, .. } in queued_calls {
+            if let Requester::Change(reply, until) = &requester {
+                if reply.is_closed() {
                     continue;
                 }
                 deadline = deadline.max(Some(*until));
             }
             calls.push(call);
-            askers.push(Some(asker));
+            requesters.push(Some(requester));
         }
         if calls.is_empty() {
             return;
         }
-        // A home node waits at most for one lease to expire, and for the requests before these.
+        // The home may have to wait for one lease to expire, and for earlier requests.
         let patience = Duration::from_millis(3 * home.lease_ms) + ANSWER;
         let until = deadline.unwrap_or_else(|| Instant::now() + patience);
         let view_ends = async {
             self.epoch_over(epoch).await;
-            // A node that is no longer the home node reports what became of changes, unless it is down.
+            // A former home still reports the results of changes unless it is down, so wait for it.
             if deadline.is_some() {
                 tokio::time::sleep(OLD_HOME_TIMEOUT).await;
             }
         };
         let last = tokio::select! {
             biased;
-            last = self.exchange((&home, epoch), calls, &mut askers, until) => last,
+            last = self.call_home(&home, epoch, calls, &mut requesters, until) => last,
             () = view_ends => Some(Err(Fault::unknown(VIEW_CHANGED))),
         };
-        for asker in askers.into_iter().flatten() {
-            self.tell(asker, last.clone().unwrap_or(Ok(CacheAnswer::Unknown)));
+        for requester in requesters.into_iter().flatten() {
+            self.deliver_answer(requester, last.clone().unwrap_or(Ok(CacheAnswer::Unknown)));
         }
     }
 
-    /// Hands out answers as they come. Returns one that is for all who are left.
-    async fn exchange(
+    /// Sends a batch to `home` and delivers the answers as they arrive. The return value, if any,
+    /// is the result for all requests that are still unanswered.
+    async fn call_home(
         &self,
-        (home, epoch): (&Member, u64),
+        home: &Member,
+        epoch: u64,
         calls: Vec<HomeCall>,
-        askers: &mut [Option<Asker>],
+        requesters: &mut [Option<Requester>],
         until: Instant,
-    ) -> Option<Told> {
+    ) -> Option<HomeResult> {
         let shared = &*self.shared;
         if *home == shared.me {
             let mut pending = match self.begin_batch(&home.node, epoch, calls) {
@@ -150,31 +155,31 @@ impl Cache {
                 Err(refusal) => return Some(Ok(*refusal)),
             };
             while !pending.is_empty() {
-                self.hand_out(pending.some().await, askers);
+                self.deliver_answers(pending.next_answers().await, requesters);
             }
             return None;
         }
-        let (mut call, mut is_sent) = (self.call_of(epoch, calls), false);
+        let (mut call, mut is_sent) = (self.build_peer_call(epoch, calls), false);
         loop {
-            let told = tokio::select! {
+            let reply = tokio::select! {
                 biased;
-                told = shared.peers.call(&home.address, home.incarnation, call, until) => told,
-                () = deserted(askers) => return None,
+                reply = shared.peers.call(&home.address, home.incarnation, call, until) => reply,
+                () = wait_until_abandoned(requesters) => return None,
             };
-            match told {
+            match reply {
                 Ok(CacheAnswer::Answers { answers, rest }) => {
-                    self.hand_out(answers, askers);
+                    self.deliver_answers(answers, requesters);
                     (call, is_sent) = (CacheCall::Rest(rest?), true);
                 }
                 Err(fault) if is_sent => {
                     return Some(Err(Fault { effect: Effect::Unknown, ..fault }));
                 }
-                told => return Some(told),
+                reply => return Some(reply),
             }
         }
     }
 
-    fn call_of(&self, epoch: u64, calls: Vec<HomeCall>) -> CacheCall {
+    fn build_peer_call(&self, epoch: u64, calls: Vec<HomeCall>) -> CacheCall {
         match (&calls[..], self.shared.backing.format().has(Rule::CacheBatches)) {
             ([HomeCall::Line(key, session, right)], false) => {
                 CacheCall::Line { session: *session, key: key.clone(), right: *right }
@@ -186,21 +191,26 @@ impl Cache {
         }
     }
 
-    fn hand_out(&self, answers: Vec<(u32, HomeAnswer)>, askers: &mut [Option<Asker>]) {
+    fn deliver_answers(
+        &self,
+        answers: Vec<(u32, HomeAnswer)>,
+        requesters: &mut [Option<Requester>],
+    ) {
         for (place, answer) in answers {
-            let asker = usize::try_from(place).ok().and_then(|at| askers.get_mut(at)?.take());
-            if let Some(asker) = asker {
-                self.tell(asker, Ok(answer.into()));
+            let requester =
+                usize::try_from(place).ok().and_then(|at| requesters.get_mut(at)?.take());
+            if let Some(requester) = requester {
+                self.deliver_answer(requester, Ok(answer.into()));
             }
         }
     }
 
-    fn tell(&self, asker: Asker, told: Told) {
-        let (key, request, session, sent) = match asker {
-            Asker::Change(caller, _) => return drop(caller.send(told)),
-            Asker::Line { key, request, session, sent } => (key, request, session, sent),
+    fn deliver_answer(&self, requester: Requester, reply: HomeResult) {
+        let (key, request, session, sent) = match requester {
+            Requester::Change(caller, _) => return drop(caller.send(reply)),
+            Requester::Line { key, request, session, sent } => (key, request, session, sent),
         };
-        let granted = match told {
+        let granted = match reply {
             Ok(CacheAnswer::Granted { right, item, gid, ttl_ms, after }) => {
                 let until = ttl_ms.map(|ttl| sent + ttl);
                 Some(Grant { request, right, item, gid, session, until, after })
@@ -224,12 +234,12 @@ impl Cache {
     }
 }
 
-/// Returns when nobody waits for an answer any more.
-async fn deserted(askers: &mut [Option<Asker>]) {
-    for asker in askers.iter_mut().flatten() {
-        match asker {
-            Asker::Change(caller, _) => caller.closed().await,
-            Asker::Line { .. } => std::future::pending().await,
+/// Completes when all remaining requesters have stopped waiting. Cache lines never stop.
+async fn wait_until_abandoned(requesters: &mut [Option<Requester>]) {
+    for requester in requesters.iter_mut().flatten() {
+        match requester {
+            Requester::Change(caller, _) => caller.closed().await,
+            Requester::Line { .. } => std::future::pending().await,
         }
     }
 }

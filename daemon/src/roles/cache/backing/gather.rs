@@ -23,14 +23,14 @@ use crate::task::spawn;
 const WORTH_A_CALL: usize = 32;
 
 /// The reply to a write and the run of the server that gave it; `None`: it was not executed, and must be sent by itself.
-pub(super) type Told = Option<Result<(Reply, String), Fault>>;
+pub(super) type BatchedResult = Option<Result<(Reply, String), Fault>>;
 
 #[derive(Debug)]
 struct Write {
     /// The run of the server that may get it.
     run: String,
     call: Call,
-    told: oneshot::Sender<Told>,
+    told: oneshot::Sender<BatchedResult>,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// The next write whose caller still waits.
+    /// Returns the next queued write, after discarding those whose callers have stopped waiting.
     fn next(&mut self) -> Option<&Write> {
         while self.writes.front(Priority::Work).is_some_and(|write| write.told.is_closed()) {
             self.writes.pop(Priority::Work);
@@ -56,14 +56,15 @@ impl Waiting {
 pub(super) struct Writes(Arc<Mutex<Waiting>>);
 
 impl Writes {
-    /// Sends a write with others. If the future is dropped before that, it is never sent.
+    /// Queues a write for the next batch. If the returned future is dropped while the write is
+    /// still queued, the write is never sent.
     pub(super) fn send(
         &self,
         backing: &RedisBacking,
         run: &str,
         (priority, key): (Priority, OrderKey),
         call: Call,
-    ) -> impl Future<Output = Told> + use<> {
+    ) -> impl Future<Output = BatchedResult> + use<> {
         let (told, answer) = oneshot::channel();
         {
             let mut waiting = self.0.lock();
@@ -75,7 +76,9 @@ impl Writes {
                 spawn(self.clone().send_all(backing.clone()));
             }
         }
-        async { answer.await.unwrap_or_else(|_| Some(Err(Fault::unknown("the node stops")))) }
+        async {
+            answer.await.unwrap_or_else(|_| Some(Err(Fault::unknown("the node is shutting down"))))
+        }
     }
 
     async fn send_all(self, backing: RedisBacking) {
@@ -100,7 +103,7 @@ impl Writes {
     }
 
     /// The next call; `None`: no write waits, or too many calls are under way, and this sender ends.
-    fn take(&self) -> Option<(String, Gathered, Vec<oneshot::Sender<Told>>)> {
+    fn take(&self) -> Option<(String, Gathered, Vec<oneshot::Sender<BatchedResult>>)> {
         let mut waiting = self.0.lock();
         let first = waiting.next().map(|first| first.run.clone());
         let first = first.filter(|_| waiting.senders <= waiting.window.size());

@@ -30,7 +30,7 @@ impl Heartbeats {
         now: Instant,
     ) -> Option<MemberHeartbeat> {
         let node = &heartbeat.member.node;
-        self.stamps.note(node);
+        self.stamps.record_heartbeat(node);
         let before = self.of.get(node).map(|(beat, _)| beat.clone());
         if !heartbeat.leaves {
             let beat = MemberHeartbeat { member: heartbeat.member.clone(), count: heartbeat.count };

@@ -53,14 +53,14 @@ impl BackingStore {
         }
     }
 
-    /// Sends several writes, or several `Get`s, once. A reply to a write may lack the value.
+    /// Sends a batch of writes, or a batch of `Get`s, once. Replies to writes may omit the value.
     ///
     /// # Cancel safety
     /// Like [`ask`](Self::ask).
-    pub async fn ask_together(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
+    pub async fn ask_batch(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
         match self {
-            Self::Raft(backing) => Box::pin(backing.ask_together(requests, until)).await,
-            Self::Redis(backing) => Box::pin(backing.ask_together(requests, until)).await,
+            Self::Raft(backing) => Box::pin(backing.ask_batch(requests, until)).await,
+            Self::Redis(backing) => Box::pin(backing.ask_batch(requests, until)).await,
         }
     }
 
@@ -76,12 +76,12 @@ impl BackingStore {
         match self {
             Self::Raft(backing) => Box::pin(backing.serve(request, until)).await,
             Self::Redis(_) => {
-                Err(Fault::unavailable("the backing store is Redis: no node serves it"))
+                Err(Fault::unavailable("cannot serve a Raft store request: this cache uses Redis"))
             }
         }
     }
 
-    /// The time to add to the timeout of a write, because the disks are slow.
+    /// Returns the extra time to add to a write's timeout when the disks are slow.
     pub fn commit_allowance(&self) -> std::time::Duration {
         match self {
             Self::Raft(backing) => backing.engine().commit_allowance(),
@@ -122,7 +122,7 @@ impl BackingStore {
         }
     }
 
-    /// Current problems. Those of the nodes' own log are in its Raft status.
+    /// Returns the current problems with Redis. A Raft store reports problems in its Raft status.
     pub fn problems(&self) -> Vec<Problem> {
         match self {
             Self::Raft(_) => Vec::new(),
@@ -130,7 +130,7 @@ impl BackingStore {
         }
     }
 
-    /// Why its Redis cannot be used, or has not executed the last command.
+    /// Returns why Redis is unusable or why the last command failed. Always `None` with Raft.
     pub fn failure(&self) -> Option<Box<Cause>> {
         let Self::Redis(backing) = self else { return None };
         backing.failure()

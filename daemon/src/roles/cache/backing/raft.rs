@@ -36,13 +36,13 @@ pub struct RaftBacking {
     pub(super) peers: Peers,
     beats: Arc<Mutex<Heartbeats>>,
     limit: KeyLimit,
-    /// The last term in which this node has led with all earlier entries applied.
-    caught_up: Arc<AtomicU64>,
+    /// The last term in which this node was the leader and had applied all earlier entries.
+    caught_up_term: Arc<AtomicU64>,
 }
 
 impl RaftBacking {
-    /// Starts it on a running engine. `limit`: maximum size of all values in bytes while this node
-    /// is the leader, if the memory holds them; 0: no limit.
+    /// Starts the store on a running engine. `limit` is the maximum size of all values in bytes
+    /// while this node is the leader, capped by the available memory. 0 means no limit.
     pub fn start(
         to_leader: LeaderClient<BackingState>,
         peers: Peers,
@@ -52,7 +52,14 @@ impl RaftBacking {
         let engine = to_leader.engine().clone();
         let limit = KeyLimit { configured: limit, engine: Core::clone(&engine) };
         let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);
-        Self { to_leader, proposer, peers, beats: Arc::default(), limit, caught_up: Arc::default() }
+        Self {
+            to_leader,
+            proposer,
+            peers,
+            beats: Arc::default(),
+            limit,
+            caught_up_term: Arc::default(),
+        }
     }
 
     /// The Raft engine.
@@ -106,8 +113,9 @@ impl RaftBacking {
         self.here(&ask, until).await
     }
 
-    /// Gives the store the leader's time of day, if these requests or its keys need it.
-    pub(super) async fn set_clock(
+    /// Synchronises the store's clock with the leader's wall clock, if `requests` or any stored key
+    /// use an absolute expiry time.
+    pub(super) async fn sync_clock(
         &self,
         requests: &[StoreRequest],
         until: Instant,
@@ -115,27 +123,27 @@ impl RaftBacking {
         let engine = self.engine();
         let leader_time = || engine.leader_time().ok_or_else(|| no_leader(Role::Cache));
         let (term, _) = leader_time()?;
-        if self.caught_up.load(Ordering::Relaxed) != term {
+        if self.caught_up_term.load(Ordering::Relaxed) != term {
             let within = until.saturating_duration_since(Instant::now());
             engine.read(within, |_| ()).await.map_err(read_fault)?;
-            self.caught_up.store(term, Ordering::Relaxed);
+            self.caught_up_term.store(term, Ordering::Relaxed);
         }
-        let sets_moment = requests.iter().any(|request| {
+        let sets_absolute_expiry = requests.iter().any(|request| {
             let StoreRequest::Do(command) = request else { return false };
             command.op().is_some_and(|op| matches!(op.expiry(), Expiry::At(_)))
         });
         let ((_, now), wall_ms) = (leader_time()?, self.to_leader.forwarder().wall_ms());
         let correction =
-            engine.peek(|state| state.machine.clock_correction(now, wall_ms, sets_moment));
+            engine.peek(|state| state.machine.clock_correction(now, wall_ms, sets_absolute_expiry));
         let Some(command) = correction else { return Ok(()) };
         let done = self.execute_command(&command, until).await;
         done.map(drop).map_err(|fault| Fault::unavailable(fault.message))
     }
 
     async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
-        // A lease must not wait for the log.
+        // Skip this for heartbeats, because a lease renewal must not wait for a log write.
         if !matches!(ask, StoreRequest::Live(_)) {
-            self.set_clock(std::slice::from_ref(ask), until).await?;
+            self.sync_clock(std::slice::from_ref(ask), until).await?;
         }
         match ask {
             StoreRequest::Do(command) => self.execute_command(command, until).await,
@@ -146,10 +154,10 @@ impl RaftBacking {
         }
     }
 
-    /// The result of a command that [`adds`], while the disks or the memory are full.
-    pub(super) fn refusal(&self) -> Option<CommandResult> {
+    /// Returns the result with which to refuse new data if the disks or the memory are full.
+    pub(super) fn refusal_if_full(&self) -> Option<CommandResult> {
         self.engine().check_room().err()?;
-        // For the caller the result is the same: there is no room for another value.
+        // Report a full cache, because to the caller both mean that no further value fits.
         let used = self.engine().peek(|state| state.machine.used());
         Some(CommandResult::Full { used, limit: used })
     }
@@ -160,7 +168,7 @@ impl RaftBacking {
         until: Instant,
     ) -> Result<StoreReply, Fault> {
         if adds(command)
-            && let Some(full) = self.refusal()
+            && let Some(full) = self.refusal_if_full()
         {
             return Ok(StoreReply::Done(full));
         }
@@ -202,7 +210,7 @@ impl RaftBacking {
     ) -> Result<Result<(QueryResult, bool), Query>, Fault> {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
-        self.engine().read(within, |state| look_at(state, now, query)).await.map_err(read_fault)
+        self.engine().read(within, |state| run_query(state, now, query)).await.map_err(read_fault)
     }
 
     async fn live(
@@ -215,12 +223,12 @@ impl RaftBacking {
         let before = self.beats.lock().note(heartbeat, Instant::now());
         let within = until.saturating_duration_since(Instant::now());
         let look = |BackingState { machine, .. }: &BackingState| {
-            let stamps = self.beats.lock().stamps.of(machine.view(), noted_in.unwrap_or(0));
+            let stamps = self.beats.lock().stamps.for_view(machine.view(), noted_in.unwrap_or(0));
             let news = (machine.format().has(Rule::HeartbeatNews)).then(|| machine.news(stamps));
             (machine.view().clone(), machine.serving(), news)
         };
         let (view, serving, news) = self.engine().read(within, look).await.map_err(read_fault)?;
-        // Another leader may have renewed leases in between, which these stamps do not show.
+        // If the term changed, another leader may have renewed leases that the stamps do not show.
         if noted_in.is_none() || term() != noted_in {
             return Err(no_leader(Role::Cache));
         }
@@ -242,8 +250,9 @@ pub(super) fn adds(command: &Command) -> bool {
     !matches!(op.action.edit().kind, EditKind::Delete | EditKind::Remove { .. } | EditKind::Touch)
 }
 
-/// What is found, and whether by the log alone there would be a value; or what to ask next.
-pub(super) fn look_at(
+/// Runs `query` at time `now`. The returned flag is true if the value has expired by `now`, but not
+/// yet by the time of the last log entry. `Err` holds the query to continue with.
+pub(super) fn run_query(
     state: &BackingState,
     now: u64,
     query: &Query,

@@ -1,4 +1,5 @@
-//! Batches for the backing store in Raft: writes share a call to the leader, and reads its check that it still leads.
+//! Batched requests to the Raft backing store. The writes of a batch share one call to the leader,
+//! and the reads share one leadership check.
 
 use std::time::Duration;
 
@@ -13,11 +14,11 @@ use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
-use super::raft::{RaftBacking, adds, look_at};
+use super::raft::{RaftBacking, adds, run_query};
 use super::state::BackingState;
 use crate::roles::leader::{LeaderCall, no_leader, read_fault};
 
-/// Reads beyond so many bytes of values are left to their own requests.
+/// Once a reply holds this many bytes of values, the remaining reads must be sent individually.
 const REPLY_BYTES: usize = 1024 * 1024;
 
 fn has_writes(requests: &[StoreRequest]) -> bool {
@@ -25,8 +26,8 @@ fn has_writes(requests: &[StoreRequest]) -> bool {
 }
 
 impl RaftBacking {
-    /// See [`BackingStore::ask_together`](super::BackingStore::ask_together).
-    pub(super) async fn ask_together(
+    /// See [`BackingStore::ask_batch`](super::BackingStore::ask_batch).
+    pub(super) async fn ask_batch(
         &self,
         requests: &[StoreRequest],
         until: Instant,
@@ -47,7 +48,7 @@ impl RaftBacking {
         requests: &[StoreRequest],
         until: Instant,
     ) -> Result<Vec<BatchReply>, Fault> {
-        self.set_clock(requests, until).await?;
+        self.sync_clock(requests, until).await?;
         let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader(Role::Cache))?;
         if has_writes(requests) {
             return Ok(self.write_all(requests, until).await);
@@ -57,7 +58,7 @@ impl RaftBacking {
     }
 
     async fn write_all(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
-        let (full, mut proposed) = (self.refusal(), Vec::new());
+        let (full, mut proposed) = (self.refusal_if_full(), Vec::new());
         let mut replies = vec![Err(Effect::None); requests.len()];
         for (request, reply) in requests.iter().zip(&mut replies) {
             let StoreRequest::Do(command) = request else { continue };
@@ -82,14 +83,15 @@ impl RaftBacking {
     }
 }
 
-/// A value whose end the log does not know yet needs an entry first, which a single read makes.
+/// Answers a batch of reads. Skips values whose expiry is not in the log yet, because they need a
+/// new log entry, which only an individual read proposes.
 fn read_all(state: &BackingState, now: u64, requests: &[StoreRequest]) -> Vec<BatchReply> {
     let mut bytes = 0;
     let read = |request: &StoreRequest| {
         let (StoreRequest::Look(query @ Query::Get(_)), ..REPLY_BYTES) = (request, bytes) else {
             return Err(Effect::None);
         };
-        let Ok((found, false)) = look_at(state, now, query) else { return Err(Effect::None) };
+        let Ok((found, false)) = run_query(state, now, query) else { return Err(Effect::None) };
         if let QueryResult::Item { item, .. } = &found {
             bytes += item.value.as_ref().map_or(0, |value| value.bytes.as_slice().len());
         }
@@ -115,7 +117,8 @@ impl LeaderCall for BatchCall<'_> {
         false
     }
 
-    /// Callers of a write must know that an earlier copy of it may still arrive.
+    /// Disables automatic resending of writes whose outcome is unknown, because their callers must
+    /// know that an earlier copy may still arrive.
     fn known_for(&self) -> Duration {
         if has_writes(self.requests) { Duration::ZERO } else { Duration::MAX }
     }
@@ -126,7 +129,10 @@ impl LeaderCall for BatchCall<'_> {
 
     async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<Self::Reply>, Fault> {
         if self.backing.passes_on(address) {
-            return Err(Fault::new(Code::Incompatible, "only single requests are passed on"));
+            return Err(Fault::new(
+                Code::Incompatible,
+                "a batch cannot be relayed to the leader through another node",
+            ));
         }
         let call = CacheCall::MemoryBatch(self.requests.to_vec());
         let answer = self.backing.peers.call(address, 0, call, until).await?;

@@ -27,7 +27,7 @@ use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::gather::{Told, Writes};
+use super::gather::{BatchedResult, Writes};
 use crate::store::redis::{RedisLink, Script};
 
 /// The backing store in Redis. Cheap to clone.
@@ -56,7 +56,7 @@ struct LastLive {
     version: u64,
     /// Why the last `Live` failed although Redis is reachable.
     refused: Option<Fault>,
-    /// Why the last command has failed.
+    /// The cause of the last command's failure, if it failed.
     failed: Option<Box<Cause>>,
     /// The policy that the store had, in case it loses its data.
     policy: Option<Policy>,
@@ -167,8 +167,8 @@ impl RedisBacking {
         result.map(|(result, _)| result)
     }
 
-    /// See [`BackingStore::ask_together`](super::BackingStore::ask_together).
-    pub(super) async fn ask_together(
+    /// See [`BackingStore::ask_batch`](super::BackingStore::ask_batch).
+    pub(super) async fn ask_batch(
         &self,
         requests: &[StoreRequest],
         until: Instant,
@@ -176,22 +176,29 @@ impl RedisBacking {
         let Ok(run) = self.wanted(true) else { return vec![Err(Effect::None); requests.len()] };
         let mut told = Vec::with_capacity(requests.len());
         drop(tokio::time::timeout_at(until, self.send_all(&run, requests, &mut told)).await);
-        let told = told.into_iter().chain(std::iter::repeat_with(|| Some(Err(self.late()))));
-        let reply = |(request, told): (_, Told)| {
-            let result = told.ok_or(Effect::None)?.and_then(|told| self.decoded(request, told));
+        let told =
+            told.into_iter().chain(std::iter::repeat_with(|| Some(Err(self.timeout_error()))));
+        let reply = |(request, told): (_, BatchedResult)| {
+            let result =
+                told.ok_or(Effect::None)?.and_then(|told| self.decode_reply(request, told));
             self.note(request, &result);
             result.map(|(reply, _)| reply).map_err(|fault| fault.effect)
         };
         requests.iter().zip(told).map(reply).collect()
     }
 
-    /// Adds the reply to each request to `told`, as it comes.
-    async fn send_all(&self, run: &str, requests: &[StoreRequest], told: &mut Vec<Told>) {
+    /// Sends `requests` and appends their replies to `results` in order, as they arrive.
+    async fn send_all(
+        &self,
+        run: &str,
+        requests: &[StoreRequest],
+        results: &mut Vec<BatchedResult>,
+    ) {
         let (mut writes, mut reads) = (Vec::new(), Gathered::default());
         for request in requests {
             let call = encode(self.fenced(request).as_ref().unwrap_or(request), self.limit);
             if let StoreRequest::Do(write) = request {
-                writes.push(self.writes.send(self, run, write.place(), call));
+                writes.push(self.writes.send(self, run, write.queue_position(), call));
             } else {
                 reads.push(call);
             }
@@ -200,13 +207,13 @@ impl RedisBacking {
             match self.link.run_at(Some(run), &self.reads, &reads.into_call()).await {
                 Ok((reply, run)) => {
                     let replies = gathered_replies(reply, requests.len()).into_iter();
-                    told.extend(replies.map(|reply| Some(Ok((reply?, run.clone())))));
+                    results.extend(replies.map(|reply| Some(Ok((reply?, run.clone())))));
                 }
-                Err(fault) => told.resize(requests.len(), Some(Err(fault))),
+                Err(fault) => results.resize(requests.len(), Some(Err(fault))),
             }
         }
         for write in writes {
-            told.push(write.await);
+            results.push(write.await);
         }
     }
 
@@ -279,15 +286,15 @@ impl RedisBacking {
         until: Instant,
     ) -> Result<(StoreReply, String), Fault> {
         let asked = tokio::time::timeout_at(until, self.send(wanted, request));
-        self.decoded(request, asked.await.map_err(|_| self.late())??)
+        self.decode_reply(request, asked.await.map_err(|_| self.timeout_error())??)
     }
 
-    fn late(&self) -> Fault {
+    fn timeout_error(&self) -> Fault {
         let fault = self.link.silent(Fault::unknown, "did not answer in time");
         Fault { code: Code::Unavailable, ..fault }
     }
 
-    fn decoded(
+    fn decode_reply(
         &self,
         request: &StoreRequest,
         (reply, run): (Reply, String),
@@ -307,7 +314,7 @@ impl RedisBacking {
     ) -> Result<(Reply, String), Fault> {
         let mut call = encode(request, self.limit);
         if let (Some(run), StoreRequest::Do(write @ Command::Write { .. })) = (wanted, request) {
-            match self.writes.send(self, run, write.place(), call).await {
+            match self.writes.send(self, run, write.queue_position(), call).await {
                 Some(told) => return told,
                 None => call = encode(request, self.limit),
             }
@@ -391,7 +398,7 @@ impl RedisBacking {
         self.link.name()
     }
 
-    /// Current problems.
+    /// Returns the current connection error, or else any heartbeat error and unsafe Redis settings.
     pub fn problems(&self) -> Vec<Fault> {
         if let Some(why) = self.link.problem() {
             return vec![why];
@@ -400,7 +407,7 @@ impl RedisBacking {
         refused.into_iter().chain(self.link.unsafe_settings()).collect()
     }
 
-    /// Why Redis cannot be used, or has not executed the last command.
+    /// Returns why Redis is unusable, or else why the last command failed.
     pub fn failure(&self) -> Option<Box<Cause>> {
         self.link.problem().map_or_else(|| self.known.lock().failed.clone(), |fault| fault.cause)
     }

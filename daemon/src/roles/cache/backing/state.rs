@@ -115,16 +115,17 @@ impl Machine for BackingState {
     }
 }
 
-/// The size that all keys may have.
+/// The limit on the total size of all keys in the store.
 #[derive(Debug, Clone)]
 pub struct KeyLimit {
-    /// `CACHE_MEMORY_BYTES`; 0: no limit.
+    /// The value of `CACHE_MEMORY_BYTES`. 0 means no limit.
     pub(super) configured: u64,
     pub(super) engine: Core,
 }
 
 impl KeyLimit {
-    /// It follows the memory of the majority, whoever leads.
+    /// Returns the configured limit, capped by the memory that a majority of the nodes has. The cap
+    /// is therefore the same whichever node is the leader.
     pub(super) fn bytes(&self) -> u64 {
         self.engine.memory().for_keys(self.configured)
     }
@@ -140,7 +141,7 @@ impl Batched for BackingState {
     }
 
     fn place(command: &Command) -> (Priority, OrderKey) {
-        command.place()
+        command.queue_position()
     }
 
     fn is_new_work(command: &Command) -> bool {

@@ -1,7 +1,9 @@
-//! The items that a home has just written or read, so that further readers need no trip to the backing store.
+//! Caches the items that a home has just written or read, so that further readers need no round
+//! trip to the backing store.
 //!
 //! Such an item is as safe as a shared copy at a node: it is dropped before the key
-//! [may be written](dsync_core::cache::directory::Entry::may_be_written), when it expires, and with its epoch.
+//! [may be written](dsync_core::cache::directory::Entry::may_be_written), when it expires, and with
+//! its epoch.
 
 use dsync_core::cache::cost;
 use dsync_core::cache::item::Item;
@@ -11,9 +13,10 @@ use dsync_core::name::Name;
 
 use super::{Home, HomeWork, SHARDS};
 
-/// How long an item is used. Readers that follow a write come sooner than this.
+/// How long a recent item may be served. The reads that follow a write arrive within this time.
 const MAX_AGE_MS: u64 = 2_000;
-/// An item that expires is not kept after a slower reply, because readers would see too short a time to live.
+/// An item with a TTL is not cached if the round trip took longer than this, because readers would
+/// see a TTL that is too short.
 const ROUND_TRIP_MAX_MS: u64 = 50;
 
 /// An item that the backing store had at a known time.
@@ -21,7 +24,8 @@ const ROUND_TRIP_MAX_MS: u64 = 50;
 pub(in crate::roles::cache) struct RecentItem {
     pub(in crate::roles::cache) item: Item<Value>,
     pub(in crate::roles::cache) ttl_ms: Option<u64>,
-    /// When the request was sent. The time to live counts from then, so the item cannot outlive the stored value.
+    /// When the request was sent. The time to live counts from then, so the item cannot outlive the
+    /// stored value.
     pub(in crate::roles::cache) sent: u64,
     pub(in crate::roles::cache) received: u64,
 }
@@ -31,7 +35,7 @@ pub(in crate::roles::cache) struct RecentItem {
 pub(super) struct RecentItems(Shard<Key, RecentItem>);
 
 impl RecentItems {
-    /// `bytes` is the capacity of all shards together.
+    /// Creates an empty shard. `bytes` is the total capacity of all shards.
     pub(super) fn new(bytes: u64, seed: u64) -> Self {
         let limits =
             Limits { bytes: Some(bytes / u64::try_from(SHARDS).unwrap_or(1)), entries: None };
@@ -64,17 +68,22 @@ impl RecentItems {
 }
 
 impl Home {
-    /// Remembers what the backing store has answered. Call this before the answer is passed to the directory, which
-    /// drops the item again if the key may be written.
-    pub(in crate::roles::cache) fn keep_item(&self, epoch: u64, key: &Key, recent: RecentItem) {
+    /// Caches an item returned by the backing store. Call this before passing the reply to the
+    /// directory, which drops the item again if the key may be written.
+    pub(in crate::roles::cache) fn cache_recent_item(
+        &self,
+        epoch: u64,
+        key: &Key,
+        recent: RecentItem,
+    ) {
         let mut keys = self.shard(key).lock();
         if keys.epoch == epoch {
             keys.recent.insert(key, recent);
         }
     }
 
-    /// Handles the acknowledgement of a downgrade that came with the node's item.
-    pub(in crate::roles::cache) fn downgraded(
+    /// Handles a node's acknowledgement of a downgrade, and caches the item that came with it.
+    pub(in crate::roles::cache) fn acknowledge_downgrade(
         &self,
         epoch: u64,
         key: &Key,
@@ -83,12 +92,12 @@ impl Home {
         recent: RecentItem,
     ) -> Vec<HomeWork> {
         let mut keys = self.shard(key).lock();
-        // The item of a late acknowledgement may have been overwritten since.
+        // Ignore a late acknowledgement, because its item may have been overwritten since.
         if keys.epoch != epoch
             || !keys
                 .entries
                 .get_mut(key)
-                .is_some_and(|it| it.keeps_version(node, id, recent.item.version))
+                .is_some_and(|it| it.record_version(node, id, recent.item.version))
         {
             return Vec::new();
         }
@@ -96,7 +105,7 @@ impl Home {
         self.step(&mut keys, key, |entry, _, _| entry.acknowledged(node, id, true))
     }
 
-    /// Answers a read of the directory with a recent item. Returns `None` if there is none.
+    /// Answers the directory's read of `key` from the recent items. Returns `None` on a miss.
     pub(in crate::roles::cache) fn read_recent(
         &self,
         epoch: u64,

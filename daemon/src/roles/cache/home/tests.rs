@@ -35,7 +35,7 @@ fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
     assert!(matches!(second.try_recv(), Ok(HomeAnswer::NotNow(_))), "nothing was done");
     assert!(first.try_recv().is_err(), "the memory has not answered");
     let done = Executed::Done(Outcome::Number(1), 9);
-    assert!(home.executed(1, &key, (asked.unwrap(), done)).is_empty());
+    assert!(home.executed(1, &key, asked.unwrap(), done).is_empty());
     assert_eq!(first.try_recv(), Ok(HomeAnswer::Executed(Outcome::Number(1), 9)));
 }
 
@@ -49,7 +49,7 @@ fn what_a_node_had_whose_session_ran_out_is_lost_only_if_it_did_not_leave() {
         home.begin(1, 0);
         let open = |number, now| home.open(&node, (1, number), now).0;
         let CacheAnswer::Opened(session) = open(1, 0) else { panic!("no session") };
-        drop(home.line(&node, session, (&key, Right::Exclusive)));
+        drop(home.line(&node, session, &key, Right::Exclusive));
         home.read(1, &key, Some((Item { version: 4, value: Some(Value::default()) }, None, 4)));
         home.run_out(1_000, |_| true);
         assert!(home.unwritten(&node, None).is_empty(), "it was taken back");
@@ -89,7 +89,7 @@ fn what_was_given_by_a_session_is_taken_back_before_there_is_another() {
         assert!(earlier <= now, "{} keys are held by a session that is over", earlier - now);
         for key in 0..20 {
             let key = name(&format!("k{key}"));
-            home.line(&node, session, (&key, Right::Exclusive)).1.clear();
+            home.line(&node, session, &key, Right::Exclusive).1.clear();
             let item = Item { version: 1, value: Some(Value::default()) };
             home.read(1, &key, Some((item, None, 1)));
         }
@@ -116,11 +116,11 @@ fn the_newest_keys_stay_when_there_are_too_many() {
     let CacheAnswer::Opened(session) = home.open(&node, (1, 1), 0).0 else { panic!("no session") };
     for number in 0..2_000 {
         let key = name(&format!("k{number}"));
-        let (mut answer, work) = home.line(&node, session, (&key, Right::Shared));
+        let (mut answer, work) = home.line(&node, session, &key, Right::Shared);
         for one in work {
             if let WorkKind::Revoke { revocation, .. } = one.what {
                 assert_ne!(one.key, key, "the new key made room for itself");
-                drop(home.acknowledged(1, &one.key, (&node, revocation.id, false)));
+                drop(home.acknowledged(1, &one.key, &node, revocation.id, false));
             }
         }
         home.read(1, &key, Some((Item { version: 4, value: Some(Value::default()) }, None, 4)));

@@ -49,8 +49,9 @@ pub(in crate::roles::cache) enum Executed {
 }
 
 impl Executed {
-    /// The outcome in the result of a write; `None`: the writer was fenced off.
-    pub(in crate::roles::cache) fn of(done: &CommandResult) -> Option<Self> {
+    /// Converts the store's result of a write. Returns `None` if the result has no outcome, as when
+    /// the writer was fenced off.
+    pub(in crate::roles::cache) fn from_result(done: &CommandResult) -> Option<Self> {
         match done {
             CommandResult::Written { item, outcome, .. } => {
                 Some(Self::Done((*outcome)?, item.version))

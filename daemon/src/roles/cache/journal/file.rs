@@ -44,9 +44,11 @@ impl NoteFile {
     /// The system's errors, except for a missing file; `InvalidData` if it is far too large.
     pub(super) fn read(&mut self) -> io::Result<(Vec<Note>, usize)> {
         let bytes = match fs::metadata(&self.path) {
-            Ok(of) if !of.is_file() => return Err(io::Error::other("it is not a file")),
+            Ok(of) if !of.is_file() => {
+                return Err(io::Error::other("the path is not a regular file"));
+            }
             Ok(of) if of.len() > BYTES_MAX => {
-                let why = format!("it is larger than {BYTES_MAX} bytes: move it away");
+                let why = format!("the file is larger than {BYTES_MAX} bytes: move it elsewhere");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
             Ok(_) => fs::read(&self.path)?,
@@ -66,7 +68,11 @@ impl NoteFile {
     pub(super) fn append(&mut self, notes: &[Note]) -> bool {
         let mut bytes = if self.torn { vec![b'\n'] } else { Vec::new() };
         // Records after an unreadable part would not be found again.
-        let known = if self.known { Ok(()) } else { Err(io::Error::other("it cannot be read")) };
+        let known = if self.known {
+            Ok(())
+        } else {
+            Err(io::Error::other("the existing file cannot be read"))
+        };
         let done = known.and_then(|()| lines(notes, &mut bytes)).and_then(|()| self.write(&bytes));
         match &done {
             Ok(()) => {

@@ -1,4 +1,4 @@
-//! The planned stop of a cache node.
+//! Graceful shutdown of a cache node.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use super::{Members, SOON};
 use crate::task::join_few;
 
-/// How long a node that has left still forwards requests. Busy clients move to the node that answers, and so have no
-/// change on the way when this one closes its connections.
+/// How long a node keeps forwarding requests after it has left the view. Busy clients switch to the
+/// node that answers, so they have no change in flight when this node closes its connections.
 ///
-/// Not with write-back: the others would have dirty keys again when this node hands over the lead of the store, and a
-/// write whose answer is lost in that ends their sessions.
-const HAND_OVER: Duration = Duration::from_millis(200);
-/// How often a stopping node tries to leave the view.
+/// The delay is skipped with write-back. The other nodes would have dirty keys again when this node
+/// transfers the store's leadership, and a reply lost in the transfer would end their sessions.
+const DRAIN_DELAY: Duration = Duration::from_millis(200);
+/// Maximum number of attempts that a stopping node makes to leave the view.
 const LEAVE_TRIES: usize = 5;
 
 impl Members {
@@ -29,21 +29,21 @@ impl Members {
         let shared = &*self.cache.shared;
         shared.active.write().until = 0;
         // Remove the heartbeat first: nodes that see the next view must not count this one as live.
-        self.sign(u64::MAX).await;
+        self.remove_heartbeat(u64::MAX).await;
         for _ in 0..LEAVE_TRIES {
             let next = self.standing.lock().leave(self.cache.now());
             let Some((epoch, view)) = next else { break };
             if self.done(Command::Replace { epoch, view: view.clone() }).await == Some(true) {
-                return self.part_from(&view).await;
+                return self.wait_for_view_adoption(&view).await;
             }
-            // Other nodes may be leaving too: try without them.
-            self.sign(u64::MAX).await;
+            // Other nodes may be leaving too, so read the view again before retrying.
+            self.remove_heartbeat(u64::MAX).await;
         }
     }
 
-    /// Waits until the others use the view without this node: what they send here after that would
-    /// have no answer.
-    async fn part_from(&self, view: &View) {
+    /// Waits until the other nodes have adopted `view`, which excludes this node. Otherwise they
+    /// could send requests here that would never be answered.
+    async fn wait_for_view_adoption(&self, view: &View) {
         let shared = &*self.cache.shared;
         let asking = view.members.iter().map(|member| async move {
             loop {
@@ -58,13 +58,13 @@ impl Members {
         });
         drop(tokio::time::timeout(self.third(), join_few(asking)).await);
         if !view.members.is_empty() && shared.config.write == WritePolicy::Through {
-            tokio::time::sleep(HAND_OVER).await;
+            tokio::time::sleep(DRAIN_DELAY).await;
         }
     }
 
-    /// Removes the heartbeat of this node, and reads the view. If that fails, the others notice by
-    /// themselves.
-    async fn sign(&self, count: u64) {
+    /// Removes this node's heartbeat and reads the current view. Errors are ignored, because the
+    /// other nodes will notice that the heartbeats have stopped.
+    async fn remove_heartbeat(&self, count: u64) {
         let shared = &*self.cache.shared;
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: true };
         let (sent, until) = (self.cache.now(), Instant::now() + self.third());
