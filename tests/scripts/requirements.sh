@@ -6,36 +6,36 @@
 # A test that starts a Redis with the harness needs no entry, because the harness fetches it.
 each_requirement() {
   local visit=$1
-  local manual='process (documents|guides|manual|manual_start|shell_recipes|secrets|redis_backups)::'
+  local manual='process (docs::(documents|guides|manual|manual_start|shell_recipes)|security::secrets|queue::redis_backups)::'
   local scenarios='contract [^ ]*::'
-  local networks="$scenarios|process (networks::|slow_disks::.*large_packets|three_machines::(plain|a_member|the_end)|kubernetes::|manual_start::|http::bursts::(a|silent)|shell_doubts::without_a_cluster)"
+  local networks="$scenarios|process (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member|the_end)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
   local libraries='resp libraries::the_libraries_of_python' tls_clients='process http::closed::usual_clients'
   local rails='resp libraries::(rails|redis_rb)_'
 
-  $visit 'process (node::the_advice_after_a_start_as_root|shell_owners::a_command_of_another_user)' need_root
-  $visit 'process node::(a_full_disk_ends|a_disk_without_inodes)' need_mount
-  $visit "$networks|small_disks |node log_damage::a_full_disk|process (shell_matrix::|shell_owners::as_the_first)" need_namespaces
+  $visit 'process (node::lifecycle::the_advice_after_a_start_as_root|cli::shell_owners::a_command_of_another_user)' need_root
+  $visit 'process node::lifecycle::(a_full_disk_ends|a_disk_without_inodes)' need_mount
+  $visit "$networks|small_disks |node log_damage::a_full_disk|process (cli::shell_matrix::|cli::shell_owners::as_the_first)" need_namespaces
   $visit "$networks" need_program ip iproute2
   $visit "$networks" need_program iptables
 
-  $visit "$manual|$scenarios|process networks::the_name_of_redis" need_server redis-server redis
+  $visit "$manual|$scenarios|process node::networks::the_name_of_redis" need_server redis-server redis
   $visit "$scenarios|process http::(proxies::|bursts::a_closed)" need_server nginx
   $visit "$scenarios|process http::(proxies::|sqs::celery_runs)" need_server haproxy
-  $visit 'process (alerts::|observability::the_documentation|replicas::(.*_node_with_another_state|two_nodes_that_differ))' need_server promtool
+  $visit 'process (node::alerts::|node::observability::the_documentation|raft::replicas::(.*_node_with_another_state|two_nodes_that_differ))' need_server promtool
 
-  $visit "$manual|$scenarios|process (levels::|shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe))" need_program jq
-  $visit "$manual|$scenarios|process (growing|kubernetes|http::(closed|proxies|probes))::" need_program curl
-  $visit 'process (closed::metrics|http::(quick::curl|frozen::the_recipe|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
+  $visit "$manual|$scenarios|process (lock::levels::|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe))" need_program jq
+  $visit "$manual|$scenarios|process (raft::growing|docs::kubernetes|http::(closed|proxies|probes))::" need_program curl
+  $visit 'process (security::closed::metrics|http::(quick::curl|frozen::the_recipe|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
   $visit "$tls_clients" need_program wget
-  $visit 'process (shell_matrix|shell_recipes)::' need_program make
-  $visit 'process shells::zsh' need_program zsh
-  $visit 'process shells::fish' need_program fish
-  $visit 'process shells::man' need_program man man-db
+  $visit 'process (cli::shell_matrix|docs::shell_recipes)::' need_program make
+  $visit 'process cli::shells::zsh' need_program zsh
+  $visit 'process cli::shells::fish' need_program fish
+  $visit 'process cli::shells::man' need_program man man-db
   $visit 'queue redis_durability::' need_program strace
   $visit 'queue schedules::|sim lock::one_seed_gives|doctor (machine::a_wrong_clock|work::a_schedule_that_ran)' need_faketime
-  $visit 'process (chaos::wall_clocks|logs::a_line_is_as_old|peers::a_node_that_moves_while)' need_faketime
+  $visit 'process (lock::chaos::wall_clocks|node::logs::a_line_is_as_old|node::peers::a_node_that_moves_while)' need_faketime
 
-  $visit "$manual|$tls_clients|process (networks::the_python|http::(python::|page::|quick::python|input::too_much))" need_program python3
+  $visit "$manual|$tls_clients|process (node::networks::the_python|http::(python::|page::|quick::python|input::too_much))" need_program python3
   $visit 'process http::(generated|verbs)::' need_python openapi
   $visit "$scenarios|$libraries|resp libraries::django" need_python redis-clients
   $visit "$libraries" need_python redis-py5

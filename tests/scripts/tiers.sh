@@ -23,8 +23,8 @@ declare -A basic_tests=(
   [sim]='test(::one_seed_that_is_asked_for)'
   [wire]='test(/^(golden.*|records|released|rights)::/)'
   [node]='test(/^(config|log_kill)::/)'
-  [process]='test(/^(cli|cache_cli|queue_cli|user_text|http::(cache|queues))::/)
-    | test(/^(all_roles::one_port|restart::five_hundred|http::locks::a_lock_is_held|closed::strangers)/)'
+  [process]='test(/^(cli::(scripting|cache_cli|user_text)|queue::queue_cli|http::(cache|queues))::/)
+    | test(/^(node::all_roles::one_port|raft::restart::five_hundred|http::locks::a_lock_is_held|security::closed::strangers)/)'
   [queue_conformance]='test(/::(one_id_is_one_job|a_dead_consumers_job|priorities_and|dead_after_the_last_attempt|all_bytes)/)'
   [cache]='test(/^nodes::a_(home_ends|value_goes)/)'
   [resp]='test(/^scans::/)'
@@ -42,7 +42,7 @@ store='binary(/^(cache|doctor|process|queue|queue_conformance)$/) & test(/redis/
 slow='binary(=process) | (test(/^(chaos|losses|redis|redis_model)::/) - binary(=doctor))'
 
 # What is slow and seldom fails, mostly a second variant of a test that stays. It is for --long alone.
-seldom='test(/^(admission::floods::seldom|busy|http::quick|redis_topologies)::/) | test(/^(http::sqs|libraries)::.*_on_redis$/)
+seldom='test(/^(admission::floods::seldom|node::busy|http::quick|redis_topologies)::/) | test(/^(http::sqs|libraries)::.*_on_redis$/)
   | test(/^chaos::with_evictions/) | test(/^redis_model::(random_commands_are|however_few)/)'
 
 # The simulations of --rest: the usual faults of each role. --long has all of them.

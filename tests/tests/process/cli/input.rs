@@ -200,7 +200,7 @@ fn a_panic_is_found_in_what_dsd_logs() {
     }
     // The hook is the process's: this test runs itself in another one.
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "input::a_panic_is_found_in_what_dsd_logs", "--nocapture"])
+        .args(["--exact", "cli::input::a_panic_is_found_in_what_dsd_logs", "--nocapture"])
         .env(ON_PURPOSE, "1")
         .output();
     let said = String::from_utf8_lossy(&output.unwrap().stderr).into_owned();

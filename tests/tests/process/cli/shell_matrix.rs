@@ -14,7 +14,7 @@ use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
 use futures::StreamExt as _;
 use rustix::process::Signal;
 
-use super::upgrade::name_as_the_first_version;
+use crate::raft::upgrade::name_as_the_first_version;
 
 /// What a command of its own makes of the exit code.
 type MapExitCode = fn(i32) -> i32;

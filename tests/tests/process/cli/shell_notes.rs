@@ -4,8 +4,8 @@ use dsync_tests::process::machines;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::cluster_tokens::closed;
 use super::shell_doubts::Shell;
+use crate::security::cluster_tokens::closed;
 
 /// Runs a script, and checks that its stdout and stderr contain `text`.
 async fn says(shell: &Shell, script: &str, text: &str) {

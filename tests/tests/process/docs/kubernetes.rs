@@ -228,7 +228,7 @@ impl Kubernetes {
 
 #[tokio::test]
 async fn pods_find_each_other_get_new_addresses_and_are_scaled() {
-    let test = "kubernetes::pods_find_each_other_get_new_addresses_and_are_scaled";
+    let test = "docs::kubernetes::pods_find_each_other_get_new_addresses_and_are_scaled";
     let Some(network) = Namespace::enter(test) else { return };
     network.own("10.97.0.0/24");
     let mut cluster = Kubernetes::new(network.name_server(1));

@@ -33,7 +33,7 @@ const ADDED: &str = "members are added";
 const REMOVED: &str = "a member is removed";
 const REPLACED: &str = "a node is replaced";
 const MAJORITY: &str = "a majority is gone";
-pub(super) const MAJORITY_OF_ALL: &str = "a majority with all roles is gone";
+pub(crate) const MAJORITY_OF_ALL: &str = "a majority with all roles is gone";
 const FORMED: &str = "a new cluster is formed";
 const RAISED: &str = "versions are raised";
 const REDIS_SAVED: &str = "Redis is backed up";
@@ -52,7 +52,7 @@ fn name_of(block: &Block) -> Option<String> {
 }
 
 /// The commands of a procedure.
-pub(super) fn steps(name: &str) -> String {
+pub(crate) fn steps(name: &str) -> String {
     let (blocks, _) = blocks(&page());
     let found = blocks.into_iter().find(|block| name_of(block).as_deref() == Some(name));
     found.unwrap_or_else(|| panic!("{name:?} is not on the page")).commands
@@ -75,7 +75,7 @@ fn every_procedure_is_followed() {
 }
 
 /// Runs commands in that folder as a shell does that stops at the first failure.
-pub(super) fn shell(folder: &Path, endpoints: &str, commands: &str) {
+pub(crate) fn shell(folder: &Path, endpoints: &str, commands: &str) {
     let mut shell = Command::new("timeout");
     shell.args(["120", "sh", "-euc", commands]).current_dir(folder).env_clear();
     shell.env("PATH", binaries::path()).env("HOME", folder);

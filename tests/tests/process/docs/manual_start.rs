@@ -12,7 +12,7 @@ use super::manual::{FOUNDED, TOKEN, WRITTEN, page, shell, steps};
 
 #[tokio::test]
 async fn nine_nodes_serve_from_the_file_on_the_page() {
-    let name = "manual_start::nine_nodes_serve_from_the_file_on_the_page";
+    let name = "docs::manual_start::nine_nodes_serve_from_the_file_on_the_page";
     let Some(_network) = Namespace::enter(name) else { return };
     let (folder, (blocks, _)) = (TempDir::new().unwrap(), blocks(&page()));
     let here = folder.path();

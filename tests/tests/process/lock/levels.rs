@@ -10,7 +10,7 @@ use dsync_core::lock::{
 use dsync_core::name::Name;
 use dsync_tests::process::{Cluster, Plan};
 
-use super::shell_owners::script;
+use crate::cli::shell_owners::script;
 
 /// Shell functions: `levels LOCK N` waits until a lock is entered N times, `waiting N` until there are N waiters.
 const WAITS: &str = r#"

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::upgrade::name_as_the_first_version;
+use crate::raft::upgrade::name_as_the_first_version;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 /// Far less than any lease of these tests.

@@ -247,13 +247,13 @@ async fn a_target_whose_role_nobody_set() {
 
 #[tokio::test]
 async fn a_backlog_that_fills_the_memory() {
-    let cluster = Cluster::start_plan(super::memory::plan(1)).await;
+    let cluster = Cluster::start_plan(crate::raft::memory::plan(1)).await;
     let mut watch = Watch::default();
     for _ in 0..3 {
         watch.look(&nodes(&cluster)).await;
     }
     raised(&watch, &NONE);
-    super::memory::fill(&cluster).await;
+    crate::raft::memory::fill(&cluster).await;
     let figure = async |name: &str| metric(&cluster.nodes[0], &format!("dsync_raft_{name} ")).await;
     let is_full =
         async || (figure("memory_bytes").await >= figure("memory_limit_bytes").await).then_some(());

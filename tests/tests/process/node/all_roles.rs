@@ -13,8 +13,8 @@ use dsync_tests::process::node::http_get;
 use dsync_tests::process::resp::Resp;
 use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, dsctl, web};
 
-use super::cluster_tokens::{accepts, closed, create};
-use super::manual::{MAJORITY_OF_ALL, shell, steps};
+use crate::docs::manual::{MAJORITY_OF_ALL, shell, steps};
+use crate::security::cluster_tokens::{accepts, closed, create};
 
 const SQS: &str = "application/x-amz-json-1.0";
 const ENDS_WITHIN: Duration = Duration::from_secs(30);

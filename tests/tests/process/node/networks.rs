@@ -66,7 +66,7 @@ async fn diagnosed(cluster: &Cluster, id: &str) -> Diagnosis {
 
 #[tokio::test]
 async fn a_leader_whose_packets_are_dropped_is_replaced() {
-    let test = "networks::a_leader_whose_packets_are_dropped_is_replaced";
+    let test = "node::networks::a_leader_whose_packets_are_dropped_is_replaced";
     let Some(network) = Namespace::enter(test) else { return };
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let cluster = Cluster::start_plan(Plan { role: Some(role), ..Plan::default() }).await;
@@ -81,7 +81,7 @@ async fn a_leader_whose_packets_are_dropped_is_replaced() {
 
 #[tokio::test]
 async fn followers_serve_while_new_connections_to_the_leader_fail() {
-    let test = "networks::followers_serve_while_new_connections_to_the_leader_fail";
+    let test = "node::networks::followers_serve_while_new_connections_to_the_leader_fail";
     let Some(network) = Namespace::enter(test) else { return };
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
@@ -107,7 +107,7 @@ async fn followers_serve_while_new_connections_to_the_leader_fail() {
 
 #[tokio::test]
 async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_named() {
-    let test = "networks::a_leader_whose_large_packets_are_dropped_is_replaced_and_named";
+    let test = "node::networks::a_leader_whose_large_packets_are_dropped_is_replaced_and_named";
     let Some(network) = Namespace::enter(test) else { return };
     let cluster = Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
     all_serve(&cluster).await;
@@ -149,7 +149,7 @@ async fn a_follower_that_is_cut_off_from_the_leader_serves_through_the_other() {
 
 #[tokio::test]
 async fn a_leader_is_elected_while_all_new_connections_between_nodes_fail() {
-    let test = "networks::a_leader_is_elected_while_all_new_connections_between_nodes_fail";
+    let test = "node::networks::a_leader_is_elected_while_all_new_connections_between_nodes_fail";
     let Some(network) = Namespace::enter(test) else { return };
     for how in ["REJECT", "DROP"] {
         // Nodes connect to the advertised ports, clients to the others.
@@ -206,7 +206,7 @@ async fn named(names: &NameServer, dot: &str) -> Cluster {
 
 #[tokio::test]
 async fn a_leader_is_elected_while_dns_is_slow_or_down() {
-    let test = "networks::a_leader_is_elected_while_dns_is_slow_or_down";
+    let test = "node::networks::a_leader_is_elected_while_dns_is_slow_or_down";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
     let mut cluster = named(&names, "").await;
@@ -243,7 +243,7 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
 /// As with a stopped container.
 #[tokio::test]
 async fn a_node_whose_name_is_gone_with_it_is_said_to_be_down() {
-    let test = "networks::a_node_whose_name_is_gone_with_it_is_said_to_be_down";
+    let test = "node::networks::a_node_whose_name_is_gone_with_it_is_said_to_be_down";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
     let mut cluster = named(&names, ".").await;
@@ -268,7 +268,8 @@ async fn diagnosed_names(cluster: &Cluster) {
 
 #[tokio::test]
 async fn a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves() {
-    let test = "networks::a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves";
+    let test =
+        "node::networks::a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
     let mut cluster = Cluster::start(1).await;
@@ -298,7 +299,7 @@ async fn a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves() 
 
 #[tokio::test]
 async fn the_name_of_redis_keeps_its_dot_and_outlasts_dns() {
-    let test = "networks::the_name_of_redis_keeps_its_dot_and_outlasts_dns";
+    let test = "node::networks::the_name_of_redis_keeps_its_dot_and_outlasts_dns";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(5);
     names.set(&host(0), Ipv4Addr::LOCALHOST);
@@ -325,7 +326,7 @@ for name in sys.stdin:
 
 #[tokio::test]
 async fn the_python_client_keeps_a_name_while_dns_is_down() {
-    let test = "networks::the_python_client_keeps_a_name_while_dns_is_down";
+    let test = "node::networks::the_python_client_keeps_a_name_while_dns_is_down";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
     let cluster = Cluster::start(1).await;
@@ -351,7 +352,7 @@ async fn the_python_client_keeps_a_name_while_dns_is_down() {
 
 #[tokio::test]
 async fn a_final_dot_keeps_search_domains_out_and_is_not_compared() {
-    let test = "networks::a_final_dot_keeps_search_domains_out_and_is_not_compared";
+    let test = "node::networks::a_final_dot_keeps_search_domains_out_and_is_not_compared";
     let Some(network) = Namespace::enter(test) else { return };
     let cluster = named(&network.name_server(5), ".").await;
     all_serve(&cluster).await;

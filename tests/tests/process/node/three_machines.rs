@@ -12,7 +12,7 @@ use dsync_tests::process::namespace::Namespace;
 use dsync_tests::process::{Cluster, Redis, RedisPlan, binaries, web};
 use tempfile::TempDir;
 
-use super::cluster_tokens::{closed, create};
+use crate::security::cluster_tokens::{closed, create};
 
 /// Runs a script in that folder, without any setting for `dsctl`.
 async fn shell(folder: &Path, script: &str) -> Run {
@@ -46,7 +46,7 @@ async fn at_terminal(cluster: &Cluster, arguments: &str) -> String {
 
 #[tokio::test]
 async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
-    let test = "three_machines::plain_dsctl_finds_the_cluster_while_the_local_node_is_down";
+    let test = "node::three_machines::plain_dsctl_finds_the_cluster_while_the_local_node_is_down";
     let Some(_network) = Namespace::enter(test) else { return };
     let secret = closed();
     let mut cluster = machines::start(3, &secret).await;
@@ -105,7 +105,7 @@ async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
 
 #[tokio::test]
 async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
-    let test = "three_machines::a_member_keeps_its_name_and_data_when_its_defaults_change";
+    let test = "node::three_machines::a_member_keeps_its_name_and_data_when_its_defaults_change";
     let Some(_network) = Namespace::enter(test) else { return };
     let folder = TempDir::new().unwrap();
     let on_host = async |name: &str, settings: &str, command: &str| {
@@ -257,7 +257,7 @@ async fn messages_name_the_settings_of_a_node_with_all_roles() {
 #[tokio::test]
 async fn the_end_of_the_tutorial_runs_as_printed() {
     let Some(_network) =
-        Namespace::enter("three_machines::the_end_of_the_tutorial_runs_as_printed")
+        Namespace::enter("node::three_machines::the_end_of_the_tutorial_runs_as_printed")
     else {
         return;
     };

@@ -14,8 +14,8 @@ use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl, machines};
 use serde_json::Value;
 
-use super::cluster_tokens::closed;
-use super::memory::fill;
+use crate::raft::memory::fill;
+use crate::security::cluster_tokens::closed;
 
 const LEASE: Duration = Duration::from_secs(600);
 

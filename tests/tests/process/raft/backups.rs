@@ -10,7 +10,7 @@ use dsync_tests::process::machines::{self, has, put};
 use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl};
 use serde_json::{Value, json};
 
-use super::cluster_tokens::{accepts, closed, create};
+use crate::security::cluster_tokens::{accepts, closed, create};
 
 fn file_in(cluster: &Cluster) -> String {
     cluster.folder().join("dsync.backup").display().to_string()

@@ -19,12 +19,12 @@ use futures::future::join_all;
 const SMALL: &str = "MAX_MEMORY_BYTES=16MiB";
 const LEASE: Duration = Duration::from_secs(600);
 
-pub(super) fn plan(size: usize) -> Plan {
+pub(crate) fn plan(size: usize) -> Plan {
     Plan { size, role: Some(Role::Queue), lines: format!("STORE=raft\n{SMALL}"), ..Plan::default() }
 }
 
 /// Pushes jobs of 100 kB until one is refused; returns how many were accepted before.
-pub(super) async fn fill(cluster: &Cluster) -> (u64, Fault) {
+pub(crate) async fn fill(cluster: &Cluster) -> (u64, Fault) {
     let queue = QueueTestClient::new(cluster.client("producer"), "backlog");
     let (mut count, mut refused) = (0, None);
     while refused.is_none() && count < 1_000 {

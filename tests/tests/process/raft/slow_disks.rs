@@ -16,7 +16,7 @@ use dsync_tests::process::{Cluster, Node, dsctl};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::cluster_tokens::closed;
+use crate::security::cluster_tokens::closed;
 
 const MIB: u64 = 1 << 20;
 
@@ -218,7 +218,7 @@ async fn a_leader_whose_disk_hangs_hands_over_within_its_memory() {
 
 #[tokio::test]
 async fn the_doctor_names_a_follower_that_gets_no_large_packets() {
-    let test = "slow_disks::the_doctor_names_a_follower_that_gets_no_large_packets";
+    let test = "raft::slow_disks::the_doctor_names_a_follower_that_gets_no_large_packets";
     let Some(network) = Namespace::enter(test) else { return };
     let (cluster, _disks) = start().await;
     network.filter(&cluster.nodes[2].listen, "-m length --length 1451:65535 -j DROP");

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 /// Names the cluster of a node as nodes of the first format do: what a crash leaves right before the
 /// cluster is formed.
-pub(super) fn name_as_the_first_version(node: &Node) {
+pub(crate) fn name_as_the_first_version(node: &Node) {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let dir = &node.data_dir;
     let mut identity = Identity::open(Arc::clone(&fs), dir, &node.name, Role::Lock, 1, 1).unwrap();

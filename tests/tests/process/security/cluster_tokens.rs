@@ -19,18 +19,18 @@ use dsync_tests::process::{Access, Cluster, Node, Plan, Redis, RedisPlan, dsctl}
 const SECRET: ClusterSecret = ClusterSecret::new([5; 32]);
 
 /// The line that closes a node. From now on the test is its admin.
-pub(super) fn closed() -> String {
+pub(crate) fn closed() -> String {
     Access::of(&[SECRET], Right::Admin).enter();
     format!("CLUSTER_SECRET={}\n", SECRET.print())
 }
 
-pub(super) async fn create(endpoints: &str, name: &str, more: &[&str]) -> Token {
+pub(crate) async fn create(endpoints: &str, name: &str, more: &[&str]) -> Token {
     let create = [&["token", "create", name, "--role", "admin", "-o", "json"], more].concat();
     Token::parse(dsctl::run(endpoints, &create).await.ok()["token"].as_str().unwrap()).unwrap()
 }
 
 /// `None` while the node does not listen.
-pub(super) async fn accepts(node: &Node, token: &Token) -> Option<bool> {
+pub(crate) async fn accepts(node: &Node, token: &Token) -> Option<bool> {
     let mut ping = dsctl::command(&node.listen, &["node", "ping", &node.listen, "--count", "1"]);
     ping.env("DSCTL_TOKEN", token.expose());
     match dsctl::run_command(ping).await.code {

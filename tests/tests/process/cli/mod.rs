@@ -1,0 +1,22 @@
+//! The `dsctl` command line: its input, output, exit codes and use in shell scripts.
+
+mod cache_cli;
+mod connect;
+mod dsctl;
+mod endpoints;
+mod groups;
+mod input;
+mod scripting;
+mod shell_doubts;
+mod shell_ends;
+mod shell_guardian;
+mod shell_inner;
+mod shell_matrix;
+mod shell_notes;
+pub(crate) mod shell_owners;
+mod shell_terminal;
+mod shells;
+mod streams;
+mod top;
+mod user_text;
+mod version;

@@ -1,0 +1,11 @@
+//! Checks the README and the manual, and runs their examples.
+
+mod documents;
+mod guides;
+mod kubernetes;
+pub(crate) mod manual;
+mod manual_start;
+mod readme;
+mod reference;
+mod shell_recipes;
+mod transcript;

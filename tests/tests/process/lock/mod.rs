@@ -1,0 +1,9 @@
+//! The lock service, used through the library and `dsctl`.
+
+mod chaos;
+mod following;
+mod idle_time;
+mod levels;
+mod library;
+mod notes;
+mod run;

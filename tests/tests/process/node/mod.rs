@@ -1,0 +1,20 @@
+//! The `dsd` process: startup, shutdown, networking, limits, logs and metrics.
+
+mod addresses;
+mod admin_latency;
+mod alerts;
+mod all_roles;
+mod busy;
+mod dev;
+mod files;
+mod forward;
+mod lifecycle;
+mod limits;
+mod links;
+mod logs;
+mod networks;
+mod observability;
+mod overload;
+mod peers;
+mod slow;
+mod three_machines;

@@ -1,0 +1,15 @@
+//! Raft clusters: membership, disks, restarts, backups and upgrades.
+
+mod backups;
+mod belonging;
+mod disks;
+mod growing;
+mod members;
+pub(crate) mod memory;
+mod new_clusters;
+mod released;
+mod replicas;
+mod restart;
+mod restore;
+mod slow_disks;
+pub(crate) mod upgrade;
