@@ -1,5 +1,6 @@
-//! A node of each role, open and closed, under everything that strangers, clients and nodes may do to
-//! it: it lives, stays small, and serves those who mean well all the while.
+//! A node that receives invalid input and floods keeps running, limits its memory, and serves
+//! well-behaved clients. Each role is tested with a secret. Only the lock role is also tested
+//! without one, because all roles share the code that accepts connections.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -380,16 +381,6 @@ async fn besiege(role: Role, closed: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_lock_node() {
     besiege(Role::Lock, false).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_queue_node() {
-    besiege(Role::Queue, false).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_cache_node() {
-    besiege(Role::Cache, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
