@@ -1,4 +1,7 @@
 //! `/metrics`, `/livez` and `/readyz` on `METRICS_ADDR`.
+//!
+//! This server has its own listener and limits, so that it answers while the main port is full or
+//! not yet open.
 
 use dsync_core::access::{Right, token_hint};
 use dsync_core::doctor::{Explanation, Fix};
@@ -7,7 +10,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +23,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -67,7 +68,7 @@ pub struct CannotListen {
 }
 
 impl CannotListen {
-    /// Why the node ends.
+    /// Returns the startup error together with advice on how to fix it.
     pub fn explanation(&self) -> Explanation {
         let Self { address, error, fix } = self;
         Explanation::new(format!("METRICS_ADDR={address}: cannot listen: {error}"))
@@ -136,7 +137,7 @@ impl HttpServer {
     pub async fn stop(self) {
         drop(self.stop);
         if let Err(error) = self.task.await {
-            tracing::error!(%error, "metrics: the server ended in a panic");
+            tracing::error!(%error, "metrics: the server panicked");
         }
     }
 }
@@ -154,15 +155,16 @@ const fn fix(kind: io::ErrorKind) -> &'static str {
 /// Answers connections until the node stops, and then finishes those that are open.
 async fn serve(mut listener: Limited, pages: Pages, stop: CancellationToken) {
     let (pages, connections) = (Arc::new(pages), TaskTracker::new());
-    while let Some(stream) = stop.run_until_cancelled(listener.accept()).await {
-        connections.spawn(serve_one(stream, Arc::clone(&pages), stop.clone()));
+    while let Some((stream, slot)) = stop.run_until_cancelled(listener.accept()).await {
+        connections.spawn(serve_one(stream, slot, Arc::clone(&pages), stop.clone()));
     }
     drop(listener);
     connections.close();
     connections.wait().await;
 }
 
-async fn serve_one(stream: ExpiringStream, pages: Arc<Pages>, stop: CancellationToken) {
+/// Serves a connection until it closes, is evicted, reaches [`LIFE_MAX`], or the server stops.
+async fn serve_one(stream: Stream, slot: Slot, pages: Arc<Pages>, stop: CancellationToken) {
     let service = service_fn(move |request: Request<Incoming>| {
         let pages = Arc::clone(&pages);
         async move { Ok::<_, Infallible>(pages.answer(&request.map(drop)).await) }
@@ -173,6 +175,8 @@ async fn serve_one(stream: ExpiringStream, pages: Arc<Pages>, stop: Cancellation
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
+        () = slot.must_leave() => Ok(()),
+        () = tokio::time::sleep(LIFE_MAX) => Ok(()),
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             tokio::time::timeout(STOP_MAX, connection).await.unwrap_or(Ok(()))
@@ -205,7 +209,7 @@ impl Pages {
         if let Err(why) = origin::check_page(request.headers(), true) {
             return page(StatusCode::FORBIDDEN, format!("{why}\n"));
         }
-        match (path, self.admit(request.headers())) {
+        match (path, self.check_access(request.headers())) {
             ("/metrics", None) => self.metrics().await,
             ("/metrics", Some(refusal)) => refusal,
             ("/readyz", refusal) => self.readyz(refusal.is_none()),
@@ -213,17 +217,20 @@ impl Pages {
         }
     }
 
-    /// The refusal for a caller that may not learn about the cluster.
-    fn admit(&self, headers: &HeaderMap) -> Option<Page> {
+    /// Returns an error response if the caller may not see cluster details, or `None` if it may.
+    fn check_access(&self, headers: &HeaderMap) -> Option<Page> {
         let Some(security) = &self.security else {
-            // Scrapers use whatever name they were given.
+            // Only browsers have their `Host` header checked: a scraper may use any host name.
             origin::is_of_a_browser(headers).then_some(())?;
             let why = origin::check_host(headers, &self.names).err()?;
             return Some(page(StatusCode::MISDIRECTED_REQUEST, format!("{why}: see TLS_NAMES\n")));
         };
         match security.admit_web(token(headers).as_deref()) {
             Ok(caller) if caller.sees_all() => None,
-            Ok(_) => Some(page(StatusCode::FORBIDDEN, "metrics need a token without a prefix\n")),
+            Ok(_) => Some(page(
+                StatusCode::FORBIDDEN,
+                "metrics require a token that is not limited to a prefix\n",
+            )),
             Err(_) => Some(denied()),
         }
     }
@@ -271,7 +278,7 @@ fn with(mut page: Page, (name, value): (HeaderName, HeaderValue)) -> Page {
 }
 
 /// A connection that is being prepared.
-type PendingConnection = Pin<Box<dyn Future<Output = Option<ExpiringStream>> + Send>>;
+type PendingConnection = Pin<Box<dyn Future<Output = Option<(Stream, Slot)>> + Send>>;
 
 /// A listener that limits the number of its connections.
 struct Limited {
@@ -293,7 +300,7 @@ async fn begin(
     silent: Slot,
     speaking: Arc<HandshakeSlots>,
     from: SocketAddr,
-) -> Option<ExpiringStream> {
+) -> Option<(Stream, Slot)> {
     let mut first = [0];
     let spoken = tokio::select! {
         spoken = tokio::time::timeout(BEGIN_MAX, stream.peek(&mut first)) => spoken,
@@ -306,18 +313,19 @@ async fn begin(
     speaking.make_slot().await;
     let slot = speaking.enter(from.ip()).ok()?;
     let Some(acceptor) = acceptor else {
-        return Some(ExpiringStream::new(Box::new(stream), slot));
+        let stream: Stream = Box::new(stream);
+        return Some((stream, slot));
     };
     let shaken = tokio::select! {
         shaken = tokio::time::timeout(BEGIN_MAX, acceptor.accept_either(Box::new(stream))) => shaken,
         () = slot.must_leave() => return None,
     };
-    Some(ExpiringStream::new(shaken.ok()?.ok()?, slot))
+    Some((shaken.ok()?.ok()?, slot))
 }
 
 impl Limited {
     /// The next connection that has sent data.
-    async fn accept(&mut self) -> ExpiringStream {
+    async fn accept(&mut self) -> (Stream, Slot) {
         loop {
             let accepted = tokio::select! {
                 // Existing connections first: otherwise active ones would wait behind silent ones.
@@ -347,64 +355,5 @@ impl Limited {
                 }
             }
         }
-    }
-}
-
-/// A connection that ends after [`LIFE_MAX`], or when it is closed in favour of a newer one.
-struct ExpiringStream {
-    stream: Stream,
-    /// `None` after it has ended.
-    end: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-}
-
-impl ExpiringStream {
-    fn new(stream: Stream, slot: Slot) -> Self {
-        let end = Box::pin(async move {
-            tokio::select! {
-                () = slot.must_leave() => {}
-                () = tokio::time::sleep(LIFE_MAX) => {}
-            }
-        });
-        Self { stream, end: Some(end) }
-    }
-
-    fn alive(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if let Some(end) = &mut self.end
-            && end.as_mut().poll(context).is_pending()
-        {
-            return Ok(());
-        }
-        self.end = None;
-        Err(io::ErrorKind::TimedOut.into())
-    }
-}
-
-impl AsyncRead for ExpiringStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.alive(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for ExpiringStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.alive(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
