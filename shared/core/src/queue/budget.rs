@@ -1,4 +1,4 @@
-//! Decides what queues do when memory is short: which history is trimmed, and which pushes are accepted.
+//! Decides which history is trimmed and which pushes are accepted when memory is low.
 //!
 //! | memory, as a share of the limit | what happens |
 //! |---|---|
@@ -7,8 +7,9 @@
 //! | work reaches 106 % | pushes to small queues are refused |
 //! | jobs reach 112 % | follow-ups of running jobs are refused |
 //!
-//! Follow-ups have a reserve of their own, so that outside producers cannot keep accepted jobs from finishing.
-//! `redis/lua/memory.lua` has the reserves for Redis, which reports only its total.
+//! Follow-ups have their own reserve, so that outside producers cannot prevent accepted jobs from
+//! finishing. `redis/lua/memory.lua` defines the reserves for Redis, which reports only its total
+//! usage.
 
 use super::query::count;
 use super::state::Queue;
@@ -17,7 +18,8 @@ use crate::format::Rule;
 use crate::memory::{RESERVE, percent};
 use crate::name::Name;
 
-/// How many new jobs of a higher priority are delivered to reach a retry while other deliveries are held back.
+/// How many ready jobs are searched for a retry while first deliveries are held back. New jobs
+/// ahead of that retry are delivered in order to reach it.
 const RETRY_LOOKAHEAD: usize = 10_000;
 
 /// The memory limit of the queues, in bytes.
@@ -26,18 +28,19 @@ const RETRY_LOOKAHEAD: usize = 10_000;
 pub struct Budget(pub u64);
 
 impl Budget {
-    /// Whether history should be trimmed at this total usage. The doctor warns only above it.
+    /// Returns whether usage is high enough to trim history. The doctor warns only above this
+    /// threshold.
     pub fn is_short(self, used: u64) -> bool {
         used > percent(self.0, 85)
     }
 
-    /// Whether this usage is so far above the limit that it must not grow.
+    /// Returns whether `used` is so far above the limit that it must not grow further.
     pub const fn is_overrun(self, used: u64) -> bool {
         used.saturating_sub(self.0) > self.0 / 4
     }
 
-    /// Whether there is history to trim. Some always stays, so that recent results can be read while a
-    /// backlog fills the memory.
+    /// Returns whether history should be trimmed now. Some history is always kept, so that recent
+    /// results can be read while a backlog fills the memory.
     pub fn needs_trim(self, used: u64, history: u64) -> bool {
         self.is_short(used) && history > self.0 / 16
     }
@@ -69,7 +72,8 @@ impl Budget {
         plan
     }
 
-    /// Whether a push is accepted. `pending` is the size of the accepted pushes that are not applied yet.
+    /// Returns whether there is enough memory to accept a push. `pending` is the size of the
+    /// accepted pushes that are not applied yet.
     pub fn admits(
         self,
         machine: &QueueMachine,
@@ -82,11 +86,13 @@ impl Budget {
         let Some(excess) = work.checked_sub(self.0) else { return true };
         let of_jobs = |bytes: Footprint| bytes.jobs + bytes.dead_letters;
         if is_follow_up {
-            // Failures do not count, or each refusal would cause more. `holds_back` limits them.
+            // Exclude the memory added by failed deliveries. Otherwise each refusal would cause
+            // more refusals. `holds_back` limits that memory instead.
             let failures = machine.queues.values().map(Queue::failure_memory).sum();
             let jobs_excess =
                 (of_jobs(all) + pending).saturating_sub(self.0).saturating_sub(failures);
-            // Each finished job leaves its id behind for the dedup window. That depends on the rate, not on the limit.
+            // Allow extra for the ids of finished jobs, which are kept for the dedup window. Their
+            // size depends on the job rate, not on the memory limit.
             return jobs_excess < self.0 / 8
                 && excess.saturating_sub(failures) < self.0 / 8 + RESERVE / 4;
         }
@@ -94,15 +100,18 @@ impl Budget {
         excess < self.0 / 16 && of_jobs(own) < self.0 / 64 && own.work() < self.0 / 4
     }
 
-    /// Whether a queue must deliver no further job for the first time, because the node would run out of memory.
+    /// Returns whether a queue must suspend first deliveries, because the node would otherwise run
+    /// out of memory.
     ///
-    /// A failed job needs a few hundred bytes that cannot be trimmed, which can double a backlog of tiny jobs.
-    /// Retries are still delivered, so the queue recovers once its workers succeed.
+    /// A failed job needs a few hundred bytes that cannot be trimmed, which can double the size of
+    /// a backlog of tiny jobs. Retries are still delivered, so the queue recovers once its workers
+    /// succeed.
     pub fn holds_back(self, machine: &QueueMachine, queue: &Name) -> bool {
         self.pop_limit(machine, queue) == Some(0)
     }
 
-    /// While first deliveries are held back, returns how many jobs a pop may take to get the next retries.
+    /// Returns how many jobs a pop may take to reach the next retries, or `None` if first
+    /// deliveries are not being held back.
     pub fn pop_limit(self, machine: &QueueMachine, queue: &Name) -> Option<u32> {
         let own = machine.queue(queue).filter(|_| self.is_overrun(machine.memory()))?;
         let can_trim = machine.format().has(Rule::TrimHistory);
@@ -124,7 +133,8 @@ impl Budget {
 }
 
 impl Queue {
-    /// The memory that deliveries have added to its jobs, and that cannot be trimmed.
+    /// Returns the memory that deliveries have added to the queue's jobs, excluding the part that
+    /// can be trimmed.
     fn failure_memory(&self) -> u64 {
         self.order.live.added_memory() + self.order.letters.added_memory()
             - self.memory().bytes.errors
@@ -132,7 +142,7 @@ impl Queue {
 }
 
 impl QueueMachine {
-    /// The memory that trimming could free in the active format.
+    /// Returns the memory that trimming could free in the active format.
     pub fn trimmable_memory(&self) -> u64 {
         if self.format.has(Rule::TrimHistory) { self.footprint().history() } else { 0 }
     }

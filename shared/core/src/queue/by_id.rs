@@ -37,8 +37,11 @@ impl Queue {
         Outcome::JobChanged { before: Some(before), is_changed }
     }
 
-    /// Tokens only grow: so if a lease of this job with the same token or a smaller one has ended, the receipt is not
-    /// that of an earlier job with the id. A cancel would also remove a successor, which nobody has received.
+    /// Handles a late ack by cancelling the job that the stale `receipt` was issued for.
+    ///
+    /// Tokens only increase, so if this job had a lease with the same or a smaller token, the
+    /// receipt cannot belong to an earlier job with the same id. A job with a successor is left
+    /// alone, because cancelling would also remove the undelivered successor.
     pub(super) fn cancel_delivered(&mut self, step: &mut Step<'_>, receipt: &Receipt) -> Settled {
         let found = self.order.find(&receipt.id).and_then(|no| Some((no, self.jobs.get(no)?)));
         let Some((no, job)) = found else { return Settled::Stale };
@@ -56,7 +59,7 @@ impl Queue {
         let supersedes = step.format.has(Rule::SupersededJobs);
         self.change(no, |job| {
             let extra = job.extra_mut();
-            // The last push of the id is cancelled, whatever becomes of this job.
+            // Cancelling the successor makes the id cancelled, even if this job succeeds.
             extra.is_superseded |= supersedes && extra.successor.is_some();
             (extra.is_cancelled, extra.successor) = (true, None);
         });

@@ -1,4 +1,4 @@
-//! The machine's answers to the queries of an export.
+//! Implements the `Census` and `Fetch` queries, which list and read jobs for an export.
 
 use std::ops::Bound;
 
@@ -14,20 +14,22 @@ use crate::tunable_limit::TunableLimit;
 /// Maximum number of jobs on one page of a census.
 pub static CENSUS_PAGE: TunableLimit = TunableLimit::new("queue: page of a census", 1, 1_000);
 
-/// A cursor begins with one of these, which is followed by the last id, or by the number of ready jobs so far.
+/// Tags for the first byte of a cursor. `BY_ID` is followed by the last id listed, and `READY` by
+/// the number of ready jobs listed so far.
 const BY_ID: u8 = b'i';
 const READY: u8 = b'r';
 
-fn key_of(id: &JobId) -> JobKey {
+fn key_from_id(id: &JobId) -> JobKey {
     JobKey(id.as_str().into())
 }
 
-fn id_of(key: &[u8]) -> Option<JobId> {
+fn id_from_key(key: &[u8]) -> Option<JobId> {
     JobId::parse(std::str::from_utf8(key).ok()?).ok()
 }
 
 impl Queue {
-    /// All jobs in the order of their ids, which nothing changes; then the order of the ready ones.
+    /// Returns one page of a census. The first pages list all jobs by id, which is a stable order.
+    /// The remaining pages list the ready jobs in delivery order.
     pub(super) fn census(&self, clock: Clock, cursor: &[u8], with_dead: bool) -> CensusPage {
         let most = CENSUS_PAGE.get();
         let (part, at) = cursor.split_first().unwrap_or((&BY_ID, &[]));
@@ -37,14 +39,14 @@ impl Queue {
             let ready: Vec<_> = page
                 .take(most)
                 .filter_map(|((rank, _), no)| {
-                    Some((PRIORITY_MAX - rank, key_of(&self.jobs.get(*no)?.id)))
+                    Some((PRIORITY_MAX - rank, key_from_id(&self.jobs.get(*no)?.id)))
                 })
                 .collect();
             let seen = skip.saturating_add(count(most)).to_be_bytes();
             let next = (ready.len() == most).then(|| [&[READY][..], &seen].concat());
             return CensusPage { ready, next, ..CensusPage::default() };
         }
-        let after = (id_of(at).map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let after = (id_from_key(at).map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let letters =
             self.order.letters.ids.range(after.clone()).take(if with_dead { most } else { 0 });
         let mut page: Vec<_> = self.order.live.ids.range(after).take(most).chain(letters).collect();
@@ -52,11 +54,11 @@ impl Queue {
         page.truncate(most);
         let last = page.last().filter(|_| page.len() == most);
         let next = last.map_or(vec![READY], |(id, _)| [&[BY_ID], id.as_str().as_bytes()].concat());
-        let jobs = page.into_iter().filter_map(|(_, no)| self.counted(*no, clock)).collect();
+        let jobs = page.into_iter().filter_map(|(_, no)| self.census_entry(*no, clock)).collect();
         CensusPage { jobs, next: Some(next), ..CensusPage::default() }
     }
 
-    fn counted(&self, number: JobNo, clock: Clock) -> Option<Counted> {
+    fn census_entry(&self, number: JobNo, clock: Clock) -> Option<Counted> {
         let job = self.jobs.get(number)?;
         let time_ms = match job.state {
             JobState::Ready { .. } | JobState::Leased { .. } => 0,
@@ -66,7 +68,7 @@ impl Queue {
         };
         let (state, group) = (job.state.state(), job.group().map(|(group, _)| group.clone()));
         Some(Counted {
-            key: key_of(&job.id),
+            key: key_from_id(&job.id),
             number,
             state,
             priority: job.priority,
@@ -78,7 +80,7 @@ impl Queue {
     pub(super) fn fetch(&self, time: (u64, Clock), keys: &[JobKey]) -> Fetched {
         let (mut jobs, mut bytes) = (Vec::new(), 0);
         for JobKey(key) in keys.iter().take(SCAN_PAGE) {
-            let job = id_of(key).and_then(|id| self.job(&id)).map(|job| {
+            let job = id_from_key(key).and_then(|id| self.job(&id)).map(|job| {
                 let standing = match job.extra.as_deref() {
                     Some(extra) if extra.has_begun => Standing::Begun,
                     Some(extra) if extra.place != Place::Outside => Standing::Joined,

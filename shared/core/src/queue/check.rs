@@ -74,7 +74,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         }
         Command::Adjust(change) => {
             check_limits(&change.limits(&Limits::default()))?;
-            check_delay("the time until a warning", change.warn_after_ms.flatten().unwrap_or(0))?;
+            check_delay("the warning threshold", change.warn_after_ms.flatten().unwrap_or(0))?;
             change.settings(None).as_ref().map_or(Ok(()), check_settings)
         }
         Command::Postpone(Postpone { receipts, delay_ms, note }) => {
@@ -97,7 +97,11 @@ fn too_much(what: &str, has: usize, max: usize) -> Fault {
 }
 
 fn check_count(what: &str, count: usize) -> Result<(), Fault> {
-    if count > BATCH_MAX { Err(too_much(what, count, BATCH_MAX)) } else { Ok(()) }
+    if count > BATCH_MAX {
+        Err(too_much(&format!("too many {what}"), count, BATCH_MAX))
+    } else {
+        Ok(())
+    }
 }
 
 fn check_text(what: &str, text: &str) -> Result<(), Fault> {
@@ -226,7 +230,10 @@ fn check_push(push: &Push) -> Result<(), Fault> {
     if !push.is_basic {
         for item in &push.jobs {
             if item.generation > 0 && push.jobs.len() > 1 {
-                return Err(invalid("only a push of one job can be waited for", "push it alone"));
+                return Err(invalid(
+                    "cannot wait for a push of several jobs",
+                    "push the job on its own",
+                ));
             }
             of_job(&item.submission.job, check_long_delay("the ttl", item.redrive_ttl_ms))?;
         }
@@ -235,18 +242,22 @@ fn check_push(push: &Push) -> Result<(), Fault> {
     if push.jobs.since() > Format::FIRST
         || push.submissions().any(|one| one.options != JobOptions::default())
     {
-        return Err(invalid("a job of a basic push has options", "leave them out"));
+        return Err(invalid("a basic push does not support job options", "remove the options"));
     }
     check_jobs(push.submissions().map(|one| &one.job), check_short_times)
 }
 
 fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
     if *is_late && (receipts.len() != 1 || result.is_some()) {
-        return Err(invalid("a late ack has one receipt and no result", "send one for each job"));
+        return Err(invalid(
+            "a late ack must have exactly one receipt and no result",
+            "send a separate ack for each job",
+        ));
     }
     let Some(result) = result else { return check_count("receipts:", receipts.len()) };
     if receipts.len() != 1 {
-        return Err(invalid(format!("a result has {} receipts", receipts.len()), "give it one"));
+        let text = format!("an ack with a result must have one receipt, not {}", receipts.len());
+        return Err(invalid(text, "send a separate ack for each job"));
     }
     check_size("the result", result.0.len(), RESULT_MAX)
 }
@@ -287,16 +298,19 @@ fn check_settings(settings: &Settings) -> Result<(), Fault> {
     check_delay("the backoff", settings.backoff.map_or(0, |one| one.base_ms.max(one.max_ms)))?;
     check_delay("the retention", settings.retention_ms.unwrap_or(0))?;
     let SqsSettings { delay_s, wait_s, ttl_s, .. } = settings.sqs;
-    check_delay("a time for SQS", u64::from(delay_s.max(ttl_s)) * 1_000)?;
+    check_delay("the SQS delay or retention period", u64::from(delay_s.max(ttl_s)) * 1_000)?;
     if wait_s > 20 {
-        return Err(invalid(format!("a poll of SQS cannot wait for {wait_s} s"), "use at most 20"));
+        return Err(invalid(
+            format!("the SQS wait time of {wait_s} s is too long"),
+            "use at most 20",
+        ));
     }
     let Some(rate) = settings.rate else {
         return Ok(());
     };
     if !(1..=1_000_000).contains(&rate.jobs) || !(1..=DELAY_MAX_MS).contains(&rate.per_ms) {
         return Err(invalid(
-            format!("a rate cannot be {} in {} ms", rate.jobs, rate.per_ms),
+            format!("invalid rate of {} jobs per {} ms", rate.jobs, rate.per_ms),
             "use 1 to 1000000 jobs in 1 ms to 30 days",
         ));
     }

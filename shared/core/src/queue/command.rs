@@ -38,9 +38,11 @@ use super::settings::Settings;
 use crate::format::Rule;
 use crate::name::Name;
 
-/// Commands that change a queue. After a lost answer they can be repeated for a while: a push has
-/// its ids, a pop its request id, a receipt remembers the last command, and the answers to the others
-/// are kept under the id of their request for 8 s.
+/// A command that changes a queue.
+///
+/// If a reply is lost, the command can be retried for a limited time. Pushes are deduplicated by
+/// job id, pops by request id, and commands on a delivery by receipt. Replies to all other commands
+/// are cached by request id for 8 s.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Adds jobs, in order.
@@ -50,53 +52,53 @@ pub enum Command {
     },
     /// Delivers jobs on a lease.
     Pop {
-        /// Identifies the pop: a repetition returns the same jobs while their leases last.
+        /// Identifies the pop: a retry returns the same jobs while their leases last.
         request: u128,
         /// Maximum number of jobs.
         max: u32,
-        /// Lease of each job; since format 3, 0 is the default of the queue.
+        /// Lease duration for each job. Since format 3, 0 selects the queue's default.
         lease_ms: u64,
         /// Acknowledge immediately, for at-most-once delivery.
         ack: bool,
-        /// Name of the consumer, for people.
+        /// Human-readable name of the consumer.
         consumer: Name,
     },
     /// Acknowledges jobs. They are removed, and their ids are remembered for the dedup window.
     Ack {
-        /// The deliveries.
+        /// Receipts of the deliveries to acknowledge.
         receipts: Vec<Receipt>,
     },
     /// Reports jobs as failed. They are retried after a delay, or move to the dead letters.
     Nack {
-        /// The deliveries.
+        /// Receipts of the failed deliveries.
         receipts: Vec<Receipt>,
-        /// The delay; `None`: the job's backoff.
+        /// Delay before the retry, or `None` to use the job's backoff.
         delay_ms: Option<u64>,
         /// Error message, kept with the job.
         error: String,
     },
     /// Moves jobs to the dead letters without further retries.
     Reject {
-        /// The deliveries.
+        /// Receipts of the deliveries to reject.
         receipts: Vec<Receipt>,
         /// Error message, kept with the job.
         error: String,
     },
     /// Returns jobs to the queue without counting the delivery.
     Release {
-        /// The deliveries.
+        /// Receipts of the deliveries to release.
         receipts: Vec<Receipt>,
     },
     /// Extends the leases, counted from now.
     Extend {
-        /// The deliveries.
+        /// Receipts of the deliveries to extend.
         receipts: Vec<Receipt>,
-        /// The new length.
+        /// The new lease duration.
         lease_ms: u64,
     },
     /// Stops deliveries until the queue is resumed.
     Pause {
-        /// The reason, for people.
+        /// Human-readable reason for the pause.
         reason: String,
     },
     /// Resumes deliveries.
@@ -110,16 +112,16 @@ pub enum Command {
     },
     /// Puts dead letters back into the queue as new jobs with their old ids.
     Redrive {
-        /// Ids of the jobs; empty: the oldest `max`.
+        /// Ids of the dead letters. If empty, the oldest `max` are selected.
         ids: Vec<JobId>,
-        /// Maximum number.
+        /// Maximum number of dead letters to redrive.
         max: u32,
     },
     /// Deletes dead letters permanently.
     PurgeDead {
-        /// Ids of the jobs; empty: the oldest `max`.
+        /// Ids of the dead letters. If empty, the oldest `max` are selected.
         ids: Vec<JobId>,
-        /// Maximum number.
+        /// Maximum number of dead letters to delete.
         max: u32,
     },
     /// Returns the jobs of a pop whose answer nobody received, without counting the delivery. Does
@@ -138,31 +140,32 @@ pub enum Command {
         /// Identifies the request.
         key: u128,
         /// The command.
-        #[serde(deserialize_with = "nested::command")]
+        #[serde(deserialize_with = "nested::deserialize_command")]
         command: Box<Self>,
     },
-    /// Adds jobs with options, in order. This and the commands up to `SetClock` came with format 3.
+    /// Adds jobs with options, in order. The variants from here to `SetClock` require format 3.
     Submit {
         /// The jobs.
         jobs: Vec<Submission>,
     },
     /// Acknowledges a job, and keeps its result. The outcome is `Settled`.
     Complete {
-        /// The delivery.
+        /// Receipt of the delivery.
         receipt: Receipt,
         /// The result.
         result: JobResult,
     },
-    /// Notes how far a consumer is. The outcome is `Settled`: stale whenever `Extend` would be.
+    /// Records a consumer's progress. The outcome is `Settled`, and is stale in the same cases as
+    /// for `Extend`.
     Progress {
-        /// The delivery.
+        /// Receipt of the delivery.
         receipt: Receipt,
         /// Any text of at most 1 KiB.
         text: String,
     },
     /// Changes one job.
     ChangeJob {
-        /// Its id.
+        /// Id of the job.
         id: JobId,
         /// The change.
         change: JobChange,
@@ -174,13 +177,14 @@ pub enum Command {
     },
     /// Forgets the largest fencing token of a name. The outcome is `Moved`: 1 if there was one.
     ClearFence {
-        /// The name.
+        /// Name of the fence.
         name: Option<Name>,
     },
     /// Changes the record of a schedule, and pushes its job. Only nodes send it.
     SwapSchedule(Box<ScheduleSwap>),
-    /// Tells all queues in a Raft log the time of day, by which jobs are due that were pushed for
-    /// an instant. Only the leader sends it, for any queue. The outcome is `Set`.
+    /// Sets the wall-clock time for all queues in a Raft log. It determines when jobs with an
+    /// absolute due time become ready. Only the leader sends this command, addressed to any queue.
+    /// The outcome is `Set`.
     SetClock {
         /// Milliseconds since 1970, minus cluster time.
         offset_ms: i64,
@@ -191,19 +195,21 @@ pub enum Command {
     /// Acknowledges jobs. It supersedes `Ack` and `Complete`, which nodes translate to it.
     #[doc(hidden)]
     Finish(Ack),
-    /// Changes some limits and settings. The outcome is `Set`. This and the commands up to `Suspend` came with format 4.
+    /// Changes selected limits and settings. The outcome is `Set`. The variants from here to
+    /// `Suspend` require format 4.
     #[doc(hidden)]
     Adjust(Box<SettingsChange>),
-    /// A `Release` after which the jobs wait.
+    /// Like `Release`, but delays the next delivery.
     #[doc(hidden)]
     Postpone(Postpone),
-    /// A `GiveBack` that also holds if the pop was repeated.
+    /// Like `GiveBack`, but requeues the jobs even if the pop was retried.
     #[doc(hidden)]
     Abandon(Abandon),
-    /// A `SwapSchedule` whose job is late. Only nodes send it.
+    /// Like `SwapSchedule`, for a job whose TTL was shortened because it is late. Only nodes send
+    /// this command.
     #[doc(hidden)]
     Fire(Fire),
-    /// A `Pause` that says by whom.
+    /// Like `Pause`, but also records who paused the queue.
     #[doc(hidden)]
     Suspend(Suspend),
     /// Removes history to free memory. Only nodes send it, since format 5. The outcome is `Moved`.

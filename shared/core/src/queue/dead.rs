@@ -24,7 +24,9 @@ impl Queue {
         self.order.result_bytes = order.result_bytes;
         self.order.alarms = std::mem::take(&mut order.alarms);
         self.order.schedule_memory = order.schedule_memory;
-        self.purged_leases.iter().for_each(|(token, lease)| self.order.groups.hold(*token, lease));
+        self.purged_leases
+            .iter()
+            .for_each(|(token, lease)| self.order.groups.add_purged_lease(*token, lease));
         let count = u64::try_from(jobs.len()).unwrap_or(u64::MAX);
         self.totals.purged += count;
         step.dropped.push(Self { jobs, order, ..Self::default() });

@@ -1,4 +1,5 @@
-//! The ids of acknowledged jobs, which are remembered for the dedup window: millions at full rate.
+//! Compact storage for the ids of acknowledged jobs. They are remembered for the dedup window, so a
+//! busy queue holds millions.
 
 use std::cmp::Ordering;
 
@@ -8,13 +9,13 @@ use super::id::JobId;
 use crate::memory::{SHARED, allocated};
 use crate::tree::Slot;
 
-/// The places of an id in the tree and in the index by time.
-const PLACES: u64 = 100;
+/// Bytes that one id uses in the tree and in the expiry index.
+const BASE_BYTES: u64 = 100;
 
-/// What is remembered with the id.
+/// The data that is stored with the id of an acknowledged job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AckedId {
-    /// That of its receipt; `ends.rs` has a use for the highest bit.
+    /// The token of the receipt. `ends.rs` uses the highest bit as a flag.
     pub(super) token: u64,
     pub(super) until_ms: u64,
 }
@@ -29,10 +30,11 @@ impl Slot<Self> for AckedId {
     }
 }
 
-/// A [`JobId`], without its text if it is a random one. It is ordered and stored as that.
+/// A compact [`JobId`] that stores random ids as bits instead of text. It sorts and serializes
+/// exactly like a `JobId`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DoneId {
-    /// The upper and the lower bits: one `u128` would be aligned to twice the size.
+    /// The upper and lower 64 bits. A single `u128` would double the alignment.
     Random(u64, u64),
     Chosen(JobId),
 }
@@ -45,8 +47,8 @@ impl From<&JobId> for DoneId {
     }
 }
 
-/// The text of a random id.
-fn digits(upper: u64, lower: u64) -> [u8; 32] {
+/// Formats a random id as 32 hexadecimal digits.
+fn hex_digits(upper: u64, lower: u64) -> [u8; 32] {
     let bits = u128::from(upper) << 64 | u128::from(lower);
     std::array::from_fn(|at| {
         let digit = (bits >> (124 - 4 * at)).to_le_bytes()[0] & 15;
@@ -55,11 +57,11 @@ fn digits(upper: u64, lower: u64) -> [u8; 32] {
 }
 
 impl DoneId {
-    /// The memory that it takes to remember it.
+    /// Returns the bytes of memory needed to remember this id.
     pub(super) fn memory(&self) -> u64 {
         match self {
-            Self::Random(..) => PLACES,
-            Self::Chosen(id) => PLACES + allocated(SHARED + id.as_str().len()),
+            Self::Random(..) => BASE_BYTES,
+            Self::Chosen(id) => BASE_BYTES + allocated(SHARED + id.as_str().len()),
         }
     }
 }
@@ -70,7 +72,7 @@ impl Ord for DoneId {
             (Self::Random(a, b), Self::Random(c, d)) => (a, b).cmp(&(c, d)),
             (Self::Chosen(one), Self::Chosen(other)) => one.cmp(other),
             (Self::Random(a, b), Self::Chosen(id)) => {
-                digits(*a, *b).as_slice().cmp(id.as_str().as_bytes())
+                hex_digits(*a, *b).as_slice().cmp(id.as_str().as_bytes())
             }
             (Self::Chosen(_), Self::Random(..)) => other.cmp(self).reverse(),
         }
@@ -86,7 +88,7 @@ impl PartialOrd for DoneId {
 impl Serialize for DoneId {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::Random(a, b) => to.serialize_str(&String::from_utf8_lossy(&digits(*a, *b))),
+            Self::Random(a, b) => to.serialize_str(&String::from_utf8_lossy(&hex_digits(*a, *b))),
             Self::Chosen(id) => id.serialize(to),
         }
     }

@@ -1,8 +1,7 @@
-//! When delayed jobs are due: after a time, or at an instant.
+//! Due times of delayed jobs, given either as a delay or as a wall-clock instant.
 //!
-//! Cluster time stands still while there is no quorum, so an instant cannot be kept as a delay.
-//! Both share one index, each in a range of its own, so that a correction of the time of day moves
-//! no job.
+//! Cluster time stops while there is no quorum, so an instant cannot be stored as a delay. Delays
+//! and instants use separate ranges of one index, so that correcting the wall clock moves no entry.
 
 use super::state::{JobNo, Queue};
 
@@ -63,7 +62,8 @@ impl Queue {
         both.map(|(stored, no)| (clock.due_ms(stored), no)).min()
     }
 
-    /// The delayed jobs in the order in which they are due, then those that wait for their group, without the first `skip`.
+    /// Iterates over the delayed jobs by due time, followed by the jobs that wait for their group.
+    /// Skips the first `skip` jobs.
     pub(super) fn delayed_from(&self, skip: usize, clock: Clock) -> impl Iterator<Item = JobNo> {
         let all = &self.order.delayed;
         let delays = all.count_while(|(due, _)| *due < INSTANTS);

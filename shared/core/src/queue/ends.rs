@@ -13,7 +13,8 @@ use crate::format::Rule;
 /// long as a client may repeat the ack.
 pub(super) const RECEIPT_MS: u64 = 16_000;
 
-/// Set in the token of a remembered id if the end of the job was more than "done". Tokens do not reach it.
+/// Flag in the token of a remembered id, set if the job had a result or was cancelled. Real tokens
+/// never reach this bit.
 const HAD_END: u64 = 1 << 63;
 
 impl AckedId {
@@ -21,14 +22,15 @@ impl AckedId {
         self.token & !HAD_END
     }
 
-    /// Whether it tells all of the job's end: it had no result, and was not cancelled.
-    pub(super) const fn is_whole_end(self) -> bool {
+    /// Returns whether the job finished without a result and was not cancelled, so that the
+    /// remembered id fully describes its outcome.
+    pub(super) const fn is_plain_ack(self) -> bool {
         self.token & HAD_END == 0
     }
 }
 
-/// The key of an end that was waited for, once another job has its id.
-pub(super) fn former_key(bits: u128, generation: u64) -> u128 {
+/// Returns the key that stores an awaited job's final state after a new job has reused its id.
+pub(super) fn generation_key(bits: u128, generation: u64) -> u128 {
     xxhash_rust::xxh3::xxh3_128_with_seed(&bits.to_be_bytes(), generation)
 }
 
@@ -63,9 +65,10 @@ impl Queue {
             (Exit::Replaced, _) => return,
             (Exit::Done(_) | Exit::Cancelled, Some(next)) => {
                 self.forget_done(step.now_ms, &job.id);
-                return self.take_in(
+                return self.insert_job(
                     step,
-                    (&next.job, &next.options),
+                    &next.job,
+                    &next.options,
                     Carried::generation(generation),
                 );
             }
@@ -79,17 +82,18 @@ impl Queue {
         {
             done.token |= HAD_END;
         }
-        let end = (is_cancelled, result, generation);
-        self.store_end(step, job.id.bits(), retention_ms, end);
+        self.store_end(step, job.id.bits(), retention_ms, is_cancelled, result, generation);
     }
 
-    /// Keeps an end for the retention of its job.
+    /// Stores a job's final state and result for its retention period.
     fn store_end(
         &mut self,
         step: &Step<'_>,
         key: u128,
         retention_ms: Option<u64>,
-        (is_cancelled, result, generation): (bool, Option<&JobResult>, u64),
+        is_cancelled: bool,
+        result: Option<&JobResult>,
+        generation: u64,
     ) {
         let is_of_interest = is_cancelled || result.is_some() || generation > 0;
         let unasked = if is_of_interest { DEFAULT_RETENTION_MS } else { 0 };
@@ -99,25 +103,26 @@ impl Queue {
             let (at_ms, result) = (step.now_ms, result.cloned().map(Arc::new));
             let until_ms = at_ms.saturating_add(kept_ms);
             self.forget_end(key);
-            // So the new one is never the first to go.
+            // Evict before inserting, so that the new entry is never the one evicted.
             if step.format.has(Rule::KeepNewestEnd) {
-                self.limit_ends(ENDS_MAX - 1);
+                self.evict_end_over_limit(ENDS_MAX - 1);
             }
             self.keep_end(key, StoredEnd { is_cancelled, result, at_ms, until_ms, generation });
-            self.limit_ends(ENDS_MAX);
+            self.evict_end_over_limit(ENDS_MAX);
         }
     }
 
-    /// Those who have waited for a cancelled job do not wait for the one that follows it.
+    /// Records the job's generation as cancelled, so that its waiters do not wait for its
+    /// successor.
     pub(super) fn end_generation(&mut self, step: &Step<'_>, no: JobNo) {
         let Some(job) = self.jobs.get(no).filter(|job| job.generation() > 0) else { return };
         let (generation, mut retention_ms) = (job.generation(), None);
-        let key = former_key(job.id.bits(), generation);
+        let key = generation_key(job.id.bits(), generation);
         self.change(no, |job| {
             let extra = job.extra_mut();
             (retention_ms, extra.generation) = (extra.retention_ms, 0);
         });
-        self.store_end(step, key, retention_ms, (true, None, generation));
+        self.store_end(step, key, retention_ms, true, None, generation);
     }
 
     /// A job has become a dead letter. Two jobs cannot have one id, so a successor takes its place.
@@ -132,11 +137,12 @@ impl Queue {
         });
         if let Some(next) = successor {
             self.discard(step, no, Exit::Replaced);
-            self.take_in(step, (&next.job, &next.options), Carried::generation(generation));
+            self.insert_job(step, &next.job, &next.options, Carried::generation(generation));
         }
     }
 
-    /// The generation of what has this id. A job that has none gets the wanted one.
+    /// Returns the generation of the job or stored final state with this id, or 0 if there is none.
+    /// A job that has no generation yet is assigned `wanted`.
     pub(super) fn await_job(&mut self, now: u64, id: &JobId, wanted: u64) -> u64 {
         let Some(no) = self.order.find(id) else {
             let end = self.extra.ends.get(&id.bits()).filter(|end| end.until_ms > now);
@@ -144,17 +150,19 @@ impl Queue {
         };
         let generation = self.jobs.get(no).map(Job::generation).filter(|own| *own > 0);
         generation.unwrap_or_else(|| {
-            // Its request id may have been used before.
-            self.forget_end(former_key(id.bits(), wanted));
+            // The request id may have been used before, so remove any old result of this
+            // generation.
+            self.forget_end(generation_key(id.bits(), wanted));
             self.change(no, |job| job.extra_mut().generation = wanted);
             wanted
         })
     }
 
-    /// A new job has the id of an end. If that was waited for, its waiters still find it.
-    pub(super) fn make_way(&mut self, bits: u128) {
+    /// Removes the final state stored under an id that a new job reuses. If the old job was
+    /// awaited, its final state moves to a key where the waiters can still find it.
+    pub(super) fn displace_stored_end(&mut self, bits: u128) {
         if let Some(end) = self.forget_end(bits).filter(|end| end.generation > 0) {
-            let key = former_key(bits, end.generation);
+            let key = generation_key(bits, end.generation);
             self.forget_end(key);
             self.keep_end(key, end);
         }
@@ -166,8 +174,8 @@ impl Queue {
         self.extra.ends.insert(bits, end);
     }
 
-    /// Forgets the end that expires first, if there are more than so many.
-    fn limit_ends(&mut self, most: usize) {
+    /// Evicts the final state that expires first, if more than `most` are stored.
+    fn evict_end_over_limit(&mut self, most: usize) {
         if let Some((_, first)) = self.order.ends.first().filter(|_| self.order.ends.len() > most) {
             self.forget_end(*first);
         }

@@ -110,7 +110,9 @@ impl Queue {
             Command::Redrive { ids, max } => Outcome::Moved(self.redrive(step, ids, *max)),
             Command::PurgeDead { ids, max } => Outcome::Moved(self.purge_dead(ids, *max)),
             Command::GiveBack { request } => Outcome::Moved(self.give_back(step, *request)),
-            Command::Abandon(abandon) => Outcome::Moved(self.take_back(step, abandon.request)),
+            Command::Abandon(abandon) => {
+                Outcome::Moved(self.requeue_popped_jobs(step, abandon.request))
+            }
             Command::Once { command, .. } => self.execute_command(step, command),
             superseded_queue_command!() => self.execute_command(step, &command.current()),
         }

@@ -1,7 +1,8 @@
-//! An export of a queue that is in use. Pure.
+//! Logic for exporting a queue while it is in use. This module does no I/O.
 //!
-//! Jobs move between states and positions, so no walk along those finds them all. A [`Census`] lists them by their ids
-//! and finds their order; then each is fetched as it is by then, and becomes the push that brings it back.
+//! Jobs move between states and positions, so iterating by state or position could miss some. A
+//! [`Census`] therefore lists the jobs by id and determines their order. Each job is then fetched
+//! in its current state, and converted to a push that recreates it.
 
 mod order;
 
@@ -17,57 +18,59 @@ use crate::fault::{Code, Fault};
 use crate::name::Name;
 use crate::record::Record;
 
-/// Maximum number of keys that one `Fetch` looks at.
+/// Maximum number of keys that one `Fetch` reads.
 pub const FETCH_MAX: usize = super::lookup::SCAN_PAGE;
 
-/// How often a census begins anew because dead letters were redriven.
+/// Maximum number of passes of a census, which restarts if dead letters were redriven meanwhile.
 const PASSES_MAX: u32 = 5;
 
-/// What a store finds a job by.
+/// A store-specific key that identifies a job.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JobKey(#[serde(with = "super::bytes")] pub Vec<u8>);
 
-/// What decides where a job stands in an export.
+/// The attributes of a job that determine its position in an export.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counted {
-    /// Its key.
+    /// The key with which the job can be fetched.
     pub key: JobKey,
-    /// Its number, in the order of the pushes.
+    /// The job's sequence number, in push order.
     pub number: u64,
-    /// Its state.
+    /// The job's state when it was listed.
     pub state: State,
-    /// Its priority.
+    /// The job's priority.
     pub priority: u8,
-    /// Delayed: when it is due, after all others if it waits for its group. Dead: since when. Else 0.
+    /// The due time of a delayed job, the time of death of a dead letter, and otherwise 0. A job
+    /// that waits for its group sorts after all other delayed jobs.
     pub time_ms: u64,
-    /// Its group.
+    /// The group that the job belongs to.
     pub group: Option<Name>,
 }
 
-/// One page of a census. It may be empty though more follow.
+/// One page of a census. It may be empty even if more pages follow.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Record)]
 #[record(reply)]
 pub struct CensusPage {
-    /// Some jobs, in any order. One may come again.
+    /// Jobs in no particular order. A job may be listed more than once.
     pub jobs: Vec<Counted>,
-    /// The next entries of the lists of ready jobs, with their priority. Of a job's entries the last one counts; pops
-    /// between two pages hide some.
+    /// The next entries of the ready lists, each with its priority. If a job has several entries,
+    /// the last one wins. Pops between two pages can cause entries to be skipped.
     pub ready: Vec<(u8, JobKey)>,
-    /// If the store lists dead letters apart: its total of redrives, each of which may hide one.
+    /// The queue's total number of redriven jobs, if the store lists dead letters separately. In
+    /// such a store, a concurrent redrive can cause a job to be missed.
     pub redriven: u64,
-    /// The cursor of the next page; `None`: this is the last one.
+    /// The cursor of the next page, or `None` on the last page.
     pub next: Option<Vec<u8>>,
 }
 
-/// A job, whole.
+/// A job fetched for an export, with its full payload.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Exported {
-    /// What a lookup shows.
+    /// The same details that a lookup returns.
     pub details: JobDetails,
-    /// Where it stands in its group.
+    /// The job's membership status in its group.
     pub standing: Standing,
-    /// It is leased, and a later push has taken its id.
+    /// Whether the job is leased and a later push has taken over its id.
     pub is_superseded: bool,
 }
 
@@ -75,43 +78,45 @@ pub struct Exported {
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Fetched {
-    /// The time of the store.
+    /// The store's time when the jobs were read.
     pub now_ms: u64,
-    /// One for each of the first keys; `None`: the job has left the queue.
+    /// One entry per key, in order, until the reply was full. An entry is `None` if the job has
+    /// left the queue.
     pub jobs: Vec<Option<Exported>>,
 }
 
-/// Finds all jobs of a queue: send [`query`](Self::query) and [`read`](Self::read) its result, as long as there is one.
+/// Lists all jobs of a queue. Send each [`query`](Self::query) and pass its result to
+/// [`read`](Self::read), until `query` returns `None`.
 #[derive(Debug)]
 pub struct Census {
     queue: Name,
     with_dead: bool,
     cursor: Option<Vec<u8>>,
-    /// Each with its position among the ready ones, if that is known.
+    /// The jobs found so far, each with its position among the ready jobs if known.
     jobs: BTreeMap<JobKey, (Counted, Option<u64>)>,
     positions: u64,
-    /// The total of redrives when this pass began.
+    /// The queue's redrive counter at the start of this pass.
     redriven: Option<u64>,
     passes: u32,
 }
 
 impl Census {
-    /// A census that has not begun.
+    /// Creates a census of `queue`, which includes dead letters if `with_dead` is set.
     pub fn new(queue: Name, with_dead: bool) -> Self {
         let (cursor, jobs) = (Some(Vec::new()), BTreeMap::new());
         Self { queue, with_dead, cursor, jobs, positions: 0, redriven: None, passes: 1 }
     }
 
-    /// The query for the next page; `None`: all are read.
+    /// Returns the query for the next page, or `None` once all pages have been read.
     pub fn query(&self) -> Option<Query> {
         let (queue, cursor) = (self.queue.clone(), self.cursor.clone()?);
         Some(Query::Census { queue, cursor, with_dead: self.with_dead })
     }
 
-    /// Takes note of a page.
+    /// Adds the jobs of `page` to the census and advances the cursor.
     ///
     /// # Errors
-    /// `Conflict`: dead letters are redriven all the time.
+    /// Returns `Conflict` if dead letters were redriven during every pass.
     pub fn read(&mut self, page: CensusPage) -> Result<(), Fault> {
         for mut job in page.jobs {
             self.jobs.insert(JobKey(std::mem::take(&mut job.key.0)), (job, None));
@@ -130,25 +135,28 @@ impl Census {
             return Ok(());
         }
         if self.passes == PASSES_MAX {
-            let text = "dead letters were redriven all through the export, so it could miss some";
-            return Err(Fault::new(Code::Conflict, text).hint("export it after the redrive"));
+            let text = "the export could miss jobs because dead letters are being redriven";
+            return Err(
+                Fault::new(Code::Conflict, text).hint("retry when the redrive has finished")
+            );
         }
         (self.cursor, self.redriven, self.passes) = (Some(Vec::new()), None, self.passes + 1);
         Ok(())
     }
 
-    /// The jobs, in the order in which pushes bring them back to their places.
+    /// Returns the job keys in the order in which an import must push them to restore the queue.
     pub fn keys(self) -> Vec<JobKey> {
-        order::of(
+        order::sort_for_export(
             self.jobs.into_iter().map(|(key, (job, at))| (Counted { key, ..job }, at)).collect(),
         )
     }
 }
 
-/// The push that brings a job back, as far as a peek shows it.
-pub fn of_view(view: JobView) -> Submission {
+/// Builds a submission that recreates a job from the fields that a peek returns.
+pub fn submission_from_view(view: JobView) -> Submission {
     let JobView { id, payload, priority, max_attempts, headers, state, .. } = view;
-    // A running delivery has not failed, and its consumer cannot report to another queue.
+    // Do not count a running delivery as an attempt: it has not failed, and its consumer cannot
+    // report to the destination queue.
     let attempts = view.attempts.saturating_sub(u32::from(state == State::Leased));
     let history =
         History { consumer: view.consumer, attempts, errors: view.errors, cause: view.cause };
@@ -161,17 +169,17 @@ pub fn of_view(view: JobView) -> Submission {
     }
 }
 
-/// The push that brings a job back, as far as format 3 can.
-pub fn of_details(details: JobDetails) -> Submission {
+/// Builds a submission that recreates a job, using only the options that format 3 supports.
+pub fn submission_from_details(details: JobDetails) -> Submission {
     let ttl_ms = match details.ttl_left_ms {
-        // A redrive begins it anew.
+        // Keep the full TTL of a dead letter, because a redrive restarts it.
         _ if details.view.state == State::Dead => details.ttl_ms,
-        // 0 would mean that it has none.
+        // Use at least 1 ms, because 0 means no TTL.
         Some(left) => left.max(1),
         None => 0,
     };
     let JobDetails { view, backoff, at_ms, group, timeout_ms, retention_ms, .. } = details;
-    let Submission { job, options } = of_view(view);
+    let Submission { job, options } = submission_from_view(view);
     Submission {
         job: NewJob { backoff, ttl_ms, ..job },
         options: JobOptions {
@@ -186,35 +194,40 @@ pub fn of_details(details: JobDetails) -> Submission {
 }
 
 impl Exported {
-    /// Whether it ends with its lease and leaves nothing. Then only the job that follows it is exported, and after all
-    /// others, for that has no place yet.
+    /// Returns whether the job will be removed when its lease ends. In that case only its successor
+    /// is exported, after all other jobs, because the successor has no position yet.
     pub fn is_leaving(&self) -> bool {
         let JobDetails { is_cancelled, has_successor, .. } = self.details;
-        is_cancelled || self.is_superseded || has_successor && self.is_outlived()
+        is_cancelled || self.is_superseded || has_successor && self.has_expired()
     }
 
-    /// A lease may outlast the time to live. The job would die with it, and must not get another.
-    fn is_outlived(&self) -> bool {
+    /// Returns whether the TTL has expired although the job is not dead yet, as can happen during a
+    /// lease. Such a job must not be delivered again after an import.
+    fn has_expired(&self) -> bool {
         self.details.ttl_left_ms == Some(0) && self.details.view.state != State::Dead
     }
 
-    /// The push that brings it back. `elapsed_ms`: since the first jobs were fetched. All times count from then, or the
-    /// shorter delays of later pages would put their jobs first. `is_limited`: the queue has a limit for groups.
+    /// Converts the job to a push item that recreates it.
+    ///
+    /// `elapsed_ms` is the time since the first page was fetched. Delays and TTLs are measured from
+    /// that moment; otherwise jobs on later pages would have shorter delays and run first.
+    /// `is_limited` is whether the queue has a group limit.
     pub fn into_item(mut self, elapsed_ms: u64, is_limited: bool) -> PushItem {
-        if self.is_outlived() {
+        if self.has_expired() {
             let view = &mut self.details.view;
             view.attempts -= u32::from(view.state == State::Leased && view.attempts > 0);
             (view.state, view.cause) = (State::Dead, Some(super::EXPIRED.to_owned()));
         }
         let (whole_ttl_ms, is_dead) = (self.details.ttl_ms, self.details.view.state == State::Dead);
-        let mut item = PushItem::from(of_details(self.details));
+        let mut item = PushItem::from(submission_from_details(self.details));
         let Submission { job, options } = &mut item.submission;
         for time in [&mut job.delay_ms, &mut job.ttl_ms] {
             if *time > 0 && !is_dead {
                 *time = LONG_DELAY_MAX_MS.min(*time + elapsed_ms);
             }
         }
-        // Each is left out where it would say nothing new: an earlier dsctl refuses a line that has it.
+        // Omit these two fields when they are redundant, because an older dsctl rejects lines that
+        // contain them.
         item.redrive_ttl_ms = if job.ttl_ms == whole_ttl_ms { 0 } else { whole_ttl_ms };
         let was_delivered = options.history.as_ref().is_some_and(|past| past.consumer.is_some());
         let usual = Standing::usual(job.delay_ms == 0, was_delivered, is_limited);

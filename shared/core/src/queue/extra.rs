@@ -25,15 +25,18 @@ pub(super) struct Extra {
     pub(super) is_cancelled: bool,
     /// It is added when this job has ended.
     pub(super) successor: Option<Arc<Submission>>,
-    /// What its waiters know it by. A job that replaces or follows it takes this over; 0: nobody has waited.
+    /// Identifies the job to callers that wait for it, or 0 if it was never awaited. A job that
+    /// replaces or follows this one inherits the generation.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) generation: u64,
-    /// It is leased, and a later push has taken its id: it is not delivered again, and its result is nobody's.
+    /// Whether a later push took over the id while this job was leased. If so, the job is not
+    /// delivered again, and its result is discarded.
     #[serde(skip)]
     #[record(tag = 2, since = 4)]
     pub(super) is_superseded: bool,
-    /// It was delivered while its group had a limit, and has not left the group since.
+    /// Whether the job was delivered while a group limit was set, and has stayed in its group
+    /// since.
     #[serde(skip)]
     #[record(tag = 3, since = 4)]
     pub(super) has_begun: bool,
@@ -45,9 +48,9 @@ pub(super) enum Place {
     /// It has no group, was never due, or is dead.
     #[default]
     Outside,
-    /// It has joined its group, and is ready, leased, or waits for a retry.
+    /// The job has joined its group, and is ready, leased, or waiting for a retry.
     Admitted,
-    /// It has joined, and waits for a place with this rank: see `groups.rs`.
+    /// The job has joined its group, and waits for a slot with this rank. See `groups.rs`.
     Waiting { rank: u8 },
 }
 
@@ -66,7 +69,7 @@ pub(super) struct StoredEnd {
     pub(super) result: Option<Arc<JobResult>>,
     pub(super) at_ms: u64,
     pub(super) until_ms: u64,
-    /// That of its job.
+    /// The generation of the job that ended, or 0 if it was never awaited.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) generation: u64,
@@ -84,7 +87,7 @@ pub(super) struct QueueExtra {
     pub(super) schedules: Tree<JobId, Arc<StoredSchedule>>,
 }
 
-/// All of it for one queue, as a snapshot of format 3 has it.
+/// The extra fields of one queue and its jobs, as stored in a format 3 snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Additions {
     queue: QueueExtra,
@@ -152,7 +155,7 @@ impl Additions {
         queue.extra = self.queue;
         for (no, leased_ms, extra) in self.jobs {
             if let Some(job) = queue.jobs.get_mut(no) {
-                job.set_additions(leased_ms, extra);
+                job.set_format3_fields(leased_ms, extra);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! What a store knows of why a queue does not deliver. `redis/lua/lookup.lua` (`queue_facts`) reads the same.
+//! Collects the data that explains why a queue is not delivering jobs. `queue_facts` in
+//! `redis/lua/lookup.lua` is the Redis equivalent.
 
 use super::due::Clock;
 use super::query::count;
@@ -8,12 +9,13 @@ use crate::name::Name;
 use crate::record::Record;
 use crate::work::WARN_AFTER_MS;
 
-/// Leases that are looked at: those that end last, as the others will not be in the way for long.
-const LEASES_SEEN: usize = 1_000;
-/// Jobs in each list.
-const LISTED: usize = 3;
+/// Maximum number of leases to inspect. Those that expire last are chosen, because the others will
+/// not block the queue for long.
+const LEASES_INSPECTED_MAX: usize = 1_000;
+/// Maximum number of jobs in each list of [`QueueFacts`].
+const SAMPLE_JOBS_MAX: usize = 3;
 
-/// A queue, with the few jobs that explain it.
+/// A queue's statistics and settings, with a few sample jobs for diagnosing it.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
@@ -22,7 +24,7 @@ pub struct QueueFacts {
     pub settings: Option<Settings>,
     pub waiting_for_group: u64,
     pub schedules: u64,
-    /// Its own threshold for warnings; 0: it has no warnings.
+    /// The queue's own warning threshold, if set. 0 disables warnings.
     pub warn_after_ms: Option<u64>,
     pub paused_by: Option<Name>,
     pub paused_for_ms: Option<u64>,
@@ -30,14 +32,15 @@ pub struct QueueFacts {
     pub leased: Vec<JobDetails>,
     /// The oldest job that waits for its group.
     pub first_waiting: Option<JobDetails>,
-    /// The group that was asked for; or else one whose jobs wait behind an old lease; or else that of this job.
+    /// The requested group. Defaults to a group that is blocked by an old lease, and otherwise to
+    /// the group of `first_waiting`.
     pub group: Option<Name>,
-    /// Jobs that have its places, the leased ones first.
+    /// Jobs that occupy the slots of `group`, leased jobs first.
     pub in_group: Vec<JobDetails>,
     /// The delayed job that is due first.
     pub next_due: Option<JobDetails>,
     pub last_dead: Option<JobDetails>,
-    /// Dead letters of the time that was asked for.
+    /// Number of dead letters that died within the requested period.
     pub died_lately: u64,
     #[record(tag = 1, since = 5)]
     pub memory: QueueMemory,
@@ -49,19 +52,21 @@ pub struct QueueFacts {
 impl Queue {
     pub(super) fn facts(
         &self,
-        (name, group): (&Name, Option<&Name>),
+        name: &Name,
+        group: Option<&Name>,
         (now, clock): (u64, Clock),
         lately_ms: u64,
     ) -> QueueFacts {
         let order = &self.order;
         let details = |no: JobNo| Some(self.jobs.get(no)?.details((now, clock), false));
-        let last = order.leases.ranks_from(order.leases.len().saturating_sub(LEASES_SEEN));
+        let last = order.leases.ranks_from(order.leases.len().saturating_sub(LEASES_INSPECTED_MAX));
         let mut leases: Vec<_> = last.map(|((_, token, no), ())| (*token, *no)).collect();
         leases.sort_unstable();
         let leased = leases.iter().map(|(_, no)| *no);
         let first_waiting = order.waiting.first().and_then(|(no, ())| details(*no));
         let threshold = self.warn_after_ms.unwrap_or(WARN_AFTER_MS);
-        let oldest: Vec<JobDetails> = leased.clone().take(LISTED).filter_map(details).collect();
+        let oldest: Vec<JobDetails> =
+            leased.clone().take(SAMPLE_JOBS_MAX).filter_map(details).collect();
         let old = oldest.iter().filter(|job| job.leased_for_ms >= Some(threshold));
         let blocked =
             old.filter_map(|job| job.group.as_ref()).find(|it| order.groups.has_waiting(it));
@@ -80,7 +85,7 @@ impl Queue {
             warn_after_ms: self.warn_after_ms,
             paused_by: self.paused_by.clone(),
             paused_for_ms: self.paused_ms.map(|since| now.saturating_sub(since)),
-            in_group: in_group.take(LISTED).filter_map(details).collect(),
+            in_group: in_group.take(SAMPLE_JOBS_MAX).filter_map(details).collect(),
             leased: oldest,
             first_waiting,
             group,

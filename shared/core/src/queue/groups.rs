@@ -1,12 +1,14 @@
-//! Groups: only so many jobs of a group have a place, and the others wait aside, where a pop never
-//! comes across them.
+//! Per-group concurrency limits. Each group has a limited number of slots (places). Jobs without a
+//! slot wait in a separate index, which pops never scan.
 //!
-//! **The rule.** A job joins its group when it is due, and leaves it when it ends or is rescheduled for later. With a
-//! limit of K, the first K have the places: those that are leased, then those that have begun under a limit, then the
-//! others. Of each kind the higher priority comes first, unless K is 1, and then the earlier push.
+//! **The rule.** A job joins its group when it is due, and leaves when it ends or is rescheduled
+//! for later. With a limit of K, the first K jobs hold the slots, in this order: leased jobs, jobs
+//! that were already delivered under a limit, then all others. Within each class, jobs are ordered
+//! by priority (unless K is 1), and then by push order.
 //!
-//! No job that waits has a place, once a new limit has been [applied](Queue::readmit). But a ready job may have lost
-//! its own, and waits from when a pop comes to it. `redis/lua/groups.lua` does the same.
+//! Once a new limit has been [applied](Queue::readmit), no waiting job is entitled to a slot. A
+//! ready job may have lost its slot, however, and starts waiting when a pop reaches it.
+//! `redis/lua/groups.lua` implements the same rule.
 
 mod format3;
 
@@ -30,22 +32,22 @@ pub(super) const ADMITTED_MAX: usize = 100;
 /// Maximum number of groups that one command looks at after their limit has changed.
 pub(super) const READMITTED_MAX: usize = 20;
 
-/// Added to the rank of a job that has begun.
+/// Offset added to the rank of a job that was already delivered under a group limit.
 pub(super) const BEGUN: u8 = 10;
 
-/// The rank of a job, and its number.
+/// A job's rank and sequence number, which determine its order within the group.
 type Ticket = (u8, JobNo);
 
-/// Orders the jobs of a group that are not leased: the smaller one comes first.
-fn turn(limit: Option<u32>, (rank, no): Ticket) -> ((bool, u8), JobNo) {
+/// Returns the sort key for a group's unleased jobs. Smaller keys get a slot first.
+fn sort_key(limit: Option<u32>, (rank, no): Ticket) -> ((bool, u8), JobNo) {
     ((rank < BEGUN, if limit == Some(1) { 0 } else { rank % BEGUN }), no)
 }
 
-/// Some jobs of all groups.
+/// An index of jobs, sorted by group and then by ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Line(RankMap<(Name, Ticket), ()>);
+struct GroupIndex(RankMap<(Name, Ticket), ()>);
 
-impl Line {
+impl GroupIndex {
     fn count(&self, group: &Name, from: Ticket, to: Ticket) -> usize {
         let before = |ticket| move |(of, other): &(Name, Ticket)| (of, *other) < (group, ticket);
         self.0.count_between(before(from), before(to))
@@ -55,8 +57,8 @@ impl Line {
         self.count(group, (0, 0), (u8::MAX, 0))
     }
 
-    /// The first job of each rank.
-    fn firsts<'a>(&'a self, group: &'a Name) -> impl Iterator<Item = Ticket> + 'a {
+    /// Iterates over the first job of each rank in `group`.
+    fn first_of_each_rank<'a>(&'a self, group: &'a Name) -> impl Iterator<Item = Ticket> + 'a {
         let from = move |least: u8| {
             let mut rest = self.0.ranks_past(move |(of, (rank, _))| (of, *rank) < (group, least));
             rest.next().filter(|((of, _), ())| of == group).map(|((_, ticket), ())| *ticket)
@@ -64,27 +66,27 @@ impl Line {
         std::iter::successors(from(0), move |(rank, _)| from(rank.checked_add(1)?))
     }
 
-    /// The job of a group that comes first under this limit.
+    /// Returns the job of `group` that is first in line under `limit`.
     fn first(&self, group: &Name, limit: Option<u32>) -> Option<Ticket> {
-        self.firsts(group).min_by_key(|ticket| turn(limit, *ticket))
+        self.first_of_each_rank(group).min_by_key(|ticket| sort_key(limit, *ticket))
     }
 
-    /// How many come before a job.
-    fn ahead(&self, group: &Name, limit: Option<u32>, ticket: Ticket) -> usize {
-        let (kind, no) = turn(limit, ticket);
+    /// Counts the jobs of `group` that are ahead of `ticket`.
+    fn count_ahead(&self, group: &Name, limit: Option<u32>, ticket: Ticket) -> usize {
+        let (kind, no) = sort_key(limit, ticket);
         let of_rank = |first: Ticket| {
-            let end = match turn(limit, first).0.cmp(&kind) {
+            let end = match sort_key(limit, first).0.cmp(&kind) {
                 Ordering::Less => JobNo::MAX,
                 Ordering::Equal if first.1 < no => no,
                 Ordering::Equal | Ordering::Greater => return 0,
             };
             self.count(group, first, (first.0, end))
         };
-        self.firsts(group).map(of_rank).sum()
+        self.first_of_each_rank(group).map(of_rank).sum()
     }
 }
 
-/// The lease of a job that was purged. It keeps its place, for its consumer may still be at work.
+/// The lease of a purged job. It keeps its group slot, because the consumer may still be running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PurgedLease {
     id: JobId,
@@ -96,12 +98,12 @@ pub(super) struct PurgedLease {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Groups {
     leases: BTreeMap<Name, usize>,
-    /// Those that are ready, or wait for a retry.
-    admitted: Line,
-    waiting: Line,
-    /// The waiting ones by priority, the lowest first.
+    /// Admitted jobs that are ready or waiting for a retry.
+    admitted: GroupIndex,
+    waiting: GroupIndex,
+    /// The waiting jobs, lowest priority first, as candidates for `DropOldest`.
     droppable: BTreeSet<(u8, JobNo)>,
-    /// The ends and tokens of the purged leases.
+    /// The expiry time and token of each purged job's lease.
     purged: BTreeSet<(u64, u64)>,
 }
 
@@ -115,7 +117,7 @@ impl Job {
 impl Groups {
     pub(super) fn enter(&mut self, no: JobNo, job: &Job) {
         match (job.group(), &job.state) {
-            (Some((group, Place::Admitted)), JobState::Leased { .. }) => self.lease(group),
+            (Some((group, Place::Admitted)), JobState::Leased { .. }) => self.add_lease(group),
             (Some((group, Place::Admitted)), _) => {
                 self.admitted.0.insert((group.clone(), job.ticket(no)), ());
             }
@@ -141,7 +143,7 @@ impl Groups {
         }
     }
 
-    fn lease(&mut self, group: &Name) {
+    fn add_lease(&mut self, group: &Name) {
         *self.leases.entry(group.clone()).or_default() += 1;
     }
 
@@ -154,71 +156,71 @@ impl Groups {
         }
     }
 
-    pub(super) fn hold(&mut self, token: u64, lease: &PurgedLease) {
-        self.lease(&lease.group);
+    pub(super) fn add_purged_lease(&mut self, token: u64, lease: &PurgedLease) {
+        self.add_lease(&lease.group);
         self.purged.insert((lease.until_ms, token));
     }
 
     pub(super) fn has_waiting(&self, group: &Name) -> bool {
-        self.waiting.firsts(group).next().is_some()
+        self.waiting.first_of_each_rank(group).next().is_some()
     }
 
-    /// A job of a group that has a place, and is not leased.
+    /// Returns a job of `group` that is admitted but not leased.
     pub(super) fn first_admitted(&self, group: &Name) -> Option<JobNo> {
-        self.admitted.firsts(group).next().map(|(_, no)| no)
+        self.admitted.first_of_each_rank(group).next().map(|(_, no)| no)
     }
 
-    /// The end and the token of the purged lease that ends first.
+    /// Returns the expiry time and token of the purged lease that expires first.
     pub(super) fn first_purged(&self) -> Option<(u64, u64)> {
         self.purged.first().copied()
     }
 
-    /// The priority and the number of the oldest waiting job of the lowest priority.
+    /// Returns the priority and number of the oldest waiting job with the lowest priority.
     pub(super) fn first_droppable(&self) -> Option<(u8, JobNo)> {
         self.droppable.first().copied()
     }
 
-    fn leases(&self, group: &Name) -> usize {
+    fn lease_count(&self, group: &Name) -> usize {
         self.leases.get(group).copied().unwrap_or(0)
     }
 
-    /// The first group after this one that has waiting jobs.
+    /// Returns the next group after `after` that has waiting jobs.
     fn group_after(&self, after: Option<&Name>) -> Option<&Name> {
         let first = self.waiting.0.ranks_past(move |(of, _)| Some(of) <= after).next();
         first.map(|((group, _), ())| group)
     }
 }
 
-/// Decides which jobs of a group have its places.
+/// A policy that decides which jobs of a group get its slots.
 trait Admission {
-    /// The ticket with which a job waits.
+    /// Returns the ticket that orders `job` among the waiting jobs of its group.
     fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket;
 
-    /// The waiting job that is admitted next, if it has a place.
+    /// Returns the next waiting job of `group`, if a slot is available for it.
     fn next_with_place(&self, queue: &Queue, group: &Name) -> Option<JobNo>;
 
-    /// Whether a job that has become due is admitted without waiting.
+    /// Returns whether a job that has become due is admitted without waiting.
     fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool;
 
-    /// Whether an admitted job still has its place when a pop reaches it.
+    /// Returns whether an admitted job still has its slot when a pop reaches it.
     fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, job: &Job) -> bool;
 }
 
-fn admission(format: Format) -> &'static dyn Admission {
+fn admission_policy(format: Format) -> &'static dyn Admission {
     if format.has(Rule::OneOrderPerGroup) { &ByOrder } else { &format3::ByFreePlaces }
 }
 
-/// Admission by the rule at the top of this file.
+/// The current admission policy: the first K jobs in a group's order hold its K slots.
 struct ByOrder;
 
 impl ByOrder {
-    /// Whether a job that is not leased has a place.
+    /// Returns whether the unleased job with `ticket` is entitled to a slot.
     fn has_place(queue: &Queue, group: &Name, ticket: Ticket) -> bool {
         let (groups, limit) = (&queue.order.groups, queue.group_limit());
         queue.is_within_limit(|| {
-            groups.leases(group)
-                + groups.admitted.ahead(group, limit, ticket)
-                + groups.waiting.ahead(group, limit, ticket)
+            groups.lease_count(group)
+                + groups.admitted.count_ahead(group, limit, ticket)
+                + groups.waiting.count_ahead(group, limit, ticket)
         })
     }
 }
@@ -235,9 +237,9 @@ impl Admission for ByOrder {
 
     fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool {
         let limit = queue.group_limit();
-        // After a new limit, jobs that have a place may still wait.
+        // After a limit change, jobs entitled to a slot may still be waiting. Do not overtake them.
         let next = queue.order.groups.waiting.first(group, limit);
-        next.is_none_or(|next| turn(limit, ticket) <= turn(limit, next))
+        next.is_none_or(|next| sort_key(limit, ticket) <= sort_key(limit, next))
             && Self::has_place(queue, group, ticket)
     }
 
@@ -251,33 +253,34 @@ impl Queue {
         self.extra.settings.map(|settings| settings.max_per_group).filter(|limit| *limit > 0)
     }
 
-    /// Whether a group has capacity for another job, given how many count toward its limit.
+    /// Returns whether a group has capacity for another job. `jobs` returns the number of jobs that
+    /// count toward the limit.
     fn is_within_limit(&self, jobs: impl FnOnce() -> usize) -> bool {
         self.group_limit().is_none_or(|limit| u32::try_from(jobs()).is_ok_and(|jobs| jobs < limit))
     }
 
-    fn set_aside(&mut self, (rank, no): Ticket) {
+    fn move_to_waiting(&mut self, (rank, no): Ticket) {
         self.change(no, |job| {
             job.extra_mut().place = Place::Waiting { rank };
             job.state = JobState::Waiting;
         });
     }
 
-    /// A job that is due joins its group, if it has one. False: it waits there.
+    /// Adds a due job to its group, if it has one. Returns false if the job must wait for a slot.
     pub(super) fn join_group(&mut self, step: &Step<'_>, no: JobNo) -> bool {
         let Some(job) = self.jobs.get(no) else { return true };
         let Some((group, Place::Outside)) = job.group() else { return true };
-        let admission = admission(step.format);
+        let admission = admission_policy(step.format);
         let ticket = admission.ticket(self, no, job);
         if !admission.may_join(self, group, ticket) {
-            self.set_aside(ticket);
+            self.move_to_waiting(ticket);
             return false;
         }
         self.change(no, |job| job.extra_mut().place = Place::Admitted);
         true
     }
 
-    /// Takes a job out of its group, which may give a place to another.
+    /// Removes a job from its group, and admits waiting jobs if that frees a slot.
     pub(super) fn leave_group(&mut self, step: &mut Step<'_>, no: JobNo) {
         let Some((group, place)) = self.jobs.get(no).and_then(Job::group) else { return };
         let group = group.clone();
@@ -290,8 +293,9 @@ impl Queue {
         }
     }
 
-    /// The lease of a job has ended, and it is back in the order of its group: another one may come before it.
-    pub(super) fn after_return(&mut self, step: &mut Step<'_>, no: JobNo) {
+    /// Admits waiting jobs after a leased job was requeued, because they may now be ahead of it in
+    /// the group's order.
+    pub(super) fn admit_after_requeue(&mut self, step: &mut Step<'_>, no: JobNo) {
         if step.format.has(Rule::AdmitAfterReturn)
             && let Some((group, _)) = self.jobs.get(no).and_then(Job::group)
         {
@@ -299,17 +303,20 @@ impl Queue {
         }
     }
 
-    /// Makes the waiting jobs of a group ready that have a place.
+    /// Makes waiting jobs of `group` ready while slots are available for them.
     pub(super) fn admit(&mut self, step: &mut Step<'_>, group: &Name) {
         for _ in 0..ADMITTED_MAX {
-            let Some(no) = admission(step.format).next_with_place(self, group) else { return };
+            let Some(no) = admission_policy(step.format).next_with_place(self, group) else {
+                return;
+            };
             let state = self.ready_at(End::Tail);
             self.change(no, |job| (job.state, job.extra_mut().place) = (state, Place::Admitted));
             step.woken = true;
         }
     }
 
-    /// Goes on to admit the jobs to which a new limit gives a place. There may be millions, so each pop does a part.
+    /// Continues admitting waiting jobs after the group limit has changed. There may be millions,
+    /// so each pop admits only a batch.
     pub(super) fn readmit(&mut self, step: &mut Step<'_>) {
         for _ in 0..READMITTED_MAX {
             let Some(Readmission { after }) = &self.extra.readmission else { return };
@@ -318,28 +325,28 @@ impl Queue {
                 return;
             };
             self.admit(step, &group);
-            if admission(step.format).next_with_place(self, &group).is_none() {
+            if admission_policy(step.format).next_with_place(self, &group).is_none() {
                 self.extra.readmission = Some(Readmission { after: Some(group) });
             }
         }
     }
 
-    /// Sets a ready job aside instead of delivering it, if it has no place.
+    /// Moves a ready job to the waiting state if it has lost its slot. Returns whether it did.
     pub(super) fn gives_way(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
         let Some(job) = self.group_limit().and_then(|_| self.jobs.get(no)) else { return false };
         let Some((group, _)) = job.group() else { return false };
-        let admission = admission(step.format);
+        let admission = admission_policy(step.format);
         let (group, ticket) = (group.clone(), admission.ticket(self, no, job));
         if admission.may_run(self, &group, ticket, job) {
             return false;
         }
-        self.set_aside(ticket);
-        // An earlier format may have left a job waiting that has a place by this rule.
+        self.move_to_waiting(ticket);
+        // An older format may have left a job waiting that is now entitled to a slot.
         self.admit(step, &group);
         true
     }
 
-    /// Before a purge: the leases keep their places.
+    /// Records the leases of grouped jobs before a purge, so that they keep their slots.
     pub(super) fn keep_leased_places(&mut self) {
         for ((until_ms, token, no), ()) in self.order.leases.iter() {
             let Some(job) = self.jobs.get(*no) else { continue };
@@ -350,14 +357,14 @@ impl Queue {
         }
     }
 
-    /// A stale receipt is settled: if its job was purged, its place is free.
+    /// Frees the group slot held by a stale receipt, if the receipt's job was purged.
     pub(super) fn settle_purged(&mut self, step: &mut Step<'_>, receipt: &Receipt) {
         if self.purged_leases.get(&receipt.token).is_some_and(|lease| lease.id == receipt.id) {
             self.free_place(step, receipt.token);
         }
     }
 
-    /// Frees the place of the purged lease that ends first, if it has.
+    /// Frees the slot of the earliest purged lease if it has expired. Returns whether it had.
     pub(super) fn end_purged_lease(&mut self, step: &mut Step<'_>) -> bool {
         let first = self.order.groups.first_purged().filter(|(until, _)| *until <= step.now_ms);
         first.map(|(_, token)| self.free_place(step, token)).is_some()

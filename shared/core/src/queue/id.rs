@@ -62,7 +62,7 @@ impl JobId {
         Self::of(format!("{bits:032x}").into())
     }
 
-    /// The text.
+    /// Returns the id as a string.
     pub fn as_str(&self) -> &str {
         &self.text
     }

@@ -1,4 +1,5 @@
-//! A job in memory, and as snapshots have it. A backlog has millions, so one that only waits is small.
+//! The in-memory and snapshot representations of a job. A backlog can hold millions of jobs, so a
+//! job that has not been delivered yet is kept small.
 
 use std::borrow::Cow;
 use std::ops::{Deref, DerefMut};
@@ -14,14 +15,15 @@ use crate::memory::{SHARED, allocated};
 use crate::name::Name;
 use crate::record::{self, OptionalFields, TaggedFields};
 
-/// The record of a job in the tree, and its places in the indexes of ids and states.
-const PLACES: u64 = 208;
-/// The same in the index of expiries.
-const EXPIRY: u64 = 40;
-/// The places of a job in its group, and the copy of its options while a snapshot is written or read.
-const OPTIONS: u64 = 320;
+/// Bytes that a job uses in the tree and in the id and state indexes.
+const BASE_BYTES: u64 = 208;
+/// Additional bytes that a job with a TTL uses in the expiry index.
+const EXPIRY_BYTES: u64 = 40;
+/// Additional bytes for a job with options: its entries in the group indexes, and the copy of its
+/// options that is made while a snapshot is written or read.
+const OPTIONS_BYTES: u64 = 320;
 
-/// A job.
+/// A job as the state machine holds it in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Job {
     pub(super) id: JobId,
@@ -34,25 +36,25 @@ pub(super) struct Job {
     pub(super) extra: Option<Box<Extra>>,
 }
 
-/// What has its default value in most jobs that wait.
+/// Job fields that usually keep their default values until the first delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RareFields {
     pub(super) headers: Vec<(String, String)>,
     pub(super) backoff: Backoff,
-    /// Time to live from the push, stored for a redrive; 0: unlimited.
+    /// The TTL that the job was pushed with, kept so that a redrive can restart it. 0 means no TTL.
     pub(super) ttl_ms: u64,
-    /// When it expires; `u64::MAX`: never.
+    /// When the job expires, or `u64::MAX` if it never does.
     pub(super) expires_ms: u64,
-    /// Number of deliveries, without those that were released.
+    /// Number of deliveries, excluding those that were released.
     pub(super) attempts: u32,
     /// The last errors, oldest first.
     pub(super) errors: Vec<String>,
     /// The current or last consumer.
     pub(super) consumer: Option<Name>,
-    /// The token of its last lease, and the command that ended it, to recognise a repetition. Until a command has ended
-    /// one, since format 4, that of the first lease that ran out.
+    /// The token of the last settled lease and how it was settled, used to recognise retries. Since
+    /// format 4, this holds the first expired lease until a command settles one.
     pub(super) ended: Option<(u64, SettleKind)>,
-    /// When its last lease began. Since format 3.
+    /// When the job's last lease began. Since format 3.
     pub(super) leased_ms: Option<u64>,
 }
 
@@ -68,7 +70,7 @@ static DEFAULTS: LazyLock<RareFields> = LazyLock::new(|| RareFields {
     leased_ms: None,
 });
 
-/// A box that is allocated by the first change.
+/// Lazily allocated [`RareFields`]. Reads return the defaults until the first write.
 #[derive(Debug, Clone, Eq)]
 pub(super) struct Rare(Option<Box<RareFields>>);
 
@@ -108,13 +110,13 @@ pub(super) enum SettleKind {
     Expired,
 }
 
-fn text(text: &str) -> u64 {
+fn string_memory(text: &str) -> u64 {
     allocated(text.len())
 }
 
-/// The memory of the headers of a job.
-pub(super) fn of_headers(headers: &[(String, String)]) -> u64 {
-    headers.iter().map(|(name, value)| 56 + text(name) + text(value)).sum()
+/// Returns the bytes of memory that a job's headers use.
+pub(super) fn headers_memory(headers: &[(String, String)]) -> u64 {
+    headers.iter().map(|(name, value)| 56 + string_memory(name) + string_memory(value)).sum()
 }
 
 impl Job {
@@ -134,13 +136,14 @@ impl Job {
         }
     }
 
-    /// The memory that it took when it was pushed, and what deliveries have added.
+    /// Returns the job's memory in bytes: its size when pushed, and the amount added by deliveries.
     pub(super) fn memory(&self) -> (u64, u64) {
         let RareFields { headers, backoff, ttl_ms, errors, consumer, .. } = &*self.rare;
         let shared = [self.id.as_str().len(), self.payload.len()];
-        let mut pushed = PLACES + shared.map(|bytes| allocated(SHARED + bytes)).iter().sum::<u64>();
-        pushed += of_headers(headers) + if *ttl_ms > 0 { EXPIRY } else { 0 };
-        let mut added = errors.iter().map(|error| 48 + text(error)).sum();
+        let mut pushed =
+            BASE_BYTES + shared.map(|bytes| allocated(SHARED + bytes)).iter().sum::<u64>();
+        pushed += headers_memory(headers) + if *ttl_ms > 0 { EXPIRY_BYTES } else { 0 };
+        let mut added = errors.iter().map(|error| 48 + string_memory(error)).sum();
         let rare = allocated(size_of::<RareFields>());
         if !headers.is_empty() || *ttl_ms > 0 || *backoff != DEFAULTS.backoff {
             pushed += rare;
@@ -149,21 +152,21 @@ impl Job {
         }
         added += consumer.as_ref().map_or(0, |name| allocated(SHARED + name.as_str().len()));
         if let JobState::Dead { cause, .. } = &self.state {
-            added += 48 + text(cause);
+            added += 48 + string_memory(cause);
         }
         if let Some(extra) = &self.extra {
             let group = extra.group.as_ref().map_or(0, |name| name.as_str().len());
             let successor = extra.successor.as_ref().map_or(0, |next| next.size() + 256);
-            pushed +=
-                OPTIONS + [size_of::<Extra>(), group, successor].map(allocated).iter().sum::<u64>();
-            pushed += extra.successor.as_ref().map_or(0, |next| of_headers(&next.job.headers));
-            added += extra.progress.as_deref().map_or(0, text);
+            pushed += OPTIONS_BYTES
+                + [size_of::<Extra>(), group, successor].map(allocated).iter().sum::<u64>();
+            pushed += extra.successor.as_ref().map_or(0, |next| headers_memory(&next.job.headers));
+            added += extra.progress.as_deref().map_or(0, string_memory);
         }
         (pushed, added)
     }
 }
 
-/// The released form of a job.
+/// The snapshot encoding of a job, which must stay compatible with released versions.
 #[derive(Serialize, Deserialize)]
 struct Stored<'a> {
     id: Cow<'a, JobId>,
@@ -234,8 +237,8 @@ impl<'de> Deserialize<'de> for Job {
 }
 
 impl Job {
-    /// Sets what format 3 has added.
-    pub(super) fn set_additions(&mut self, leased_ms: Option<u64>, extra: Option<Box<Extra>>) {
+    /// Sets the fields that were added in format 3.
+    pub(super) fn set_format3_fields(&mut self, leased_ms: Option<u64>, extra: Option<Box<Extra>>) {
         if leased_ms != self.rare.leased_ms {
             self.rare.leased_ms = leased_ms;
         }
@@ -249,7 +252,7 @@ impl OptionalFields for Job {
     }
 
     fn set_optional_fields(&mut self, mut tagged: TaggedFields) -> record::Result<()> {
-        self.set_additions(tagged.take(1, false)?, tagged.take(2, false)?);
+        self.set_format3_fields(tagged.take(1, false)?, tagged.take(2, false)?);
         tagged.finish(false)
     }
 }

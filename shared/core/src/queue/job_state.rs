@@ -1,4 +1,4 @@
-//! The state of a job, and how snapshots have it.
+//! The state of a job, and its encoding in snapshots.
 
 use std::sync::Arc;
 
@@ -10,20 +10,21 @@ use super::State;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub(super) enum JobState {
-    /// Ready, at this position of its priority; smaller ones are delivered first.
+    /// Ready for delivery. Within a priority, jobs with a smaller `order` are delivered first.
     Ready { order: i64 },
-    /// Delayed until this time, see `due.rs`; `head`: then it goes to the head, as after a failure.
+    /// Delayed until `due_ms` (see `due.rs`). If `head` is set, as after a failure, the job then
+    /// goes to the head of its priority.
     Delayed { due_ms: u64, head: bool },
-    /// Due, but without a place in its group.
+    /// Due, but waiting for a slot in its group.
     Waiting,
-    /// Leased with this token until this time.
+    /// Leased to a consumer until `until_ms`.
     Leased { token: u64, until_ms: u64 },
-    /// Dead since this time, for this reason; behind one pointer, so that the other states stay small.
+    /// A dead letter. `cause` is behind a thin pointer to keep the enum small.
     Dead { since_ms: u64, cause: Arc<String> },
 }
 
 impl JobState {
-    /// What callers are told.
+    /// Returns the state that is reported to clients.
     pub(super) const fn state(&self) -> State {
         match self {
             Self::Ready { .. } => State::Ready,
@@ -34,7 +35,8 @@ impl JobState {
     }
 }
 
-/// The released form, in which a job that waits for its group is never due.
+/// The snapshot encoding of [`JobState`], compatible with released versions. `Waiting` is encoded
+/// as a delay that never ends.
 #[derive(Serialize, Deserialize)]
 enum Stored {
     Ready(i64),

@@ -16,7 +16,7 @@ pub(super) struct Jobs {
     dead: Tree<JobNo, Job, Job>,
 }
 
-/// A job has its place in a leaf itself, which saves a pointer and its counters.
+/// Jobs are stored inline in the tree's leaves, which saves a pointer and its reference counts.
 impl Slot<Self> for Job {
     fn make_mut(&mut self) -> &mut Self {
         self
@@ -96,12 +96,13 @@ impl Jobs {
         last(&self.live).max(last(&self.dead))
     }
 
-    /// All jobs, the dead letters last.
+    /// Iterates over all jobs, with the dead letters last.
     pub(super) fn values(&self) -> impl Iterator<Item = &Job> {
         self.live.values().chain(self.dead.values())
     }
 
-    /// The same, to be changed, but for where they are.
+    /// Iterates mutably over all jobs. Callers must not change whether a job is dead, because dead
+    /// letters are stored separately.
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Job> {
         self.live.values_mut().chain(self.dead.values_mut())
     }

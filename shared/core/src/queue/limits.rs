@@ -50,8 +50,9 @@ impl Default for Limits {
 /// What a push to a full queue does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
-    /// It is refused.
+    /// The push is refused.
     Reject,
-    /// The oldest job of the lowest priority that is ready, or waits for its group, goes to the dead letters to make room.
+    /// The oldest job of the lowest priority moves to the dead letters to free capacity. Only jobs
+    /// that are ready or waiting for their group are considered.
     DropOldest,
 }

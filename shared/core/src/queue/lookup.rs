@@ -1,7 +1,7 @@
 //! The queries that show all about jobs.
 
 use super::due::{Clock, instant_of};
-use super::ends::former_key;
+use super::ends::generation_key;
 use super::extra::{Extra, StoredEnd};
 use super::query::count;
 use super::state::{Job, JobState, Queue};
@@ -22,32 +22,39 @@ impl Queue {
             return JobLookup::Present(Box::new(job.details(time, whole)));
         }
         if let Some(end) = self.extra.ends.get(&id.bits()).filter(|end| end.until_ms > now) {
-            return end.found(now);
+            return end.to_lookup(now);
         }
-        // A job whose result is gone is forgotten: "done" would read as an empty result.
-        if self.done.get(&id.into()).is_some_and(|done| done.until_ms > now && done.is_whole_end())
+        // Report a job whose result is gone as unknown, because "done" would look like an empty
+        // result.
+        if self.done.get(&id.into()).is_some_and(|done| done.until_ms > now && done.is_plain_ack())
         {
             return JobLookup::Ended(JobEnd::REMEMBERED);
         }
         JobLookup::Unknown
     }
 
-    /// The job of a generation, or its end.
-    pub(super) fn awaited(&self, time: (u64, Clock), id: &JobId, generation: u64) -> JobLookup {
+    /// Looks up a specific generation of a job, or its final state if it has ended.
+    pub(super) fn lookup_generation(
+        &self,
+        time: (u64, Clock),
+        id: &JobId,
+        generation: u64,
+    ) -> JobLookup {
         if let Some(job) = self.job(id).filter(|job| job.generation() == generation) {
             return JobLookup::Present(Box::new(job.details(time, false)));
         }
-        let keys = [id.bits(), former_key(id.bits(), generation)];
+        let keys = [id.bits(), generation_key(id.bits(), generation)];
         let mut ends = keys.iter().filter_map(|key| self.extra.ends.get(key));
         let end = ends.find(|end| end.generation == generation && end.until_ms > time.0);
-        end.map_or(JobLookup::Unknown, |end| end.found(time.0))
+        end.map_or(JobLookup::Unknown, |end| end.to_lookup(time.0))
     }
 
     /// The cursor is the number of jobs before the page.
     pub(super) fn scan(
         &self,
         time: (u64, Clock),
-        (state, cursor): (State, &[u8]),
+        state: State,
+        cursor: &[u8],
         whole: bool,
     ) -> QueryResult {
         let skip = cursor.try_into().map_or(0, u64::from_be_bytes);
@@ -82,14 +89,14 @@ impl Queue {
 }
 
 impl JobDetails {
-    /// Approximate size in an answer.
+    /// Returns the approximate size of these details in a reply.
     pub(super) fn size(&self) -> usize {
         self.view.size() + self.progress.as_ref().map_or(0, String::len)
     }
 }
 
 impl StoredEnd {
-    fn found(&self, now: u64) -> JobLookup {
+    fn to_lookup(&self, now: u64) -> JobLookup {
         JobLookup::Ended(JobEnd {
             is_cancelled: self.is_cancelled,
             result: self.result.as_deref().cloned(),

@@ -266,7 +266,8 @@ impl QueueMachine {
         mut before: Vec<Pushed>,
         applied: &mut Applied,
     ) -> Outcome {
-        let rest = push.only(|at| before.get(at).is_some_and(|pushed| !pushed.is_accepted()));
+        let rest =
+            push.filter_jobs(|at| before.get(at).is_some_and(|pushed| !pushed.is_accepted()));
         let outcome = self.execute_command(queue, &Command::Enqueue(rest), applied);
         let Outcome::Pushed(now) = outcome else {
             return outcome;
@@ -375,7 +376,7 @@ impl QueueMachine {
         self.queues.remove(&name).is_some()
     }
 
-    /// Updates when a queue has work to do next, and how much memory it takes.
+    /// Updates the queue's next deadlines and its recorded memory usage.
     fn reschedule(&mut self, name: &Name) {
         let queue = self.queues.get(name);
         self.ledger.update(name, queue.map(|queue| queue.memory().bytes));

@@ -1,4 +1,5 @@
-//! Counts the memory of each queue. `redis/lua/lookup.lua` (`queue_memory`) estimates the same figures.
+//! Tracks the memory usage of each queue. For Redis, `queue_memory` in `redis/lua/lookup.lua`
+//! estimates the same values.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::name::Name;
 use crate::record::Record;
 use crate::text::shell_word;
 
-/// Bytes of memory, by what takes them.
+/// Memory usage in bytes, by category.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Footprint {
@@ -27,7 +28,7 @@ pub struct Footprint {
     pub other: u64,
 }
 
-/// What a queue has deleted before a user asked for it.
+/// Counts the data that a queue has discarded automatically.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discarded {
@@ -35,11 +36,11 @@ pub struct Discarded {
     pub results: u64,
     /// How often the errors of a job were shortened for lack of memory.
     pub errors: u64,
-    /// Dead letters that were too many or too old.
+    /// Dead letters that were removed because they exceeded the count or age limit.
     pub dead_letters: u64,
 }
 
-/// The memory of one queue.
+/// The memory usage of one queue.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Record)]
 #[record(reply)]
@@ -52,12 +53,12 @@ pub struct QueueMemory {
 }
 
 impl Footprint {
-    /// The part that may be trimmed.
+    /// Returns the bytes used by results and errors, which may be trimmed.
     pub const fn history(self) -> u64 {
         self.results + self.errors
     }
 
-    /// The part that guarantees depend on.
+    /// Returns the bytes that cannot be trimmed, because the queue's guarantees depend on them.
     pub const fn work(self) -> u64 {
         self.jobs + self.dead_letters + self.other
     }
@@ -77,7 +78,8 @@ impl Footprint {
     }
 }
 
-/// Finds what takes the most memory in these queues. History counts only if it cannot be trimmed.
+/// Finds the queue and category that use the most memory. History is considered only if it cannot
+/// be trimmed.
 #[doc(hidden)]
 pub fn largest_use<'a>(
     queues: impl IntoIterator<Item = (&'a Name, &'a Footprint)>,
@@ -150,7 +152,7 @@ impl Queue {
             bytes: Footprint {
                 jobs: live.memory_without_history(),
                 dead_letters: letters.memory_without_history(),
-                // The allocator rounds a result up by a quarter at most.
+                // The allocator rounds the size of a result up by at most 25%.
                 results: of_records(self.extra.ends.len(), 320) + result_bytes + result_bytes / 4,
                 errors: live.long_error_bytes + letters.long_error_bytes,
                 other: done_memory + schedule_memory + records,
@@ -163,22 +165,22 @@ impl Queue {
 }
 
 impl QueueMachine {
-    /// The memory that it takes.
+    /// Returns the total memory usage in bytes.
     pub fn memory(&self) -> u64 {
         self.footprint().total()
     }
 
-    /// The memory of all queues together.
+    /// Returns the memory usage of all queues combined, by category.
     pub fn footprint(&self) -> Footprint {
         Footprint { other: self.ledger.total.other + self.answers.memory(), ..self.ledger.total }
     }
 
-    /// The footprint of each queue.
+    /// Returns the memory usage of each queue, by category.
     pub const fn footprints(&self) -> &BTreeMap<Name, Footprint> {
         &self.ledger.queues
     }
 
-    /// The memory of each queue.
+    /// Returns the memory usage of each queue, with the item counts needed to plan trimming.
     pub fn memory_by_queue(&self) -> Vec<(Name, QueueMemory)> {
         self.queues.iter().map(|(name, queue)| (name.clone(), queue.memory())).collect()
     }

@@ -10,8 +10,8 @@
 //!
 //! # States of a job
 //! A job exists from its push until it is acknowledged or removed. It is always in exactly one
-//! state: *ready*, *delayed* (pushed with a delay, or waiting for a retry), *waiting* for its group (which
-//! callers see as delayed), *leased*, or *dead*.
+//! state: *ready*, *delayed* (pushed with a delay, or waiting for a retry), *waiting* for its
+//! group (which callers see as delayed), *leased*, or *dead*.
 //! Ready jobs are delivered by priority, 9 first, and within a priority in the order in which they
 //! became ready. A job that was leased before goes to the head of its priority, all others to the
 //! tail. A delayed job becomes ready when it is due: at the tail, or after a failure at the head.
@@ -59,7 +59,7 @@
 //! - **If it exists**: see [`IfExists`]. A job that is replaced counts as purged. A successor is added
 //!   when its predecessor is done, cancelled or dead, even to a full queue, and in place of the dead
 //!   letter.
-//! - **Groups**: `groups.rs` has the rule. A job that gets a place is ready at the tail.
+//! - **Groups**: see `groups.rs`. A job that gets a slot becomes ready at the tail of its priority.
 //! - **Cancel** and **time limit**: the lease is no longer extended, but it is not cut short, for its
 //!   consumer believes in it. A cancelled job is removed when the lease ends, but for an ack. A cancel
 //!   removes the successor too, and a later `Submit` of the id becomes one.
@@ -70,19 +70,25 @@
 //! - **Queues**: at [`QUEUES_MAX`], one that has nothing but counters makes room for a new one.
 //!
 //! # Rules since format 4
-//! - **Generations**: a push that is waited for gives its job a generation, which a job that replaces or follows it takes
-//!   over. Its end is kept like a result, also when a new job has the id. Under an id there is only ever the job or the
-//!   end of its last push: if that is cancelled while it follows, the id is cancelled, whatever becomes of the running job.
+//! - **Generations**: an awaited push assigns its job a generation, which is inherited by any job
+//!   that replaces or follows it. The job's final state is kept like a result, even if a new job
+//!   reuses the id. An id always refers to its latest push: if a pending successor is cancelled,
+//!   the id counts as cancelled, regardless of how the running job ends.
 //! - A leased job that was **replaced** is not delivered again.
-//! - An acknowledged job whose **result is gone** is unknown to a lookup, though its id is remembered.
-//! - The answer of a **pop** stays as long as one of its jobs is leased, to be repeated or given back.
-//! - A **late ack** cancels the job that its stale receipt was given for. It does nothing to a later job with that id, to a
-//!   dead letter or to a job with a successor, nor once a later delivery was nacked or released.
-//! - `DropOldest` also drops jobs that wait for their group, and a lease keeps its place there after a purge.
+//! - A lookup reports an acknowledged job whose **result is gone** as unknown, even though its id
+//!   is still remembered.
+//! - The reply to a **pop** is kept while any of its jobs is leased, so that the pop can be retried
+//!   or its jobs requeued.
+//! - A **late ack** cancels the job that its stale receipt was issued for. It has no effect on a
+//!   later job with that id, a dead letter or a job with a successor, or after a later delivery was
+//!   nacked or released.
+//! - `DropOldest` also drops jobs that wait for their group. A lease keeps its group slot after a
+//!   purge.
 //!
 //! # Rules since format 5
-//! - **Trim** removes ends before their retention is over, and shortens errors. Nodes send it when memory is short
-//!   (`budget.rs`). It never removes a job, a dead letter, a fence, a remembered id or a stored answer.
+//! - **Trim** removes results and final states before their retention ends, and shortens errors.
+//!   Nodes send it when memory is low (`budget.rs`). It never removes a job, a dead letter, a
+//!   fence, a remembered id or a stored reply.
 //!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.
@@ -179,7 +185,7 @@ pub const DEFAULT_LEASE_MS: u64 = 30_000;
 pub const LEASE_MIN_MS: u64 = 100;
 /// Maximum lease.
 pub const LEASE_MAX_MS: u64 = DAY_MS;
-/// Maximum time for which the answer of a pop is stored if none of its jobs is leased any more.
+/// Maximum time that a pop's reply is stored once none of its jobs is leased.
 pub const POP_MEMORY_MS: u64 = 60_000;
 /// Maximum delay, backoff, ttl and dedup window: 30 days.
 pub const DELAY_MAX_MS: u64 = 30 * DAY_MS;

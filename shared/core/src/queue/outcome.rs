@@ -27,25 +27,26 @@ pub enum Outcome {
     LimitReached(String),
     /// Outcome of `ChangeJob`.
     JobChanged {
-        /// The state that the job had; `None`: it is not in the queue.
+        /// The job's previous state, or `None` if the job is not in the queue.
         before: Option<State>,
         /// False if the change is not possible in that state.
         is_changed: bool,
     },
     /// Outcome of `SwapSchedule`; false: the record had another stamp, and nothing was changed.
     Swapped(bool),
-    /// Outcome of a push of one job that is waited for.
+    /// Outcome of a push of one job that the caller will wait for.
     #[doc(hidden)]
     Awaited {
         pushed: Pushed,
-        /// What to wait for; 0: the queue has no such job, and keeps no such end.
+        /// The generation to wait for, or 0 if the queue has neither such a job nor its result.
         #[doc(hidden)]
         generation: u64,
     },
 }
 
 impl Outcome {
-    /// The same for a caller that need not know whether the queue has told a generation; 0: it has not.
+    /// Converts `Awaited` to a `Pushed` outcome and its generation. Other outcomes are returned
+    /// unchanged, with generation 0.
     #[doc(hidden)]
     pub fn with_generation(self) -> (Self, u64) {
         let Self::Awaited { pushed, generation } = self else { return (self, 0) };
@@ -147,26 +148,26 @@ pub struct JobCounts {
 /// The result of pushing a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Pushed {
-    /// It was added.
+    /// The job was added.
     Created,
     /// The id is already used: the job is in the queue, or was acknowledged within the dedup
     /// window.
     Duplicate {
-        /// Its state.
+        /// The state of the existing job.
         state: State,
     },
     /// The queue is full; the text names the limit. The job was not added.
     Refused(String),
-    /// It was added in place of a ready, delayed or dead job with its id. Only for `Submit`.
+    /// The job replaced a ready, delayed or dead job with the same id. Only for `Submit`.
     Replaced,
-    /// It is added when the job that has its id has ended. Only for `Submit`.
+    /// The job will be added when the existing job with the same id ends. Only for `Submit`.
     Follows,
     /// The queue has seen this larger fencing token. The job was not added. Only for `Submit`.
     StaleFence(u64),
 }
 
 impl Pushed {
-    /// Whether the queue has taken the job.
+    /// Returns whether the queue accepted the job.
     pub const fn is_accepted(&self) -> bool {
         matches!(self, Self::Created | Self::Replaced | Self::Follows)
     }
@@ -183,15 +184,15 @@ impl Pushed {
 /// The state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum State {
-    /// It can be delivered.
+    /// The job can be delivered.
     Ready,
-    /// It is not due yet: it was pushed with a delay, or waits for a retry or for its group.
+    /// The job is not due yet: it was pushed with a delay, or waits for a retry or for its group.
     Delayed,
-    /// It was delivered on a lease.
+    /// The job is leased to a consumer.
     Leased,
-    /// In the dead letters.
+    /// The job is a dead letter.
     Dead,
-    /// It was acknowledged, and its id is remembered.
+    /// The job was acknowledged, and its id is still remembered.
     Done,
 }
 
@@ -238,12 +239,12 @@ impl Popped {
 /// A delivered job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
-    /// Its receipt, which later commands for this delivery need.
+    /// The receipt, which later commands for this delivery require.
     pub receipt: Receipt,
-    /// Its payload.
+    /// The job's payload.
     #[serde(with = "super::bytes")]
     pub payload: Vec<u8>,
-    /// Its priority.
+    /// The job's priority.
     pub priority: u8,
     /// Number of this delivery, from 1.
     pub attempt: u32,
@@ -253,7 +254,7 @@ pub struct Delivery {
     pub lease_ms: u64,
     /// Time since the push.
     pub age_ms: u64,
-    /// Its headers.
+    /// The job's headers.
     pub headers: Vec<(String, String)>,
     /// Error message of the last failed delivery.
     pub last_error: Option<String>,

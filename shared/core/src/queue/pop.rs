@@ -18,7 +18,7 @@ pub(super) struct PopOptions<'a> {
     pub(super) consumer: &'a Name,
 }
 
-/// The most that a byte of headers takes in a reply, where each name and value comes with its length.
+/// Worst-case reply bytes per header byte, given that each name and value has a length prefix.
 pub(super) const HEADER_WEIGHT: usize = 3;
 
 impl Queue {
@@ -105,8 +105,8 @@ impl Queue {
         })
     }
 
-    /// Deletes the answers whose time is over, at most `most`. One whose jobs are still leased stays: it may not have
-    /// arrived, and its caller may be cut off.
+    /// Deletes up to `most` expired pop replies. A reply whose jobs are still leased is kept,
+    /// because it may have been lost while its caller is disconnected.
     pub(super) fn forget_pops(&mut self, step: &Step<'_>, most: usize) {
         for _ in 0..most {
             let first = self.order.pops.first().filter(|(until, _)| *until <= step.now_ms);
@@ -133,11 +133,12 @@ impl Queue {
 
     pub(super) fn give_back(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
         let is_claimed = self.pops.get(&request).is_some_and(|pop| pop.claimed);
-        if is_claimed { 0 } else { self.take_back(step, request) }
+        if is_claimed { 0 } else { self.requeue_popped_jobs(step, request) }
     }
 
-    /// Returns the jobs of a pop to the head, in their old order.
-    pub(super) fn take_back(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
+    /// Requeues the still-leased jobs of a pop at the head, in their original order. Returns their
+    /// number.
+    pub(super) fn requeue_popped_jobs(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
         let jobs = self.forget_pop(request).map(|pop| pop.jobs).unwrap_or_default();
         let mut count = 0;
         for (no, token) in jobs.into_iter().rev() {

@@ -12,10 +12,10 @@ use super::{
 };
 use crate::format::Rule;
 
-/// What a new job has besides its options: see [`PushItem`].
+/// State that a new job carries over in addition to its options. See [`PushItem`].
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Carried {
-    /// That of the job whose id it takes over.
+    /// The generation inherited from the previous job with the same id.
     pub(super) generation: u64,
     redrive_ttl_ms: u64,
     standing: Option<Standing>,
@@ -39,8 +39,9 @@ impl Queue {
         Outcome::Pushed(push.jobs.iter().map(|one| self.submit(step, one, push.is_basic)).collect())
     }
 
-    /// A job that is being cancelled is as good as gone, so it makes no duplicate of the next one.
-    /// The client of a basic push cannot be told that its job follows.
+    /// Pushes one job. If a leased job with the same id is being cancelled, the new job becomes its
+    /// successor instead of a duplicate. Basic pushes are exempt, because their clients do not
+    /// understand the outcome `Follows`.
     pub(super) fn submit(
         &mut self,
         step: &mut Step<'_>,
@@ -55,9 +56,9 @@ impl Queue {
         let extra = leased.and_then(|no| self.jobs.get(no)?.extra.as_ref());
         if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
             let options = JobOptions { if_exists: IfExists::Again, ..new.options.clone() };
-            return self.push_beside(step, found, (&new.job, &options), carried);
+            return self.push_beside(step, found, &new.job, &options, carried);
         }
-        self.push_beside(step, found, (&new.job, &new.options), carried)
+        self.push_beside(step, found, &new.job, &new.options, carried)
     }
 
     /// Pushes a job; `found` is the one that has its id.
@@ -65,7 +66,8 @@ impl Queue {
         &mut self,
         step: &mut Step<'_>,
         found: Option<JobNo>,
-        (job, options): (&NewJob, &JobOptions),
+        job: &NewJob,
+        options: &JobOptions,
         mut carried: Carried,
     ) -> Pushed {
         if let Some(refusal) = options.fence.as_ref().and_then(|fence| self.pass(fence)) {
@@ -97,7 +99,7 @@ impl Queue {
         } else if state.is_some() {
             self.forget_done(step.now_ms, &job.id);
         }
-        self.take_in(step, (job, options), carried);
+        self.insert_job(step, job, options, carried);
         if old.is_some() { Pushed::Replaced } else { Pushed::Created }
     }
 
@@ -156,20 +158,21 @@ impl Queue {
     }
 
     /// Adds a job whose id is free.
-    pub(super) fn take_in(
+    pub(super) fn insert_job(
         &mut self,
         step: &mut Step<'_>,
-        (job, options): (&NewJob, &JobOptions),
+        job: &NewJob,
+        options: &JobOptions,
         carried: Carried,
     ) {
         self.totals.pushed += 1;
         step.woken = true;
         if !self.extra.ends.is_empty() {
-            self.make_way(job.id.bits());
+            self.displace_stored_end(job.id.bits());
         }
         let due_ms = self.stored_due(step.time(), job.delay_ms, options.at_ms);
         let new = options.filled(job, self.extra.settings.as_ref());
-        let no = self.add((step.now_ms, due_ms), new, Extra::of(options));
+        let no = self.add(step.now_ms, due_ms, new, Extra::of(options));
         if carried.generation > 0 {
             self.change(no, |job| job.extra_mut().generation = carried.generation);
         }
@@ -189,12 +192,12 @@ impl Queue {
             let was_delivered = past.is_some_and(|past| past.consumer.is_some());
             let usual =
                 Standing::usual(due_ms.is_none(), was_delivered, self.group_limit().is_some());
-            self.take_stand(step, no, carried.standing.unwrap_or(usual));
+            self.place_in_group(step, no, carried.standing.unwrap_or(usual));
         }
     }
 
-    /// Puts a new job where it stands in its group.
-    fn take_stand(&mut self, step: &Step<'_>, no: JobNo, standing: Standing) {
+    /// Adds a new job to its group according to `standing`.
+    fn place_in_group(&mut self, step: &Step<'_>, no: JobNo, standing: Standing) {
         let is_due =
             self.jobs.get(no).is_some_and(|job| matches!(job.state, JobState::Ready { .. }));
         let has_one_order = step.format.has(Rule::OneOrderPerGroup);
@@ -207,7 +210,7 @@ impl Queue {
         if is_due || !has_one_order {
             self.join_group(step, no);
         } else {
-            // It waits for a retry: it keeps its time, whether or not it has a place.
+            // The job is waiting for a retry, so keep its due time whether or not it has a slot.
             self.change(no, |job| job.extra_mut().place = Place::Admitted);
         }
     }
@@ -223,8 +226,8 @@ impl Queue {
         }
     }
 
-    /// Moves the next job of the lowest priority to the dead letters, or an older one that waits for its group, if the
-    /// overflow policy says so.
+    /// Frees capacity by moving one job to the dead letters, if the overflow policy allows it.
+    /// Picks the next job of the lowest priority, or an older one that waits for its group.
     fn make_room(&mut self, step: &mut Step<'_>) -> bool {
         if self.limits.overflow == Overflow::Reject {
             return false;

@@ -49,7 +49,7 @@ impl QueueMachine {
                 found.map_or(JobLookup::Unknown, |found| found.lookup(time, id, *whole)),
             ),
             Query::Scan { state, cursor, whole, .. } => match found {
-                Some(found) => found.scan(time, (*state, cursor), *whole),
+                Some(found) => found.scan(time, *state, cursor, *whole),
                 None => QueryResult::Scan { items: Vec::new(), next: None },
             },
             Query::Successor { id, .. } => {
@@ -60,9 +60,11 @@ impl QueueMachine {
                 Some(found) => found.schedules(filter),
                 None => QueryResult::Schedules { items: Vec::new(), more: false },
             },
-            Query::Awaited { id, generation, .. } => QueryResult::Lookup(
-                found.map_or(JobLookup::Unknown, |found| found.awaited(time, id, *generation)),
-            ),
+            Query::Awaited { id, generation, .. } => {
+                QueryResult::Lookup(found.map_or(JobLookup::Unknown, |found| {
+                    found.lookup_generation(time, id, *generation)
+                }))
+            }
             Query::Census { cursor, with_dead, .. } => QueryResult::Census(
                 found.map(|found| found.census(time.1, cursor, *with_dead)).unwrap_or_default(),
             ),
@@ -70,7 +72,7 @@ impl QueueMachine {
                 QueryResult::Fetched(found.unwrap_or(&Queue::default()).fetch(time, keys))
             }
             Query::Facts { queue, group, lately_ms } => QueryResult::Facts(
-                found.map(|found| Box::new(found.facts((queue, group.as_ref()), time, *lately_ms))),
+                found.map(|found| Box::new(found.facts(queue, group.as_ref(), time, *lately_ms))),
             ),
             Query::Memory(queues) => {
                 let memory = |name| self.queue(name).map(Queue::memory).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::job::of_headers;
+use super::job::headers_memory;
 use super::{Delivery, Outcome, Pushed};
 use crate::format::{Format, Rule};
 use crate::memory::allocated;
@@ -19,7 +19,7 @@ pub(super) const SLICE_MS: u64 = 8_192;
 #[serde(from = "BTreeMap<u64, Slice>")]
 pub(super) struct ReplyCache {
     slices: BTreeMap<u64, Slice>,
-    /// The memory of each slice.
+    /// Bytes of memory used by each time slice.
     #[serde(skip)]
     memory: BTreeMap<u64, u64>,
 }
@@ -31,11 +31,12 @@ impl From<BTreeMap<u64, Slice>> for ReplyCache {
     }
 }
 
-/// The memory of a stored answer. That of `pop --ack` has the only copy of its jobs.
+/// Returns the memory used by a stored reply. A reply to `pop --ack` holds the only copy of its
+/// jobs, so their size is included.
 fn memory(outcome: &Outcome) -> u64 {
     let of_job = |job: &Delivery| {
         let error = job.last_error.as_ref().map_or(0, String::len);
-        256 + allocated(job.payload.len()) + of_headers(&job.headers) + allocated(error)
+        256 + allocated(job.payload.len()) + headers_memory(&job.headers) + allocated(error)
     };
     if let Outcome::Popped(popped) = outcome {
         160 + popped.jobs.iter().map(of_job).sum::<u64>()
@@ -58,7 +59,7 @@ impl ReplyCache {
         std::mem::replace(&mut self.slices, kept).into_values()
     }
 
-    /// The memory of all answers.
+    /// Returns the bytes of memory used by all stored replies.
     pub(super) fn memory(&self) -> u64 {
         self.memory.values().sum()
     }

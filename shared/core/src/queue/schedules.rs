@@ -25,7 +25,7 @@ pub(super) fn too_many_text() -> String {
 }
 
 impl StoredSchedule {
-    /// The memory that it takes. The definition has the payload of its jobs.
+    /// Returns the bytes of memory used by the schedule. Its definition includes the job payload.
     pub(super) fn memory(&self) -> u64 {
         2_048 + allocated(self.definition.len())
     }

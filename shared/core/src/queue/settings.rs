@@ -10,29 +10,30 @@ pub const DEFAULT_RETENTION_MS: u64 = 3_600_000;
 /// Settings of one queue. A queue that has them exists even while it is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Settings {
-    /// The lease of a pop that names none.
+    /// Default lease duration, for pops that do not specify one.
     pub lease_ms: Option<u64>,
-    /// The maximum number of deliveries of a job that names none; 0: no limit.
+    /// Default maximum number of deliveries per job. 0 means no limit.
     pub max_attempts: Option<u32>,
-    /// The backoff of a job that names none.
+    /// Default backoff, for jobs that do not specify one.
     pub backoff: Option<Backoff>,
-    /// How long the end and the result of a job are kept, if it does not say; 0: not at all.
+    /// Default retention of a job's final state and result. 0 means that they are not kept.
     pub retention_ms: Option<u64>,
-    /// Maximum number of jobs of one group that run, or wait for a retry, at the same time; 0: no limit.
+    /// Maximum number of jobs per group that are running or waiting for a retry. 0 means no limit.
     pub max_per_group: u32,
-    /// The rate of deliveries, instead of [`Limits::rate_per_s`]. A change of that removes it.
+    /// A delivery rate that overrides [`Limits::rate_per_s`]. Changing that limit clears this
+    /// field.
     pub rate: Option<Rate>,
-    /// What holds for SQS clients alone.
+    /// Settings that apply only to SQS clients.
     pub sqs: SqsSettings,
 }
 
-/// The attributes that SQS clients can give a queue besides its lease and attempts. The queue only keeps them; the
-/// node that answers SQS fills them in. 0: none.
+/// The SQS attributes of a queue, other than its lease and attempts. The queue only stores them;
+/// the SQS gateway applies them. 0 means that an attribute is not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SqsSettings {
-    /// `DelaySeconds`: the delay of a message that names none.
+    /// `DelaySeconds`: the default delay of a message.
     pub delay_s: u32,
-    /// `ReceiveMessageWaitTimeSeconds`: the wait of a poll that names none.
+    /// `ReceiveMessageWaitTimeSeconds`: the default wait time of a poll.
     pub wait_s: u32,
     /// `MessageRetentionPeriod`: the time to live of a message.
     pub ttl_s: u32,
@@ -40,17 +41,17 @@ pub struct SqsSettings {
     pub message_bytes: u32,
 }
 
-/// So many deliveries in so much time, on average.
+/// A rate limit: on average, `jobs` deliveries every `per_ms` milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rate {
     /// Number of deliveries, at least 1.
     pub jobs: u32,
-    /// The time, from 1 ms to 30 days.
+    /// Length of the period, from 1 ms to 30 days.
     pub per_ms: u64,
 }
 
 impl Rate {
-    /// Jobs per second, rounded up.
+    /// Returns the rate in jobs per second, rounded up.
     #[doc(hidden)]
     pub fn per_second(self) -> u32 {
         let whole = (u64::from(self.jobs) * 1_000).div_ceil(self.per_ms.max(1));

@@ -6,7 +6,7 @@ use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
 use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
 use crate::format::Rule;
 
-/// The cause of a dead letter whose time to live was over.
+/// The cause that is stored with a job that became a dead letter because its TTL expired.
 pub(crate) const EXPIRED: &str = "expired: its time to live was over";
 
 impl Queue {
@@ -158,7 +158,7 @@ impl Queue {
             self.outlived(step, no);
             return Settled::Dead;
         }
-        self.come_back(step, no, pause);
+        self.requeue(step, no, pause);
         Settled::Done
     }
 
@@ -212,12 +212,13 @@ impl Queue {
             self.dead_letter(step, no, cause);
             return Settled::Dead;
         }
-        self.come_back(step, no, pause);
+        self.requeue(step, no, pause);
         Settled::Done
     }
 
-    /// A job whose lease has ended is delivered again after a pause, unless a later push has replaced it.
-    fn come_back(&mut self, step: &mut Step<'_>, no: JobNo, pause: u64) {
+    /// Requeues a job whose lease has ended, with a delay of `pause` milliseconds. Discards the job
+    /// instead if a later push has replaced it.
+    fn requeue(&mut self, step: &mut Step<'_>, no: JobNo, pause: u64) {
         if self.jobs.get(no).is_some_and(Job::is_superseded) {
             return self.discard(step, no, Exit::Cancelled);
         }
@@ -227,7 +228,7 @@ impl Queue {
             let due_ms = step.now_ms.saturating_add(pause);
             self.change(no, |job| job.state = JobState::Delayed { due_ms, head: true });
         }
-        self.after_return(step, no);
+        self.admit_after_requeue(step, no);
     }
 
     pub(super) fn back_to_head(&mut self, step: &mut Step<'_>, no: JobNo) {

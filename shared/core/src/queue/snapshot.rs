@@ -20,8 +20,8 @@ use crate::raft::moved;
 use crate::record::{self, Appendix};
 use crate::unique_numbers::Restore;
 
-/// The latest version of the format, which is written. Version 2 has recent answers, version 3
-/// the time of day and all of `extra.rs`, version 4 the optional fields of jobs and queues.
+/// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
+/// the fields in `extra.rs`, and version 4 the optional fields of jobs and queues.
 pub const SNAPSHOT_VERSION: u32 = 4;
 /// Restoring a backup adds this to the tokens if the clock does not help, so that tokens issued
 /// after the backup are never issued again.
@@ -56,7 +56,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(&(clock.offset_ms, Additions::of(queues)))?;
         } else if *version > 3 {
             let extras: Vec<_> = queues.values().map(|queue| &queue.extra).collect();
-            let appendices = appendices(queues).map_err(ser::Error::custom)?;
+            let appendices = build_appendices(queues).map_err(ser::Error::custom)?;
             parts.serialize_element(&(clock.offset_ms, extras, appendices))?;
         }
         parts.end()
@@ -105,7 +105,7 @@ impl<'de> Visitor<'de> for Parts {
     }
 }
 
-fn appendices(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 5]> {
+fn build_appendices(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 5]> {
     let jobs = || queues.values().flat_map(|queue| queue.jobs.values());
     Ok([
         Appendix::of(queues.values())?,

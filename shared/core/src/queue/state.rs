@@ -32,7 +32,7 @@ pub(super) struct StoredPop {
     pub(super) jobs: Vec<(JobNo, u64)>,
     /// It was repeated, so the client has the jobs.
     pub(super) claimed: bool,
-    /// Its own time is over: it counts only while one of its jobs is leased.
+    /// Whether the reply is past its normal expiry, and valid only while one of its jobs is leased.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) is_overdue: bool,
@@ -65,18 +65,18 @@ pub(super) struct Queue {
     /// Since format 3; a snapshot has it at its end.
     #[serde(skip)]
     pub(super) extra: QueueExtra,
-    /// By their tokens.
+    /// Leases of purged jobs that still hold a group slot, keyed by token.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) purged_leases: Tree<u64, PurgedLease>,
-    /// When it was paused, and by whom.
+    /// When the queue was paused.
     #[serde(skip)]
     #[record(tag = 2, since = 4)]
     pub(super) paused_ms: Option<u64>,
     #[serde(skip)]
     #[record(tag = 3, since = 4)]
     pub(super) paused_by: Option<Name>,
-    /// Its own threshold for warnings.
+    /// Overrides how long jobs may be stalled before a warning is reported.
     #[serde(skip)]
     #[record(tag = 4, since = 4)]
     pub(super) warn_after_ms: Option<u64>,
@@ -94,7 +94,7 @@ pub(super) struct Indexes {
     pub(super) ready: RankMap<(u8, i64), JobNo>,
     /// By the time at which they are due.
     pub(super) delayed: RankMap<(u64, JobNo), ()>,
-    /// Those that wait for their group.
+    /// Jobs that are waiting for a slot in their group.
     pub(super) waiting: RankMap<JobNo, ()>,
     /// By end of the lease and token.
     pub(super) leases: RankMap<(u64, u64, JobNo), ()>,
@@ -122,7 +122,7 @@ pub(super) struct Indexes {
 pub(super) struct JobsById {
     pub(super) ids: BTreeMap<JobId, JobNo>,
     pub(super) bytes: u64,
-    /// The sums of [`Job::memory`].
+    /// The totals of [`Job::memory`]: bytes at push time, and bytes added by deliveries.
     memory: (u64, u64),
     /// The jobs whose errors can be shortened, and the memory that this would free.
     pub(super) long_errors: BTreeSet<JobNo>,
@@ -149,7 +149,7 @@ impl JobsById {
         self.memory.0 + self.memory.1 - self.long_error_bytes
     }
 
-    /// The memory that deliveries have added to the jobs.
+    /// Returns the memory that deliveries have added to the jobs.
     pub(super) const fn added_memory(&self) -> u64 {
         self.memory.1
     }
@@ -300,7 +300,9 @@ impl Queue {
         let alarms = schedules.iter().filter_map(|(name, one)| Some((one.next_ms?, name.clone())));
         order.alarms = alarms.collect();
         order.schedule_memory = schedules.values().map(|one| one.memory()).sum();
-        self.purged_leases.iter().for_each(|(token, lease)| order.groups.hold(*token, lease));
+        self.purged_leases
+            .iter()
+            .for_each(|(token, lease)| order.groups.add_purged_lease(*token, lease));
         self.order = order;
     }
 
@@ -312,7 +314,8 @@ impl Queue {
     /// Adds a new job, which is ready or [due then](Self::stored_due).
     pub(super) fn add(
         &mut self,
-        (now, due_ms): (u64, Option<u64>),
+        now: u64,
+        due_ms: Option<u64>,
         new: NewJob,
         extra: Option<Box<Extra>>,
     ) -> JobNo {
@@ -380,7 +383,7 @@ impl Queue {
         self.order.done.insert((until_ms, id), ());
     }
 
-    /// Forgets such an id.
+    /// Removes the remembered id of an acknowledged job.
     pub(super) fn remove_done(&mut self, id: DoneId) -> Option<AckedId> {
         let done = self.done.remove(&id)?;
         self.order.done_memory -= id.memory();
@@ -388,7 +391,7 @@ impl Queue {
         Some(done)
     }
 
-    /// Deletes expired ids, at most `most`.
+    /// Deletes up to `most` remembered ids that have expired.
     pub(super) fn forget_ids(&mut self, now: u64, most: usize) {
         for _ in 0..most {
             let first = self.order.done.first().filter(|((until, _), ())| *until <= now);

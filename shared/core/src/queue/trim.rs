@@ -15,26 +15,30 @@ pub(super) const AWAITED_MS: u64 = 600_000;
 /// How long a result counts as recent. Its producer may be polling for it.
 pub(super) const RECENT_MS: u64 = 10_000;
 
-/// History to remove from a queue. It has counts instead of bytes, because versions may count memory differently.
+/// The history to remove from a queue. Amounts are item counts rather than bytes, because different
+/// versions may measure memory differently.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trim {
-    /// Removes the results that expire first, then recent ones, then awaited ones. It leaves at least `keep`, so that
-    /// nodes which trim one Redis at the same time do not remove too many.
+    /// Removes results in expiry order, but recent ones later and awaited ones last. At least
+    /// `keep` results remain, so that nodes trimming the same Redis concurrently do not remove too
+    /// many.
     Results { count: u64, keep: u64 },
-    /// Leaves jobs only both ends of their last error.
+    /// Shortens the errors of `count` jobs, keeping only the start and end of each job's last
+    /// error.
     Errors { count: u64 },
 }
 
 impl Trim {
-    /// Returns what is left after one command has trimmed `done` items; `None` if nothing is, or it made no progress.
+    /// Returns the remaining work after a command has trimmed `done` items, or `None` if trimming
+    /// is complete or made no progress.
     pub fn remainder(mut self, done: u64) -> Option<Self> {
         let (Self::Results { count, .. } | Self::Errors { count }) = &mut self;
         *count = count.saturating_sub(done);
         (done > 0 && *count > 0).then_some(self)
     }
 
-    /// The most items that one command trims.
+    /// Returns the maximum number of items that one command trims.
     pub(super) fn batch(self) -> usize {
         let (Self::Results { count, .. } | Self::Errors { count }) = self;
         usize::try_from(count).map_or(BATCH_MAX, |count| count.min(BATCH_MAX))
@@ -42,7 +46,8 @@ impl Trim {
 }
 
 impl Job {
-    /// The memory that shortening its errors would free. It is positive exactly if that would change them.
+    /// Returns the memory that shortening the job's errors would free. This is 0 if and only if
+    /// shortening would not change them.
     pub(super) fn long_error_bytes(&self) -> u64 {
         let Some((last, earlier)) = self.rare.errors.split_last() else { return 0 };
         let of_earlier: u64 = earlier.iter().map(|error| 48 + allocated(error.len())).sum();
@@ -56,7 +61,7 @@ impl Job {
 }
 
 impl Queue {
-    /// Returns the number of trimmed items.
+    /// Trims one batch of results or errors, and returns the number of trimmed items.
     pub(super) fn trim(&mut self, now_ms: u64, trim: Trim) -> u64 {
         match trim {
             Trim::Results { keep, .. } => {
@@ -91,7 +96,7 @@ impl Queue {
     }
 
     fn trim_errors(&mut self, most: usize) -> u64 {
-        // The errors of dead letters are the ones that people read, so they go last.
+        // Trim dead letters last, because users are most likely to read their errors.
         let jobs = self.order.live.long_errors.iter().chain(&self.order.letters.long_errors);
         let jobs: Vec<_> = jobs.take(most).copied().collect();
         for no in &jobs {

@@ -9,7 +9,7 @@ use crate::name::Name;
 /// One queue: the number of jobs in each state, and counters since its creation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
-    /// Its name.
+    /// The queue's name.
     pub queue: Name,
     /// Jobs that can be delivered.
     pub ready: u64,
@@ -25,9 +25,9 @@ pub struct Stats {
     pub bytes: u64,
     /// The reason, if the queue is paused.
     pub paused: Option<String>,
-    /// Its limits.
+    /// The queue's limits.
     pub limits: Limits,
-    /// Its counters.
+    /// Counters since the queue was created.
     pub totals: Totals,
 }
 
@@ -68,7 +68,7 @@ impl JobEventCounts {
 pub(super) fn fitting(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (Vec<JobView>, bool) {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for job in jobs {
-        // In memory, a short header takes ten times its length.
+        // Add an overhead per header: in memory, a short header uses ten times its length.
         bytes += job.size() + job.headers.len() * 64;
         if bytes > BATCH_BYTES_MAX && !items.is_empty() {
             more = true;

@@ -6,10 +6,10 @@ use super::{Backoff, Fence, JobView};
 use crate::name::Name;
 use crate::queue::Settings;
 
-/// What a queue knows under an id.
+/// The result of looking up a job by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobLookup {
-    /// Nothing.
+    /// The queue has no record of this id.
     Unknown,
     /// The job is ready, delayed, leased or dead.
     Present(Box<JobDetails>),
@@ -17,66 +17,66 @@ pub enum JobLookup {
     Ended(JobEnd),
 }
 
-/// All about a job that is in a queue.
+/// Detailed information about a job that is still in a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobDetails {
-    /// What a peek shows; with the whole payload, if that was asked for.
+    /// The fields that a peek returns. Includes the full payload if it was requested.
     pub view: JobView,
-    /// If it is leased: the token of its receipt.
+    /// The token of the current receipt, if the job is leased.
     pub token: Option<u64>,
-    /// If it is leased: for how long it has been.
+    /// Time since the current lease began, if the job is leased.
     pub leased_for_ms: Option<u64>,
-    /// Its delays before retries.
+    /// The delays between retries.
     pub backoff: Backoff,
-    /// Its time to live as it was pushed; 0: none.
+    /// The TTL that the job was pushed with, or 0 if it has none.
     pub ttl_ms: u64,
-    /// What is left of that; `None`: it has none.
+    /// The remaining TTL, or `None` if the job has no TTL.
     pub ttl_left_ms: Option<u64>,
-    /// If it is delayed until an instant: that, in milliseconds since 1970.
+    /// The due time in milliseconds since 1970, if the job is delayed until an absolute time.
     pub at_ms: Option<u64>,
-    /// Its group.
+    /// The group that the job belongs to.
     pub group: Option<Name>,
-    /// It is delayed until another job of its group has ended.
+    /// Whether the job is waiting for another job of its group to finish.
     pub waits_for_group: bool,
-    /// The time limit of a delivery; 0: none.
+    /// The time limit of each delivery, or 0 for no limit.
     pub timeout_ms: u64,
-    /// How long its end is kept; `None`: as the queue says.
+    /// How long the final state and result are kept, or `None` for the queue's default.
     pub retention_ms: Option<u64>,
-    /// What its current or last consumer has reported.
+    /// The progress reported by the current or last consumer.
     pub progress: Option<String>,
-    /// It is leased, and was cancelled.
+    /// Whether the job was cancelled during its current lease.
     pub is_cancelled: bool,
-    /// Another job with its id follows when it has ended.
+    /// Whether another job with the same id will be added when this one ends.
     pub has_successor: bool,
 }
 
-/// How a job has ended.
+/// The final state of a job that was acknowledged or cancelled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobEnd {
-    /// It was cancelled, not acknowledged.
+    /// Whether the job was cancelled rather than acknowledged.
     pub is_cancelled: bool,
-    /// Its result.
+    /// The result that the consumer stored, if any.
     pub result: Option<JobResult>,
-    /// Time since it ended; `None`: only its id is remembered, for the dedup window.
+    /// Time since the job ended, or `None` if only its id is remembered for the dedup window.
     pub ago_ms: Option<u64>,
-    /// Time until this is forgotten; `None`: as for `ago_ms`.
+    /// Time until this record expires, or `None` if only the job's id is remembered.
     pub kept_ms: Option<u64>,
 }
 
-/// What a consumer leaves for the producer: any data of at most
+/// The result that a consumer stores for the producer: arbitrary data of at most
 /// [`RESULT_MAX`](crate::queue::RESULT_MAX) bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobResult(#[serde(with = "crate::queue::bytes")] pub Vec<u8>);
 
-/// What a queue has besides the jobs and the limits.
+/// A queue's settings, fences, and counts of schedules and waiting jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QueueDetails {
-    /// Its settings; `None`: it was never given any.
+    /// The queue's settings, or `None` if it was never configured.
     pub settings: Option<Settings>,
-    /// Those of its delayed jobs that wait for another job of their group.
+    /// Number of delayed jobs that are waiting for another job of their group.
     pub waiting_for_group: u64,
-    /// Number of its schedules.
+    /// Number of schedules in the queue.
     pub schedules: u64,
-    /// The largest token of each name, sorted by name.
+    /// The largest fencing token seen for each fence, sorted by name.
     pub fences: Vec<Fence>,
 }

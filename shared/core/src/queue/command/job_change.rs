@@ -2,24 +2,24 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What to do with a job.
+/// A change to a single job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobChange {
-    /// Removes a ready or delayed job. A leased one is no longer extended, and is removed when its
-    /// lease ends in any way but by an ack.
+    /// Removes a ready or delayed job. If the job is leased, its lease can no longer be extended,
+    /// and the job is removed when the lease ends, unless it is acknowledged first.
     Cancel,
-    /// Sets when a ready or delayed job is due. Then it goes to the tail of its priority.
+    /// Sets when a ready or delayed job is due. Once due, it is queued last within its priority.
     Reschedule {
-        /// The delay from now; 0: none.
+        /// The delay from now, or 0 for no delay.
         delay_ms: u64,
-        /// The instant in milliseconds since 1970, instead of the delay.
+        /// An absolute due time in milliseconds since 1970. Overrides `delay_ms`.
         at_ms: Option<u64>,
     },
     /// Takes a leased job from its consumer. The delivery does not count as an attempt.
     ForceRelease {
         /// The reason, which is kept with the errors of the job.
         reason: String,
-        /// Only if it is leased with this token.
+        /// If set, the job is released only if its current lease has this token.
         token: Option<u64>,
     },
 }

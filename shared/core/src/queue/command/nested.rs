@@ -1,4 +1,5 @@
-//! Decodes a command within a command. Each level takes two bytes of a message, and a frame of the stack.
+//! Decodes nested commands with a depth limit. Each level costs only two bytes of input but a whole
+//! stack frame, so unlimited nesting could overflow the stack.
 
 use std::cell::Cell;
 
@@ -7,15 +8,18 @@ use serde::{Deserialize as _, Deserializer};
 
 use super::Command;
 
-/// Only one level is valid. A few more are decoded, so that the check can say so.
+/// Maximum nesting depth. Only one level is valid, but a few more are decoded so that validation
+/// can report a clear error.
 const DEPTH_MAX: u8 = 4;
 
 thread_local! {
-    /// serde passes nothing from a value to its fields.
+    /// Current nesting depth. Thread-local because serde cannot pass state down to fields.
     static DEPTH: Cell<u8> = const { Cell::new(0) };
 }
 
-pub(super) fn command<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Command>, D::Error> {
+pub(super) fn deserialize_command<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Box<Command>, D::Error> {
     let depth = DEPTH.get();
     if depth == DEPTH_MAX {
         return Err(D::Error::custom("commands are nested too deeply"));

@@ -49,7 +49,7 @@ impl NewJob {
         self.payload.len() + headers + self.id.as_str().len() + 64
     }
 
-    /// Passes the parts that distinguish it from other jobs, with this number for when it is due.
+    /// Calls `part` with each field that identifies this job, using `due` as its due time.
     pub(super) fn fingerprint_at(&self, due: u64, part: &mut impl FnMut(&[u8])) {
         part(self.id.as_str().as_bytes());
         part(&self.payload);

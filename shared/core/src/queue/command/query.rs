@@ -10,21 +10,21 @@ use crate::queue::export::{CensusPage, Fetched, JobKey};
 use crate::queue::{JobId, QueueFacts, QueueMemory, State, Stats};
 use crate::spec::{Idempotency, RequestKind, Spec};
 
-/// A query.
+/// A read-only request about queues or their jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
     /// Counts of the queues whose names begin with `prefix`, sorted by name.
     Queues {
         /// Prefix of the names.
         prefix: String,
-        /// Names after this one.
+        /// If set, only names that sort after this one are returned.
         after: Option<Name>,
-        /// Maximum number (up to 1 000).
+        /// Maximum number of queues to return (up to 1 000).
         limit: u32,
     },
-    /// One queue.
+    /// Returns the statistics of one queue.
     Stats {
-        /// Its name.
+        /// Name of the queue.
         queue: Name,
     },
     /// Jobs in one state, sorted by when they are due.
@@ -35,14 +35,14 @@ pub enum Query {
         state: State,
         /// Number of jobs to skip.
         skip: u32,
-        /// Maximum number (up to 100).
+        /// Maximum number of jobs to return (up to 100).
         limit: u32,
     },
-    /// One job.
+    /// Returns one job by id.
     Job {
         /// The queue.
         queue: Name,
-        /// Its id.
+        /// Id of the job.
         id: JobId,
     },
     /// Checks that the counts match the jobs.
@@ -50,56 +50,59 @@ pub enum Query {
         /// The queue.
         queue: Name,
     },
-    /// All about one job, also after it has ended.
+    /// Returns the details of one job, or its final state if it has ended.
     Lookup {
         /// The queue.
         queue: Name,
-        /// Its id.
+        /// Id of the job.
         id: JobId,
-        /// With the whole payload, not only its start.
+        /// Whether to return the full payload instead of a prefix.
         whole: bool,
     },
-    /// All about the jobs in one state, page by page, in the order of `Peek`. A page costs the
-    /// same wherever it is. If the queue changes meanwhile, jobs may be missed or seen twice.
+    /// Returns one page of details for the jobs in a state, in the same order as `Peek`. The cost
+    /// of a page does not depend on its position. If the queue changes between pages, jobs may be
+    /// missed or returned twice.
     Scan {
         /// The queue.
         queue: Name,
         /// The state.
         state: State,
-        /// Where the page begins: empty, or the `next` of the page before.
+        /// Empty for the first page; otherwise the `next` value of the previous page.
         cursor: Vec<u8>,
-        /// With the whole payloads, not only their starts.
+        /// Whether to return full payloads instead of prefixes.
         whole: bool,
     },
-    /// The job that follows when the one with this id has ended.
+    /// Returns the job that will be added when the current job with this id ends.
     Successor {
         /// The queue.
         queue: Name,
-        /// The id of both.
+        /// The id that the job and its successor share.
         id: JobId,
     },
-    /// What a queue has besides the jobs and the limits.
+    /// Returns a queue's settings, fences, and counts of schedules and waiting jobs.
     Details {
-        /// Its name.
+        /// Name of the queue.
         queue: Name,
     },
-    /// One page of the records of schedules.
+    /// Returns one page of stored schedules.
     Schedules {
         /// The queue.
         queue: Name,
-        /// Which ones.
+        /// Selects the schedules to return.
         filter: ScheduleFilter,
     },
-    /// A `Lookup` that finds only the job or the end of one generation.
+    /// Like `Lookup`, but matches only the given generation of the job.
     #[doc(hidden)]
     Awaited { queue: Name, id: JobId, generation: u64 },
-    /// One page of the list of all jobs, for an export. It has every job that is there from its first page to its last.
+    /// Returns one page of the job list for an export. The list includes every job that stays in
+    /// the queue from the first page to the last.
     #[doc(hidden)]
     Census { queue: Name, cursor: Vec<u8>, with_dead: bool },
-    /// The first of these jobs, whole: as many as fit into an answer.
+    /// Returns the jobs for `keys` with full payloads, stopping when the reply is full.
     #[doc(hidden)]
     Fetch { queue: Name, keys: Vec<JobKey> },
-    /// What explains a queue, with the places of one group, and the deaths of so long.
+    /// Returns the data needed to diagnose a queue, including the admitted jobs of `group` and the
+    /// number of jobs that became dead letters in the last `lately_ms`.
     #[doc(hidden)]
     Facts {
         queue: Name,
@@ -108,7 +111,7 @@ pub enum Query {
         #[doc(hidden)]
         lately_ms: u64,
     },
-    /// The memory of the first 1 000 of these queues. One that does not exist takes none.
+    /// Returns the memory usage of up to 1 000 queues. A queue that does not exist reports zero.
     #[doc(hidden)]
     Memory(Vec<Name>),
 }
@@ -142,7 +145,7 @@ impl Query {
         }
     }
 
-    /// The queue that the query is about, if it is only one.
+    /// Returns the queue that this query reads, or `None` if it covers several queues.
     pub const fn queue(&self) -> Option<&Name> {
         match self {
             Self::Queues { .. } | Self::Memory(_) => None,
@@ -162,7 +165,7 @@ impl Query {
         }
     }
 
-    /// What a caller asks who waits for a job; generation 0: for whichever has the id.
+    /// Builds the query that polls an awaited job. Generation 0 matches any job with the id.
     #[doc(hidden)]
     pub fn awaited(queue: Name, id: JobId, generation: u64) -> Self {
         if generation == 0 {
@@ -180,16 +183,16 @@ pub enum QueryResult {
     Queues {
         /// One page.
         items: Vec<Stats>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Result of `Stats`; `None`: the queue does not exist.
     Stats(Option<Stats>),
-    /// Result of `Jobs`.
+    /// Result of `Peek`.
     Jobs {
         /// One page.
         items: Vec<JobView>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Result of `Job`; `None`: the job does not exist.
@@ -200,7 +203,7 @@ pub enum QueryResult {
     Lookup(JobLookup),
     /// Result of `Scan`.
     Scan {
-        /// One page. It may be empty though more follow.
+        /// One page of jobs. It may be empty even if more pages follow.
         items: Vec<JobDetails>,
         /// The cursor of the next page; `None`: this is the last one.
         next: Option<Vec<u8>>,
@@ -211,9 +214,9 @@ pub enum QueryResult {
     Details(Option<QueueDetails>),
     /// Result of `Schedules`.
     Schedules {
-        /// One page, with their names.
+        /// One page of schedules, each with its name.
         items: Vec<(JobId, StoredSchedule)>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
     /// Result of `Census`.
@@ -225,7 +228,7 @@ pub enum QueryResult {
     /// Result of `Facts`; `None`: the queue does not exist.
     #[doc(hidden)]
     Facts(Option<Box<QueueFacts>>),
-    /// Result of `Memory`, in the order of its queues.
+    /// Result of `Memory`, in the order in which the queues were requested.
     #[doc(hidden)]
     Memory(Vec<QueueMemory>),
 }
@@ -233,11 +236,11 @@ pub enum QueryResult {
 /// The public view of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobView {
-    /// Its id.
+    /// The job's id.
     pub id: JobId,
-    /// Its state.
+    /// The job's current state.
     pub state: State,
-    /// Its priority.
+    /// The job's priority.
     pub priority: u8,
     /// Number of deliveries so far.
     pub attempts: u32,
@@ -252,9 +255,9 @@ pub struct JobView {
     pub consumer: Option<Name>,
     /// The last error messages, oldest first.
     pub errors: Vec<String>,
-    /// Why it is in the dead letters.
+    /// Why the job became a dead letter, if it is one.
     pub cause: Option<String>,
-    /// Its headers.
+    /// The job's headers.
     pub headers: Vec<(String, String)>,
     /// The start of its payload, at most [`PEEK_BYTES`](crate::queue::PEEK_BYTES) bytes.
     #[serde(with = "crate::queue::bytes")]

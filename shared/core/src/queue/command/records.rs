@@ -1,4 +1,4 @@
-//! The values of commands that can gain fields.
+//! Command arguments that are encoded as records, so that later formats can add fields.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,10 +15,11 @@ pub struct Push {
     /// The jobs.
     #[record(nested)]
     pub jobs: Vec<PushItem>,
-    /// It has the rules of format 1, whose clients know no outcome but created, duplicate and refused:
-    /// its jobs have no options, and their times are limited to 30 days.
+    /// Whether the rules of format 1 apply: jobs have no options, and delays and TTLs are limited
+    /// to 30 days. Such clients understand only the outcomes created, duplicate and refused.
     pub is_basic: bool,
-    /// A running job makes this push, so it may use the memory that is reserved for accepted work.
+    /// Whether a running job sent this push. If so, the push may use the memory that is reserved
+    /// for accepted work.
     #[record(tag = 1, since = 5)]
     pub is_follow_up: bool,
 }
@@ -27,34 +28,36 @@ pub struct Push {
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct PushItem {
-    /// The job and the options of format 3.
+    /// The job, with the options that format 3 supports.
     pub submission: Submission,
-    /// Not 0: the caller will wait for the end of this job, which is the only one of the push. The job gets this
-    /// generation, unless it takes over that of another job with its id. The outcome is `Awaited`.
+    /// Nonzero if the caller will wait for this job to finish, in which case it must be the only
+    /// job in the push and the outcome is `Awaited`. The job gets this generation, unless it
+    /// inherits one from another job with the same id.
     #[record(tag = 1, since = 4)]
     pub generation: u64,
-    /// The time to live after a redrive, if that of the job is only what is left of it; else 0.
+    /// The full TTL to use after a redrive, if the job's own TTL is only a remainder. Otherwise 0.
     #[record(tag = 2, since = 4)]
     pub redrive_ttl_ms: u64,
-    /// Where it stood in its group when it was exported; `None`: as [`Standing::usual`] says.
+    /// The job's status in its group when it was exported. `None` uses [`Standing::usual`].
     #[record(tag = 3, since = 4)]
     pub standing: Option<Standing>,
 }
 
-/// Where a job stands in its group, apart from when it is due.
+/// A job's membership status in its group, independent of its due time.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// It joins when it is due.
+    /// The job has not joined its group yet, and will join when it is due.
     Outside,
-    /// It has joined.
+    /// The job has joined its group.
     Joined,
-    /// It has been delivered under a limit, so it comes before those that have not.
+    /// The job was delivered while a group limit was set, so it precedes jobs that were not.
     Begun,
 }
 
 impl Standing {
-    /// That of a job which says only whether it is due and was delivered before, in a queue with or without a limit.
+    /// Infers the status of a job that was pushed without one. `is_limited` is whether the queue
+    /// has a group limit.
     pub const fn usual(is_due: bool, was_delivered: bool, is_limited: bool) -> Self {
         if was_delivered && is_limited {
             Self::Begun
@@ -66,15 +69,15 @@ impl Standing {
     }
 }
 
-/// Returns jobs to the queue for later, without counting the delivery.
+/// Requeues jobs with a delay, without counting the delivery as an attempt.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct Postpone {
-    /// The deliveries.
+    /// Receipts of the deliveries to release.
     pub receipts: Vec<Receipt>,
-    /// The delay before the next one.
+    /// The delay before the next delivery.
     pub delay_ms: u64,
-    /// Kept among the errors of each job, unless it is empty.
+    /// A note that is added to each job's errors, unless it is empty.
     #[record(tag = 1, since = 4)]
     pub note: String,
 }
@@ -83,13 +86,14 @@ pub struct Postpone {
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct Suspend {
-    /// The reason, for people.
+    /// Human-readable reason for the pause.
     pub reason: String,
-    /// Who asks for it, by their own word.
+    /// Who paused the queue, as reported by the client and not verified.
     pub by: Name,
 }
 
-/// Returns the jobs of a pop that nobody has received. Only whoever has made its request id can know that.
+/// Requeues the jobs of a pop whose reply was never received. Only the creator of the request id
+/// can know that no reply arrived.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
 pub struct Abandon {
@@ -97,11 +101,11 @@ pub struct Abandon {
     pub request: u128,
 }
 
-/// Changes the record of a schedule, and pushes a job that has only a part of its time to live left.
+/// Updates a schedule's record, and pushes a job whose TTL has already partly elapsed.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct Fire {
-    /// The record and the job.
+    /// The record update and the job to push.
     pub swap: Box<ScheduleSwap>,
     /// See [`PushItem::redrive_ttl_ms`].
     pub redrive_ttl_ms: u64,
@@ -118,12 +122,13 @@ impl Fire {
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Record)]
 pub struct Ack {
-    /// The deliveries.
+    /// Receipts of the deliveries to acknowledge.
     pub receipts: Vec<Receipt>,
     /// The result to keep, if there is exactly one receipt.
     #[record(tag = 1, since = 3)]
     pub result: Option<JobResult>,
-    /// The lease of the only receipt is over: its job is cancelled instead, but no later job with that id.
+    /// Whether the lease of the single receipt has already ended. If so, the job is cancelled
+    /// instead. A later job with the same id is not affected.
     #[record(tag = 2, since = 4)]
     pub is_late: bool,
 }
@@ -135,24 +140,24 @@ impl From<Submission> for PushItem {
 }
 
 impl Push {
-    /// The first format that has a command with this meaning.
+    /// Returns the oldest format that can represent this push.
     pub(super) fn first_format(&self) -> Format {
         self.since().max(if self.is_basic { Format::FIRST } else { Rule::JobOptions.since() })
     }
 
-    /// The generation for which its caller will wait.
+    /// Returns the generation that the caller will wait for, if any.
     pub(in crate::queue) fn generation(&self) -> Option<u64> {
         self.jobs.first().map(|item| item.generation).filter(|generation| *generation > 0)
     }
 
-    /// Its jobs with their options.
+    /// Iterates over the jobs and their options.
     pub fn submissions(&self) -> impl ExactSizeIterator<Item = &Submission> + Clone {
         self.jobs.iter().map(|item| &item.submission)
     }
 
-    /// The same push with only the jobs at the positions that `keep` accepts.
+    /// Returns a copy of this push with only the jobs whose index satisfies `keep`.
     #[must_use]
-    pub(in crate::queue) fn only(&self, mut keep: impl FnMut(usize) -> bool) -> Self {
+    pub(in crate::queue) fn filter_jobs(&self, mut keep: impl FnMut(usize) -> bool) -> Self {
         let mut rest = self.clone();
         let mut positions = 0..;
         rest.jobs.retain(|_| positions.next().is_some_and(&mut keep));
@@ -168,7 +173,8 @@ impl Push {
         self.jobs.iter().map(size).sum::<usize>() + self.optional_size()
     }
 
-    /// Leaves out `is_follow_up`, which a retry loses on its way through an older node.
+    /// Calls `part` with each field that identifies this push. `is_follow_up` is excluded, because
+    /// a retry loses that flag when an older node forwards it.
     pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
         for item in &self.jobs {
             item.submission.fingerprint(part);
@@ -186,32 +192,33 @@ impl Command {
         }
     }
 
-    /// Whether it is a push by a running job.
+    /// Returns whether this command is a push sent by a running job.
     #[doc(hidden)]
     pub fn is_follow_up(&self) -> bool {
         matches!(self.plain(), Self::Enqueue(push) if push.is_follow_up)
     }
 
-    /// Pushes jobs.
+    /// Builds a command that pushes `jobs`.
     #[doc(hidden)]
     pub fn push(jobs: Vec<Submission>) -> Self {
         Self::push_items(jobs.into_iter().map(PushItem::from).collect())
     }
 
-    /// The same, with what came with format 4.
+    /// Builds a push from items, which can carry the fields added in format 4.
     #[doc(hidden)]
     pub fn push_items(jobs: Vec<PushItem>) -> Self {
         Self::Enqueue(Push { jobs, ..Push::default() })
     }
 
-    /// Pushes a job for whose end the caller will wait. `request` is the id of the request, so that a repetition is equal.
+    /// Builds a push of one job that the caller will wait for. The generation is derived from the
+    /// request id, so that a retry produces an identical command.
     #[doc(hidden)]
     pub fn awaited_push(job: PushItem, request: u128) -> Self {
         let generation = xxhash_rust::xxh3::xxh3_64(&request.to_be_bytes()).max(1);
         Self::push_items(vec![PushItem { generation, ..job }])
     }
 
-    /// Returns jobs to the queue without counting the delivery, at once if the delay is 0.
+    /// Builds a command that requeues jobs after `delay_ms`, without counting an attempt.
     #[doc(hidden)]
     pub fn release(receipts: Vec<Receipt>, delay_ms: u64) -> Self {
         if delay_ms == 0 {
@@ -221,39 +228,39 @@ impl Command {
         }
     }
 
-    /// The same, and tells the next consumer why.
+    /// Like [`Self::release`], but records `reason` for the next consumer.
     #[doc(hidden)]
     pub fn release_because(receipts: Vec<Receipt>, delay_ms: u64, reason: &str) -> Self {
         let note = crate::text::abridged(&format!("released: {reason}"), crate::queue::ERROR_MAX);
         Self::Postpone(Postpone { receipts, delay_ms, note })
     }
 
-    /// Returns the jobs of a pop whose caller has given up.
+    /// Builds a command that requeues the jobs of a pop whose caller has stopped waiting.
     #[doc(hidden)]
     pub const fn abandon(request: u128) -> Self {
         Self::Abandon(Abandon { request })
     }
 
-    /// Pushes jobs in the way that every format has: see [`Push::is_basic`].
+    /// Builds a push that every format supports. See [`Push::is_basic`].
     #[doc(hidden)]
     pub fn basic_push(jobs: Vec<NewJob>) -> Self {
         let jobs = jobs.into_iter().map(|job| Submission::from(job).into()).collect();
         Self::Enqueue(Push { jobs, is_basic: true, is_follow_up: false })
     }
 
-    /// Acknowledges jobs.
+    /// Builds a command that acknowledges jobs.
     #[doc(hidden)]
     pub fn ack(receipts: Vec<Receipt>) -> Self {
         Self::Finish(Ack { receipts, ..Ack::default() })
     }
 
-    /// Acknowledges a job, and keeps its result.
+    /// Builds a command that acknowledges a job and stores its result.
     #[doc(hidden)]
     pub fn ack_with_result(receipt: Receipt, result: JobResult) -> Self {
         Self::Finish(Ack { receipts: vec![receipt], result: Some(result), ..Ack::default() })
     }
 
-    /// Cancels the job that was delivered with a receipt that is stale by now.
+    /// Builds an ack for a stale receipt, which cancels the job that the receipt was issued for.
     #[doc(hidden)]
     pub fn late_ack(receipt: Receipt) -> Self {
         Self::Finish(Ack { receipts: vec![receipt], is_late: true, ..Ack::default() })

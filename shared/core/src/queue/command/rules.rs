@@ -16,14 +16,14 @@ use crate::superseded_queue_command;
 /// The idempotency of commands that nodes wrap in [`Command::Once`].
 const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
 
-/// The description of a command that manages a queue or a job, and needs `rule`.
-const fn manage_since(rule: Rule, name: &'static str, right: Right, known: Idempotency) -> Spec {
+/// Returns the [`Spec`] of a queue or job management command that requires `rule`.
+const fn management_spec(rule: Rule, name: &'static str, right: Right, known: Idempotency) -> Spec {
     Spec::new(name, right, RequestKind::Manage, known, rule.since())
 }
 
-/// The description of a push. It is deduplicated by the ids of its jobs, unless the queue has a shorter
-/// dedup window, or a job replaces or follows another one.
-fn push<'a>(jobs: impl IntoIterator<Item = &'a Submission>, since: Format) -> Spec {
+/// Returns the [`Spec`] of a push. A push is deduplicated by its job ids, unless the queue has a
+/// shorter dedup window, or a job replaces or follows another one.
+fn push_spec<'a>(jobs: impl IntoIterator<Item = &'a Submission>, since: Format) -> Spec {
     let by_id = jobs.into_iter().all(|one| one.options.if_exists == IfExists::Keep);
     let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
     Spec::new("queue push", Right::Writer, RequestKind::Push, known, since).adds_data()
@@ -36,13 +36,13 @@ impl JobChange {
             Self::Reschedule { .. } => ("queue job reschedule", Right::Writer),
             Self::ForceRelease { .. } => ("queue job force-release", Right::Admin),
         };
-        manage_since(Rule::JobChanges, name, right, WITHIN_ONCE)
+        management_spec(Rule::JobChanges, name, right, WITHIN_ONCE)
     }
 }
 
 /// The jobs that a command is about.
 enum Items<'a> {
-    /// So many new jobs.
+    /// The number of new jobs in a push.
     Jobs(usize),
     /// Deliveries that end, or are extended.
     Receipts(&'a [Receipt]),
@@ -65,11 +65,11 @@ impl Command {
         use Right::{Admin, Writer};
         const FIRST: Format = Format::FIRST;
         let settle = |name, since| Spec::new(name, Writer, Settle, Idempotent, since);
-        let internal = |rule, name| manage_since(rule, name, Admin, Idempotent).unaudited();
+        let internal = |rule, name| management_spec(rule, name, Admin, Idempotent).unaudited();
         match self {
-            Self::Enqueue(all) => push(all.submissions(), all.first_format()),
-            Self::Push { .. } => push([], FIRST),
-            Self::Submit { jobs } => push(jobs, Rule::JobOptions.since()),
+            Self::Enqueue(all) => push_spec(all.submissions(), all.first_format()),
+            Self::Push { .. } => push_spec([], FIRST),
+            Self::Submit { jobs } => push_spec(jobs, Rule::JobOptions.since()),
             // With a shorter lease it is forgotten earlier, but then its jobs have returned.
             Self::Pop { ack, lease_ms, .. } => {
                 let known = if *ack { WITHIN_ONCE } else { Idempotency::for_ms(POP_MEMORY_MS) };
@@ -85,12 +85,12 @@ impl Command {
             Self::Reject { .. } => settle("queue reject", FIRST).releases(),
             Self::Release { .. } => settle("queue release", FIRST).releases(),
             Self::Extend { .. } => settle("queue extend", FIRST).renews(),
-            // It stays behind its pop.
+            // No raised priority, so that a give-back cannot overtake its pop.
             Self::GiveBack { .. } => settle("queue give-back", FIRST),
             Self::Pause { .. } => Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
             Self::Resume => Spec::new("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
             Self::Limit { .. } => Spec::new("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
-            // Clients do not repeat these: see `may_repeat`.
+            // Clients do not retry these commands; see `may_repeat`.
             Self::Purge => Spec::new("queue purge", Admin, Manage, NotIdempotent, FIRST),
             Self::Delete => Spec::new("queue delete", Admin, Manage, NotIdempotent, FIRST),
             Self::Redrive { .. } => {
@@ -109,19 +109,19 @@ impl Command {
             Self::Progress { .. } => settle("queue progress", Rule::JobResults.since()),
             Self::ChangeJob { change, .. } => change.spec(),
             Self::Configure { .. } => {
-                manage_since(Rule::QueueSettings, "queue configure", Admin, WITHIN_ONCE)
+                management_spec(Rule::QueueSettings, "queue configure", Admin, WITHIN_ONCE)
             }
             Self::ClearFence { .. } => {
-                manage_since(Rule::QueueFences, "queue clear-fence", Admin, WITHIN_ONCE)
+                management_spec(Rule::QueueFences, "queue clear-fence", Admin, WITHIN_ONCE)
             }
             // Refused if a client sends them.
             Self::SwapSchedule(_) => internal(Rule::Schedules, "queue swap"),
             Self::SetClock { .. } => internal(Rule::QueueClock, "queue clock"),
             Self::Trim(_) => internal(Rule::TrimHistory, "queue trim").releases(),
             Self::Fire(_) => internal(Rule::ScheduleRedriveTtl, "queue swap"),
-            // The audit log has the names of the commands that it stands for.
+            // In the audit log, `Adjust` appears under the name of the command that it replaces.
             Self::Adjust(change) => {
-                let is_limit = change.is_of_limits();
+                let is_limit = change.changes_limits();
                 let name = if is_limit { "queue limit" } else { "queue configure" };
                 Spec::new(name, Admin, Manage, WITHIN_ONCE, Rule::AdjustSettings.since())
             }
@@ -133,8 +133,9 @@ impl Command {
         }
     }
 
-    /// The commands about one delivery keep their order. Of several deliveries, the first one counts. A renewal waits for
-    /// none of them: it is what keeps the lease while a large result waits.
+    /// Returns the key that keeps commands for the same delivery in order. A command with several
+    /// receipts is keyed by the first. Renewals are unordered, because they must keep the lease
+    /// alive while an ack with a large result is queued.
     #[doc(hidden)]
     pub fn order_key(&self) -> OrderKey {
         let (Items::Receipts([first, ..]) | Items::Returned([first, ..]), _) = self.contents()
@@ -161,7 +162,8 @@ impl Command {
         )
     }
 
-    /// The nearest command that an earlier format has; `None`: the command needs no other form, or has none.
+    /// Converts the command to the closest equivalent that `format` supports. Returns `None` if no
+    /// conversion is needed or possible.
     #[doc(hidden)]
     pub fn for_format(&self, format: Format) -> Option<Self> {
         let mut command = None::<Self>;
@@ -171,7 +173,8 @@ impl Command {
         command
     }
 
-    /// One step back. Format 3 does without what a push gained since, and before it queues have no defaults.
+    /// Converts the command to its next older form, if it has one. This drops newer fields, and
+    /// replaces queue defaults, which did not exist before format 3, with fixed values.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no earlier form")]
     #[doc(hidden)]
     pub fn earlier(&self) -> Option<Self> {
@@ -337,13 +340,13 @@ impl Command {
         if self.may_repeat() { self.spec().idempotency.window() } else { WITHIN_ONCE.window() }
     }
 
-    /// Whether a client may repeat it by itself after a lost answer.
+    /// Returns whether a client may retry the command automatically after a lost reply.
     pub const fn may_repeat(&self) -> bool {
-        // These remove or move many jobs, and nodes of format 1 do not deduplicate them.
+        // These commands remove or move many jobs, and nodes of format 1 do not deduplicate them.
         !matches!(self, Self::Purge | Self::Delete | Self::Redrive { .. } | Self::PurgeDead { .. })
     }
 
-    /// The number of jobs or receipts in it; 1 for a command without a list.
+    /// Returns the number of jobs or receipts in the command, or 1 if it has no list.
     pub const fn items(&self) -> usize {
         match self.contents().0 {
             Items::Jobs(count) => count,
@@ -352,7 +355,7 @@ impl Command {
         }
     }
 
-    /// Maximum number of jobs that it affects.
+    /// Returns the maximum number of jobs that the command can affect.
     pub fn touches(&self) -> usize {
         let Items::UpTo(max, _) = self.contents().0 else {
             return self.items();
@@ -373,7 +376,7 @@ impl Command {
         listed + text.len() + self.plain().current().other_bytes() + 64
     }
 
-    /// The size of what is neither a receipt, an id nor its text.
+    /// Returns the size of the command's data, excluding receipts, ids and message text.
     fn other_bytes(&self) -> usize {
         if let Self::Pop { consumer, .. } = self {
             consumer.as_str().len()

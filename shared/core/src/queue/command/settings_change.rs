@@ -1,22 +1,23 @@
-//! A change of some limits and settings, which the store merges with the others.
+//! A partial update of a queue's limits and settings, which the store merges into the current ones.
 #![expect(clippy::option_option, reason = "a setting stays, is removed, or is set")]
 
 use crate::queue::{Backoff, Limits, Overflow, Rate, Settings, SqsSettings};
 use crate::record::Record;
 
-/// What is `None` stays as it is; `Some(None)` removes a setting. The fields are those of [`Limits`], [`Settings`] and
-/// [`SqsSettings`].
+/// A partial update of [`Limits`], [`Settings`] and [`SqsSettings`]. `None` leaves a field
+/// unchanged, and `Some(None)` removes a setting.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Record)]
 pub struct SettingsChange {
-    /// The queue gets settings even if they are the default ones, so that it exists while it is empty.
+    /// Whether to store settings even if they equal the defaults, so that the queue exists while it
+    /// is empty.
     pub creates: bool,
     pub max_jobs: Option<u64>,
     pub overflow: Option<Overflow>,
     pub max_in_flight: Option<u32>,
-    /// The rate per second, and the exact one if that is another.
+    /// The rate in whole jobs per second, and the exact rate if it differs.
     pub rate: Option<(u32, Option<Rate>)>,
-    /// Without it, a burst that nobody has chosen follows the rate.
+    /// If `None`, the burst is derived from the rate, unless a user has set it before.
     pub burst: Option<u32>,
     pub dedup_ms: Option<u64>,
     pub lease_ms: Option<Option<u64>>,
@@ -28,38 +29,41 @@ pub struct SettingsChange {
     pub sqs_wait_s: Option<u32>,
     pub sqs_ttl_s: Option<u32>,
     pub sqs_message_bytes: Option<u32>,
-    /// Nothing changes if the queue has settings: of two who create it at the same time, the first one counts.
+    /// Whether to skip the update if the queue already has settings, so that the first of two
+    /// concurrent creators wins.
     #[record(tag = 1, since = 4)]
     pub only_if_new: bool,
-    /// How long its jobs may stand still before that is a warning; 0: it has no warnings.
+    /// How long jobs may be stalled before a warning is reported. 0 disables warnings.
     #[record(tag = 2, since = 4)]
     pub warn_after_ms: Option<Option<u64>>,
 }
 
 impl SettingsChange {
-    /// The settings that differ. It creates the queue.
+    /// Returns an update with the settings that differ between `old` and `new`. The update also
+    /// creates the queue if necessary.
     pub fn between(old: &Settings, new: &Settings) -> Self {
-        fn other<T: PartialEq + Copy>(old: T, new: T) -> Option<T> {
+        fn if_changed<T: PartialEq + Copy>(old: T, new: T) -> Option<T> {
             (old != new).then_some(new)
         }
         Self {
             creates: true,
-            rate: other(old.rate, new.rate).map(|rate| (rate.map_or(0, Rate::per_second), rate)),
-            lease_ms: other(old.lease_ms, new.lease_ms),
-            max_attempts: other(old.max_attempts, new.max_attempts),
-            backoff: other(old.backoff, new.backoff),
-            retention_ms: other(old.retention_ms, new.retention_ms),
-            max_per_group: other(old.max_per_group, new.max_per_group),
-            sqs_delay_s: other(old.sqs.delay_s, new.sqs.delay_s),
-            sqs_wait_s: other(old.sqs.wait_s, new.sqs.wait_s),
-            sqs_ttl_s: other(old.sqs.ttl_s, new.sqs.ttl_s),
-            sqs_message_bytes: other(old.sqs.message_bytes, new.sqs.message_bytes),
+            rate: if_changed(old.rate, new.rate)
+                .map(|rate| (rate.map_or(0, Rate::per_second), rate)),
+            lease_ms: if_changed(old.lease_ms, new.lease_ms),
+            max_attempts: if_changed(old.max_attempts, new.max_attempts),
+            backoff: if_changed(old.backoff, new.backoff),
+            retention_ms: if_changed(old.retention_ms, new.retention_ms),
+            max_per_group: if_changed(old.max_per_group, new.max_per_group),
+            sqs_delay_s: if_changed(old.sqs.delay_s, new.sqs.delay_s),
+            sqs_wait_s: if_changed(old.sqs.wait_s, new.sqs.wait_s),
+            sqs_ttl_s: if_changed(old.sqs.ttl_s, new.sqs.ttl_s),
+            sqs_message_bytes: if_changed(old.sqs.message_bytes, new.sqs.message_bytes),
             ..Self::default()
         }
     }
 
-    /// Whether it gives a limit.
-    pub(super) const fn is_of_limits(&self) -> bool {
+    /// Returns whether the update sets any limit or the warning threshold.
+    pub(super) const fn changes_limits(&self) -> bool {
         self.max_jobs.is_some()
             || self.overflow.is_some()
             || self.max_in_flight.is_some()
@@ -69,7 +73,7 @@ impl SettingsChange {
             || self.warn_after_ms.is_some()
     }
 
-    /// The limits after it.
+    /// Returns the limits that result from applying this update to `now`.
     pub fn limits(&self, now: &Limits) -> Limits {
         let rate = self.rate.map(|(per_second, _)| per_second);
         Limits {
@@ -82,7 +86,8 @@ impl SettingsChange {
         }
     }
 
-    /// The settings after it; `None`: the queue has none, and needs none.
+    /// Returns the settings that result from applying this update to `now`, or `None` if the queue
+    /// has no settings and needs none.
     pub fn settings(&self, now: Option<Settings>) -> Option<Settings> {
         let old = now.unwrap_or_default();
         let new = Settings {
@@ -99,7 +104,7 @@ impl SettingsChange {
                 message_bytes: self.sqs_message_bytes.unwrap_or(old.sqs.message_bytes),
             },
         };
-        // They keep the queue, and so its threshold, while it is empty.
+        // Storing settings keeps an empty queue alive, which preserves its warning threshold.
         let creates = self.creates || self.warn_after_ms.flatten().is_some();
         (creates || now.is_some() || new != old).then_some(new)
     }

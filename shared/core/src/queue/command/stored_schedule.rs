@@ -9,23 +9,23 @@ use crate::queue::JobId;
 /// The record of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSchedule {
-    /// Identifies this version of the record. The writer draws it at random, so a schedule that was
-    /// deleted and added again is not taken for the old one.
+    /// Identifies this version of the record. The writer picks it at random, so a schedule that was
+    /// deleted and added again is not mistaken for the old one.
     pub stamp: u64,
-    /// When it needs attention next, in milliseconds since 1970; `None`: never.
+    /// When the scheduler must next process it, in milliseconds since 1970, or `None` for never.
     pub next_ms: Option<u64>,
-    /// Its definition, which the stores do not read.
+    /// The encoded definition, which is opaque to the stores.
     #[serde(with = "crate::queue::bytes")]
     pub definition: Vec<u8>,
 }
 
-/// Replaces the record of a schedule and pushes a job, both or neither. If the record already has
-/// the new stamp, this is a repetition: nothing changes, and it counts as swapped.
+/// Atomically replaces a schedule's record and pushes a job. If the record already has the new
+/// stamp, the request is a retry: nothing changes, and the swap is reported as successful.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleSwap {
     /// Name of the schedule.
     pub name: JobId,
-    /// The stamp that its record must have; `None`: it must not exist.
+    /// The stamp that the stored record must have, or `None` if the record must not exist.
     pub expected: Option<u64>,
     /// The new record; `None` deletes it.
     pub new: Option<StoredSchedule>,
@@ -36,10 +36,10 @@ pub struct ScheduleSwap {
 /// Which schedules of a queue to read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleFilter {
-    /// The one with this name.
+    /// The schedule with this name.
     Named(JobId),
-    /// All, or those after this name, sorted by name.
+    /// All schedules sorted by name, optionally starting after this name.
     After(Option<JobId>),
-    /// Those that need attention by this time, the earliest first.
+    /// The schedules that are due by this time, earliest first.
     DueBy(u64),
 }

@@ -16,69 +16,69 @@ pub const TIMEOUT_HEADER: &str = "dsync-timeout-ms";
 pub struct Submission {
     /// The job. Its delay and its time to live may be up to ten years.
     pub job: NewJob,
-    /// Its options.
+    /// The job's options.
     pub options: JobOptions,
 }
 
-/// The options of a new job. `Default`: none, so that it is pushed as by `Push`.
+/// The options of a new job. With the default options, the job behaves as if sent with `Push`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct JobOptions {
     /// If the queue has a default for `max_attempts`, it replaces that of the job.
     pub default_attempts: bool,
     /// If the queue has a default for `backoff`, it replaces that of the job.
     pub default_backoff: bool,
-    /// What happens if the id is taken.
+    /// What to do if a job with the same id exists.
     pub if_exists: IfExists,
-    /// When it is due, in milliseconds since 1970. It replaces the delay, which then serves only
-    /// nodes of an earlier format.
+    /// An absolute due time in milliseconds since 1970. It overrides the job's delay, which is then
+    /// used only by nodes on an older format.
     pub at_ms: Option<u64>,
-    /// Its group.
+    /// The group that the job belongs to.
     pub group: Option<Name>,
-    /// After this time a delivery is no longer extended; 0: no limit.
+    /// Time limit of each delivery, after which its lease cannot be extended. 0 means no limit.
     pub timeout_ms: u64,
-    /// How long its end and its result are kept; `None`: as the queue says.
+    /// How long the final state and result are kept, or `None` for the queue's default.
     pub retention_ms: Option<u64>,
     /// The push is refused if the queue has seen a larger token.
     pub fence: Option<Fence>,
-    /// Its past in the queue from which it was exported.
+    /// The job's delivery history in the queue that it was exported from.
     pub history: Option<Box<History>>,
 }
 
 /// What a push does if a job with its id exists, or was acknowledged within the dedup window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum IfExists {
-    /// Nothing.
+    /// Keeps the existing job and ignores the new one.
     #[default]
     Keep,
-    /// Nothing, and the client reports an error.
+    /// Like `Keep`, but the client reports an error.
     Refuse,
-    /// The new job takes the place of the old one, and its delay begins anew. If the old one is
-    /// leased, that happens when its lease ends, however it does.
+    /// Replaces the existing job and restarts the delay. If the existing job is leased, it is
+    /// replaced when its lease ends for any reason.
     Replace,
-    /// The new job is added when the old one has ended, or at once if it has. Of several, the last
-    /// one counts.
+    /// Adds the new job when the existing one ends, or immediately if it has already ended. If
+    /// several such pushes are pending, the last one wins.
     Again,
 }
 
 /// The fencing token of a producer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
-    /// Only tokens of one name are compared; `None` is a name too.
+    /// Name of the fence. Tokens are compared only within a name; `None` counts as its own name.
     pub name: Option<Name>,
-    /// The token of its lock.
+    /// The fencing token of the producer's lock.
     pub token: u64,
 }
 
-/// What has happened to a job before it was exported.
+/// The delivery history of an exported job.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct History {
-    /// Its last consumer; without one, `attempts` and `errors` are ignored.
+    /// The last consumer. If `None`, `attempts` and `errors` are ignored.
     pub consumer: Option<Name>,
     /// Number of deliveries so far.
     pub attempts: u32,
     /// The last error messages, oldest first.
     pub errors: Vec<String>,
-    /// It is a dead letter for this reason.
+    /// If set, the job is a dead letter with this cause.
     pub cause: Option<String>,
 }
 

@@ -1,7 +1,8 @@
 //! The pushes and acks of formats 1 to 3, translated to and from [`Push`] and [`Ack`].
 //!
-//! Nodes translate a command when it arrives and when they apply the log, so no rule sees these four.
-//! They are translated back for a node or a log of an earlier format. Neither direction loses anything.
+//! Nodes translate a command when it arrives and when they apply the log, so the queue logic never
+//! sees the four old variants. Commands are translated back for a node or log of an older format.
+//! Both directions are lossless.
 
 use std::borrow::Cow;
 
@@ -9,7 +10,7 @@ use super::{Ack, Command, Push};
 use crate::format::{Format, Rule};
 use crate::record::Record;
 
-/// The pattern of all commands that [`Command::into_current`] replaces.
+/// Expands to a pattern that matches every variant that [`Command::into_current`] replaces.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! superseded_queue_command {
@@ -22,7 +23,7 @@ macro_rules! superseded_queue_command {
 }
 
 impl Command {
-    /// The same command in today's form.
+    /// Converts a superseded variant to its current equivalent. Other commands are unchanged.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is in today's form")]
     #[doc(hidden)]
@@ -43,7 +44,7 @@ impl Command {
         matches!(self, superseded_queue_command!())
     }
 
-    /// The same, with a copy only if the form changes.
+    /// Like [`Self::into_current`], but borrows the command if it needs no conversion.
     #[doc(hidden)]
     pub fn current(&self) -> Cow<'_, Self> {
         if self.plain().is_superseded() {
@@ -53,7 +54,7 @@ impl Command {
         }
     }
 
-    /// The same for a list.
+    /// Applies [`Self::into_current`] to a slice, cloning it only if a command needs conversion.
     pub(in crate::queue) fn all_current(commands: &[Self]) -> Cow<'_, [Self]> {
         if commands.iter().any(|command| command.plain().is_superseded()) {
             commands.iter().cloned().map(Self::into_current).collect()
@@ -62,8 +63,8 @@ impl Command {
         }
     }
 
-    /// The same command in the form that a node or a log of this format has. The caller has checked that
-    /// the format has one: `spec().since`.
+    /// Converts the command to the variant that nodes and logs of `format` use. The caller must
+    /// have checked `spec().since` to ensure that `format` supports the command.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have only one form")]
     #[doc(hidden)]

@@ -1,8 +1,8 @@
 //! The order of the jobs in an export.
 //!
-//! An import pushes them in this order, which becomes that of each priority, that of the dead letters, and that within
-//! each group. These may contradict each other, as when the later of two jobs has failed and is back at the head: then
-//! the order of the group wins.
+//! An import pushes the jobs in this order, which determines their order within each priority,
+//! among the dead letters, and within each group. These orders can conflict, for example when the
+//! later of two jobs has failed and returned to the head. The group's order then takes precedence.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,14 +11,15 @@ use super::{Counted, JobKey};
 use crate::name::Name;
 use crate::queue::State;
 
-/// Indexes of jobs, in an order that is to be kept.
+/// Indexes of jobs whose relative order should be preserved.
 type Sequence = VecDeque<usize>;
 
-/// The keys of jobs, each of which has its position among the ready ones if that is known.
-pub(super) fn of(mut all: Vec<(Counted, Option<u64>)>) -> Vec<JobKey> {
-    // From here on, a smaller index is an earlier push.
+/// Returns the job keys in export order. Each input job is paired with its position among the ready
+/// jobs, if known.
+pub(super) fn sort_for_export(mut all: Vec<(Counted, Option<u64>)>) -> Vec<JobKey> {
+    // After this sort, a smaller index means an earlier push.
     all.sort_unstable_by_key(|(job, _)| job.number);
-    let order = Merge::new(&all).run(sequences(&all));
+    let order = Merge::new(&all).run(build_sequences(&all));
     let mut take = |at| {
         Some(JobKey(std::mem::take(
             &mut all.get_mut(at).map(|(job, _): &mut (Counted, _)| job)?.key.0,
@@ -27,8 +28,9 @@ pub(super) fn of(mut all: Vec<(Counted, Option<u64>)>) -> Vec<JobKey> {
     order.into_iter().filter_map(&mut take).collect()
 }
 
-/// One for each priority, the highest first; one of the delayed jobs; one of the dead letters.
-fn sequences(all: &[(Counted, Option<u64>)]) -> Vec<Sequence> {
+/// Splits the jobs into ordered sequences: one per priority (highest first), one for the delayed
+/// jobs, and one for the dead letters.
+fn build_sequences(all: &[(Counted, Option<u64>)]) -> Vec<Sequence> {
     let mut priorities = BTreeMap::<_, (Sequence, Vec<_>, Sequence)>::new();
     let (mut delayed, mut dead) = (Vec::new(), Vec::new());
     for (at, (job, position)) in all.iter().enumerate() {
@@ -42,18 +44,23 @@ fn sequences(all: &[(Counted, Option<u64>)]) -> Vec<Sequence> {
         }
     }
     let of_priority = |(mut sequence, placed, mut unplaced): (Sequence, _, Sequence)| {
-        for next in sorted(placed) {
-            // Where pops have hidden a position, the push tells it.
+        for next in sorted_indexes(placed) {
+            // Fall back to push order for jobs whose position was missed because of concurrent
+            // pops.
             let earlier = unplaced.partition_point(|at| *at < next);
             sequence.extend(unplaced.drain(..earlier).chain([next]));
         }
         sequence.extend(unplaced);
         sequence
     };
-    priorities.into_values().map(of_priority).chain([sorted(delayed), sorted(dead)]).collect()
+    priorities
+        .into_values()
+        .map(of_priority)
+        .chain([sorted_indexes(delayed), sorted_indexes(dead)])
+        .collect()
 }
 
-fn sorted(mut jobs: Vec<(u64, usize)>) -> Sequence {
+fn sorted_indexes(mut jobs: Vec<(u64, usize)>) -> Sequence {
     jobs.sort_unstable();
     jobs.into_iter().map(|(_, at)| at).collect()
 }
@@ -62,7 +69,8 @@ fn sorted(mut jobs: Vec<(u64, usize)>) -> Sequence {
 #[derive(Default)]
 struct Members {
     all: Sequence,
-    /// Without the delayed ones, which may be written anywhere: their times order them.
+    /// Like `all`, but excluding delayed jobs. Those can be written anywhere, because their due
+    /// times determine their order.
     bound: Sequence,
 }
 
@@ -95,7 +103,7 @@ impl<'a> Merge<'a> {
             }
             let mut heads = sequences.iter().filter_map(|sequence| sequence.front().copied());
             let first = heads.clone().next();
-            let Some(next) = heads.find(|at| self.is_free(*at)).or(first) else {
+            let Some(next) = heads.find(|at| self.can_write_next(*at)).or(first) else {
                 return self.order;
             };
             self.write(next);
@@ -106,13 +114,14 @@ impl<'a> Merge<'a> {
         self.jobs.get(at)?.0.group.as_ref()
     }
 
-    /// Whether a job can be written next without taking one of its group out of its sequence.
-    fn is_free(&self, at: usize) -> bool {
+    /// Returns whether the job can be written next without forcing an earlier job of its group to
+    /// be written out of sequence.
+    fn can_write_next(&self, at: usize) -> bool {
         let members = self.group_of(at).and_then(|group| self.groups.get(group));
         members.and_then(|members| members.bound.front()).is_none_or(|first| *first >= at)
     }
 
-    /// Writes a job, after those of its group that were pushed earlier.
+    /// Appends a job to the output, preceded by any unwritten earlier jobs of its group.
     fn write(&mut self, at: usize) {
         let from = self.order.len();
         if let Some(members) = self.group_of(at).and_then(|group| self.groups.get_mut(group)) {
@@ -133,7 +142,7 @@ impl<'a> Merge<'a> {
 mod tests {
     use super::*;
 
-    /// Each job is its group and its number, its state, its priority, and its position.
+    /// Returns the export order of jobs given as (group and number, state, priority, position).
     fn order(jobs: &[(&str, State, u8, Option<u64>)]) -> String {
         let job = |(text, state, priority, position): &(&str, State, u8, Option<u64>)| {
             let (group, number) = text.split_at(1);
@@ -142,7 +151,7 @@ mod tests {
             let (state, priority) = (*state, *priority);
             (Counted { key, number, state, priority, time_ms: 0, group }, *position)
         };
-        let keys = of(jobs.iter().map(job).collect()).into_iter();
+        let keys = sort_for_export(jobs.iter().map(job).collect()).into_iter();
         keys.map(|key| String::from_utf8(key.0).unwrap()).collect::<Vec<_>>().join(" ")
     }
 

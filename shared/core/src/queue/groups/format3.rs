@@ -1,7 +1,7 @@
-//! Admission to a group by the rules of format 3, which hold until an upgrade is finished: nodes of
-//! that version apply the same log.
+//! Group admission under the rules of format 3. They apply until an upgrade is finished, because
+//! nodes of the older version apply the same log.
 //!
-//! A job is admitted only when a place is free, even if it comes before a job that has one.
+//! A job is admitted only when a slot is free, even if it sorts before a job that holds one.
 
 use super::{Admission, Ticket};
 use crate::name::Name;
@@ -11,7 +11,7 @@ pub(super) struct ByFreePlaces;
 
 impl Admission for ByFreePlaces {
     fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket {
-        // With the same rank, jobs wait in the order of their pushes.
+        // With a limit of 1, give all jobs the same rank, so that they wait in push order.
         if queue.group_limit() == Some(1) { (0, no) } else { job.ticket(no) }
     }
 
@@ -27,7 +27,7 @@ impl Admission for ByFreePlaces {
 
     fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, job: &Job) -> bool {
         let is_behind = |next| job.rare.consumer.is_none() && next < ticket;
-        // The job itself has one of the places.
+        // Subtract the slot that this job itself occupies.
         queue.is_within_limit(|| places_taken(queue, group).saturating_sub(1))
             && !next_waiting(queue, group).is_some_and(is_behind)
     }
@@ -35,10 +35,11 @@ impl Admission for ByFreePlaces {
 
 fn places_taken(queue: &Queue, group: &Name) -> usize {
     let groups = &queue.order.groups;
-    groups.leases(group) + groups.admitted.len(group)
+    groups.lease_count(group) + groups.admitted.len(group)
 }
 
-/// Ignores the current limit, because a ticket reflects the limit under which its job began to wait.
+/// Returns the first waiting job of `group`. The current limit is ignored, because each ticket
+/// reflects the limit under which its job began to wait.
 fn next_waiting(queue: &Queue, group: &Name) -> Option<Ticket> {
     queue.order.groups.waiting.first(group, None)
 }

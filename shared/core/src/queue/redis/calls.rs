@@ -41,7 +41,8 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// From this time of Redis on, its pops take no jobs: nobody would receive them.
+    /// Sets a deadline in Redis time, after which pops lease no jobs because the caller has stopped
+    /// waiting.
     #[must_use]
     pub fn with_deadline(self, deadline_ms: Option<u64>) -> Self {
         Self { deadline_ms, ..self }
@@ -50,7 +51,7 @@ impl<'a> Calls<'a> {
     /// The next call of [`COMMANDS`](super::COMMANDS); `now_ms` is for tests with their own clock.
     pub fn call(&self, now_ms: Option<u64>) -> Call {
         let resumed = self.begun.as_ref().map(|begun| begun.pushed.len());
-        encode_at(self.format, self.queue, (&self.left, resumed), (now_ms, self.deadline_ms))
+        encode_at(self.format, self.queue, &self.left, resumed, now_ms, self.deadline_ms)
     }
 
     /// Whether a part of the commands was carried out.
@@ -105,7 +106,7 @@ fn without_jobs(command: &Command, count: usize) -> Command {
     if let Command::Once { key, command } = command {
         Command::Once { key: *key, command: Box::new(without_jobs(command, count)) }
     } else if let Command::Enqueue(push) = command {
-        Command::Enqueue(push.only(|position| position >= count))
+        Command::Enqueue(push.filter_jobs(|position| position >= count))
     } else if let Command::Finish(ack) = command {
         let receipts = ack.receipts.iter().skip(count).cloned().collect();
         Command::Finish(Ack { receipts, ..ack.clone() })

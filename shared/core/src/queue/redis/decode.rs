@@ -73,7 +73,11 @@ pub(super) fn decode_piece(
     } else {
         let answers = answers.list()?;
         if answers.len() > runs.len() {
-            return Err(format!("{} answers to {} runs", answers.len(), runs.len()));
+            return Err(format!(
+                "the script returned {} replies for {} batches",
+                answers.len(),
+                runs.len()
+            ));
         }
         ends = runs.get(answers.len()).and_then(|run| run.places.first().copied());
         for (run, answer) in runs.iter().zip(answers) {
@@ -293,7 +297,8 @@ fn next_number(numbers: &mut impl Iterator<Item = Reply>) -> Read<u64> {
     Bytes(&numbers.next().unwrap_or(Reply::Nil).bytes()?).number(8)
 }
 
-/// `larger`: the tokens that have refused jobs, and the generations of those that are waited for.
+/// Decodes the result of pushing one job. `larger` yields the fencing tokens that caused refusals,
+/// and the generations of awaited jobs.
 fn pushed(letter: u8, limit: &str, larger: &mut impl Iterator<Item = Reply>) -> Read<Pushed> {
     Ok(match letter {
         b'c' => Pushed::Created,
@@ -314,7 +319,7 @@ pub(super) fn state(letter: u8) -> Read<State> {
         b'l' => State::Leased,
         b'x' => State::Dead,
         b'o' => State::Done,
-        other => return Err(format!("the script answered {other} for a state")),
+        other => return Err(format!("the script returned an unknown job state: {other}")),
     })
 }
 
@@ -323,13 +328,13 @@ fn settled(letter: u8) -> Read<Settled> {
         b'd' => Settled::Done,
         b'x' => Settled::Dead,
         b's' => Settled::Stale,
-        other => return Err(format!("the script answered {other} to a receipt")),
+        other => return Err(format!("the script returned an unknown receipt status: {other}")),
     })
 }
 
 fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
     let Command::Pop { ack, .. } = command else {
-        return Err("the script answered a pop that was none".to_owned());
+        return Err("the script returned a pop reply for a different command".to_owned());
     };
     let mut parts = answer.list()?.into_iter();
     let mut next = || parts.next().unwrap_or(Reply::Nil);
@@ -343,7 +348,7 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
             let lease_ms = if *ack { 0 } else { next().count()? };
             let jobs = ids.chunks(16).zip(records).zip(history).zip(first..);
             for (((id, record), history), token) in jobs {
-                popped.jobs.push(delivery(id, record, history, (token, lease_ms, now))?);
+                popped.jobs.push(delivery(id, record, history, token, lease_ms, now)?);
             }
         }
         "again" => {
@@ -357,11 +362,13 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
                     &id.bytes()?,
                     record,
                     history,
-                    (token, lease.count()?, now),
+                    token,
+                    lease.count()?,
+                    now,
                 )?);
             }
         }
-        other => return Err(format!("the script answered {other:?} to a pop")),
+        other => return Err(format!("the script returned an unknown pop status: {other:?}")),
     }
     Ok(Outcome::Popped(popped))
 }
@@ -370,7 +377,9 @@ fn delivery(
     id: &[u8],
     record: Reply,
     history: Reply,
-    (token, lease_ms, now): (u64, u64, u64),
+    token: u64,
+    lease_ms: u64,
+    now: u64,
 ) -> Read<Delivery> {
     let record = Record::read(id, record.bytes()?)?;
     let mut history = DeliveryHistory::read(history.option().map(Reply::bytes).transpose()?)?;

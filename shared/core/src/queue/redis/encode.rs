@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::coalesce::{Kind, Run, runs};
 use super::options::{
-    change_bytes, encode_item, is_plain, name_bytes, schedule_bytes, settings_bytes,
+    encode_item, encode_settings_change, is_plain, name_bytes, schedule_bytes, settings_bytes,
 };
 use super::{names_key, partition, queue_key};
 use crate::format::{Format, Rule};
@@ -84,7 +84,7 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_at(Format::LATEST, queue, (&Command::all_current(commands), None), (now_ms, None))
+    encode_at(Format::LATEST, queue, &Command::all_current(commands), None, now_ms, None)
 }
 
 /// Encodes commands for that active format. `resumed`: they are the remainder of an earlier call,
@@ -92,8 +92,10 @@ pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
 pub(super) fn encode_at(
     format: Format,
     queue: &Name,
-    (commands, resumed): (&[Command], Option<usize>),
-    (now_ms, deadline_ms): (Option<u64>, Option<u64>),
+    commands: &[Command],
+    resumed: Option<usize>,
+    now_ms: Option<u64>,
+    deadline_ms: Option<u64>,
 ) -> Call {
     let runs = runs(commands);
     // Redis refuses only these when it is full.
@@ -207,7 +209,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Trim(trim @ Trim::Errors { .. }) => {
             args.extend([number(trim.batch()), Vec::new()]);
         }
-        Command::Adjust(change) => args.extend(change_bytes(change)),
+        Command::Adjust(change) => args.extend(encode_settings_change(change)),
         Command::SwapSchedule(swap) => encode_swap(args, swap, swap.job.clone().map(Into::into)),
         Command::Fire(fire) => encode_swap(args, &fire.swap, fire.item()),
         Command::Pop { request, max, lease_ms, ack, consumer } => {
@@ -329,7 +331,7 @@ fn receipt_bytes(receipt: &Receipt) -> Vec<u8> {
     bytes
 }
 
-/// Limits in the format of the script.
+/// Encodes `limits` in the binary layout that the Lua script expects.
 pub(super) fn limits_bytes(limits: &Limits) -> Vec<u8> {
     let mut bytes = Vec::new();
     put(&mut bytes, 8, limits.max_jobs);

@@ -56,7 +56,7 @@ pub(super) fn lookup(answer: Reply, now: u64) -> Read<JobLookup> {
     }
     let mut bytes = Bytes(&end);
     let (at_ms, until_ms, how) = (bytes.number(6)?, bytes.number(6)?, bytes.take(1)?);
-    // The generation.
+    // Skip the generation, which is present if the letter is uppercase.
     bytes.take(if how.iter().all(u8::is_ascii_uppercase) { 8 } else { 0 })?;
     Ok(JobLookup::Ended(JobEnd {
         is_cancelled: how.eq_ignore_ascii_case(b"c"),
@@ -72,7 +72,7 @@ pub(super) fn scan(answer: Reply, now: u64) -> Read<QueryResult> {
     Ok(QueryResult::Scan { items, next: next.option().map(Reply::bytes).transpose()? })
 }
 
-pub(super) fn census(answer: Reply) -> Read<CensusPage> {
+pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
     let [jobs, priority, ready, redriven, next] = answer.array()?;
     let counted = |job: Reply| {
         let job = job.bytes()?;
@@ -95,13 +95,13 @@ pub(super) fn census(answer: Reply) -> Read<CensusPage> {
     })
 }
 
-pub(super) fn fetched(answer: Reply, now_ms: u64) -> Read<Fetched> {
+pub(super) fn decode_fetched(answer: Reply, now_ms: u64) -> Read<Fetched> {
     let exported = |job: Reply| {
         let [found, standing, superseded] = job.array()?;
         let standing = STANDINGS.get(usize::try_from(standing.count()?).unwrap_or(usize::MAX));
         Ok(Exported {
             details: details(found, now_ms)?,
-            standing: *standing.ok_or("the script answered an unknown standing")?,
+            standing: *standing.ok_or("the script returned an unknown group status")?,
             is_superseded: superseded.count()? > 0,
         })
     };
@@ -124,7 +124,7 @@ pub(super) fn queue_details(answer: Reply) -> Read<QueueDetails> {
     })
 }
 
-pub(super) fn facts(queue: &Name, answer: Reply, now: u64) -> Read<Box<QueueFacts>> {
+pub(super) fn decode_facts(queue: &Name, answer: Reply, now: u64) -> Read<Box<QueueFacts>> {
     let [counts, notes, places, ends, of_memory] = answer.array()?;
     let [of_stats, packed, waiting, schedules] = counts.array()?;
     let [warn_after, paused_by, paused_for] = notes.array()?;
@@ -148,14 +148,14 @@ pub(super) fn facts(queue: &Name, answer: Reply, now: u64) -> Read<Box<QueueFact
         next_due: one(next_due)?,
         last_dead: one(last_dead)?,
         died_lately: died.count()?,
-        memory: memory(of_memory)?,
+        memory: decode_memory(of_memory)?,
         oldest_dead_ms: oldest_dead.count()?,
     }))
 }
 
-pub(super) fn memory(answer: Reply) -> Read<QueueMemory> {
+pub(super) fn decode_memory(answer: Reply) -> Read<QueueMemory> {
     let mut numbers = answer.list()?.into_iter();
-    let mut next = || numbers.next().ok_or("a figure of the memory is missing")?.count();
+    let mut next = || numbers.next().ok_or("the memory usage reply has too few fields")?.count();
     Ok(QueueMemory {
         bytes: Footprint {
             jobs: next()?,

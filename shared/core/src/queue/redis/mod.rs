@@ -17,7 +17,8 @@
 //! - A ready job that outlives its time, is cancelled, replaced or rescheduled leaves its entry in a list behind. A call comes across 2 000 such entries at most:
 //!   a pop that finds no other gives nothing, and says to ask again at once; one that has found some gives no more;
 //!   and a push to a full queue that drops its oldest job may be refused.
-//! - A call may say until when its pops are wanted: after that they give nothing, and say to ask again at once.
+//! - A call may set a deadline for its pops. After it, they return no jobs and tell the caller to
+//!   retry immediately.
 //!
 //! # Keys
 //! See `lua/common.lua`. All keys of a partition have the same hash tag, so that a call affects

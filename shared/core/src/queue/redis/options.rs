@@ -143,10 +143,15 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
     bytes
 }
 
-/// The limits and their mask, the settings and their mask, and whether the queue must have settings, followed by `!`
-/// if it must not have had any. A mask has a letter for each byte: `y` if the change sets it, `n` if not, and `?` for a
-/// burst that follows the rate. Last comes the threshold for warnings: empty if it stays, `-` if it is removed.
-pub(super) fn change_bytes(change: &SettingsChange) -> [Vec<u8>; 6] {
+/// Encodes a settings update as six script arguments.
+///
+/// The first four are the limits, their mask, the settings, and their mask. A mask has one letter
+/// per byte: `y` if the update sets it, `n` if not, and `?` for a burst derived from the rate.
+///
+/// The fifth is whether the queue must store settings, followed by `!` if the update applies only
+/// to a queue that has none yet. The sixth is the warning threshold: empty to keep it, or `-` to
+/// remove it.
+pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 6] {
     let threshold = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), |ms| ms.to_string());
     let part = |width, is_given| vec![if is_given { b'y' } else { b'n' }; width];
     let follows = change.burst.is_none() && change.rate.is_some();

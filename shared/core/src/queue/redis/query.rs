@@ -2,7 +2,10 @@
 
 use super::decode::state as state_of;
 use super::encode::{clock, id_bytes, number};
-use super::lookup::{census, facts, fetched, lookup, memory, queue_details, scan, schedules};
+use super::lookup::{
+    decode_census, decode_facts, decode_fetched, decode_memory, lookup, queue_details, scan,
+    schedules,
+};
 use super::options::{name_bytes, successor};
 use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
@@ -148,7 +151,7 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         return jobs(answers);
     }
     if let Query::Memory(_) = query {
-        let all = answers.into_iter().map(|(_, answer)| memory(answer));
+        let all = answers.into_iter().map(|(_, answer)| decode_memory(answer));
         return all.collect::<Read<_>>().map(QueryResult::Memory);
     }
     let (now, answer) = answers.pop().ok_or("no answer")?;
@@ -164,8 +167,8 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         Query::Lookup { .. } | Query::Awaited { .. } => {
             lookup(answer, now).map(QueryResult::Lookup)
         }
-        Query::Census { .. } => census(answer).map(QueryResult::Census),
-        Query::Fetch { .. } => fetched(answer, now).map(QueryResult::Fetched),
+        Query::Census { .. } => decode_census(answer).map(QueryResult::Census),
+        Query::Fetch { .. } => decode_fetched(answer, now).map(QueryResult::Fetched),
         Query::Scan { .. } => scan(answer, now),
         Query::Successor { .. } => {
             let found = answer.option().map(|value| successor(&value.bytes()?)).transpose()?;
@@ -175,9 +178,9 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
             Ok(QueryResult::Details(answer.option().map(queue_details).transpose()?))
         }
         Query::Schedules { .. } => schedules(answer),
-        Query::Facts { queue, .. } => {
-            Ok(QueryResult::Facts(answer.option().map(|all| facts(queue, all, now)).transpose()?))
-        }
+        Query::Facts { queue, .. } => Ok(QueryResult::Facts(
+            answer.option().map(|all| decode_facts(queue, all, now)).transpose()?,
+        )),
         Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } | Query::Memory(_) => {
             let words = answer.list()?.into_iter().map(Reply::text);
             Ok(QueryResult::Audit(words.collect::<Read<_>>()?))

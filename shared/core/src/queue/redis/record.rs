@@ -41,7 +41,8 @@ impl Record {
         let life = Life { ttl_ms: bytes.number(4)?, expires_ms };
         let text = bytes.text(1)?;
         let id = if text.is_empty() {
-            let bits = id16.try_into().map_err(|_| "an id in Redis has not 16 bytes".to_owned())?;
+            let bits =
+                id16.try_into().map_err(|_| "a job id in Redis is not 16 bytes long".to_owned())?;
             JobId::random(u128::from_be_bytes(bits))
         } else {
             JobId::parse(&text).map_err(|fault| fault.message)?
