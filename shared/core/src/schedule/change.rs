@@ -22,8 +22,10 @@ pub struct Changed {
 /// # Errors
 /// `NotFound` if it needs a schedule and there is none; `InvalidArgument` if a new one has no time.
 pub fn change(
-    (name, old): (&JobId, Option<&Record>),
-    (change, request): (&ScheduleChange, u128),
+    name: &JobId,
+    old: Option<&Record>,
+    change: &ScheduleChange,
+    request: u128,
     now_ms: u64,
     calendar: Calendar<'_>,
 ) -> Result<Changed, Fault> {

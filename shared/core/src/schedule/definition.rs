@@ -17,40 +17,40 @@ const JOB_MAX: usize = SCHEDULE_BYTES_MAX - 2 * 1024;
 /// The definition of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// Its times.
+    /// When the schedule runs.
     pub timing: Timing,
-    /// What happens with times that were missed.
+    /// How missed runs are handled.
     pub missed: Missed,
-    /// The job for each time. Its id is ignored.
+    /// The job that each run pushes. Its id is ignored.
     pub job: Submission,
 }
 
-/// The times of a schedule.
+/// Defines when a schedule runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Timing {
-    /// As in a crontab.
+    /// Runs at the times that match a cron expression.
     Cron {
         /// Five fields, or a word such as `@daily`.
         expression: String,
         /// Name of a time zone, such as `Europe/Berlin` or `UTC`.
         zone: String,
     },
-    /// The multiples of an interval since 1970.
+    /// Runs at every multiple of an interval since 1970.
     Every {
         /// Whole seconds, up to 366 days.
         interval_ms: u64,
     },
 }
 
-/// What happens with the times of a schedule that is more than a minute behind.
+/// How missed runs are handled when a schedule is more than a minute behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Missed {
-    /// The latest one gets a job.
+    /// Pushes one job, for the latest missed run.
     #[default]
     RunOnce,
-    /// None gets a job, but for the latest one if it is at most a minute ago.
+    /// Skips missed runs. The latest run still pushes a job if it is at most a minute late.
     Skip,
-    /// The latest 1 000 get a job each, in order.
+    /// Pushes a job for each of the latest 1 000 missed runs, in order.
     All,
 }
 
@@ -129,7 +129,7 @@ impl Schedule {
         let is_single = options.fence.is_some() || options.history.is_some();
         if is_timed || is_single || options.if_exists != IfExists::Keep {
             let text = "the job of a schedule cannot have a delay, a time, a fence, a history, or \
-                        a rule for an id that exists";
+                        an if-exists policy";
             return Err(Fault::new(Code::InvalidArgument, text));
         }
         for (what, bytes, max) in
@@ -159,9 +159,9 @@ impl Schedule {
     }
 }
 
-/// Counts the time to live of a job from the time that it is for, so many milliseconds ago. If nothing is left, it is
-/// pushed as a dead letter.
-pub fn make_late(Submission { job, options }: &mut Submission, late_ms: u64) {
+/// Subtracts `late_ms` from the job's TTL, so that the TTL counts from the scheduled time. If no
+/// TTL remains, marks the job to be pushed as a dead letter.
+pub fn deduct_lateness_from_ttl(Submission { job, options }: &mut Submission, late_ms: u64) {
     if job.ttl_ms > late_ms {
         job.ttl_ms -= late_ms;
     } else if job.ttl_ms > 0 {

@@ -19,14 +19,14 @@ const KNOWN: Idempotency = Idempotency::for_ms(8_000);
 pub enum ScheduleRequest {
     /// Changes one schedule.
     Change {
-        /// Its name, of at most 64 bytes.
+        /// The schedule's name, at most 64 bytes.
         name: JobId,
         /// The change.
         change: ScheduleChange,
     },
     /// One page of the schedules, sorted by name.
     List {
-        /// Names after this one.
+        /// If set, only names that sort after this one are returned.
         after: Option<JobId>,
     },
 }
@@ -34,28 +34,28 @@ pub enum ScheduleRequest {
 /// A change of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleChange {
-    /// Adds it, or replaces its definition.
+    /// Adds the schedule, or replaces its definition.
     Put(Box<NewSchedule>),
-    /// Stops it until it is resumed.
+    /// Pauses the schedule until it is resumed.
     Pause,
-    /// Lets it go on with its next time from now.
+    /// Resumes the schedule, starting with its next run after now.
     Resume,
-    /// Pushes one more job now, even if it is paused.
+    /// Pushes an extra job now, even if the schedule is paused.
     Run,
-    /// Removes it. Its jobs stay.
+    /// Deletes the schedule. Jobs that it has already pushed are kept.
     Delete,
 }
 
-/// A definition, with the state that the schedule had where it was exported.
+/// A schedule definition, with optional state from an export.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSchedule {
     /// The definition.
     pub schedule: Schedule,
-    /// Whether it is paused; `None`: as before, and a new one is not.
+    /// Whether the schedule is paused. `None` keeps the current state; a new schedule is active.
     pub is_paused: Option<bool>,
-    /// Its times count from this one, in milliseconds since 1970; `None`: from now.
+    /// The earliest time of the next run, in milliseconds since 1970. `None` starts from now.
     pub next_ms: Option<u64>,
-    /// The last time that has got its job.
+    /// The scheduled time of the last run that pushed a job.
     pub last_ms: Option<u64>,
 }
 
@@ -70,34 +70,34 @@ impl From<Schedule> for NewSchedule {
 pub enum ScheduleReply {
     /// Reply to `Change`.
     Changed {
-        /// What it did.
+        /// The effect of the change.
         status: ScheduleStatus,
-        /// The schedule after it, if there is one.
+        /// The schedule after the change, if it exists.
         schedule: Option<Box<ScheduleView>>,
     },
     /// Reply to `List`.
     Page {
         /// The schedules.
         items: Vec<ScheduleView>,
-        /// More follow.
+        /// Whether more pages follow.
         more: bool,
     },
 }
 
-/// What a change did.
+/// The effect of a change to a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleStatus {
     /// The schedule was added.
     Created,
-    /// It has another definition.
+    /// The schedule's definition was replaced.
     Replaced,
-    /// It was like that already.
+    /// The schedule was already in the requested state.
     Unchanged,
-    /// It was paused.
+    /// The schedule was paused.
     Paused,
-    /// It was resumed.
+    /// The schedule was resumed.
     Resumed,
-    /// It was removed.
+    /// The schedule was deleted.
     Deleted,
     /// The job with this id was pushed.
     Pushed(JobId),
@@ -121,17 +121,17 @@ impl ScheduleStatus {
 /// The public view of a schedule. Times are in milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleView {
-    /// Its name.
+    /// The schedule's name.
     pub name: JobId,
-    /// Its definition.
+    /// The schedule's definition.
     pub schedule: Schedule,
-    /// It pushes no jobs.
+    /// Whether the schedule is paused.
     pub is_paused: bool,
-    /// The first three times that have no job yet; none while it is paused.
+    /// The next three run times that have not pushed a job yet. Empty while paused.
     pub next_ms: Vec<u64>,
-    /// The last time that has got its job.
+    /// The scheduled time of the last run that pushed a job.
     pub last_ms: Option<u64>,
-    /// Why its next time is overdue.
+    /// The reason why the next run is overdue, if any.
     pub problem: Option<String>,
 }
 
@@ -170,7 +170,7 @@ impl ScheduleRequest {
         check_name(name)?;
         let ScheduleChange::Put(new) = change else { return Ok(()) };
         if new.next_ms.max(new.last_ms).is_some_and(|at| at > INSTANT_MAX_MS) {
-            let text = "a time of the schedule is after the year 9999";
+            let text = "the schedule's next or last run is after the year 9999";
             return Err(Fault::new(Code::InvalidArgument, text).hint("check the unit"));
         }
         new.schedule.check(name)

@@ -21,7 +21,7 @@ mod tests;
 
 pub use change::{Changed, change};
 pub use clock::{is_settled, time_of_day};
-pub use definition::{Missed, Schedule, Timing, check_name, make_late};
+pub use definition::{Missed, Schedule, Timing, check_name, deduct_lateness_from_ttl};
 pub use message::{
     NewSchedule, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,
 };

@@ -40,12 +40,13 @@ pub struct Firing {
     pub time_ms: Option<u64>,
     /// The time that is skipped because the previous job is unfinished.
     pub skipped_ms: Option<u64>,
-    /// The first and the last time that it has dealt with.
+    /// The first and last scheduled times that this firing covers.
     span: (u64, u64),
 }
 
 impl Firing {
-    /// The number of times that get no job, counted up to [`CATCH_UP_MAX`]. That takes as many steps of the calendar.
+    /// Counts the scheduled times that were missed, up to [`CATCH_UP_MAX`]. Each one costs a call
+    /// to `calendar`.
     pub fn missed(&self, calendar: Calendar<'_>) -> usize {
         let (first, last) = self.span;
         let passed = successors(Some(first), |time| (*time < last).then(|| calendar(*time))?);
@@ -53,11 +54,12 @@ impl Firing {
         passed.filter(|one| *one <= last && Some(*one) != handled).take(CATCH_UP_MAX).count()
     }
 
-    /// The step after it, if the schedule is catching up with all its times: these need not be searched for again.
+    /// Returns the next firing if the schedule is catching up under [`Missed::All`]. This avoids
+    /// searching for the missed times again.
     pub fn next(&self, now_ms: u64, calendar: Calendar<'_>) -> Option<Self> {
         let is_all = self.record.schedule.missed == Missed::All;
         let time = self.record.next_ms.filter(|time| is_all && *time <= now_ms)?;
-        Some(self.record.step((time, time), Some(time), calendar))
+        Some(self.record.build_firing((time, time), Some(time), calendar))
     }
 }
 
@@ -66,17 +68,22 @@ impl Record {
     pub fn fire(&self, now_ms: u64, calendar: Calendar<'_>) -> Option<Firing> {
         let pending = self.next_ms.filter(|pending| *pending <= now_ms)?;
         let is_missed = |time: u64| now_ms - time > GRACE_MS;
-        let first_of_latest = |count| first_of_latest(count, (pending, now_ms), calendar);
+        let first_of_latest = |count| first_of_latest(count, pending, now_ms, calendar);
         let time = match self.schedule.missed {
             _ if !is_missed(pending) => pending,
             Missed::RunOnce | Missed::Skip => first_of_latest(1),
             Missed::All => first_of_latest(CATCH_UP_MAX),
         };
         let time_ms = (self.schedule.missed != Missed::Skip || !is_missed(time)).then_some(time);
-        Some(self.step((pending, time), time_ms, calendar))
+        Some(self.build_firing((pending, time), time_ms, calendar))
     }
 
-    fn step(&self, span: (u64, u64), time_ms: Option<u64>, calendar: Calendar<'_>) -> Firing {
+    fn build_firing(
+        &self,
+        span: (u64, u64),
+        time_ms: Option<u64>,
+        calendar: Calendar<'_>,
+    ) -> Firing {
         let (next_ms, last_ms) = (calendar(span.1), time_ms.or(self.last_ms));
         let record = Self { next_ms, last_ms, problem: None, ..self.clone() };
         Firing { record, time_ms, skipped_ms: None, span }
@@ -115,7 +122,7 @@ fn times(first: Option<u64>, calendar: Calendar<'_>) -> impl Iterator<Item = u64
 
 /// The first of the latest `count` times from `pending` to `now_ms`. It looks back twice as far each
 /// round, because a walk from `pending` could take millions of steps.
-fn first_of_latest(count: usize, (pending, now_ms): (u64, u64), calendar: Calendar<'_>) -> u64 {
+fn first_of_latest(count: usize, pending: u64, now_ms: u64, calendar: Calendar<'_>) -> u64 {
     let mut back = GRACE_MS;
     loop {
         let is_all = now_ms - pending <= back;

@@ -35,7 +35,7 @@ fn put(schedule: Schedule) -> ScheduleChange {
 
 /// Changes an hourly schedule, with the time as the id of the request.
 fn changed(old: Option<&Record>, asked: &ScheduleChange, now_ms: u64) -> (Record, ScheduleStatus) {
-    let done = change((&name(), old), (asked, now_ms.into()), now_ms, &calendar(HOUR)).unwrap();
+    let done = change(&name(), old, asked, now_ms.into(), now_ms, &calendar(HOUR)).unwrap();
     (done.record.unwrap(), done.status)
 }
 
@@ -164,7 +164,7 @@ fn a_time_to_live_counts_from_the_time_that_the_job_is_for() {
     let late = |ttl_ms, late_ms| {
         let mut one = every(HOUR, Missed::RunOnce).job;
         one.job.ttl_ms = ttl_ms;
-        make_late(&mut one, late_ms);
+        deduct_lateness_from_ttl(&mut one, late_ms);
         (one.job.ttl_ms, one.options.history.is_some_and(|past| past.cause.is_some()))
     };
     assert_eq!(late(MINUTE, 1_000), (59_000, false));
