@@ -1,4 +1,4 @@
-//! This node's memory of what producers and consumers do.
+//! Records the recent activity of producers and consumers on this node.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 use crate::telemetry::Metrics;
 
-/// The log with its clock. Cheap to clone.
+/// A shared [`ActivityLog`] and the clock for its timestamps. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Activities {
     log: Arc<Mutex<ActivityLog>>,
     started: Instant,
 }
 
-/// A consumer counts as waiting until this is dropped.
+/// Guard for a pop in progress. The consumer counts as waiting until the guard is dropped.
 pub(super) struct OpenPop<'a>(&'a Activities, (&'a Name, &'a Name));
 
 impl Activities {
@@ -31,19 +31,27 @@ impl Activities {
         millis(self.started.elapsed())
     }
 
-    /// Queues have moved between nodes.
+    /// Starts a new observation period. Call this when queues have moved between nodes.
     pub(super) fn restart(&self) {
         self.log.lock().restart(self.now());
     }
 
-    pub(super) fn pop<'a>(&'a self, queue: &'a Name, consumer: &'a Name) -> OpenPop<'a> {
-        self.log.lock().pop(self.now(), (queue, consumer), true);
+    pub(super) fn begin_pop<'a>(&'a self, queue: &'a Name, consumer: &'a Name) -> OpenPop<'a> {
+        self.log.lock().record_pop(self.now(), queue, consumer, true);
         OpenPop(self, (queue, consumer))
     }
 
-    pub(super) fn note(&self, queue: &Name, executed: (&Command, &Outcome), metrics: &Metrics) {
+    pub(super) fn record_command(
+        &self,
+        queue: &Name,
+        command: &Command,
+        outcome: &Outcome,
+        metrics: &Metrics,
+    ) {
         if !is_probe(queue.as_str()) {
-            self.log.lock().note((self.now(), queue), executed, &mut |time| metrics.work.job(time));
+            self.log.lock().record_command(self.now(), queue, command, outcome, &mut |time| {
+                metrics.work.job(time)
+            });
         }
     }
 
@@ -54,6 +62,7 @@ impl Activities {
 
 impl Drop for OpenPop<'_> {
     fn drop(&mut self) {
-        self.0.log.lock().pop(self.0.now(), self.1, false);
+        let (queue, consumer) = self.1;
+        self.0.log.lock().record_pop(self.0.now(), queue, consumer, false);
     }
 }

@@ -1,4 +1,4 @@
-//! Gathers what [`dsync_core::work`] needs to explain queues, for every store.
+//! Collects the data that [`dsync_core::work`] needs to diagnose queues, for both Raft and Redis.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -20,21 +20,23 @@ use tokio::time::Instant;
 use super::schedules::{self, ScheduleHost};
 use crate::telemetry::QueueFigures;
 
-/// Queues that a survey explains, and that the metrics name: those with the oldest jobs.
-const SURVEYED: usize = 1_000;
-/// Queues that are explained at the same time. With all their consumers they fit into a reply.
-const TOGETHER: usize = 25;
-/// A survey begins no further queue after this time: the doctor and Prometheus wait for it.
-const SURVEY: Duration = Duration::from_secs(1);
-/// Warnings in a reply.
+/// Maximum number of queues in a survey or in the metrics. Queues with the oldest jobs come first.
+const SURVEY_QUEUES_MAX: usize = 1_000;
+/// Number of queues that are diagnosed concurrently, chosen so that the activity of all their
+/// consumers fits into one reply.
+const BATCH_SIZE: usize = 25;
+/// A survey starts no further batch after this time, because the doctor or Prometheus is waiting.
+const SURVEY_TIME_LIMIT: Duration = Duration::from_secs(1);
+/// A survey stops once it has collected this many warnings.
 const WARNINGS_MAX: usize = 50;
-/// Queues without jobs that a warning names.
+/// Maximum number of unused queues (those that never had a job) listed in one warning.
 const UNUSED_MAX: usize = 3;
 
-/// What explanations need of a store and its nodes, besides what schedules do.
+/// The operations that queue diagnostics need from a store, in addition to [`ScheduleHost`].
 pub(super) trait Explains: ScheduleHost {
-    /// What the other nodes that serve consumers have seen; `None` for one that does not answer.
-    fn activity_elsewhere<'a>(
+    /// Fetches activity reports from the other nodes that serve consumers. An entry is `None` if
+    /// that node did not respond.
+    fn fetch_peer_activity<'a>(
         &'a self,
         queues: &'a [Name],
     ) -> BoxFuture<'a, Vec<Option<ActivityReport>>>;
@@ -42,8 +44,9 @@ pub(super) trait Explains: ScheduleHost {
     /// Whether deliveries are held back for lack of memory.
     fn is_memory_full(&self, queue: &Name) -> bool;
 
-    /// Whether this node has the metrics of all queues. Only one does, so that sums over nodes are right.
-    fn has_figures(&self) -> bool;
+    /// Returns whether this node exports the per-queue metrics. Only one node does, so that sums
+    /// across nodes are correct.
+    fn exports_metrics(&self) -> bool;
 }
 
 pub(super) async fn answer(
@@ -53,41 +56,43 @@ pub(super) async fn answer(
 ) -> Result<QueueReply, Fault> {
     Ok(QueueReply::Explained(match request {
         Explain::Queue { queue, group } => {
-            let seen = activity(host, std::slice::from_ref(queue)).await.queues.pop();
-            let report = one(host, (queue, group.clone()), seen.unwrap_or_default(), until).await?;
+            let seen = collect_activity(host, std::slice::from_ref(queue)).await.queues.pop();
+            let report =
+                explain_queue(host, queue, group.clone(), seen.unwrap_or_default(), until).await?;
             Explained::Queue(report.map(QueueReport::for_wire).map(Box::new))
         }
         Explain::All { prefixes } => {
             Explained::All(survey(host, prefixes.as_deref(), until).await?)
         }
         Explain::Activity(queues) => Explained::Activity(
-            host.service().activities.report(queues.get(..TOGETHER).unwrap_or(queues)),
+            host.service().activities.report(queues.get(..BATCH_SIZE).unwrap_or(queues)),
         ),
     }))
 }
 
-/// The figures for the metrics; none if the store does not answer.
-pub(super) async fn figures(host: &impl Explains, until: Instant) -> Option<QueueFigures> {
-    host.has_figures().then_some(())?;
-    let mut all = list(host, until).await.ok()?;
-    let unlisted = all.len().saturating_sub(SURVEYED);
-    all.truncate(SURVEYED);
+/// Collects the per-queue metrics. Returns `None` if another node exports them, or if the store
+/// does not respond.
+pub(super) async fn collect_metrics(host: &impl Explains, until: Instant) -> Option<QueueFigures> {
+    host.exports_metrics().then_some(())?;
+    let mut all = list_queues(host, until).await.ok()?;
+    let unlisted = all.len().saturating_sub(SURVEY_QUEUES_MAX);
+    all.truncate(SURVEY_QUEUES_MAX);
     let explained = if host.format().has(Rule::QueueObstacles) { all.as_slice() } else { &[] };
-    let mut reports = reports(host, explained, until).await.ok()?.into_iter();
+    let mut reports = build_reports(host, explained, until).await.ok()?.into_iter();
     let queues = all.into_iter().map(|stats| (stats, reports.next().flatten())).collect();
-    Some(QueueFigures { queues, unlisted: count(unlisted) })
+    Some(QueueFigures { queues, unlisted: saturating_u64(unlisted) })
 }
 
-fn count(items: usize) -> u64 {
+fn saturating_u64(items: usize) -> u64 {
     u64::try_from(items).unwrap_or(u64::MAX)
 }
 
-fn unexpected() -> Fault {
-    Fault::new(Code::Internal, "the reply belongs to another query")
+fn unexpected_reply() -> Fault {
+    Fault::new(Code::Internal, "unexpected reply type for a queue query")
 }
 
-async fn activity(host: &impl Explains, queues: &[Name]) -> ActivityReport {
-    let others = host.activity_elsewhere(queues).await;
+async fn collect_activity(host: &impl Explains, queues: &[Name]) -> ActivityReport {
+    let others = host.fetch_peer_activity(queues).await;
     let mut all = host.service().activities.report(queues);
     for ActivityReport { queues, starved } in others.into_iter().map(Option::unwrap_or_default) {
         let mut theirs = queues.into_iter();
@@ -97,15 +102,16 @@ async fn activity(host: &impl Explains, queues: &[Name]) -> ActivityReport {
     all
 }
 
-async fn one(
+async fn explain_queue(
     host: &impl Explains,
-    (queue, group): (&Name, Option<Name>),
+    queue: &Name,
+    group: Option<Name>,
     activity: Activity,
     until: Instant,
 ) -> Result<Option<QueueReport>, Fault> {
     let query = Query::Facts { queue: queue.clone(), group, lately_ms: activity.span_ms };
     let QueryResult::Facts(facts) = host.query(&query, until).await? else {
-        return Err(unexpected());
+        return Err(unexpected_reply());
     };
     let Some(facts) = facts else { return Ok(None) };
     let of_schedules = if facts.schedules > 0 {
@@ -116,43 +122,44 @@ async fn one(
     Ok(Some(explain(&facts, &activity, of_schedules, host.is_memory_full(queue))))
 }
 
-/// All queues of users, those first that are most likely stuck.
-pub(super) async fn list(host: &impl Explains, until: Instant) -> Result<Vec<Stats>, Fault> {
-    let (mut all, mut goes_on) = (Vec::<Stats>::new(), true);
-    while goes_on {
+/// Lists all queues except probe queues, starting with those most likely to be stuck.
+pub(super) async fn list_queues(host: &impl Explains, until: Instant) -> Result<Vec<Stats>, Fault> {
+    let (mut all, mut has_more) = (Vec::<Stats>::new(), true);
+    while has_more {
         let after = all.last().map(|stats| stats.queue.clone());
         let page = Query::Queues { prefix: String::new(), after, limit: u32::MAX };
         let QueryResult::Queues { items, more } = host.query(&page, until).await? else {
-            return Err(unexpected());
+            return Err(unexpected_reply());
         };
-        goes_on = more && !items.is_empty();
+        has_more = more && !items.is_empty();
         all.extend(items);
     }
     all.retain(|stats| !is_probe(stats.queue.as_str()));
     all.sort_by_key(|one| {
-        // The counts have no age for jobs behind a group, or for dead ones. So these come before fresh ready jobs.
+        // The stats have no age for dead jobs or jobs that wait for their group, so rank such
+        // queues ahead of queues that only have recent ready jobs.
         let others = one.delayed + one.leased + one.dead;
         Reverse((one.oldest_ms.max((others > 0).then_some(WARN_AFTER_MS)), others))
     });
     Ok(all)
 }
 
-/// The reports on as many of these queues as there is time for, in their order.
-async fn reports(
+/// Builds reports for `queues`, in order, until the survey's time or queue limit is reached.
+async fn build_reports(
     host: &impl Explains,
     queues: &[Stats],
     until: Instant,
 ) -> Result<Vec<Option<QueueReport>>, Fault> {
     let (begun, mut all) = (Instant::now(), Vec::new());
-    for some in queues.chunks(TOGETHER).take(SURVEYED / TOGETHER) {
+    for some in queues.chunks(BATCH_SIZE).take(SURVEY_QUEUES_MAX / BATCH_SIZE) {
         let names: Vec<Name> = some.iter().map(|stats| stats.queue.clone()).collect();
-        let seen = names.iter().zip(activity(host, &names).await.queues);
+        let seen = names.iter().zip(collect_activity(host, &names).await.queues);
         for report in
-            join_all(seen.map(|(queue, seen)| one(host, (queue, None), seen, until))).await
+            join_all(seen.map(|(queue, seen)| explain_queue(host, queue, None, seen, until))).await
         {
             all.push(report?);
         }
-        if begun.elapsed() > SURVEY {
+        if begun.elapsed() > SURVEY_TIME_LIMIT {
             break;
         }
     }
@@ -165,24 +172,24 @@ async fn survey(
     until: Instant,
 ) -> Result<Survey, Fault> {
     let turn = Arc::clone(&host.service().surveys).acquire_owned();
-    let _turn = tokio::time::timeout_at(until, turn)
-        .await
-        .map_err(|_| Fault::unavailable("too many clients check all queues at once"))?;
-    let is_meant = |name: &Name| {
+    let _turn = tokio::time::timeout_at(until, turn).await.map_err(|_| {
+        Fault::unavailable("timed out waiting to check all queues: too many checks are running")
+    })?;
+    let is_selected = |name: &Name| {
         let name = name.as_str();
         !is_probe(name) && prefixes.is_none_or(|all| all.iter().any(|one| name.starts_with(one)))
     };
-    let (all, seen) = tokio::join!(list(host, until), activity(host, &[]));
+    let (all, seen) = tokio::join!(list_queues(host, until), collect_activity(host, &[]));
     let (mut all, mut unused) = (all?, seen.starved);
-    all.retain(|stats| is_meant(&stats.queue));
+    all.retain(|stats| is_selected(&stats.queue));
     unused.retain(|name| {
-        is_meant(name) && !all.iter().any(|one| one.queue == *name && one.totals.pushed > 0)
+        is_selected(name) && !all.iter().any(|one| one.queue == *name && one.totals.pushed > 0)
     });
     unused.sort();
     unused.dedup();
     unused.truncate(UNUSED_MAX);
-    let mut survey = Survey { unchecked: count(all.len()), ..Survey::default() };
-    for report in reports(host, &all, until).await? {
+    let mut survey = Survey { unchecked: saturating_u64(all.len()), ..Survey::default() };
+    for report in build_reports(host, &all, until).await? {
         if survey.warnings.len() >= WARNINGS_MAX {
             break;
         }

@@ -74,7 +74,7 @@ impl QueueRole {
         // A stopping node does not wait for it.
         let at_once = with_wait(&request, Duration::ZERO);
         tokio::select! {
-            answer = Box::pin(self.wait(head, (request, wait), within)) => answer,
+            answer = Box::pin(self.wait(head, request, wait, within)) => answer,
             () = self.stopping().cancelled() => Box::pin(self.ask_last(head, at_once, within)).await,
         }
     }
@@ -84,7 +84,8 @@ impl QueueRole {
     async fn wait(
         &self,
         head: &RequestHeader,
-        (request, wait): (QueueRequest, Duration),
+        request: QueueRequest,
+        wait: Duration,
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
         let begun = Instant::now();
@@ -151,11 +152,11 @@ impl QueueRole {
         }
     }
 
-    /// The figures of all queues, if this node has them in its metrics.
+    /// Returns the per-queue metrics, if this node is the one that exports them.
     pub async fn figures(&self, until: Instant) -> Option<QueueFigures> {
         match self {
-            Self::Raft(queues) => explain::figures(queues, until).await,
-            Self::Redis(queues) => explain::figures(queues, until).await,
+            Self::Raft(queues) => explain::collect_metrics(queues, until).await,
+            Self::Redis(queues) => explain::collect_metrics(queues, until).await,
         }
     }
 
@@ -267,8 +268,9 @@ fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
     )
 }
 
-/// The fault for a request that the node takes apart before a role gets it.
-fn not_split() -> Fault {
+/// Returns the error for a combined request that the node should have split into commands before
+/// passing it to the queue role.
+fn unsplit_request_fault() -> Fault {
     Fault::new(Code::Internal, "the request was not split into its commands")
 }
 
@@ -279,6 +281,6 @@ fn without_effect(fault: Fault) -> Fault {
 
 /// The fault for an unsuccessful outcome.
 fn not_done(outcome: Outcome) -> Fault {
-    let other = || Fault::new(Code::Internal, "the reply belongs to another command");
+    let other = || Fault::new(Code::Internal, "unexpected reply type for a queue command");
     outcome.into_result().err().map_or_else(other, Fault::from)
 }

@@ -23,11 +23,12 @@ pub(super) trait Store: Clone + Send + Sync + 'static {
         command: Command,
     ) -> impl Future<Output = Result<Outcome, Fault>> + Send;
 
-    /// Executes a pop. After its deadline it takes no jobs, and says to ask again at once.
+    /// Executes a pop. A pop that is past its deadline leases no jobs, and tells the caller to
+    /// retry immediately.
     fn pop(&self, pop: Pop) -> impl Future<Output = Result<Outcome, Fault>> + Send;
 
-    /// The error if it has not confirmed a command in time.
-    fn late(&self) -> Fault;
+    /// Returns the error to report when the store does not confirm a command in time.
+    fn timeout_fault(&self) -> Fault;
 }
 
 type PopResult = Result<Popped, Fault>;
@@ -49,7 +50,7 @@ pub(super) struct Pop {
     pub(super) queue: Name,
     pub(super) request: u128,
     pub(super) command: Command,
-    /// When its caller stops waiting.
+    /// When the caller stops waiting for the reply.
     pub(super) deadline: Instant,
 }
 
@@ -91,7 +92,8 @@ impl Pops {
         let taken = given.as_ref().is_ok_and(|popped| !popped.jobs.is_empty());
         let senders = asking.end();
         let mut received = false;
-        // Each makes its copy when it can count it. The last one, which is usually the only one, needs none.
+        // Share the result, so that each waiter clones it only when it can account for the memory.
+        // The last waiter, usually the only one, needs no clone.
         for (given, sender) in std::iter::repeat_n(Arc::new(given), senders.len()).zip(senders) {
             received |= sender.send(given).is_ok();
         }
@@ -102,8 +104,8 @@ impl Pops {
             %queue,
             "the consumer is gone: its jobs were returned to the queue"
         );
-        // Only once: later, the caller may have got other jobs under this id at another node. Whoever made the id goes
-        // on if this fails.
+        // Do not retry: by then, another node may have delivered other jobs under the same request
+        // id. If this attempt fails, the creator of the request id requeues the jobs.
         drop(store.submit(queue, Command::GiveBack { request }).await);
     }
 }

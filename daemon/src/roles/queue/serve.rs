@@ -16,10 +16,11 @@ use super::pops::{Pop, Pops, Store};
 use super::waiting::Waiting;
 use crate::telemetry::Metrics;
 
-/// Surveys that run at the same time. Each keeps a list of all queues, which no budget counts.
-const SURVEYS: usize = 4;
+/// Maximum number of concurrent surveys. Each holds a list of all queues, which is not counted in
+/// any memory budget.
+const CONCURRENT_SURVEYS_MAX: usize = 4;
 /// Number of queues that are trimmed concurrently.
-const TRIMMED_TOGETHER: usize = 32;
+const TRIM_CONCURRENCY: usize = 32;
 
 /// Executes the commands of clients in a store.
 #[derive(Debug, Clone)]
@@ -34,13 +35,14 @@ pub(super) struct QueueService<S> {
 
 impl<S: Store> QueueService<S> {
     pub(super) fn new(store: S, waiting: Waiting, metrics: Arc<Metrics>) -> Self {
-        let (activities, surveys) = (Activities::new(), Arc::new(Semaphore::new(SURVEYS)));
+        let (activities, surveys) =
+            (Activities::new(), Arc::new(Semaphore::new(CONCURRENT_SURVEYS_MAX)));
         Self { store, waiting, pops: Pops::default(), activities, surveys, metrics }
     }
 
     /// Counts an executed command.
     pub(super) fn count_command(&self, queue: &Name, command: &Command, outcome: &Outcome) {
-        self.activities.note(queue, (command, outcome), &self.metrics);
+        self.activities.record_command(queue, command, outcome, &self.metrics);
         count_command(&self.metrics, command, outcome);
     }
 
@@ -56,7 +58,8 @@ impl<S: Store> QueueService<S> {
     pub(super) async fn execute_command(
         &self,
         queue: &Name,
-        (command, request): (&Command, Option<u128>),
+        command: &Command,
+        request: Option<u128>,
         wait: Duration,
         until: Instant,
     ) -> Result<Outcome, Fault> {
@@ -69,10 +72,10 @@ impl<S: Store> QueueService<S> {
                     self.count_command(queue, command, &outcome);
                     Ok(outcome)
                 }
-                Err(_) => Err(self.late()),
+                Err(_) => Err(self.timeout_fault()),
             };
         };
-        let _open = self.activities.pop(queue, consumer);
+        let _open = self.activities.begin_pop(queue, consumer);
         let named = named(queue, command, request.map(|_| *pop));
         let pop = Pop { queue: queue.clone(), request: *pop, command: named, deadline: until };
         let mut popped = self.pop(&pop, (Instant::now() + wait).min(until)).await?;
@@ -82,7 +85,7 @@ impl<S: Store> QueueService<S> {
         Ok(outcome)
     }
 
-    /// Carries out a plan of [`Budget::plan_trim`](dsync_core::queue::Budget::plan_trim).
+    /// Executes a plan returned by [`Budget::plan_trim`](dsync_core::queue::Budget::plan_trim).
     pub(super) async fn trim(&self, plan: Vec<(Name, Trim)>, until: Instant) -> Result<(), Fault> {
         let trim_queue = |(queue, trim): (Name, Trim)| async move {
             let mut next = Some(trim);
@@ -92,13 +95,14 @@ impl<S: Store> QueueService<S> {
             }
             Ok(())
         };
-        let all = stream::iter(plan).map(Ok).try_for_each_concurrent(TRIMMED_TOGETHER, trim_queue);
+        let all = stream::iter(plan).map(Ok).try_for_each_concurrent(TRIM_CONCURRENCY, trim_queue);
         let done = tokio::time::timeout_at(until, all).await;
-        done.unwrap_or_else(|_| Err(self.late())).map_err(super::without_effect)
+        done.unwrap_or_else(|_| Err(self.timeout_fault())).map_err(super::without_effect)
     }
 
     async fn pop(&self, pop: &Pop, wait_until: Instant) -> Result<Popped, Fault> {
-        // A step that the deadline cut off would turn an empty answer into an unknown outcome.
+        // Stop retrying well before the deadline. An attempt that timed out would turn an empty
+        // reply into an unknown outcome.
         let last_step = wait_until + (pop.deadline - wait_until) / 2;
         // Join the waiting line before the first attempt, so that a job that arrives in between
         // wakes this pop.
@@ -127,13 +131,13 @@ impl<S: Store> QueueService<S> {
         match tokio::time::timeout_at(pop.deadline, self.pops.take(&self.store, pop.clone())).await
         {
             Ok(given) => given,
-            Err(_) => Err(self.late()),
+            Err(_) => Err(self.timeout_fault()),
         }
     }
 
     /// The fault if there was no answer in time.
-    pub(super) fn late(&self) -> Fault {
-        self.store.late()
+    pub(super) fn timeout_fault(&self) -> Fault {
+        self.store.timeout_fault()
     }
 }
 

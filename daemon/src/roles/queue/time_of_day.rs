@@ -99,7 +99,9 @@ impl TimeOfDay {
         }
         let now_ms = self.read(others).await.ok_or_else(|| {
             let me = self.forwarder.node();
-            Fault::unavailable(format!("{me} has no other clock to check the time of day against"))
+            Fault::unavailable(format!(
+                "node {me} cannot verify its wall clock: no other clock is reachable"
+            ))
         })?;
         *self.last.lock() = Some(Sample::of(now_ms));
         Ok(now_ms)

@@ -15,12 +15,13 @@ use crate::roles::queue::BUDGET;
 
 /// How often the leader checks whether history must be trimmed.
 const TRIM_INTERVAL: Duration = Duration::from_millis(200);
-/// The longest wait of a pop that is held back.
+/// Maximum time that a pop waits while deliveries are held back for lack of memory.
 const HELD_BACK_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct MemoryState {
-    /// The size of the pushes that are accepted and not yet applied. On slow disks, they could fill a reserve.
+    /// Total size of the pushes that are accepted but not yet applied. On slow disks, these alone
+    /// could exhaust a memory reserve.
     pending_bytes: AtomicU64,
     trimming: tokio::sync::Mutex<()>,
 }
@@ -42,7 +43,7 @@ impl RaftQueues {
         Budget(self.engine().memory().limit)
     }
 
-    /// Checks that the disks and the memory can take a push of this size.
+    /// Checks that there is enough disk space and memory for a push of `size` bytes.
     pub(super) fn admit_push(
         &self,
         queue: &Name,
@@ -58,7 +59,8 @@ impl RaftQueues {
         if is_admitted { Ok(push) } else { Err(self.engine().out_of_memory()) }
     }
 
-    /// Whether a pop may proceed. If results arrive faster than they are trimmed, this waits for the trimming.
+    /// Returns whether a pop may proceed. If results arrive faster than they are trimmed, waits for
+    /// trimming first.
     pub(super) async fn admit_pop(&self, queue: &Name, until: Instant) -> Result<bool, Fault> {
         if !self.budget().is_overrun(self.engine().peek(|state| state.machine.memory())) {
             return Ok(true);
@@ -67,7 +69,7 @@ impl RaftQueues {
         Ok(!self.holds_back(queue))
     }
 
-    /// Returns a smaller pop if this one would take jobs that are held back.
+    /// While first deliveries are held back, returns a copy of the pop with its job count capped.
     pub(super) fn limit_pop(&self, queue: &Name, command: &Command) -> Option<Box<Command>> {
         let Command::Pop { max: wanted, .. } = command else { return None };
         let budget = self.budget();
@@ -84,8 +86,8 @@ impl RaftQueues {
         self.engine().peek(|state| budget.holds_back(&state.machine, queue))
     }
 
-    /// Trims history whenever this node leads and memory is short. It never returns.
-    pub(super) async fn keep_trimming(self) {
+    /// Trims history whenever this node is the leader and memory is low. Never returns.
+    pub(super) async fn run_trim_loop(self) {
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
             if self.engine().leader_time().is_some()
@@ -107,22 +109,27 @@ impl RaftQueues {
         self.service.trim(plan.unwrap_or_default(), until).await
     }
 
-    fn is_short(&self) -> bool {
+    fn is_memory_low(&self) -> bool {
         self.budget().is_short(self.engine().memory().used)
     }
 
-    /// A queue forgets its finished jobs only with its next commands, and pushes that are refused are none.
-    pub(super) async fn tidy(self) {
+    /// Sweeps all queues periodically while memory is low. A queue drops the expired ids of
+    /// finished jobs only when it executes a command, and refused pushes never reach it.
+    pub(super) async fn run_sweep_loop(self) {
         let mut took = Duration::ZERO;
         loop {
-            // A round has an entry for each queue, and is in vain while a backlog fills the memory.
+            // Back off after slow rounds: a round writes a log entry per queue, and does not help
+            // if the memory is used by a backlog.
             tokio::time::sleep(TIDY_EVERY.max(took * 20).min(Duration::from_secs(120))).await;
             let begun = Instant::now();
-            if self.is_short()
+            if self.is_memory_low()
                 && self.engine().leader_time().is_some()
                 && let Err(fault) = self.sweep_all().await
             {
-                tracing::debug!("cannot forget finished jobs: {}", fault.message);
+                tracing::debug!(
+                    "cannot remove the expired ids of finished jobs: {}",
+                    fault.message
+                );
             }
             took = begun.elapsed();
         }
@@ -144,22 +151,23 @@ impl RaftQueues {
         }
     }
 
-    /// Sends a command that does nothing, for as long as that frees memory which is needed.
+    /// Triggers sweeps with no-op commands, as long as memory is low and each sweep frees some.
     async fn sweep(&self, queue: &Name) -> Result<(), Fault> {
         let used = || self.engine().peek(|state| state.machine.memory());
         let mut before = u64::MAX;
-        while self.is_short() && used() < before {
+        while self.is_memory_low() && used() < before {
             before = used();
             let (nothing, until) =
                 (Command::GiveBack { request: rand::random() }, Instant::now() + BUDGET);
-            self.service.execute_command(queue, (&nothing, None), Duration::ZERO, until).await?;
+            self.service.execute_command(queue, &nothing, None, Duration::ZERO, until).await?;
         }
         Ok(())
     }
 }
 
-/// The answer to a pop that is held back: that of a paused queue, which all consumers outlast.
-pub(super) async fn paused(wait: Duration, until: Instant) -> QueueReply {
+/// Builds the reply to a pop that is held back for lack of memory. The reply reports the queue as
+/// paused, because all consumers keep polling a paused queue.
+pub(super) async fn held_back_reply(wait: Duration, until: Instant) -> QueueReply {
     let left = until.saturating_duration_since(Instant::now());
     tokio::time::sleep(wait.min(left / 2).min(HELD_BACK_WAIT)).await;
     let why = "the memory of the nodes is full of failed and finished jobs: see docs/operate/sizing.md, \"Memory\"";

@@ -63,14 +63,18 @@ impl RaftQueues {
         let stop = queues.stopping();
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_clock()));
-        spawn(stop.clone().run_until_cancelled_owned(queues.clone().tidy()));
-        spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_trimming()));
-        spawn(stop.clone().run_until_cancelled_owned(queues.clone().follow_leadership()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_sweep_loop()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_trim_loop()));
+        spawn(
+            stop.clone()
+                .run_until_cancelled_owned(queues.clone().restart_activity_on_leader_change()),
+        );
         queues
     }
 
-    /// Only the leader sees consumers, so a new one must not take them for gone.
-    async fn follow_leadership(self) {
+    /// Restarts activity tracking on every leadership change. Only the leader sees consumers, so a
+    /// new leader would otherwise conclude that they are gone.
+    async fn restart_activity_on_leader_change(self) {
         let mut leadership = self.to_leader.leadership();
         while leadership.changed().await.is_ok() {
             self.service.activities.restart();
@@ -108,7 +112,8 @@ impl RaftQueues {
 
     async fn here(
         &self,
-        (request, id): (&QueueRequest, u128),
+        request: &QueueRequest,
+        id: u128,
         until: Instant,
     ) -> Result<QueueReply, Fault> {
         let spec = request.spec();
@@ -121,30 +126,30 @@ impl RaftQueues {
                 if command.names_an_instant() {
                     Box::pin(self.set_clock(until)).await?;
                 }
-                // The form of the request for an earlier format has lost this flag.
+                // Read the flag from the original request: converting to an older format drops it.
                 let is_follow_up =
                     matches!(request, QueueRequest::Do { command, .. } if command.is_follow_up());
                 let admit = || self.admit_push(queue, command.size(), is_follow_up);
                 let _pending = spec.needs_disk_space.then(admit).transpose()?;
                 let wait = Duration::from_millis(*wait_ms);
                 if matches!(command, Command::Pop { .. }) && !self.admit_pop(queue, until).await? {
-                    return Ok(Box::pin(memory::paused(wait, until)).await);
+                    return Ok(Box::pin(memory::held_back_reply(wait, until)).await);
                 }
                 let smaller = self.limit_pop(queue, command);
                 let command = smaller.as_deref().unwrap_or(command);
                 let id = self.knows_once().then_some(id);
-                let done = self.service.execute_command(queue, (command, id), wait, until);
+                let done = self.service.execute_command(queue, command, id, wait, until);
                 let outcome = self.while_leading(pin!(done)).await?;
                 Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
             }
             QueueRequest::Read(query) => Box::pin(self.read(query, until)).await,
             QueueRequest::Ring { queue } => Ok(QueueReply::Ring(self.ring(queue.as_ref()))),
             QueueRequest::Schedule { queue, request } => {
-                Box::pin(schedules::answer(self, queue, (request, id), until)).await
+                Box::pin(schedules::answer(self, queue, request, id, until)).await
             }
             QueueRequest::Clock => Ok(self.clock()),
             QueueRequest::Explain(request) => Box::pin(explain::answer(self, request, until)).await,
-            QueueRequest::AckAndPop(_) => Err(super::not_split()),
+            QueueRequest::AckAndPop(_) => Err(super::unsplit_request_fault()),
         }
     }
 
@@ -215,7 +220,7 @@ impl RaftQueues {
             }
             tokio::task::yield_now().await;
         }
-        Err(Fault::unavailable("the time ran out before all jobs were checked"))
+        Err(Fault::unavailable("the queue audit timed out before all jobs were checked"))
     }
 
     /// The ring: the leader is in charge of all queues.
@@ -238,7 +243,7 @@ impl RaftQueues {
 }
 
 impl Explains for RaftQueues {
-    fn activity_elsewhere(&self, _: &[Name]) -> BoxFuture<'_, Vec<Option<ActivityReport>>> {
+    fn fetch_peer_activity(&self, _: &[Name]) -> BoxFuture<'_, Vec<Option<ActivityReport>>> {
         Box::pin(std::future::ready(Vec::new()))
     }
 
@@ -246,7 +251,7 @@ impl Explains for RaftQueues {
         self.holds_back(queue)
     }
 
-    fn has_figures(&self) -> bool {
+    fn exports_metrics(&self) -> bool {
         self.engine().leader_time().is_some()
     }
 }
@@ -283,7 +288,7 @@ impl LeaderCall for QueueCall<'_> {
     }
 
     async fn here(&self, until: Instant) -> Result<QueueReply, Fault> {
-        self.queues.here((&self.request, self.head.request_id), until).await
+        self.queues.here(&self.request, self.head.request_id, until).await
     }
 
     async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<QueueReply>, Fault> {
@@ -306,7 +311,7 @@ impl Store for Proposer<QueueState> {
         }
     }
 
-    fn late(&self) -> Fault {
+    fn timeout_fault(&self) -> Fault {
         Fault::unknown("the quorum did not confirm the command in time")
     }
 }

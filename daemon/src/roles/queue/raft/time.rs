@@ -49,7 +49,7 @@ impl RaftQueues {
             return Ok(());
         }
         let (any, command) = (Name::parse("queue", "clock")?, Command::SetClock { offset_ms });
-        let set = self.service.execute_command(&any, (&command, None), Duration::ZERO, until);
+        let set = self.service.execute_command(&any, &command, None, Duration::ZERO, until);
         set.await.map(drop).map_err(crate::roles::queue::without_effect)
     }
 }
@@ -57,7 +57,8 @@ impl RaftQueues {
 impl OtherClocks for RaftQueues {
     fn other_clocks(&self) -> Vec<Reading<'_>> {
         let forwarder = self.to_leader.forwarder();
-        // A node that replaces its lost disk is a member twice for a while, but has one clock.
+        // Deduplicate by name: a node that replaces a lost disk is temporarily listed as two
+        // members, but has only one clock.
         let mut names = std::collections::BTreeSet::from([forwarder.node().to_owned()]);
         let members = self.engine().members().into_iter();
         let others = members.filter(|(member, _)| names.insert(member.node.clone()));
@@ -87,7 +88,7 @@ impl ScheduleHost for RaftQueues {
         self.engine().format()
     }
 
-    fn check_room(&self, queue: &Name) -> Result<(), Fault> {
+    fn check_capacity(&self, queue: &Name) -> Result<(), Fault> {
         self.admit_push(queue, 0, false).map(drop)
     }
 

@@ -1,4 +1,4 @@
-//! The commands that wait for Redis, and how they become calls of the script.
+//! Queues the commands that wait for Redis, and batches them into script calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,12 @@ use tokio::time::Instant;
 const CALL_COMMANDS: usize = 200;
 /// Size after which no further command is added to a call.
 const CALL_BYTES: usize = 512 * 1024;
-/// Maximum number of commands of one priority that wait for a call of one queue.
+/// Maximum number of commands of one priority in a queue's backlog.
 pub(super) const BACKLOG: usize = 4_096;
-/// The least size that a call counts for in the [`Window`]: Redis may sync its disk for each.
-const COUNTED_MIN: usize = 8 * 1024;
-/// Longest wait of a command that must take effect only once: half the time for which Redis knows a repetition.
+/// Minimum number of bytes that a call takes from the [`Window`], because Redis may fsync per call.
+const CALL_COST_MIN: usize = 8 * 1024;
+/// Maximum time that a `Once` command may wait in the backlog. This is half the time for which
+/// Redis deduplicates retries.
 const ONCE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(super) type CommandResult = Result<(Outcome, Durability), Fault>;
@@ -32,34 +33,35 @@ pub(super) struct Job {
     pub(super) size: usize,
     pub(super) durability: Option<Durability>,
     pub(super) submitted: Instant,
-    /// Of a pop.
+    /// When the caller stops waiting. Only set for pops.
     pub(super) deadline: Option<Instant>,
     pub(super) reply: oneshot::Sender<CommandResult>,
 }
 
-/// The commands of one queue that wait.
+/// The commands of one queue that have not been sent to Redis yet.
 #[derive(Default)]
 pub(super) struct Backlog(Lanes<Job>);
 
 impl Backlog {
-    /// Adds a command, or refuses it if too many wait.
+    /// Adds a command, or replies with an error if the backlog is full.
     pub(super) fn add(&mut self, queue: &Name, job: Job) {
         let priority = job.command.spec().priority;
         if self.0.len_of(priority) < BACKLOG {
             self.0.push(priority, job.command.order_key(), job);
         } else {
-            drop(job.reply.send(Err(too_many(queue))));
+            drop(job.reply.send(Err(backlog_full_fault(queue))));
         }
     }
 
-    /// Whether a command waits that is no less urgent than `least`.
-    pub(super) fn has(&self, least: Priority) -> bool {
+    /// Returns whether any waiting command is at least as urgent as `least`.
+    pub(super) fn has_pending(&self, least: Priority) -> bool {
         self.0.front(least).is_some()
     }
 
-    /// As many commands as fit into one call, none less urgent than `least`, and all with one durability: pushes
-    /// before pops. `each`: the size of a delivered job.
-    pub(super) fn take_call(&mut self, least: Priority, each: usize) -> Vec<Job> {
+    /// Removes a batch of commands for one script call, with pushes sorted before pops. All have
+    /// the same durability and are at least as urgent as `least`. `job_size` is the estimated size of
+    /// one delivered job.
+    pub(super) fn take_batch(&mut self, least: Priority, job_size: usize) -> Vec<Job> {
         let durability = self.0.front(least).and_then(|job| job.durability);
         let (mut jobs, mut bytes, mut items) = (Vec::new(), 0, 0);
         while jobs.len() < CALL_COMMANDS
@@ -69,8 +71,8 @@ impl Backlog {
             && let Some(job) = self.0.pop(least)
         {
             let touches = job.command.touches();
-            let gives = Kind::of(&job.command) == Kind::Pop;
-            bytes += job.size + if gives { touches.saturating_mul(each) } else { 0 };
+            let is_pop = Kind::of(&job.command) == Kind::Pop;
+            bytes += job.size + if is_pop { touches.saturating_mul(job_size) } else { 0 };
             items = touches.saturating_add(items);
             jobs.push(job);
         }
@@ -79,46 +81,50 @@ impl Backlog {
     }
 }
 
-/// Limits the new work that all queues of a node have under way. They share a connection, on which a renewal
-/// can overtake nothing.
+/// Limits the bytes of new work in flight across all queues of a node. The queues share one
+/// connection, on which a lease renewal cannot overtake earlier calls.
 pub(super) struct Window {
     bytes: Arc<Semaphore>,
-    /// In a Redis Cluster, calls to a master that hangs would hold up the queues of the others.
+    /// Set for Redis Cluster, where calls to one hung master would otherwise fill the window and
+    /// block the queues on other masters.
     is_unlimited: bool,
 }
 
 impl Window {
-    /// Two full calls, which one busy queue has.
+    /// The window's capacity: two full calls, which is what one busy queue has in flight.
     const BYTES: usize = 2 * CALL_BYTES;
 
     pub(super) fn new(is_unlimited: bool) -> Self {
         Self { bytes: Arc::new(Semaphore::new(Self::BYTES)), is_unlimited }
     }
 
-    fn share_of(&self, jobs: &[Job]) -> u32 {
-        let work = jobs.iter().filter(|job| job.is_work()).map(|job| job.size);
+    fn permits_for(&self, jobs: &[Job]) -> u32 {
+        let work = jobs.iter().filter(|job| job.needs_window_permit()).map(|job| job.size);
         let bytes = work.reduce(usize::saturating_add).filter(|_| !self.is_unlimited);
-        u32::try_from(bytes.map_or(0, |bytes| bytes.clamp(COUNTED_MIN, CALL_BYTES))).unwrap_or(0)
+        u32::try_from(bytes.map_or(0, |bytes| bytes.clamp(CALL_COST_MIN, CALL_BYTES))).unwrap_or(0)
     }
 
-    /// The permit to send these commands now, which must be kept until they are answered.
+    /// Tries to reserve window capacity for `jobs`. Hold the permit until Redis has replied.
     pub(super) fn try_admit(&self, jobs: &[Job]) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.bytes).try_acquire_many_owned(self.share_of(jobs)).ok()
+        Arc::clone(&self.bytes).try_acquire_many_owned(self.permits_for(jobs)).ok()
     }
 
-    /// Waits for that permit.
+    /// Waits until the window has capacity for `jobs`, and returns the permit.
     pub(super) fn admit(
         &self,
         jobs: &[Job],
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
-        Arc::clone(&self.bytes).acquire_many_owned(self.share_of(jobs)).map(Result::ok)
+        Arc::clone(&self.bytes).acquire_many_owned(self.permits_for(jobs)).map(Result::ok)
     }
 }
 
 impl Job {
-    /// Refuses it if it has waited so long, as in a node that was paused, that another node may have carried it out
-    /// and Redis may have forgotten that. It would then undo what was done since.
-    pub(super) fn unless_overdue(self, now: Instant) -> Option<Self> {
+    /// Fails a `Once` command that has waited too long, for example because this node was paused.
+    /// Returns any other command unchanged.
+    ///
+    /// Another node may have executed the command, and Redis may no longer deduplicate it.
+    /// Executing it again could undo later changes.
+    pub(super) fn reject_if_overdue(self, now: Instant) -> Option<Self> {
         let waited = now.saturating_duration_since(self.submitted);
         if waited > ONCE_WAIT_MAX && matches!(self.command, Command::Once { .. }) {
             let fault = Fault::unavailable("the command has waited too long for Redis");
@@ -128,18 +134,19 @@ impl Job {
         Some(self)
     }
 
-    /// Whether it may take hundreds of calls, which other commands shall not wait for.
+    /// Returns whether the command may need hundreds of script calls. Such a command must not delay
+    /// others.
     pub(super) fn is_long(&self) -> bool {
         dsync_core::queue::redis::is_long(&self.command)
     }
 
-    /// Whether it must wait for the [`Window`].
-    pub(super) fn is_work(&self) -> bool {
+    /// Returns whether the command counts toward the [`Window`].
+    pub(super) fn needs_window_permit(&self) -> bool {
         self.command.spec().priority >= Priority::LargeRelease
     }
 }
 
-pub(super) fn too_many(queue: &Name) -> Fault {
+pub(super) fn backlog_full_fault(queue: &Name) -> Fault {
     let text = format!(
         "{BACKLOG} commands for queue {queue} are already waiting for Redis; this one was refused"
     );
@@ -156,7 +163,7 @@ mod tests {
         let refusal = |command: Command, waited: Duration| {
             let (command, (reply, mut answer)) = (command.once(&queue, 1), oneshot::channel());
             let job = Job { command, size: 0, durability: None, submitted, deadline: None, reply };
-            let is_refused = job.unless_overdue(submitted + waited).is_none();
+            let is_refused = job.reject_if_overdue(submitted + waited).is_none();
             is_refused.then(|| answer.try_recv().unwrap().unwrap_err())
         };
         let known_for = Command::Purge.known_for();

@@ -33,11 +33,12 @@ impl Confirmation {
 pub(super) async fn execute_command(
     inner: &Inner,
     queue: &Name,
-    (commands, deadline): (&[Command], Option<Instant>),
+    commands: &[Command],
+    deadline: Option<Instant>,
     wanted: Option<Durability>,
 ) -> Result<(ScriptResult, Confirmation), Fault> {
     let mut calls = Calls::new(inner.link.format(), queue, commands)
-        .with_deadline(deadline.map(|deadline| inner.clocks.at(queue, deadline)));
+        .with_deadline(deadline.map(|deadline| inner.clocks.redis_time_at(queue, deadline)));
     let mut confirmation = Confirmation::default();
     loop {
         let (reply, written) = match send(inner, &calls.call(None), wanted).await {
@@ -53,7 +54,7 @@ pub(super) async fn execute_command(
             confirmation.last = written;
         }
         let done = calls.read(reply).map_err(|why| nonsense(&why))?;
-        inner.clocks.hear(queue, done.now_ms);
+        inner.clocks.record_time(queue, done.now_ms);
         if !done.again {
             return Ok((done, confirmation));
         }

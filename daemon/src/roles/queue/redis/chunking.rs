@@ -22,10 +22,10 @@ impl Store for Dispatch {
     }
 
     async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, Fault> {
-        self.submit_by(&queue, command, (None, Some(deadline))).await.map(|(outcome, _)| outcome)
+        self.submit_by(&queue, command, None, Some(deadline)).await.map(|(outcome, _)| outcome)
     }
 
-    fn late(&self) -> Fault {
+    fn timeout_fault(&self) -> Fault {
         self.link().silent(Fault::unknown, "did not confirm the command in time")
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::alarms::Alarms;
-use super::backlog::{BACKLOG, Backlog, CommandResult, Job, Window, too_many};
+use super::backlog::{BACKLOG, Backlog, CommandResult, Job, Window, backlog_full_fault};
 use super::calls::{Confirmation, average, execute_command, stores_large_replies};
 use super::clocks::Clocks;
 use crate::roles::queue::waiting::Waiting;
@@ -39,7 +39,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// down.
 const AGAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Commands that may be sent, with their part of the [`Window`].
+/// A batch of commands that is ready to be sent, with its [`Window`] permit.
 type Admitted = (Vec<Job>, Option<OwnedSemaphorePermit>);
 
 /// Requests to a dispatcher.
@@ -77,7 +77,8 @@ impl std::fmt::Debug for Dispatch {
 impl Dispatch {
     pub(super) fn new(
         link: RedisLink,
-        (waiting, metrics): (Waiting, Arc<Metrics>),
+        waiting: Waiting,
+        metrics: Arc<Metrics>,
         shared: Box<dyn Fn(&Name) -> bool + Send + Sync>,
     ) -> Self {
         let script = Script::new(&COMMANDS);
@@ -107,15 +108,16 @@ impl Dispatch {
         command: Command,
         durability: Option<Durability>,
     ) -> CommandResult {
-        self.submit_by(queue, command, (durability, None)).await
+        self.submit_by(queue, command, durability, None).await
     }
 
-    /// The same with the deadline of a pop.
+    /// Like `submit_durably`, but with an optional deadline for a pop.
     pub(super) async fn submit_by(
         &self,
         queue: &Name,
         command: Command,
-        (durability, deadline): (Option<Durability>, Option<Instant>),
+        durability: Option<Durability>,
+        deadline: Option<Instant>,
     ) -> CommandResult {
         let (reply, answer) = oneshot::channel();
         let (size, submitted) = (command.size(), Instant::now());
@@ -157,7 +159,7 @@ impl Dispatch {
                 // It ended because it was idle.
                 Err(mpsc::error::TrySendError::Closed(request)) => request,
                 Err(mpsc::error::TrySendError::Full(_)) => {
-                    return Err(too_many(queue));
+                    return Err(backlog_full_fault(queue));
                 }
             },
         };
@@ -231,7 +233,7 @@ impl Task {
     async fn run(mut self) {
         let mut in_flight = FuturesUnordered::new();
         let (mut writing, mut confirming) = (FuturesUnordered::new(), FuturesUnordered::new());
-        // New work that waits for the window: one call at most, and more urgent commands pass it.
+        // At most one batch waits for window capacity. More urgent commands overtake it.
         let mut held = FuturesUnordered::new();
         loop {
             if in_flight.len() < IN_FLIGHT && !self.closed && self.look_is_due() {
@@ -242,14 +244,15 @@ impl Task {
                 continue;
             }
             let least = if held.is_empty() { Priority::Work } else { Priority::Release };
-            if in_flight.len() < IN_FLIGHT && self.plain.has(least) {
+            if in_flight.len() < IN_FLIGHT && self.plain.has_pending(least) {
                 let (ready, waits) = self.next_calls(least);
                 in_flight.extend(ready.into_iter().map(|admitted| self.call(admitted)));
                 held.extend(waits);
                 continue;
             }
-            if writing.is_empty() && confirming.is_empty() && self.safe.has(Priority::Work) {
-                let jobs = self.safe.take_call(Priority::Work, 0);
+            if writing.is_empty() && confirming.is_empty() && self.safe.has_pending(Priority::Work)
+            {
+                let jobs = self.safe.take_batch(Priority::Work, 0);
                 writing.push(write(Arc::clone(&self.inner), self.queue.clone(), jobs));
             }
             let quiet = in_flight.len() + held.len() + writing.len() + confirming.len() == 0;
@@ -268,10 +271,10 @@ impl Task {
                 Some(()) = confirming.next(), if !confirming.is_empty() => {}
                 request = self.asks.recv(), if !self.closed => match request {
                     Some(request) => {
-                        self.take(request);
+                        self.accept_request(request);
                         // A pop that came with an ack has a task of its own, and is a step behind.
                         tokio::task::yield_now().await;
-                        self.take_what_is_there();
+                        self.drain_requests();
                     }
                     None => self.closed = true,
                 },
@@ -288,18 +291,19 @@ impl Task {
         call(Arc::clone(&self.inner), self.queue.clone(), jobs).inspect(|_| drop(permit))
     }
 
-    /// The calls that can be made now, and new work that must wait for the window.
+    /// Takes the next batch, and splits it into ready calls and work that waits for the window.
     fn next_calls(
         &mut self,
         least: Priority,
     ) -> (Vec<Admitted>, Option<BoxFuture<'static, Admitted>>) {
-        let jobs = self.plain.take_call(least, self.each);
+        let jobs = self.plain.take_batch(least, self.each);
         let (long, short): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(Job::is_long);
         let (mut ready, mut waits) = (Vec::new(), None);
         if let Some(permit) = self.inner.window.try_admit(&short) {
             ready.push((short, Some(permit)));
         } else {
-            let (work, urgent): (Vec<Job>, Vec<Job>) = short.into_iter().partition(Job::is_work);
+            let (work, urgent): (Vec<Job>, Vec<Job>) =
+                short.into_iter().partition(Job::needs_window_permit);
             ready.push((urgent, None));
             waits = Some(self.inner.window.admit(&work).map(|permit| (work, permit)).boxed());
         }
@@ -337,7 +341,7 @@ impl Task {
         self.used.elapsed() >= IDLE && self.due.is_none() && !self.look && !self.is_awaited()
     }
 
-    fn take(&mut self, request: DispatchRequest) {
+    fn accept_request(&mut self, request: DispatchRequest) {
         let DispatchRequest::Do(job) = request else {
             self.look = true;
             return;
@@ -347,9 +351,9 @@ impl Task {
         backlog.add(&self.queue, job);
     }
 
-    fn take_what_is_there(&mut self) {
+    fn drain_requests(&mut self) {
         while let Ok(request) = self.asks.try_recv() {
-            self.take(request);
+            self.accept_request(request);
         }
     }
 
@@ -382,10 +386,10 @@ impl Task {
 /// Calls the script with these commands and answers each of them. Returns the result of the call.
 async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
     let looked = jobs.is_empty();
-    // The pops that have more time ask again.
+    // Use the earliest deadline. If it passes, pops with a later deadline are retried.
     let deadline = jobs.iter().filter_map(|job| job.deadline).min();
     let (commands, replies) = split(jobs);
-    match execute_command(&inner, &queue, (&commands, deadline), None).await {
+    match execute_command(&inner, &queue, &commands, deadline, None).await {
         Ok((mut done, _)) => {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
             let each = average(&outcomes);
@@ -416,8 +420,8 @@ impl Unconfirmed {
     }
 }
 
-/// Calls the script with commands that must reach one durability. Its information about the queue
-/// is used immediately.
+/// Calls the script with commands that all require the same durability. The queue state in the
+/// reply is used immediately.
 async fn write(
     inner: Arc<Inner>,
     queue: Name,
@@ -425,7 +429,7 @@ async fn write(
 ) -> (CallResult, Option<Unconfirmed>) {
     let wanted = jobs.first().and_then(|job| job.durability);
     let (commands, replies) = split(jobs);
-    match execute_command(&inner, &queue, (&commands, None), wanted).await {
+    match execute_command(&inner, &queue, &commands, None, wanted).await {
         Ok((mut done, written)) => {
             let outcomes = std::mem::take(&mut done.outcomes);
             let outcomes = answers(&inner, &commands, outcomes, done.full);
@@ -446,10 +450,10 @@ async fn write(
 
 type Replies = Vec<oneshot::Sender<CommandResult>>;
 
-/// The commands that are sent now, and where their answers go.
+/// Fails overdue commands, and returns the remaining commands and their reply channels.
 fn split(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
     let now = Instant::now();
-    let timely = jobs.into_iter().filter_map(|job| job.unless_overdue(now));
+    let timely = jobs.into_iter().filter_map(|job| job.reject_if_overdue(now));
     timely.map(|job| (job.command, job.reply)).unzip()
 }
 

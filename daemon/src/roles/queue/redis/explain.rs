@@ -1,4 +1,5 @@
-//! With Redis any node may serve a consumer, so an explanation asks all of them what they have seen.
+//! Queue diagnostics for Redis. Any node may serve a consumer, so activity is collected from all
+//! nodes.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use tokio::time::{Instant, timeout_at};
 use super::RedisQueues;
 use crate::roles::queue::explain::{Explains, answer};
 
-/// How long another node has to answer.
-const ANSWER: Duration = Duration::from_millis(900);
+/// Timeout for fetching another node's activity report.
+const PEER_TIMEOUT: Duration = Duration::from_millis(900);
 
 impl RedisQueues {
     pub(super) async fn explain(
@@ -27,8 +28,12 @@ impl RedisQueues {
         answer(self, &request, until).await
     }
 
-    async fn activity_at(&self, address: String, queues: &[Name]) -> Option<ActivityReport> {
-        let (head, until) = (RequestHeader::default(), Instant::now() + ANSWER);
+    async fn fetch_activity_from(
+        &self,
+        address: String,
+        queues: &[Name],
+    ) -> Option<ActivityReport> {
+        let (head, until) = (RequestHeader::default(), Instant::now() + PEER_TIMEOUT);
         let request = QueueRequest::Explain(Explain::Activity(queues.to_vec()));
         let asking = self.forwarder.forward_request(&address, &head, request, until);
         let reply = timeout_at(until, asking).await.ok()?.ok()?.result.ok()?;
@@ -37,20 +42,20 @@ impl RedisQueues {
 }
 
 impl Explains for RedisQueues {
-    fn activity_elsewhere<'a>(
+    fn fetch_peer_activity<'a>(
         &'a self,
         queues: &'a [Name],
     ) -> BoxFuture<'a, Vec<Option<ActivityReport>>> {
         let members = self.ring(None).members.into_iter();
         let others = members.filter(|one| one.live && one.node != self.forwarder.node());
-        Box::pin(join_all(others.map(|one| self.activity_at(one.address, queues))))
+        Box::pin(join_all(others.map(|one| self.fetch_activity_from(one.address, queues))))
     }
 
     fn is_memory_full(&self, _: &Name) -> bool {
         false
     }
 
-    fn has_figures(&self) -> bool {
+    fn exports_metrics(&self) -> bool {
         self.members.owner_elsewhere(0).is_none()
     }
 }

@@ -1,4 +1,4 @@
-//! Trims history when Redis nears its `maxmemory`, and explains the pushes that it refuses.
+//! Trims history when Redis nears its `maxmemory`, and adds advice to out-of-memory errors.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use crate::roles::queue::{BUDGET, explain};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a refused push waits for trimming.
 const TRIM_WAIT: Duration = Duration::from_secs(2);
-/// After a round that found nothing to trim, the next one waits this many times as long as it took, up to [`TRIM_WAIT`].
+/// After a round that trimmed nothing, back off for this multiple of the round's duration, up to
+/// [`TRIM_WAIT`].
 const IDLE_FACTOR: u32 = 10;
 
 /// The result of the last round of trimming.
@@ -27,7 +28,7 @@ const IDLE_FACTOR: u32 = 10;
 pub(super) struct LastTrim {
     freed_at: Option<Instant>,
     idle_until: Option<Instant>,
-    /// `None` if the queues take only a small part of Redis.
+    /// The largest consumer of memory, or `None` if the queues use only a small part of Redis.
     largest: Option<LargestUse>,
 }
 
@@ -36,8 +37,8 @@ pub(super) fn is_out_of_memory(fault: &Fault) -> bool {
 }
 
 impl RedisQueues {
-    /// Trims history before Redis is full, because the cache may share it. It never returns.
-    pub(super) async fn keep_trimming(self) {
+    /// Trims history before Redis is full, because the cache may share the server. Never returns.
+    pub(super) async fn run_trim_loop(self) {
         loop {
             sleep(CHECK_INTERVAL).await;
             let is_short = self.redis_memory().is_some_and(|(used, budget)| budget.is_short(used));
@@ -47,11 +48,12 @@ impl RedisQueues {
         }
     }
 
-    /// Tries to free memory for a push that was `sent` at that time, and refused.
+    /// Tries to free memory after Redis refused a push. `sent` is when the push was sent.
     ///
     /// # Errors
-    /// The final refusal, if no memory was freed since then, or the push was already retried.
-    pub(super) async fn make_room(
+    /// Returns a non-retryable error if no memory was freed since `sent`, or if the push was
+    /// already retried.
+    pub(super) async fn free_memory_for_push(
         &self,
         sent: Instant,
         refusal: Fault,
@@ -108,7 +110,7 @@ impl RedisQueues {
 
     async fn memory_by_queue(&self, until: Instant) -> Result<Vec<(Name, QueueMemory)>, Fault> {
         let names: Vec<Name> =
-            explain::list(self, until).await?.into_iter().map(|it| it.queue).collect();
+            explain::list_queues(self, until).await?.into_iter().map(|it| it.queue).collect();
         let mut all = Vec::new();
         for page in names.chunks(BATCH_MAX) {
             if let QueryResult::Memory(found) =

@@ -72,7 +72,8 @@ pub struct RedisQueues {
     reads: Arc<(Script, Script)>,
     time_of_day: Arc<TimeOfDay>,
     started: Instant,
-    /// Set while most other queue nodes use another store. They would never see what this node writes.
+    /// Set while most other queue nodes use a different store, and so would never see this node's
+    /// writes.
     pub store_mismatch: Arc<AtomicBool>,
     last_trim: Arc<tokio::sync::Mutex<memory::LastTrim>>,
     forwarder: Arc<Forwarder>,
@@ -99,7 +100,8 @@ impl RedisQueues {
         link: RedisLink,
         me: NodeIdentity,
         forwarder: Arc<Forwarder>,
-        (stopping, metrics): (CancellationToken, Arc<Metrics>),
+        stopping: CancellationToken,
+        metrics: Arc<Metrics>,
     ) -> Result<Self, Explanation> {
         let NodeIdentity { node, incarnation, address } = me;
         let members =
@@ -108,7 +110,7 @@ impl RedisQueues {
         let ring = members.clone();
         let shared = move |queue: &Name| ring.is_shared(partition_of(queue));
         let dispatch =
-            Dispatch::new(link.clone(), (waiting.clone(), Arc::clone(&metrics)), Box::new(shared));
+            Dispatch::new(link.clone(), waiting.clone(), Arc::clone(&metrics), Box::new(shared));
         spawn(hear_wakes(link.clone(), dispatch.clone()));
         let queues = Self {
             service: QueueService::new(dispatch, waiting, metrics),
@@ -126,7 +128,7 @@ impl RedisQueues {
         let stop = &queues.stopping;
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().renew_alarms()));
-        spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_trimming()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_trim_loop()));
         Ok(queues)
     }
 
@@ -190,7 +192,7 @@ impl RedisQueues {
         self.service.waiting.count()
     }
 
-    /// Current problems.
+    /// Returns the current problems with the Redis connection and with this node's name.
     pub fn problems(&self) -> Vec<Problem> {
         self.link
             .problem()
@@ -255,12 +257,14 @@ impl RedisQueues {
                 self.forwarder.answer(Ok(QueueReply::Ring(self.ring(queue.as_ref()))))
             }
             QueueRequest::Schedule { queue, request } => {
-                Box::pin(self.schedule(head, (queue, request), until)).await
+                Box::pin(self.schedule(head, queue, request, until)).await
             }
             QueueRequest::Explain(request) => {
                 self.forwarder.answer(Box::pin(self.explain(request, until)).await)
             }
-            QueueRequest::AckAndPop(_) => self.forwarder.answer(Err(super::not_split())),
+            QueueRequest::AckAndPop(_) => {
+                self.forwarder.answer(Err(super::unsplit_request_fault()))
+            }
             QueueRequest::Clock => {
                 self.forwarder.answer(Ok(QueueReply::Clock { wall_ms: self.forwarder.wall_ms() }))
             }
@@ -287,9 +291,10 @@ impl RedisQueues {
             let owner = self.members.owner_elsewhere(partition).filter(|_| elsewhere);
             let answer = match owner {
                 Some((owner, address)) => {
-                    let handing_on = self.forward_request((&owner, &address), head, pending, until);
+                    let handing_on = self.forward_request(&owner, &address, head, pending, until);
                     let sent = Box::pin(handing_on).await;
-                    let silent = || Fault::unknown(format!("{owner} is no longer in charge"));
+                    let silent =
+                        || Fault::unknown(format!("node {owner} no longer owns the queue"));
                     // If the node in charge cannot serve it, this one may; unless the ring has changed.
                     elsewhere = sent.is_none();
                     sent.unwrap_or_else(|| self.forwarder.answer(Err(silent())))
@@ -307,7 +312,7 @@ impl RedisQueues {
                 _ => return answer,
             };
             if memory::is_out_of_memory(&fault) {
-                match Box::pin(self.make_room(begun + sent, fault, has_trimmed)).await {
+                match Box::pin(self.free_memory_for_push(begun + sent, fault, has_trimmed)).await {
                     Ok(()) => has_trimmed = true,
                     Err(refusal) => return self.forwarder.answer(Err(unknown.worst(refusal))),
                 }
@@ -325,7 +330,8 @@ impl RedisQueues {
     /// `None`: the node is no longer in charge, and may not answer.
     async fn forward_request(
         &self,
-        (owner, address): (&Name, &str),
+        owner: &Name,
+        address: &str,
         head: &RequestHeader,
         pending: &PendingCommand,
         until: Instant,
@@ -364,7 +370,7 @@ impl RedisQueues {
             let named = super::serve::named(&pending.queue, command, self.once(pending));
             let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
             let done = tokio::time::timeout_at(until, push).await;
-            let done = done.unwrap_or_else(|_| Err(self.service.late()));
+            let done = done.unwrap_or_else(|_| Err(self.service.timeout_fault()));
             let checked = done.and_then(|(outcome, durability)| {
                 let outcome = outcome.into_result()?;
                 self.service.count_command(&pending.queue, command, &outcome);
@@ -374,8 +380,8 @@ impl RedisQueues {
         }
         let me = self.members.owner(partition_of(&pending.queue));
         let moved = self.moved(&pending.queue, |now| now != me.as_ref());
-        let command = (command, self.once(pending));
-        let done = self.service.execute_command(&pending.queue, command, wait, until);
+        let request = self.once(pending);
+        let done = self.service.execute_command(&pending.queue, command, request, wait, until);
         tokio::select! {
             biased;
             done = done => Some(done.map(|outcome| {
@@ -405,7 +411,7 @@ impl RedisQueues {
         // A new store raises its format by itself, within moments.
         if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
             let early = || self.link.silent(Fault::unavailable, "is not ready yet");
-            // Whatever keeps this node from Redis, another one may reach it.
+            // Always retryable, because another node may be able to reach Redis.
             return Err(Fault { retryable: true, ..self.link.problem().unwrap_or_else(early) });
         }
         Err(super::needs_upgrade(spec))

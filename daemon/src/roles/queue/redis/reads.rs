@@ -12,10 +12,10 @@ use crate::roles::queue::without_effect;
 use crate::store::redis::Script;
 
 /// Maximum number of calls in parallel for one query, so that other requests are not delayed.
-const READS_TOGETHER: usize = 8;
+const READ_CONCURRENCY: usize = 8;
 
 impl RedisQueues {
-    /// Processes the expired leases and delays of a queue. Returns the time of Redis.
+    /// Processes the expired leases and delays of a queue. Returns the current Redis time.
     pub(super) async fn sweep(&self, queue: &Name) -> Result<Option<u64>, Fault> {
         let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
         let swept = self.link.run(&self.reads.0, &sweep).await.map_err(without_effect)?;
@@ -31,7 +31,7 @@ impl RedisQueues {
         let reads = &self.reads.1;
         let calls = encode_query(query, None);
         let mut replies = Vec::with_capacity(calls.len());
-        for some in calls.chunks(READS_TOGETHER) {
+        for some in calls.chunks(READ_CONCURRENCY) {
             for parts in join_all(some.iter().map(|call| self.read_all(reads, call))).await {
                 replies.extend(parts.map_err(without_effect)?);
             }

@@ -27,7 +27,8 @@ impl RedisQueues {
     pub(super) async fn schedule(
         &self,
         head: &RequestHeader,
-        (queue, request): (Name, ScheduleRequest),
+        queue: Name,
+        request: ScheduleRequest,
         until: Instant,
     ) -> NodeAnswer<QueueReply> {
         let owner = self.members.owner_elsewhere(partition_of(&queue)).filter(|_| head.hops == 0);
@@ -44,7 +45,7 @@ impl RedisQueues {
         }
         let here = async {
             self.check_format(request.spec())?;
-            schedules::answer(self, &queue, (&request, head.request_id), until).await
+            schedules::answer(self, &queue, &request, head.request_id, until).await
         };
         let doubted = |fault: Fault| {
             let effect =
@@ -104,7 +105,7 @@ impl ScheduleHost for RedisQueues {
     }
 
     /// The script refuses jobs while Redis is full.
-    fn check_room(&self, _: &Name) -> Result<(), Fault> {
+    fn check_capacity(&self, _: &Name) -> Result<(), Fault> {
         Ok(())
     }
 

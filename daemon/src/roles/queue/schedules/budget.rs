@@ -1,5 +1,5 @@
-//! Limits how long schedules compute at a time. They do so on the thread that also sends the heartbeats of Raft, and
-//! after an outage all of them are due at once.
+//! Limits how long schedule evaluation runs without a pause. It shares a thread with Raft
+//! heartbeats, and after an outage all schedules are due at once.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -7,18 +7,19 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-/// Steps of the calendar after which all schedules pause: a millisecond or two.
+/// Number of calendar steps between pauses. This takes one or two milliseconds.
 const STEPS_MAX: usize = 1_000;
-/// What a piece of work counts for besides its steps: it reads a record and an expression.
-const PIECE: usize = 20;
-/// Long enough for the thread to look at its sockets and timers.
+/// Fixed cost of one evaluation, in steps, for reading the record and the cron expression.
+const BASE_STEPS: usize = 20;
+/// Length of a pause, which lets the thread poll its sockets and timers.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The budget of one node.
+/// Counts the calendar steps that all queues of a node have computed since the last pause.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Budget(Arc<Mutex<usize>>);
 
-/// The part of one queue. Queues take turns, so one that is on time waits for few pieces of the others.
+/// One queue's handle to the [`Budget`]. Queues take turns, so a queue that is on time does not
+/// wait for another queue's whole backlog.
 #[derive(Debug)]
 pub(super) struct Share(Mutex<Budget>);
 
@@ -29,7 +30,7 @@ impl Budget {
 }
 
 impl Share {
-    /// Does a piece of work, which counts its steps, when it has its turn.
+    /// Waits for this queue's turn, then runs `work`, which must add its steps to the counter.
     pub(super) async fn spend<T>(&self, work: impl FnOnce(&Cell<usize>) -> T) -> T {
         let budget = self.0.lock().await;
         let mut spent = budget.0.lock().await;
@@ -37,7 +38,7 @@ impl Share {
             tokio::time::sleep(PAUSE).await;
             *spent = 0;
         }
-        let steps = Cell::new(PIECE);
+        let steps = Cell::new(BASE_STEPS);
         let result = work(&steps);
         *spent += steps.get();
         result

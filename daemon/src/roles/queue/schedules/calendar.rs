@@ -18,29 +18,34 @@ static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundl
 /// The times of a schedule.
 #[derive(Debug)]
 pub enum Times {
-    /// Those of an expression, in a zone.
+    /// The times that match a cron expression in a time zone.
     Cron(Box<Cron>, TimeZone),
-    /// None, as on 30 February. A search would go through three thousand years.
+    /// An expression that never matches, such as 30 February. This is a separate case because a
+    /// search for the next match would scan three thousand years.
     Never,
     /// The multiples of an interval.
     Every {
-        /// The interval.
+        /// The interval in milliseconds.
         interval_ms: u64,
     },
 }
 
 impl Times {
-    /// Reads a timing.
+    /// Parses the timing of a schedule.
     ///
     /// # Errors
-    /// Its expression or its zone is not valid.
+    /// Fails if the cron expression or the time zone is invalid.
     pub fn of(timing: &Timing) -> Result<Self, Fault> {
         match timing {
             Timing::Every { interval_ms } => Ok(Self::Every { interval_ms: *interval_ms }),
             Timing::Cron { expression, zone } => {
-                let zone = ZONES.get(zone).map_err(|_| no_zone(zone))?;
+                let zone = ZONES.get(zone).map_err(|_| unknown_zone_fault(zone))?;
                 let cron = parse(expression, true)?;
-                Ok(if has_a_date(&cron) { Self::Cron(Box::new(cron), zone) } else { Self::Never })
+                Ok(if matches_any_date(&cron) {
+                    Self::Cron(Box::new(cron), zone)
+                } else {
+                    Self::Never
+                })
             }
         }
     }
@@ -61,29 +66,31 @@ impl Times {
     }
 }
 
-fn no_zone(zone: &str) -> Fault {
+fn unknown_zone_fault(zone: &str) -> Fault {
     Fault::new(Code::InvalidArgument, format!("there is no time zone {zone:?}"))
         .hint("use a name such as Europe/Berlin, America/New_York or UTC")
 }
 
-/// Checks what only a new schedule must meet: those that are stored go on as they were read.
-pub(super) fn check_new(timing: &Timing, format: Format) -> Result<(), Fault> {
+/// Runs the checks that apply only to new schedules. Stored schedules keep working as before.
+pub(super) fn check_new_timing(timing: &Timing, format: Format) -> Result<(), Fault> {
     let Timing::Cron { expression, zone } = timing else { return Ok(()) };
-    // The library has this name for a zone that it does not know, and takes it for UTC.
+    // The time zone library uses this name for unknown zones, and treats it as UTC.
     if zone.eq_ignore_ascii_case("Etc/Unknown") {
-        return Err(no_zone(zone));
+        return Err(unknown_zone_fault(zone));
     }
     if !format.has(Rule::CronStepsWithoutRange)
         && parse(expression, false).is_err()
         && parse(expression, true).is_ok()
     {
         let text = "a step without a range, as in 0/5, needs the latest format: finish the upgrade of the queue nodes first";
-        return Err(Fault::new(Code::Incompatible, text).hint("or write the range, as in 0-59/5"));
+        return Err(Fault::new(Code::Incompatible, text)
+            .hint("alternatively, use an explicit range, as in 0-59/5"));
     }
     Ok(())
 }
 
-/// The fields of an expression, what each may have, and its last value. Sunday is the first day, as in Kubernetes.
+/// The name, allowed values and last value of each cron field. The week starts on Sunday, as in
+/// Kubernetes.
 const FIELDS: [(&str, &str, &str); 5] = [
     ("minute", "0 to 59", "59"),
     ("hour", "0 to 23", "23"),
@@ -92,8 +99,8 @@ const FIELDS: [(&str, &str, &str); 5] = [
     ("day of the week", "0 to 7, or sun to sat", "6"),
 ];
 
-/// A field with `N-last/step` for each `N/step`.
-fn with_ranges(field: &str, last: &str) -> String {
+/// Rewrites each `N/step` in a cron field as `N-last/step`.
+fn expand_open_steps(field: &str, last: &str) -> String {
     let is_value =
         |text: &str| !text.is_empty() && text.chars().all(|one| one.is_ascii_alphanumeric());
     let parts = field.split(',').map(|part| match part.split_once('/') {
@@ -103,22 +110,27 @@ fn with_ranges(field: &str, last: &str) -> String {
     parts.collect::<Vec<_>>().join(",")
 }
 
-/// Names the first field that cannot be read by itself, as it is in `read`, and says what it may be.
-fn wrong_field(parser: CronParser, fields: &[&str], read: &[String]) -> Option<(String, String)> {
+/// Finds the first cron field that fails to parse on its own, and returns a message and a hint.
+/// `fields` holds the user's text, and `read` the same fields as passed to the parser.
+fn find_invalid_field(
+    parser: CronParser,
+    fields: &[&str],
+    read: &[String],
+) -> Option<(String, String)> {
     fields.iter().zip(read).zip(FIELDS).enumerate().find_map(
         |(at, ((field, read), (name, values, _)))| {
             let alone: Vec<_> =
                 (0..FIELDS.len()).map(|one| if one == at { read } else { "*" }).collect();
             parser.parse(&alone.join(" ")).err()?;
-            let hint = format!(
-                "use {values}; a range goes upward, so write one that wraps as two, as in 22-23,0-6"
-            );
-            Some((format!("its {name} cannot be {field:?}"), hint))
+            let hint =
+                format!("use {values}; split a range that wraps around into two, as in 22-23,0-6");
+            Some((format!("invalid {name} {field:?}"), hint))
         },
     )
 }
 
-/// `open_steps`: `N/step` is taken as a range from N to the end of its field.
+/// Parses a cron expression. With `open_steps`, `N/step` is accepted as a range from N to the last
+/// value of the field.
 fn parse(expression: &str, open_steps: bool) -> Result<Cron, Fault> {
     let refused = |why: &str, hint: &str| {
         Fault::new(Code::InvalidArgument, format!("{expression:?} is not a cron expression: {why}"))
@@ -127,21 +139,21 @@ fn parse(expression: &str, open_steps: bool) -> Result<Cron, Fault> {
     let invalid = |why: String| {
         refused(
             &why,
-            "give minute, hour, day of the month, month and day of the week, as in '0 3 * * 1-5'",
+            "specify minute, hour, day of the month, month and day of the week, as in '0 3 * * 1-5'",
         )
     };
     let fields: Vec<&str> = expression.split_whitespace().collect();
     let (wild_time, wild_day) = match fields.as_slice() {
         [first, ..] if first.starts_with("CRON_TZ=") || first.starts_with("TZ=") => {
             return Err(refused(
-                "it names a time zone",
-                "leave that out, and give the zone with --tz",
+                "a time zone prefix is not supported",
+                "remove the prefix, and set the time zone with --tz",
             ));
         }
         [first, ..] if first.eq_ignore_ascii_case("@every") => {
             return Err(refused(
-                "it is an interval",
-                "give that with --every, in place of the expression",
+                "@every intervals are not supported",
+                "use --every instead of a cron expression",
             ));
         }
         [word] if word.starts_with('@') => (word.eq_ignore_ascii_case("@hourly"), true),
@@ -156,17 +168,19 @@ fn parse(expression: &str, open_steps: bool) -> Result<Cron, Fault> {
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
     let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
     let closed = |(field, (.., last)): (&&str, (_, _, &str))| {
-        if open_steps { with_ranges(field, last) } else { (*field).to_owned() }
+        if open_steps { expand_open_steps(field, last) } else { (*field).to_owned() }
     };
     let closed: Vec<String> = fields.iter().zip(FIELDS).map(closed).collect();
     parser.parse(&closed.join(" ")).map_err(|error| {
-        let field = wrong_field(parser, &fields, &closed).filter(|_| fields.len() == FIELDS.len());
+        let field =
+            find_invalid_field(parser, &fields, &closed).filter(|_| fields.len() == FIELDS.len());
         field.map_or_else(|| invalid(error.to_string()), |(why, hint)| refused(&why, &hint))
     })
 }
 
-/// In 28 years, every date falls on every day of the week.
-fn has_a_date(cron: &Cron) -> bool {
+/// Returns whether the expression matches any date. Checking 28 years is enough, because in that
+/// time every date falls on every day of the week.
+fn matches_any_date(cron: &Cron) -> bool {
     let matches = |date: Date| {
         let number = |part: i8| u32::from(part.unsigned_abs());
         let weekday =
@@ -255,7 +269,7 @@ mod tests {
         times("/5 * * * *", "UTC").unwrap_err();
         let check = |expression: &str, zone: &str, format| {
             let timing = Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() };
-            check_new(&timing, Format(format)).err().map(|fault| fault.code)
+            check_new_timing(&timing, Format(format)).err().map(|fault| fault.code)
         };
         assert_eq!(check("0/5 * * * *", "UTC", 3), Some(Code::Incompatible));
         assert_eq!([check("0/5 * * * *", "UTC", 4), check("*/5 * * * *", "UTC", 3)], [None; 2]);
@@ -267,8 +281,8 @@ mod tests {
         for (bad, message, hint) in [
             ("CRON_TZ=Asia/Tokyo 0 6 * * *", "time zone", "--tz"),
             ("@every 5m", "interval", "--every"),
-            ("0 23-6 * * *", r#"its hour cannot be "23-6""#, "22-23,0-6"),
-            ("0 9 * * Monday", r#"its day of the week cannot be "Monday""#, "sun to sat"),
+            ("0 23-6 * * *", r#"invalid hour "23-6""#, "22-23,0-6"),
+            ("0 9 * * Monday", r#"invalid day of the week "Monday""#, "sun to sat"),
         ] {
             let fault = times(bad, "UTC").unwrap_err();
             assert!(fault.message.contains(message), "{fault:?}");

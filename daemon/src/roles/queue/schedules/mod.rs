@@ -42,11 +42,11 @@ pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
         until: Instant,
     ) -> impl Future<Output = Result<QueryResult, Fault>> + Send;
 
-    /// The active format.
+    /// Returns the active format.
     fn format(&self) -> Format;
 
     /// Checks that the store has room for more data, unless it refuses that by itself.
-    fn check_room(&self, queue: &Name) -> Result<(), Fault>;
+    fn check_capacity(&self, queue: &Name) -> Result<(), Fault>;
 
     /// The first queues whose schedules this node attends to, with the time at which it has to.
     fn alarms(&self, max: usize) -> Vec<(u64, Name)>;
@@ -64,12 +64,12 @@ async fn records(
 ) -> Result<(Vec<(JobId, StoredSchedule)>, bool), Fault> {
     let query = Query::Schedules { queue: queue.clone(), filter };
     let QueryResult::Schedules { items, more } = host.query(&query, until).await? else {
-        return Err(Fault::new(Code::Internal, "the reply belongs to another query"));
+        return Err(Fault::new(Code::Internal, "unexpected reply type for a queue query"));
     };
     Ok((items, more))
 }
 
-/// Why schedules of a queue push no jobs.
+/// Returns findings that explain why schedules of `queue` are not pushing jobs.
 pub(super) async fn findings(
     host: &impl ScheduleHost,
     queue: &Name,
@@ -91,11 +91,13 @@ pub(super) async fn findings(
     }
 }
 
-/// Returns false if the record is not the expected one. `redrive_ttl_ms`: the whole time to live of a late job, or 0.
+/// Compares and swaps a schedule record. Returns false if the stored record is not the expected
+/// one. `redrive_ttl_ms` is the job's full TTL before any lateness was deducted, or 0.
 async fn swap(
     host: &impl ScheduleHost,
     queue: &Name,
-    (swap, redrive_ttl_ms): (ScheduleSwap, u64),
+    swap: ScheduleSwap,
+    redrive_ttl_ms: u64,
     until: Instant,
 ) -> Result<bool, Fault> {
     let (swap, wait) = (Box::new(swap), std::time::Duration::ZERO);
@@ -104,7 +106,7 @@ async fn swap(
     } else {
         Command::SwapSchedule(swap)
     };
-    let outcome = host.service().execute_command(queue, (&command, None), wait, until).await?;
+    let outcome = host.service().execute_command(queue, &command, None, wait, until).await?;
     Ok(outcome == Outcome::Swapped(true))
 }
 

@@ -10,7 +10,7 @@ use dsync_core::schedule::{
 };
 use tokio::time::Instant;
 
-use super::calendar::{Times, check_new, text};
+use super::calendar::{Times, check_new_timing, text};
 use super::{ScheduleHost, decode, encode, records, swap};
 
 /// Executes a request at this node.
@@ -20,14 +20,15 @@ use super::{ScheduleHost, decode, encode, records, swap};
 pub(in crate::roles::queue) async fn answer(
     host: &impl ScheduleHost,
     queue: &Name,
-    (request, id): (&ScheduleRequest, u128),
+    request: &ScheduleRequest,
+    id: u128,
     until: Instant,
 ) -> Result<QueueReply, Fault> {
     if request.spec().needs_disk_space {
-        host.check_room(queue)?;
+        host.check_capacity(queue)?;
     }
     if let ScheduleRequest::Change { change: ScheduleChange::Put(new), .. } = request {
-        check_new(&new.schedule.timing, host.format())?;
+        check_new_timing(&new.schedule.timing, host.format())?;
     }
     let reply = match request {
         ScheduleRequest::List { after } => {
@@ -41,7 +42,7 @@ pub(in crate::roles::queue) async fn answer(
             }
         }
         ScheduleRequest::Change { name, change } => loop {
-            if let Some(reply) = try_change(host, (queue, name), (change, id), until).await? {
+            if let Some(reply) = try_change(host, queue, name, change, id, until).await? {
                 break reply;
             }
         },
@@ -52,8 +53,10 @@ pub(in crate::roles::queue) async fn answer(
 /// `None`: the record was changed by someone else meanwhile.
 async fn try_change(
     host: &impl ScheduleHost,
-    (queue, name): (&Name, &JobId),
-    (asked, id): (&ScheduleChange, u128),
+    queue: &Name,
+    name: &JobId,
+    asked: &ScheduleChange,
+    id: u128,
     until: Instant,
 ) -> Result<Option<ScheduleReply>, Fault> {
     let now_ms = host.time_of_day().now_ms(host).await?;
@@ -71,7 +74,7 @@ async fn try_change(
         }
         old => {
             let old = old.transpose()?;
-            let changed = decide((name, old.as_ref()), (asked, id), now_ms)?;
+            let changed = decide(name, old.as_ref(), asked, id, now_ms)?;
             let is_new = changed.record != old;
             (changed, is_new)
         }
@@ -81,7 +84,7 @@ async fn try_change(
         if let (ScheduleStatus::Pushed(id), Some(record)) = (&status, &record) {
             wanted.job = Some(record.schedule.job(name, id.clone(), &text(now_ms)));
         }
-        if !swap(host, queue, (wanted, 0), until).await? {
+        if !swap(host, queue, wanted, 0, until).await? {
             return Ok(None);
         }
     }
@@ -90,8 +93,10 @@ async fn try_change(
 }
 
 fn decide(
-    (name, old): (&JobId, Option<&Record>),
-    (asked, id): (&ScheduleChange, u128),
+    name: &JobId,
+    old: Option<&Record>,
+    asked: &ScheduleChange,
+    id: u128,
     now_ms: u64,
 ) -> Result<Changed, Fault> {
     let schedule = match asked {
@@ -100,7 +105,7 @@ fn decide(
         ScheduleChange::Pause | ScheduleChange::Run | ScheduleChange::Delete => None,
     };
     let times = schedule.map(|schedule| Times::of(&schedule.timing)).transpose()?;
-    Ok(change((name, old), (asked, id), now_ms, &|ms| times.as_ref()?.after(ms))?)
+    Ok(change(name, old, asked, id, now_ms, &|ms| times.as_ref()?.after(ms))?)
 }
 
 fn view(name: &JobId, record: Record) -> ScheduleView {

@@ -10,7 +10,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{
     JobId, JobLookup, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
 };
-use dsync_core::schedule::{Firing, GRACE_MS, Record, make_late, retry_ms};
+use dsync_core::schedule::{Firing, GRACE_MS, Record, deduct_lateness_from_ttl, retry_ms};
 use dsync_ops::human::millis;
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -27,9 +27,9 @@ use crate::telemetry::ScheduleEvent;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of queues that are attended to at the same time.
 const QUEUES_TOGETHER: usize = 32;
-/// Maximum number of jobs that one schedule pushes before the others have their turn.
-const JOBS_TOGETHER: usize = 50;
-/// Time for one request to the store.
+/// Maximum number of jobs that one schedule pushes per round, so that others are not starved.
+const JOBS_PER_ROUND: usize = 50;
+/// Timeout for one request to the store.
 const ATTEMPT: Duration = Duration::from_secs(5);
 /// Pause of a queue after the store has failed.
 const AGAIN: Duration = Duration::from_millis(500);
@@ -78,7 +78,7 @@ async fn attend(host: impl ScheduleHost, queue: Name, now_ms: u64, share: Share)
         join_all(steps).await.into_iter().collect::<Result<(), Fault>>()
     };
     if let Err(fault) = done.await {
-        tracing::debug!(%queue, "cannot attend to the schedules: {}", fault.message);
+        tracing::debug!(%queue, "cannot process due schedules: {}", fault.message);
         sleep(AGAIN).await;
     }
 }
@@ -87,14 +87,17 @@ async fn attend(host: impl ScheduleHost, queue: Name, now_ms: u64, share: Share)
 struct Round<'a, H> {
     host: &'a H,
     queue: &'a Name,
-    /// The time of day when it began.
+    /// The wall-clock time at which the round began.
     now_ms: u64,
     begun: Instant,
     share: Share,
 }
 
-/// The calendar of some times, which counts its steps.
-fn counted<'a>(times: &'a Times, steps: &'a Cell<usize>) -> impl Fn(u64) -> Option<u64> + 'a {
+/// Returns a function that finds the next scheduled time, and counts its calls in `steps`.
+fn counting_calendar<'a>(
+    times: &'a Times,
+    steps: &'a Cell<usize>,
+) -> impl Fn(u64) -> Option<u64> + 'a {
     |ms| {
         steps.set(steps.get() + 1);
         times.after(ms)
@@ -129,11 +132,11 @@ impl<H: ScheduleHost> Round<'_, H> {
         }
     }
 
-    /// Pushes the jobs that are due, and keeps `current` at the stamp and the record that the store has.
+    /// Pushes the jobs that are due, and keeps `current` in sync with the stored stamp and record.
     async fn fire(&self, name: &JobId, current: &mut (u64, Record)) -> Result<(), Fault> {
         let first = self.share.spend(|steps| {
             let times = Times::of(&current.1.schedule.timing)?;
-            let firing = current.1.fire(self.now_ms, &counted(&times, steps));
+            let firing = current.1.fire(self.now_ms, &counting_calendar(&times, steps));
             Ok::<_, Fault>((times, firing))
         });
         let (times, Some(mut firing)) = first.await? else {
@@ -142,14 +145,14 @@ impl<H: ScheduleHost> Round<'_, H> {
         if let Some(time_ms) = current.1.blocking_time_ms() {
             current.1.skip_if_unfinished(&mut firing, &self.look_up_job(name, time_ms).await?);
         }
-        for _ in 0..JOBS_TOGETHER {
+        for _ in 0..JOBS_PER_ROUND {
             let Some(stamp) = self.push(name, current.0, &firing).await? else { break };
             let rest = self.share.spend(|steps| {
-                let calendar = counted(&times, steps);
+                let calendar = counting_calendar(&times, steps);
                 (firing.missed(&calendar), firing.next(self.now_ms, &calendar))
             });
             let (missed, next) = rest.await;
-            self.report(name, current.1.next_ms, &firing, missed);
+            self.report_firing(name, current.1.next_ms, &firing, missed);
             *current = (stamp, firing.record);
             let Some(next) = next else { break };
             firing = next;
@@ -162,32 +165,33 @@ impl<H: ScheduleHost> Round<'_, H> {
         let query = Query::Lookup { queue: self.queue.clone(), id, whole: false };
         let QueryResult::Lookup(job) = self.host.query(&query, Instant::now() + ATTEMPT).await?
         else {
-            return Err(Fault::new(Code::Internal, "the reply belongs to another query"));
+            return Err(Fault::new(Code::Internal, "unexpected reply type for a queue query"));
         };
         Ok(job)
     }
 
-    /// Takes one step. Returns the new stamp; `None`: the record was changed by someone else.
+    /// Stores the updated record and pushes the firing's job, if any. Returns the new stamp, or
+    /// `None` if the record was changed concurrently.
     async fn push(&self, name: &JobId, stamp: u64, firing: &Firing) -> Result<Option<u64>, Fault> {
         let (schedule, mut job) = (&firing.record.schedule, None);
         if let Some(time_ms) = firing.time_ms {
-            self.host.check_room(self.queue)?;
+            self.host.check_capacity(self.queue)?;
             let job = job.insert(schedule.job(name, job_id(name, time_ms)?, &text(time_ms)));
-            make_late(job, self.now_ms + millis(self.begun.elapsed()) - time_ms);
+            deduct_lateness_from_ttl(job, self.now_ms + millis(self.begun.elapsed()) - time_ms);
         }
         let whole_ttl_ms = job.as_ref().map_or(0, |_| schedule.job.job.ttl_ms);
         let new = encode(&firing.record)?;
         let (expected, stamp) = (Some(stamp), new.stamp);
         let wanted = ScheduleSwap { name: name.clone(), expected, new: Some(new), job };
         let until = Instant::now() + ATTEMPT;
-        Ok(swap(self.host, self.queue, (wanted, whole_ttl_ms), until).await?.then_some(stamp))
+        Ok(swap(self.host, self.queue, wanted, whole_ttl_ms, until).await?.then_some(stamp))
     }
 
-    fn report(&self, name: &JobId, since_ms: Option<u64>, firing: &Firing, missed: usize) {
+    fn report_firing(&self, name: &JobId, since_ms: Option<u64>, firing: &Firing, missed: usize) {
         let (queue, metrics) = (self.queue, &self.host.service().metrics);
         if missed > 0 {
             let since = since_ms.map(text);
-            tracing::warn!(%queue, schedule = %name, missed, since, "a schedule has missed times");
+            tracing::warn!(%queue, schedule = %name, missed, since, "a schedule missed some of its runs");
             metrics.schedule_times(ScheduleEvent::Missed, missed);
         }
         if let Some(time) = firing.skipped_ms.map(text) {
@@ -220,7 +224,7 @@ impl<H: ScheduleHost> Round<'_, H> {
     async fn swap(&self, name: &JobId, stamp: u64, new: StoredSchedule) -> Result<bool, Fault> {
         let wanted =
             ScheduleSwap { name: name.clone(), expected: Some(stamp), new: Some(new), job: None };
-        swap(self.host, self.queue, (wanted, 0), Instant::now() + ATTEMPT).await
+        swap(self.host, self.queue, wanted, 0, Instant::now() + ATTEMPT).await
     }
 
     fn report_failure(&self, name: &JobId, why: &str) {
