@@ -184,59 +184,6 @@ fn malformed() -> [Malformed; 3] {
     [Malformed::Foreign, Malformed::Version(any::<u16>()), Malformed::Rule(any::<String>())]
 }
 
-fn plane() -> [Plane; 4] {
-    [Plane::Client, Plane::Peer, Plane::Bulk, Plane::Forward]
-}
-
-fn code() -> [Code; 16] {
-    [
-        Code::InvalidArgument,
-        Code::NotFound,
-        Code::Unavailable,
-        Code::Internal,
-        Code::Conflict,
-        Code::Timeout,
-        Code::Incompatible,
-        Code::WrongCluster,
-        Code::NotOwner,
-        Code::Deadlock,
-        Code::Wounded,
-        Code::SessionExpired,
-        Code::LimitReached,
-        Code::WrongRole,
-        Code::Denied,
-        Code::WouldBlock,
-    ]
-}
-
-fn class() -> [Class; 19] {
-    [
-        Class::Parse,
-        Class::Dns,
-        Class::Refused,
-        Class::Timeout,
-        Class::Unreachable,
-        Class::Reset,
-        Class::Silent,
-        Class::Redis,
-        Class::Http,
-        Class::Tls,
-        Class::Foreign,
-        Class::Version,
-        Class::WrongCluster,
-        Class::Busy,
-        Class::Denied,
-        Class::Plain,
-        Class::Secret,
-        Class::Clock,
-        Class::Ok,
-    ]
-}
-
-fn effect() -> [Effect; 3] {
-    [Effect::None, Effect::Done, Effect::Unknown]
-}
-
 fn fault() -> Fault {
     Fault {
         code: any::<Code>(),
@@ -245,8 +192,4 @@ fn fault() -> Fault {
         effect: any::<Effect>(),
         retryable: any::<bool>(),
     }
-}
-
-fn role() -> [Role; 3] {
-    [Role::Lock, Role::Queue, Role::Cache]
 }

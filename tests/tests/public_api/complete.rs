@@ -166,7 +166,7 @@ fn body(code: &str) -> &str {
     code
 }
 
-/// Public fields, variants with their fields, functions of a trait.
+/// Public fields, variants that have fields, those fields, and functions of a trait.
 fn parts(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
     let lines = || body.lines().map(str::trim);
     let shown = lines().zip(lines().skip(1)).filter(|(before, _)| *before != "#[doc(hidden)]");
@@ -175,10 +175,15 @@ fn parts(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
         .filter_map(|line| match line.strip_prefix("pub ") {
             _ if is_trait => line.trim_start_matches("async ").strip_prefix("fn "),
             Some(field) => Some(field),
-            None => is_enum.then_some(line),
+            None => (is_enum && !is_unit_variant(line)).then_some(line),
         })
         .filter_map(|line| words(line).next())
         .collect()
+}
+
+/// A variant without fields has no types to check, and `tests/suites/api` detects its removal.
+fn is_unit_variant(line: &str) -> bool {
+    line.ends_with(',') && !line.contains(['(', '{', ':'])
 }
 
 fn methods(body: &str) -> Vec<&str> {

@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime};
 use dsync::lock::Token;
 use dsync::queue::{
     Backoff, Batcher, Consumer, ConsumerOptions, Delivered, Durability, Failure, Finished,
-    IfExists, Job, JobGuard, JobId, JobLookup, NewJob, Producer, PushAllError, Pushed, Queue,
-    QueueError, Receipt, Settings, State, Status, StopReason, Submission, SubmissionBatcher,
+    IfExists, Job, JobGuard, JobId, JobLookup, JobView, NewJob, Producer, PushAllError, Pushed,
+    Queue, QueueError, Receipt, Settings, State, Stats, Status, StopReason, Submission,
+    SubmissionBatcher, Totals,
 };
 use dsync::{Client, Fault, Name};
 
@@ -111,6 +112,16 @@ async fn manage(client: &Client) -> Result<(), QueueError> {
     queue.reschedule("welcome-17", Duration::ZERO).await?;
     queue.reschedule_at("welcome-17", SystemTime::UNIX_EPOCH).await?;
     queue.force_release("welcome-17", "its host is gone").await
+}
+
+async fn operate(queue: &Queue) -> Result<Option<Totals>, QueueError> {
+    queue.pause("maintenance").await?;
+    queue.resume().await?;
+    drop::<Vec<JobView>>(queue.dead_letters(10_u32).await?);
+    let _: u64 = queue.redrive(["welcome-17"]).await?;
+    let _: u64 = queue.purge_dead_letters(["welcome-17"]).await?;
+    let stats: Option<Stats> = queue.stats().await?;
+    Ok(stats.map(|stats| stats.totals))
 }
 
 async fn report(client: &Client, job: Delivered) -> Result<(), QueueError> {

@@ -16,13 +16,18 @@ use super::any;
 async fn manage(client: &Client) -> Result<(ScheduleStatus, JobId, Vec<ScheduleView>), QueueError> {
     let schedules = Schedules::new(client, "reports")?;
     let nightly = Recurring::cron("0 3 * * *", "UTC", Job::new("sales")).missed(Missed::Skip);
-    let status = schedules.add("nightly", nightly).await?;
+    let status = schedules.add("nightly", nightly.no_overlap()).await?;
     schedules.add("ping", Recurring::every(Duration::from_secs(10), Job::new(""))).await?;
     schedules.pause("ping").await?;
     schedules.resume("ping").await?;
     let id = schedules.run("ping").await?;
     let _: bool = schedules.delete("ping").await?;
     Ok((status, id, schedules.list().await?))
+}
+
+fn forbid_overlap(schedule: &mut Schedule) -> bool {
+    schedule.forbid_overlap();
+    schedule.forbids_overlap()
 }
 
 fn missed() -> ([Missed; 3], [&'static str; 3]) {

@@ -129,10 +129,6 @@ fn names(uri: &str) -> Option<(Member, Right)> {
     Member::parse(uri).zip(right)
 }
 
-fn trouble() -> [TlsError; 4] {
-    [TlsError::Plain, TlsError::Stranger, TlsError::Refused, TlsError::Clock]
-}
-
 fn trust() -> Trust {
     Trust {
         keys: any::<Vec<Fingerprint>>(),
@@ -151,8 +147,4 @@ fn header() -> Header {
 
 fn member() -> Member {
     Member { cluster: any::<String>(), role: any::<Role>(), node: any::<String>() }
-}
-
-fn right() -> [Right; 3] {
-    [Right::Reader, Right::Writer, Right::Admin]
 }

@@ -131,10 +131,6 @@ fn dial_report() -> DialReport {
     }
 }
 
-fn log_level() -> [LogLevel; 5] {
-    [LogLevel::Error, LogLevel::Warn, LogLevel::Info, LogLevel::Debug, LogLevel::Trace]
-}
-
 fn log_line() -> LogLine {
     LogLine {
         seq: any::<u64>(),
@@ -262,21 +258,6 @@ fn directory_entry() -> DirectoryEntry {
         version: any::<String>(),
         heard_ms_ago: any::<u64>(),
     }
-}
-
-fn redis_class() -> [RedisClass; 10] {
-    [
-        RedisClass::Dns,
-        RedisClass::Refused,
-        RedisClass::Timeout,
-        RedisClass::Foreign,
-        RedisClass::Auth,
-        RedisClass::Protected,
-        RedisClass::Denied,
-        RedisClass::Loading,
-        RedisClass::Other,
-        RedisClass::Ok,
-    ]
 }
 
 fn redis_seen() -> RedisObservation {

@@ -293,10 +293,6 @@ fn outcome() -> [Outcome; 21] {
     ]
 }
 
-fn policy() -> [Policy; 3] {
-    [Policy::Detect, Policy::WoundWait, Policy::WaitDie]
-}
-
 fn request() -> Request {
     Request { key: any::<RequestKey>(), first_outstanding: any::<u64>(), command: any::<Command>() }
 }

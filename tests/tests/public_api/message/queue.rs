@@ -26,10 +26,6 @@ fn sizes(command: &Command, job: &NewJob, query: &Query, popped: &mut Popped) ->
     command.may_repeat() && sizes.len() == names.len() && POP_WAIT_MAX_MS > 0
 }
 
-fn durability() -> [Durability; 4] {
-    [Durability::Memory, Durability::Fsync, Durability::Replica, Durability::Quorum]
-}
-
 fn queue_reply() -> [QueueReply; 3] {
     [
         QueueReply::Outcome { outcome: any::<Outcome>(), durability: any::<Durability>() },
@@ -186,10 +182,6 @@ fn outcome() -> [Outcome; 9] {
     ]
 }
 
-fn overflow() -> [Overflow; 2] {
-    [Overflow::Reject, Overflow::DropOldest]
-}
-
 fn popped() -> Popped {
     Popped {
         jobs: any::<Vec<Delivery>>(),
@@ -258,14 +250,6 @@ fn seen() -> [QueryResult; 10] {
             more: any::<bool>(),
         },
     ]
-}
-
-fn settled() -> [Settled; 3] {
-    [Settled::Done, Settled::Dead, Settled::Stale]
-}
-
-fn state() -> [State; 5] {
-    [State::Ready, State::Delayed, State::Leased, State::Dead, State::Done]
 }
 
 fn stats() -> Stats {

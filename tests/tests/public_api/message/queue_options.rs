@@ -31,10 +31,6 @@ fn job_options() -> JobOptions {
     }
 }
 
-fn if_exists() -> [IfExists; 4] {
-    [IfExists::Keep, IfExists::Refuse, IfExists::Replace, IfExists::Again]
-}
-
 fn fence() -> Fence {
     Fence { name: any::<Option<Name>>(), token: any::<u64>() }
 }
