@@ -59,8 +59,8 @@ impl Backlog {
     }
 
     /// Removes a batch of commands for one script call, with pushes sorted before pops. All have
-    /// the same durability and are at least as urgent as `least`. `job_size` is the estimated size of
-    /// one delivered job.
+    /// the same durability and are at least as urgent as `least`. `job_size` is the estimated size
+    /// of one delivered job.
     pub(super) fn take_batch(&mut self, least: Priority, job_size: usize) -> Vec<Job> {
         let durability = self.0.front(least).and_then(|job| job.durability);
         let (mut jobs, mut bytes, mut items) = (Vec::new(), 0, 0);
