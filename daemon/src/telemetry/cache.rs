@@ -116,7 +116,7 @@ pub struct CacheCounters {
     pub past: u64,
     /// Calls to the backing store.
     pub asked: u64,
-    /// Possible locks that were stored unpinned.
+    /// The number of keys that look like locks but were stored without protection from eviction.
     pub unpinned: u64,
     /// Calls to other nodes, including those that have the backing store.
     pub calls: u64,
@@ -161,7 +161,7 @@ impl CacheMetrics {
         registry.register("lost", "Acknowledged changes that were lost", self.lost.clone());
         registry.register(
             "unpinned",
-            "Possible locks that were stored unpinned",
+            "Lock-like keys stored without protection from eviction",
             self.unpinned.clone(),
         );
         registry.register("calls", "Calls by destination", self.calls.clone());

@@ -184,16 +184,18 @@ fn size(line: &LogLine) -> usize {
     line.target.len() + line.message.len() + OVERHEAD + fields.sum::<usize>()
 }
 
-/// The node of a span, and its role if it has several.
+/// A span extension with the node id, and the role if the node has several roles.
 #[derive(Clone)]
-struct NodeOf(String, Option<String>);
+struct SpanNode(String, Option<String>);
 
-/// The node in whose span an event was logged.
-pub(super) fn node_of<S>(event: &Event<'_>, context: &Context<'_, S>) -> Option<String>
+/// Returns the id of the node in whose span `event` was logged.
+pub(super) fn event_node_id<S>(event: &Event<'_>, context: &Context<'_, S>) -> Option<String>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    context.event_scope(event)?.find_map(|span| Some(span.extensions().get::<NodeOf>()?.0.clone()))
+    context
+        .event_scope(event)?
+        .find_map(|span| Some(span.extensions().get::<SpanNode>()?.0.clone()))
 }
 
 impl<S> Layer<S> for Lines
@@ -208,7 +210,7 @@ where
         attributes.record(&mut words);
         let field = |wanted| Some(words.fields.iter().find(|(name, _)| *name == wanted)?.1.clone());
         if let (Some(node), Some(span)) = (field("id"), context.span(id)) {
-            span.extensions_mut().replace(NodeOf(node, field("role")));
+            span.extensions_mut().replace(SpanNode(node, field("role")));
         }
     }
 
@@ -216,8 +218,8 @@ where
         let tidy = |text: String| shortened(escape(&text, LogFormat::Text), LONGEST);
         let words = EventText::of(event);
         let mut spans = context.event_scope(event).into_iter().flatten();
-        let of = spans.find_map(|span| span.extensions().get::<NodeOf>().cloned());
-        let (node, role) = of.map(|NodeOf(node, role)| (node, role)).unzip();
+        let of = spans.find_map(|span| span.extensions().get::<SpanNode>().cloned());
+        let (node, role) = of.map(|SpanNode(node, role)| (node, role)).unzip();
         let role = role.flatten().filter(|_| words.fields.iter().all(|(name, _)| *name != "role"));
         let fields = words.fields.into_iter().chain(role.map(|role| ("role", role)));
         let line = LogLine {

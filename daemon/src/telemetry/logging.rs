@@ -40,20 +40,24 @@ pub enum CannotLog {
 /// # Errors
 /// The level is not valid, or logging was already started.
 pub fn init(config: &NodeConfig) -> Result<Recent, CannotLog> {
-    init_writing(config, LevelFilter::TRACE)
+    init_with_output_level(config, LevelFilter::TRACE)
 }
 
-/// The same, but only warnings and errors are written. Clients can ask for the other lines.
+/// Like [`init`], but writes only warnings and errors to stderr. Clients can still fetch the other
+/// lines.
 ///
 /// # Errors
-/// Those of [`init`].
+/// Fails in the same cases as [`init`].
 pub fn init_quiet(config: &NodeConfig) -> Result<Recent, CannotLog> {
-    init_writing(config, LevelFilter::WARN)
+    init_with_output_level(config, LevelFilter::WARN)
 }
 
-fn init_writing(config: &NodeConfig, written: LevelFilter) -> Result<Recent, CannotLog> {
+fn init_with_output_level(
+    config: &NodeConfig,
+    output_level: LevelFilter,
+) -> Result<Recent, CannotLog> {
     let recent = Recent::default();
-    subscriber(config, recent.clone(), (io::stderr, written))?
+    subscriber(config, recent.clone(), io::stderr, output_level)?
         .try_init()
         .map_err(|_| CannotLog::Twice)?;
     std::panic::set_hook(Box::new(|panic| {
@@ -85,7 +89,8 @@ fn quiet_libraries(level: &str) -> String {
 fn subscriber<W, M>(
     config: &NodeConfig,
     recent: Recent,
-    (writer, written): (M, LevelFilter),
+    writer: M,
+    output_level: LevelFilter,
 ) -> Result<impl tracing::Subscriber + Send + Sync + use<W, M>, CannotLog>
 where
     W: io::Write,
@@ -110,8 +115,8 @@ where
             .with_writer(writer)
             .boxed(),
     };
-    // Only lines of `LOG_LEVEL` are kept.
-    let lines = lines.with_filter(written).and_then(recent.lines().clone());
+    // The in-memory log buffer is filtered by `LOG_LEVEL` only, not by `output_level`.
+    let lines = lines.with_filter(output_level).and_then(recent.lines().clone());
     Ok(tracing_subscriber::registry()
         .with(recent.with_filter(kept))
         .with(lines.with_filter(filter)))
@@ -145,7 +150,7 @@ mod tests {
             let out = Arc::clone(&out);
             move || Sink(Arc::clone(&out))
         };
-        let subscriber = subscriber(&config, recent.clone(), (writer, LevelFilter::TRACE)).unwrap();
+        let subscriber = subscriber(&config, recent.clone(), writer, LevelFilter::TRACE).unwrap();
         tracing::subscriber::with_default(subscriber, events);
         let text = String::from_utf8(out.lock().clone()).unwrap();
         (text, recent)
@@ -244,7 +249,7 @@ mod tests {
         let recent = Recent::default();
         let [a, b] = ["a", "b"].map(|node| recent.of_node(node));
         let config = crate::app::dev::lock_node(0, &[], std::path::Path::new(""));
-        let subscriber = subscriber(&config, recent, (io::sink, LevelFilter::WARN)).unwrap();
+        let subscriber = subscriber(&config, recent, io::sink, LevelFilter::WARN).unwrap();
         tracing::subscriber::with_default(subscriber, || {
             tracing::error_span!("node", id = %"a").in_scope(|| tracing::warn!("slow disk"));
             tracing::warn!(node = "a", "slow engine");

@@ -85,7 +85,7 @@ struct ByScheduleEvent {
 /// All metrics of a node.
 ///
 /// # Limits
-/// All labels are closed lists, but for the names of a limited number of queues.
+/// Every label has a fixed set of values, except for queue names, whose number is capped.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -120,11 +120,11 @@ pub struct Metrics {
     pub raft_voters: Level,
     /// Raft: 1 at a leader that is adding or removing members.
     pub raft_changing: Level,
-    /// Raft: the whole seconds for which the current write to the log has been running.
+    /// Raft: how long the current log write has been running, in whole seconds.
     pub raft_pending_write: Level,
-    /// Raft: the memory that the replicated data takes.
+    /// Raft: the memory used by the replicated data, in bytes.
     pub raft_memory: Level,
-    /// Raft: what it may take.
+    /// Raft: the memory limit for the replicated data, in bytes.
     pub raft_memory_limit: Level,
     /// Raft: how often this node became the leader.
     pub raft_leader_changes: Counter,
@@ -147,16 +147,16 @@ pub struct Metrics {
 impl Metrics {
     /// All metrics at zero.
     pub fn new() -> Arc<Self> {
-        Self::in_registry(Registry::with_prefix("dsync"))
+        Self::with_registry(Registry::with_prefix("dsync"))
     }
 
-    /// The same with the label `role`, for a process that has several.
-    pub fn of_role(role: Role) -> Arc<Self> {
+    /// Creates metrics that carry a `role` label, for a process that runs several roles.
+    pub fn with_role_label(role: Role) -> Arc<Self> {
         let label = ("role".into(), role.as_str().into());
-        Self::in_registry(Registry::with_prefix_and_labels("dsync", [label].into_iter()))
+        Self::with_registry(Registry::with_prefix_and_labels("dsync", [label].into_iter()))
     }
 
-    fn in_registry(registry: Registry) -> Arc<Self> {
+    fn with_registry(registry: Registry) -> Arc<Self> {
         let mut metrics = Self {
             registry,
             connections: Family::default(),
@@ -234,9 +234,13 @@ impl Metrics {
         registry.register("applied_index", "Last index applied", self.raft_applied.clone());
         let (compared, differing) = (self.raft_compared.clone(), self.raft_differing.clone());
         registry.register("compared_index", "Last index at which states were compared", compared);
-        registry.register("differing_members", "Members with another state", differing);
+        registry.register("differing_members", "Members whose replicated state differs", differing);
         registry.register("voters", "Voters of the group", self.raft_voters.clone());
-        registry.register("changing_members", "1 during a change", self.raft_changing.clone());
+        registry.register(
+            "changing_members",
+            "1 during a membership change",
+            self.raft_changing.clone(),
+        );
         let pending = self.raft_pending_write.clone();
         registry.register(
             "pending_write_seconds",
@@ -244,8 +248,8 @@ impl Metrics {
             pending,
         );
         let (memory, limit) = (self.raft_memory.clone(), self.raft_memory_limit.clone());
-        registry.register("memory_bytes", "Memory that the replicated data takes", memory);
-        registry.register("memory_limit_bytes", "Memory that the replicated data may take", limit);
+        registry.register("memory_bytes", "Memory used by the replicated data", memory);
+        registry.register("memory_limit_bytes", "Memory limit for the replicated data", limit);
         registry.register(
             "leader_changes",
             "Leadership changes to this node",
@@ -276,7 +280,7 @@ impl Metrics {
         let registry = self.registry.sub_registry_with_prefix("queue");
         registry.register("jobs", "Job events at this node", self.jobs.clone());
         let times = self.schedule_times.clone();
-        registry.register("schedule_times", "Times of schedules at this node", times);
+        registry.register("schedule_times", "Scheduled runs at this node, by outcome", times);
         registry.register(
             "consumers_waiting",
             "Consumers waiting at this node",
@@ -374,7 +378,7 @@ impl Metrics {
     /// Counts the effects of a lock entry, only on the node that proposed it, because all nodes
     /// apply it.
     pub fn decided(&self, applied: &Applied) {
-        self.work.locks(applied);
+        self.work.observe_lock_timings(applied);
         let waits = applied.settled.iter().filter(|(_, outcome)| *outcome == Decided::Timeout);
         self.expired(Expired::Wait, u64::try_from(waits.count()).unwrap_or(u64::MAX));
         for event in &applied.events {
@@ -416,14 +420,15 @@ impl Metrics {
     /// # Errors
     /// None are known; the encoder's signature allows one.
     pub fn encode(&self) -> Result<String, fmt::Error> {
-        let (mut page, _whole) = (String::new(), self.work.whole.lock());
+        let (mut page, _guard) = (String::new(), self.work.update_lock.lock());
         text::encode(&mut page, &self.registry)?;
         Ok(page)
     }
 }
 
-/// Several pages as one. The format wants the series of a metric together, below one description.
-pub(super) fn merged(pages: &[String]) -> String {
+/// Merges several encoded metrics pages. The text format requires all series of a metric to be
+/// grouped under a single description.
+pub(super) fn merge_pages(pages: &[String]) -> String {
     let mut metrics: VecMap<&str, Vec<&str>> = VecMap::new();
     for page in pages {
         let (mut help, mut is_new) = ("", false);

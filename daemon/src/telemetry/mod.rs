@@ -42,60 +42,62 @@ pub struct Telemetry {
     pub recent: Recent,
     /// Whether the node serves requests.
     pub readiness: Readiness,
-    /// The handles of each role of a process that has all, which stand in for the above.
+    /// Per-role handles, which are used instead of the fields above if the process runs all roles.
     roles: Vec<(Role, Self)>,
 }
 
 impl Telemetry {
     /// Creates the handles for a node that does not serve yet; `recent` comes from [`init`].
     pub fn new(recent: Recent) -> Self {
-        Self::with(Metrics::new(), recent)
+        Self::with_metrics(Metrics::new(), recent)
     }
 
-    fn with(metrics: Arc<Metrics>, recent: Recent) -> Self {
+    fn with_metrics(metrics: Arc<Metrics>, recent: Recent) -> Self {
         Self { metrics, recent, readiness: Readiness::new("starting"), roles: Vec::new() }
     }
 
-    /// The same for a process with all roles.
-    pub fn of_all_roles(recent: &Recent) -> Self {
-        let of = |role| (role, Self::with(Metrics::of_role(role), recent.clone()));
+    /// Creates the handles for a process that runs all roles, with a separate set for each role.
+    pub fn for_all_roles(recent: &Recent) -> Self {
+        let of = |role| (role, Self::with_metrics(Metrics::with_role_label(role), recent.clone()));
         Self { roles: Role::ALL.map(of).into(), ..Self::new(recent.clone()) }
     }
 
-    /// The handles of one role.
-    pub fn of(&self, role: Role) -> &Self {
+    /// Returns the handles for `role`, or `self` if the process runs a single role.
+    pub fn for_role(&self, role: Role) -> &Self {
         self.roles.iter().find(|(its, _)| *its == role).map_or(self, |(_, one)| one)
     }
 
-    /// Why some role does not serve; `None` if all do.
-    fn not_ready(&self) -> Option<String> {
+    /// Returns the reason why a role is not ready, or `None` if all roles are ready.
+    fn not_ready_reason(&self) -> Option<String> {
         if self.roles.is_empty() {
             return self.readiness.reason();
         }
-        self.roles.iter().find_map(|(role, one)| Some(format!("{role}: {}", one.not_ready()?)))
+        self.roles
+            .iter()
+            .find_map(|(role, one)| Some(format!("{role}: {}", one.not_ready_reason()?)))
     }
 
-    /// Why a role that serves refuses some requests.
+    /// Returns the reason why a role rejects some requests although it is ready, if any.
     fn restriction(&self) -> Option<&'static str> {
-        Role::ALL.into_iter().find_map(|role| self.of(role).readiness.but())
+        Role::ALL.into_iter().find_map(|role| self.for_role(role).readiness.but())
     }
 
-    /// Has the roles make the figures that they do not keep up to date.
+    /// Asks the roles to recompute the metrics that are collected only on demand.
     async fn refresh(&self) {
-        let of = |role| self.of(role).metrics.work.refresh();
+        let of = |role| self.for_role(role).metrics.work.refresh();
         if self.roles.is_empty() {
             return self.metrics.work.refresh().await;
         }
         tokio::join!(of(Role::Lock), of(Role::Queue));
     }
 
-    /// The metrics of all roles.
+    /// Encodes the metrics of all roles as one page of text.
     fn encode(&self) -> Result<String, fmt::Error> {
         if self.roles.is_empty() {
             return self.metrics.encode();
         }
         let pages = self.roles.iter().map(|(_, one)| one.encode());
-        Ok(metrics::merged(&pages.collect::<Result<Vec<_>, _>>()?))
+        Ok(metrics::merge_pages(&pages.collect::<Result<Vec<_>, _>>()?))
     }
 }
 

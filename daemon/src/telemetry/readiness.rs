@@ -48,13 +48,13 @@ impl Readiness {
         self.set(Some(reason.into()));
     }
 
-    /// The node has begun to stop.
+    /// Marks the node as shutting down, and therefore not ready.
     pub fn set_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.set_not_ready("the node is stopping");
     }
 
-    /// True once the node has begun to stop: it must not be reported as ready again.
+    /// Returns whether shutdown has begun. If so, the node must not be reported as ready again.
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
     }

@@ -19,7 +19,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::escape::escape;
 use super::event_text::{EventText, shortened};
-use super::lines::{Lines, node_of};
+use super::lines::{Lines, event_node_id};
 
 /// Maximum number of warnings.
 const KEPT: usize = 50;
@@ -48,15 +48,16 @@ pub struct Recent {
     warnings: Arc<Mutex<VecDeque<String>>>,
     series: Arc<Mutex<Vec<Series>>>,
     mistakes: Arc<Mutex<Vec<Explanation>>>,
-    /// When the node has started since its last clean shutdown.
+    /// The times at which the node has started since its last clean shutdown.
     pub(crate) starts: Arc<std::sync::OnceLock<Vec<u64>>>,
     lines: Lines,
-    /// Those of each node, if the process has several.
+    /// The recent warnings of each node, by node id, if the process runs several nodes.
     nodes: Arc<Mutex<VecMap<String, Self>>>,
 }
 
 impl Recent {
-    /// Those of one of several nodes in this process, from now on. It also gets the warnings that belong to no node.
+    /// Registers one of several nodes in this process, and returns a buffer for its future
+    /// warnings. The buffer also receives warnings that belong to no particular node.
     #[must_use]
     pub fn of_node(&self, node: &str) -> Self {
         let own = Self { lines: self.lines.clone(), ..Self::default() };
@@ -135,11 +136,12 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recent {
             write!(line, " {name}={value}").unwrap_or_default();
         }
         let safe = |text: &str| shortened(escape(text, LogFormat::Text), LONGEST);
-        // The code that watches the engine has no span, but adds its node as a field.
+        // The task that monitors the Raft engine has no span, and logs the node id as a field
+        // instead.
         let named =
             words.fields.iter().find(|(name, _)| *name == "node").map(|(_, node)| node.clone());
         let nodes = self.nodes.lock();
-        let node = node_of(event, &context).or(named).filter(|node| nodes.contains_key(node));
+        let node = event_node_id(event, &context).or(named).filter(|node| nodes.contains_key(node));
         let concerned =
             nodes.iter().filter(|(name, _)| node.as_ref().is_none_or(|node| node == *name));
         for one in concerned.map(|(_, one)| one).chain([self]) {

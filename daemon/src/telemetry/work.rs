@@ -1,4 +1,5 @@
-//! Metrics of jobs, locks and clients. Those that need a look at all queues or locks are made when they are asked for.
+//! Metrics for jobs, locks and clients. Metrics that require scanning all queues or locks are
+//! computed at scrape time.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -13,34 +14,34 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-/// How long a scrape waits for new figures. After that it gets the last ones.
-const REFRESH: Duration = Duration::from_secs(3);
-/// A consumer counts for so long after it was last seen.
-const PRESENT_MS: u64 = 60_000;
+/// How long a scrape waits for fresh values before it returns the previous ones.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a consumer counts as active after it was last seen.
+const CONSUMER_ACTIVE_MS: u64 = 60_000;
 
 type Labels = Vec<(&'static str, String)>;
 type Level = Gauge<u64, AtomicU64>;
 type Seconds = Gauge<f64, AtomicU64>;
 
-/// The queues that the metrics name.
+/// The queue statistics collected for one metrics scrape.
 #[derive(Debug, Default)]
 pub struct QueueFigures {
-    /// Each with its report, if there was time for that.
+    /// The statistics of each listed queue, with its detailed report if that was computed in time.
     pub queues: Vec<(Stats, Option<QueueReport>)>,
-    /// Number of the others.
+    /// The number of queues omitted from `queues`.
     pub unlisted: u64,
 }
 
-/// The figures of all locks.
+/// Statistics across all locks, collected for one metrics scrape.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct LockFigures {
     /// Age of the oldest grant.
     pub oldest_ms: u64,
-    /// Number of locks that the doctor warns of.
+    /// The number of locks for which the doctor reports a warning.
     pub warnings: u64,
 }
 
-/// Durations from 1 ms to 19 hours.
+/// A histogram of durations, with buckets from 1 ms to about 19 hours.
 #[derive(Debug)]
 struct Durations(Histogram);
 
@@ -50,7 +51,7 @@ impl Default for Durations {
     }
 }
 
-/// The handles.
+/// Handles to the metrics for jobs, locks and clients.
 #[derive(Debug, Default)]
 pub struct WorkMetrics {
     depth: Family<Labels, Level>,
@@ -67,15 +68,16 @@ pub struct WorkMetrics {
     oldest_holder: Seconds,
     lock_warnings: Level,
     refusals: Family<Labels, Counter>,
-    /// No series without a certificate: 0 would mean that it has expired.
+    /// Seconds until the certificate expires. A node without a certificate has no series, because 0
+    /// would mean "expired".
     certificate: Family<Labels, Gauge>,
-    /// Held while series are replaced, and while they are read.
-    pub(super) whole: parking_lot::Mutex<()>,
+    /// Held while series are replaced or encoded, so that a scrape never sees a partial update.
+    pub(super) update_lock: parking_lot::Mutex<()>,
     scraped: watch::Sender<()>,
     refreshed: watch::Sender<()>,
 }
 
-fn seconds(ms: u64) -> f64 {
+fn ms_to_seconds(ms: u64) -> f64 {
     Duration::from_millis(ms).as_secs_f64()
 }
 
@@ -89,8 +91,12 @@ impl WorkMetrics {
         let about = "Time until the certificate of the node expires";
         all.register("certificate_left_seconds", about, self.certificate.clone());
         let queue = all.sub_registry_with_prefix("queue");
-        queue.register("depth", "Jobs of a queue in a state", self.depth.clone());
-        queue.register("memory_bytes", "Memory of a queue, by what takes it", self.memory.clone());
+        queue.register("depth", "Jobs in a queue, by state", self.depth.clone());
+        queue.register(
+            "memory_bytes",
+            "Memory used by a queue, by kind of data",
+            self.memory.clone(),
+        );
         let about =
             "Results, errors and dead letters that a queue deleted to stay within its limits";
         queue.register("discarded", about, self.discarded.clone());
@@ -100,10 +106,10 @@ impl WorkMetrics {
             self.oldest_job.clone(),
         );
         queue.register("consumers", "Consumers seen in the last minute", self.consumers.clone());
-        queue.register("warning", "1 for what the doctor warns of", self.warning.clone());
+        queue.register("warning", "1 for each doctor warning about a queue", self.warning.clone());
         queue.register(
             "unlisted",
-            "Queues without series, or with only their counts",
+            "Queues whose metrics are omitted or incomplete",
             self.unlisted.clone(),
         );
         queue.register(
@@ -128,41 +134,42 @@ impl WorkMetrics {
             "Age of the oldest grant",
             self.oldest_holder.clone(),
         );
-        lock.register("warnings", "Locks that the doctor warns of", self.lock_warnings.clone());
+        lock.register("warnings", "Locks with a doctor warning", self.lock_warnings.clone());
     }
 
-    /// Changes whenever new figures are wanted. Answer with [`show`](Self::show).
-    pub fn scrapes(&self) -> watch::Receiver<()> {
+    /// Returns a receiver that is notified when a scrape needs fresh values. The subscriber should
+    /// then call [`publish`](Self::publish).
+    pub fn subscribe_to_scrapes(&self) -> watch::Receiver<()> {
         self.scraped.subscribe()
     }
 
-    /// Asks for new figures, and waits for them.
+    /// Requests fresh values, and waits up to [`REFRESH_TIMEOUT`] for them.
     pub(super) async fn refresh(&self) {
         let mut refreshed = self.refreshed.subscribe();
         if self.scraped.send(()).is_ok() {
-            drop(tokio::time::timeout(REFRESH, refreshed.changed()).await);
+            drop(tokio::time::timeout(REFRESH_TIMEOUT, refreshed.changed()).await);
         }
     }
 
-    /// Replaces the figures.
-    pub fn show(&self, queues: &QueueFigures, locks: LockFigures) {
-        let _whole = self.whole.lock();
+    /// Replaces the queue and lock metrics with fresh values, and wakes any waiting scrapes.
+    pub fn publish(&self, queues: &QueueFigures, locks: LockFigures) {
+        let _guard = self.update_lock.lock();
         [&self.depth, &self.memory, &self.consumers, &self.warning]
             .into_iter()
             .for_each(Family::clear);
         self.oldest_job.clear();
         self.discarded.clear();
         for (stats, report) in &queues.queues {
-            self.show_queue(report.as_ref().map_or(stats, |it| &it.stats), report.as_ref());
+            self.publish_queue(report.as_ref().map_or(stats, |it| &it.stats), report.as_ref());
         }
         let unexplained = queues.queues.iter().map(|(_, report)| u64::from(report.is_none()));
         self.unlisted.set(queues.unlisted + unexplained.sum::<u64>());
-        self.oldest_holder.set(seconds(locks.oldest_ms));
+        self.oldest_holder.set(ms_to_seconds(locks.oldest_ms));
         self.lock_warnings.set(locks.warnings);
         self.refreshed.send_replace(());
     }
 
-    fn show_queue(&self, stats: &Stats, report: Option<&QueueReport>) {
+    fn publish_queue(&self, stats: &Stats, report: Option<&QueueReport>) {
         let queue = vec![("queue", stats.queue.to_string())];
         let with = |label, value: &str| [queue.clone(), vec![(label, value.to_owned())]].concat();
         let waiting = report.map_or(0, |report| report.waiting_for_group);
@@ -176,7 +183,7 @@ impl WorkMetrics {
             self.depth.get_or_create(&with("state", state)).set(jobs);
         }
         let oldest = report.map_or(stats.oldest_ms, |report| report.oldest_ms);
-        self.oldest_job.get_or_create(&queue).set(seconds(oldest.unwrap_or(0)));
+        self.oldest_job.get_or_create(&queue).set(ms_to_seconds(oldest.unwrap_or(0)));
         let Some(report) = report else { return };
         let QueueMemory { bytes, discarded, .. } = report.memory;
         for (kind, size) in [
@@ -194,47 +201,49 @@ impl WorkMetrics {
         ] {
             self.discarded.get_or_create(&with("kind", kind)).inc_by(count);
         }
-        let present = report.consumers.iter().map(|one| u64::from(one.seen_ms_ago < PRESENT_MS));
+        let present =
+            report.consumers.iter().map(|one| u64::from(one.seen_ms_ago < CONSUMER_ACTIVE_MS));
         self.consumers.get_or_create(&queue).set(present.sum());
         for finding in report.findings.iter().filter(|one| one.is_warning) {
             self.warning.get_or_create(&with("reason", finding.obstacle.names().0)).set(1);
         }
     }
 
-    /// Gives each family a series, without which it is not on the page.
+    /// Adds one series to each metric family, because empty families are omitted from the output.
     #[cfg(test)]
-    pub(super) fn fill(&self) {
+    pub(super) fn add_sample_series(&self) {
         for family in [&self.depth, &self.memory, &self.consumers, &self.warning] {
             family.get_or_create(&Labels::new()).set(1);
         }
         self.oldest_job.get_or_create(&Labels::new()).set(1.0);
         self.discarded.get_or_create(&Labels::new()).inc();
-        self.refusals(("http", "invalid"), 1);
-        self.certificate(true, 1);
+        self.set_refusal_total("http", "invalid", 1);
+        self.set_certificate_expiry(true, 1);
     }
 
-    /// Counts a duration of a job.
-    pub fn job(&self, time: Timing) {
+    /// Records how long a job waited or ran.
+    pub fn observe_job_timing(&self, time: Timing) {
         match time {
-            Timing::Waited(ms) => self.job_wait.0.observe(seconds(ms)),
-            Timing::Ran(ms) => self.job_run.0.observe(seconds(ms)),
+            Timing::Waited(ms) => self.job_wait.0.observe(ms_to_seconds(ms)),
+            Timing::Ran(ms) => self.job_run.0.observe(ms_to_seconds(ms)),
         }
     }
 
-    pub(super) fn locks(&self, applied: &Applied) {
-        applied.held_ms.iter().for_each(|ms| self.lock_hold.0.observe(seconds(*ms)));
-        applied.waited_ms.iter().for_each(|ms| self.lock_wait.0.observe(seconds(*ms)));
+    pub(super) fn observe_lock_timings(&self, applied: &Applied) {
+        applied.held_ms.iter().for_each(|ms| self.lock_hold.0.observe(ms_to_seconds(*ms)));
+        applied.waited_ms.iter().for_each(|ms| self.lock_wait.0.observe(ms_to_seconds(*ms)));
     }
 
-    /// Sets a total of refusals.
-    pub fn refusals(&self, (protocol, reason): (&str, &str), total: u64) {
+    /// Raises the refusal counter for a protocol and reason to `total`.
+    pub fn set_refusal_total(&self, protocol: &str, reason: &str, total: u64) {
         let labels = vec![("protocol", protocol.to_owned()), ("reason", reason.to_owned())];
         let counter = self.refusals.get_or_create(&labels);
         counter.inc_by(total.saturating_sub(counter.get()));
     }
 
-    /// Sets what is left of the certificate, which is the operator's or renews itself.
-    pub fn certificate(&self, is_from_a_file: bool, seconds_left: i64) {
+    /// Sets the time until the node's certificate expires. The certificate either comes from the
+    /// operator's file, or is derived from the cluster secret and renewed automatically.
+    pub fn set_certificate_expiry(&self, is_from_a_file: bool, seconds_left: i64) {
         let source = if is_from_a_file { "file" } else { "secret" };
         self.certificate.get_or_create(&vec![("source", source.to_owned())]).set(seconds_left);
     }
