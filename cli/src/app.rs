@@ -20,11 +20,12 @@ use crate::settings::{Settings, format_of_raw, process_vars, style_of_raw};
 pub(crate) fn main() -> ExitCode {
     let raw: Vec<_> = std::env::args_os().collect();
     let (line, matches) = habits::parse(&raw);
-    let parsed =
-        matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, policy::given(&matches))));
+    let parsed = matches.and_then(|matches| {
+        Ok((Cli::from_arg_matches(&matches)?, policy::subject_and_empty_args(&matches)))
+    });
     let (cli, (subject, empty)) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => return refused(&error, &line, &early_output(&raw)).into(),
+        Err(error) => return report_parse_error(&error, &line, &early_output(&raw)).into(),
     };
     let settings = match Settings::resolve(&cli.global, &process_vars, cli.command.needs()) {
         Ok(settings) => settings,
@@ -32,7 +33,7 @@ pub(crate) fn main() -> ExitCode {
     };
     if !cli.command.takes(settings.output) {
         let text = match settings.output {
-            Format::Token => "only `dsctl lock acquire` and `dsctl lock convert` support token",
+            Format::Token => "only `dsctl lock acquire` and `dsctl lock convert` support -o token",
             _ => "only `dsctl doctor` supports junit, nagios and prometheus",
         };
         let failure = Failure::usage(text).hint("use -o table, json, jsonl, yaml, plain or name");
@@ -41,7 +42,7 @@ pub(crate) fn main() -> ExitCode {
     }
     let out = Output::new(settings.output, settings.style);
     for argument in empty {
-        out.note(&format!("{argument} is empty: is a variable not set?"));
+        out.note(&format!("{argument} is empty: check for an unset shell variable"));
     }
     let ctx = Ctx::new(settings, out);
     child::inherit_orphans();
@@ -53,7 +54,7 @@ pub(crate) fn main() -> ExitCode {
     let exit = result.unwrap_or_else(|failure| tell(&failure, &ctx.out));
     if may_lack_access
         && let Some(advice) =
-            Installed::find().and_then(|it| it.advice(ctx.settings.access.as_ref()))
+            Installed::find().and_then(|it| it.access_hint(ctx.settings.access.as_ref()))
     {
         ctx.out.note(&advice);
     }
@@ -76,9 +77,10 @@ fn early_output(raw: &[OsString]) -> Output {
 }
 
 /// Help and version exit with success; everything else that clap refuses is a usage error.
-fn refused(error: &clap::Error, line: &[OsString], out: &Output) -> Exit {
+fn report_parse_error(error: &clap::Error, line: &[OsString], out: &Output) -> Exit {
     if error.use_stderr() {
-        return tell(&usage::failure(error, line), out);
+        return tell(&usage::from_clap_error(error, line), out);
     }
-    out.styled(&usage::asked_for(error, line)).map_or_else(|failure| failure.exit, |()| Exit::Done)
+    out.styled(&usage::render_help_or_version(error, line))
+        .map_or_else(|failure| failure.exit, |()| Exit::Done)
 }

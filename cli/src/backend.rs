@@ -49,7 +49,7 @@ impl Backend for Ctx {
     async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
         let route = self.route_to(node);
         let options = self.options(EACH, route.target.clone());
-        served_by_node(client(self, &route).call(request, &options).await?)
+        into_served(client(self, &route).call(request, &options).await?)
     }
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
@@ -71,7 +71,7 @@ impl Backend for Ctx {
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
         let options = self.options(limit, route.admin_target());
-        served_by_node(client(self, route).call(request, &options).await?)
+        into_served(client(self, route).call(request, &options).await?)
     }
 
     fn route_to(&self, node: &NodeRef) -> NodeRoute {
@@ -120,10 +120,10 @@ impl Backend for Ctx {
 }
 
 fn served<T>(answer: crate::error::Result<Answer<T>>) -> Result<Served<T>> {
-    served_by_node(answer.map_err(error)?.into())
+    into_served(answer.map_err(error)?.into())
 }
 
-fn served_by_node<T>(answer: NodeAnswer<T>) -> Result<Served<T>> {
+fn into_served<T>(answer: NodeAnswer<T>) -> Result<Served<T>> {
     Ok(Served { reply: answer.result?, by: answer.served_by })
 }
 

@@ -171,8 +171,8 @@ impl Ctx {
                 };
                 Err(match &self.settings.context {
                     Some((name, Some(_))) if other => failure.hint(format!(
-                        "context {name} belongs to another cluster; if the cluster was created \
-                         anew, run: dsctl context add {name} {nodes}"
+                        "context {name} belongs to another cluster; if the cluster was recreated, \
+                         run: dsctl context add {name} {nodes}"
                     )),
                     Some(_) | None => failure,
                 })

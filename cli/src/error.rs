@@ -15,7 +15,7 @@ use dsync_ops::documents::ids::hex_id;
 pub(crate) struct Failure {
     /// The error.
     pub(crate) fault: Fault,
-    /// Its cause, if it is known.
+    /// The machine-readable cause of the error, if known.
     pub(crate) cause: Option<Box<Cause>>,
     /// How the process ends.
     pub(crate) exit: Exit,
@@ -26,7 +26,8 @@ pub(crate) struct Failure {
     /// The request id. If the outcome is unknown, it is set only if the request can be repeated
     /// safely.
     pub(crate) request_id: Option<NonZero<u128>>,
-    /// For a push of many jobs: how many were pushed before the failure. Boxed, to keep results small.
+    /// For a bulk push, the number of jobs that were pushed before the failure. Boxed to keep
+    /// `Result` values small.
     pub(crate) pushed: Option<Box<u64>>,
     /// For several keys: some were changed.
     pub(crate) part: bool,
@@ -35,7 +36,7 @@ pub(crate) struct Failure {
 }
 
 /// Hint for a request with an unknown outcome that cannot be repeated by its id.
-const CHECK_FIRST_HINT: &str = "check whether it took effect before you repeat it";
+const CHECK_FIRST_HINT: &str = "check whether the request took effect before you repeat it";
 
 /// Result of a command.
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
@@ -173,7 +174,7 @@ impl Failure {
         );
         self.fault.hint = Some(match self.fault.hint {
             Some(hint) => format!("{hint}; {repeat}"),
-            None => format!("fix it and {repeat}"),
+            None => format!("fix the problem and {repeat}"),
         });
         self
     }
@@ -214,15 +215,15 @@ impl Failure {
         match (self.fault.effect, self.request_id) {
             (Effect::None, _) => {}
             (Effect::Done, _) if self.part || self.pushed.is_some() => {
-                lines.push("outcome: part of it was carried out".to_owned());
+                lines.push("outcome: part of the request was carried out".to_owned());
             }
-            (Effect::Done, _) => lines.push("outcome: it was carried out".to_owned()),
+            (Effect::Done, _) => lines.push("outcome: the request was carried out".to_owned()),
             (Effect::Unknown, None) => {
-                lines.push("outcome: unknown, it may have been carried out".to_owned());
+                lines.push("outcome: unknown, the request may have been carried out".to_owned());
             }
             (Effect::Unknown, Some(id)) => lines.push(format!(
-                "outcome: unknown, it may have been carried out; it is safe to repeat it with \
-                 --request-id {}",
+                "outcome: unknown, the request may have been carried out; it is safe to repeat it \
+                 with --request-id {}",
                 hex_id(id.get())
             )),
         }
@@ -256,8 +257,8 @@ mod tests {
         assert_eq!((&error["outcome"], &error["pushed"]), (&"done".into(), &2.into()));
         assert_eq!(error["request_id"], hex_id(0xabc));
         let hint = error["hint"].as_str().unwrap();
-        assert!(hint.starts_with("fix it and repeat with --request-id 0000"), "{hint}");
-        assert!(some.lines()[1].contains("part of it"), "{:?}", some.lines());
+        assert!(hint.starts_with("fix the problem and repeat with --request-id 0000"), "{hint}");
+        assert!(some.lines()[1].contains("part of the request"), "{:?}", some.lines());
         let lost = Failure::from(Fault::unknown("no answer").hint("wait")).after_pushing(2, 0xabc);
         assert_eq!(lost.fault.effect, Effect::Unknown);
         assert!(lost.fault.hint.unwrap().starts_with("wait; repeat with"));

@@ -25,7 +25,7 @@ impl Source {
         match given {
             None if io::stdin().is_terminal() => {
                 Err(Failure::usage(format!("a {what} is missing"))
-                    .hint("give it as an argument, as @FILE, or on stdin (-)"))
+                    .hint("pass the data as an argument, as @FILE, or on stdin (-)"))
             }
             None | Some("-") => Ok(Self::Stdin),
             Some(text) => Ok(match text.strip_prefix('@') {
@@ -41,19 +41,21 @@ pub(crate) fn open(given: Option<&str>, what: &str) -> Result<Box<dyn Read + Sen
     Ok(match Source::of(given, what)? {
         Source::Text(text) => Box::new(io::Cursor::new(text)),
         Source::Stdin => Box::new(io::stdin()),
-        Source::File(file) => open_named(&file)?,
+        Source::File(file) => open_file_argument(&file)?,
     })
 }
 
-fn open_named(file: &str) -> Result<Box<dyn Read + Send>> {
-    let hint = "a value that begins with @ names a file; give such a text on stdin";
+fn open_file_argument(file: &str) -> Result<Box<dyn Read + Send>> {
+    let hint =
+        "a value that begins with @ names a file; to use such a value literally, pass it on stdin";
     open_file(Path::new(file)).map_err(|failure| failure.hint(hint))
 }
 
-/// What is doubtful about bytes that were read from stdin only because no argument was given.
-pub(crate) fn doubt(given: Option<&str>, bytes: &[u8], what: &str) -> Option<String> {
+/// Returns a warning if the input defaulted to stdin because no argument was given, and stdin was
+/// empty.
+pub(crate) fn empty_stdin_warning(given: Option<&str>, bytes: &[u8], what: &str) -> Option<String> {
     (given.is_none() && bytes.is_empty())
-        .then(|| format!("the {what} is empty: there is no argument, and stdin has nothing"))
+        .then(|| format!("the {what} is empty: no argument was given, and stdin is empty"))
 }
 
 /// Opens a file for reading.
@@ -61,22 +63,23 @@ pub(crate) fn open_file(file: &Path) -> Result<Box<dyn Read + Send>> {
     Ok(Box::new(File::open(file).map_err(|error| unreadable(&file.display().to_string(), &error))?))
 }
 
-/// Reads the whole input, at most `most` bytes. `instead` is the hint if there are more.
+/// Reads the whole input, at most `max_bytes`. `too_large_hint` is the hint if there are more.
 pub(crate) fn bytes(
     given: Option<&str>,
     what: &str,
-    (most, instead): (usize, &str),
+    max_bytes: usize,
+    too_large_hint: &str,
 ) -> Result<Vec<u8>> {
     let bytes = match Source::of(given, what)? {
         Source::Text(text) => text.into_bytes(),
         Source::Stdin => read_some(io::stdin().lock(), "stdin")?,
-        Source::File(file) => read_some(open_named(&file)?, &file)?,
+        Source::File(file) => read_some(open_file_argument(&file)?, &file)?,
     };
-    if bytes.len() > most {
+    if bytes.len() > max_bytes {
         // Reading stopped at this size.
         let more = if u64::try_from(bytes.len()) == Ok(READ_MAX) { "more than " } else { "" };
-        let text = format!("the {what} has {more}{} bytes, the limit is {most}", bytes.len());
-        return Err(bad_data(text).hint(instead));
+        let text = format!("the {what} has {more}{} bytes, the limit is {max_bytes}", bytes.len());
+        return Err(bad_data(text).hint(too_large_hint));
     }
     Ok(bytes)
 }

@@ -1,7 +1,8 @@
-//! "Did you mean".
+//! Finds similar names for "did you mean" suggestions.
 
-/// The name that a slip of one key, or in a longer name of two, makes this one.
-pub(crate) fn nearest<'a>(
+/// Returns the name closest to `typed`, ignoring case. The maximum edit distance is 1 if `typed`
+/// has 3 to 7 characters, 2 if it is longer, and 0 if it is shorter.
+pub(crate) fn closest_name<'a>(
     typed: &str,
     names: impl IntoIterator<Item = &'a str>,
 ) -> Option<&'a str> {
@@ -10,7 +11,8 @@ pub(crate) fn nearest<'a>(
         3..=7 => 1,
         _ => 2,
     };
-    // Shards, builds and regions are numbered or lettered on purpose.
+    // Names that differ only in digits or a short suffix are not typos: shards, builds and regions
+    // are named that way on purpose.
     let letters = |name: &str| {
         let lettered =
             name.rsplit_once(|c: char| !c.is_alphanumeric()).filter(|(_, last)| last.len() <= 2);
@@ -30,8 +32,8 @@ mod tests {
     fn a_slip_is_near_and_another_word_or_number_is_not() {
         let names = ["mails", "del", "shard-1", "invoices"];
         let found = ["mials", "Mails", "invocie", "invocies_", "decr", "shard-b", "mails"]
-            .map(|typed| nearest(typed, names));
+            .map(|typed| closest_name(typed, names));
         assert_eq!(found, [Some("mails"), Some("mails"), None, Some("invoices"), None, None, None]);
-        assert_eq!(nearest("orders-us", ["orders-eu"]), None);
+        assert_eq!(closest_name("orders-us", ["orders-eu"]), None);
     }
 }

@@ -373,7 +373,7 @@ fn errors_for_people_and_for_machines() {
         insta::assert_snapshot!("errors", texts.join("\n"));
     });
     lost.fault.effect = Effect::Done;
-    assert!(lost.lines().contains(&"outcome: it was carried out".to_owned()));
+    assert!(lost.lines().contains(&"outcome: the request was carried out".to_owned()));
 }
 
 #[test]

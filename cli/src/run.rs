@@ -7,7 +7,7 @@ use crate::access::{ca, init, token};
 use crate::args::Command;
 use crate::args::policy::Subject;
 use crate::ctx::Ctx;
-use crate::doubts::explained;
+use crate::doubts::run_with_hints;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::{backup, bench, context, debug, doctor, logs, top};
@@ -15,25 +15,27 @@ use crate::{backup, bench, context, debug, doctor, logs, top};
 /// Runs a command.
 pub(crate) fn run(command: Command, subject: &Subject, ctx: &Ctx) -> Result<Exit> {
     match command {
-        Command::Lock(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
-        Command::Queue(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
-        Command::Cache(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
-        Command::Raft(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
-        Command::Cluster(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
-        Command::Top(args) => block_on(explained(ctx, subject, top::run(&args, ctx))),
-        Command::Node(verb) => block_on(explained(ctx, subject, verb.run(ctx))),
+        Command::Lock(verb) => block_on(run_with_hints(ctx, subject, verb.run(ctx))),
+        Command::Queue(verb) => block_on(run_with_hints(ctx, subject, verb.run(ctx))),
+        Command::Cache(verb) => block_on(run_with_hints(ctx, subject, verb.run(ctx))),
+        Command::Raft(verb) => block_on(run_with_hints(ctx, subject, verb.run(ctx))),
+        Command::Cluster(verb) => block_on(run_with_hints(ctx, subject, verb.run(ctx))),
+        Command::Top(args) => block_on(run_with_hints(ctx, subject, top::run(&args, ctx))),
+        Command::Node(verb) => block_on(run_with_hints(ctx, subject, verb.run(ctx))),
         Command::Doctor(verb) => block_on(doctor::run(verb, ctx)),
-        Command::Logs(args) => block_on(explained(ctx, subject, logs::lines(args, ctx))),
-        Command::Events(args) => block_on(explained(ctx, subject, logs::events(args, ctx))),
-        Command::Backup(args) => block_on(explained(ctx, subject, backup::save(&args.file, ctx))),
-        Command::Restore(args) => {
-            block_on(explained(ctx, subject, backup::restore(&args.file, ctx)))
+        Command::Logs(args) => block_on(run_with_hints(ctx, subject, logs::lines(args, ctx))),
+        Command::Events(args) => block_on(run_with_hints(ctx, subject, logs::events(args, ctx))),
+        Command::Backup(args) => {
+            block_on(run_with_hints(ctx, subject, backup::save(&args.file, ctx)))
         }
-        Command::Debug(verb) => block_on(explained(ctx, subject, debug::run(verb, ctx))),
-        Command::Bench(verb) => block_on(explained(ctx, subject, bench::run(verb, ctx))),
+        Command::Restore(args) => {
+            block_on(run_with_hints(ctx, subject, backup::restore(&args.file, ctx)))
+        }
+        Command::Debug(verb) => block_on(run_with_hints(ctx, subject, debug::run(verb, ctx))),
+        Command::Bench(verb) => block_on(run_with_hints(ctx, subject, bench::run(verb, ctx))),
         Command::Init(args) => init::run(&args, ctx),
-        Command::Token(verb) => block_on(explained(ctx, subject, token::run(verb, ctx))),
-        Command::Ca => block_on(explained(ctx, subject, ca::run(ctx))),
+        Command::Token(verb) => block_on(run_with_hints(ctx, subject, token::run(verb, ctx))),
+        Command::Ca => block_on(run_with_hints(ctx, subject, ca::run(ctx))),
         Command::Context(verb) => context::run(verb, ctx),
         Command::Completion(args) => completion::run(&args, ctx),
         Command::Man(args) => man::run(&args, ctx),
@@ -52,6 +54,8 @@ fn block_on(work: impl Future<Output = Result<Exit>>) -> Result<Exit> {
             runtime.shutdown_background();
             result
         }
-        Err(error) => Err(Failure::new(Code::Internal, format!("cannot start: {error}"))),
+        Err(error) => {
+            Err(Failure::new(Code::Internal, format!("cannot start the async runtime: {error}")))
+        }
     }
 }

@@ -17,29 +17,30 @@ use crate::exit::Exit;
 pub(crate) const ENDING: [Signal; 5] =
     [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::ALARM];
 
-/// Signals that tell a program something, such as to open its log again.
-const TELLING: [Signal; 3] = [Signal::USR1, Signal::USR2, Signal::WINCH];
+/// Signals that notify a program of something, such as a request to reopen its log file.
+const NOTIFICATIONS: [Signal; 3] = [Signal::USR1, Signal::USR2, Signal::WINCH];
 
 thread_local! {
     /// When each signal was last received. `dsctl` supervises all commands on one thread.
     static RECEIVED: RefCell<BTreeMap<i32, Instant>> = RefCell::default();
 }
 
-/// How long before or after a guardian `dsctl` may receive the same signal from one sender.
-const SAME_SIGNAL: Duration = Duration::from_millis(300);
+/// If `dsctl` and a guardian process receive the same signal within this interval, the two count as
+/// one signal.
+const DUPLICATE_WINDOW: Duration = Duration::from_millis(300);
 
-fn record(signal: Signal) {
+fn record_received(signal: Signal) {
     RECEIVED.with_borrow_mut(|all| all.insert(signal.as_raw(), Instant::now()));
 }
 
-/// Sends `dsctl` a signal that a guardian has received, unless the sender has signalled both. A second TERM would
-/// abort running jobs.
+/// Raises in `dsctl` a signal that a guardian process received, unless `dsctl` received it too. A
+/// duplicate SIGTERM would abort running jobs.
 pub(crate) async fn raise_unless_received(signal: Signal) {
     let reported = Instant::now();
-    tokio::time::sleep(SAME_SIGNAL).await;
+    tokio::time::sleep(DUPLICATE_WINDOW).await;
     let last = RECEIVED.with_borrow(|all| all.get(&signal.as_raw()).copied());
-    if last.is_none_or(|last| last + SAME_SIGNAL < reported) {
-        record(signal);
+    if last.is_none_or(|last| last + DUPLICATE_WINDOW < reported) {
+        record_received(signal);
         kill_process(getpid(), signal).unwrap_or_default();
     }
 }
@@ -53,20 +54,21 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Receives the signals that end a program, but for ALRM: without a command to stop, dsctl may die of it.
+    /// Listens for termination signals except SIGALRM. With no child command to stop, it is safe to
+    /// let SIGALRM kill dsctl.
     pub(crate) fn ending() -> Result<Self> {
         Self::of(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])
     }
 
-    /// Receives the signals that end a program, and ignores Ctrl-Z, USR1 and USR2: a command in its own
-    /// process group would continue, but nobody would renew its lease.
+    /// Listens for termination signals, and ignores Ctrl-Z, SIGUSR1 and SIGUSR2. If those stopped
+    /// dsctl, a command in its own process group would keep running without lease renewals.
     pub(crate) fn ending_not_stopping() -> Result<Self> {
         Self::forwarded(false)
     }
 
     /// Receives all signals that are passed on. Without `stopping`, Ctrl-Z is ignored.
     pub(crate) fn forwarded(stopping: bool) -> Result<Self> {
-        let mut signals = [&ENDING[..], &TELLING].concat();
+        let mut signals = [&ENDING[..], &NOTIFICATIONS].concat();
         signals.extend((!stopping).then_some(Signal::TSTP));
         Self::of(&signals)
     }
@@ -109,7 +111,7 @@ impl Signals {
             std::task::Poll::Pending
         })
         .await;
-        record(one);
+        record_received(one);
         if ENDING.contains(&one) && (one != Signal::HUP || self.ended_by.is_none()) {
             self.ended_by = Some(one);
         }
@@ -135,7 +137,7 @@ pub(crate) fn exit_of(signal: Signal) -> Exit {
     Exit::Signal(u8::try_from(signal.as_raw()).unwrap_or(127))
 }
 
-/// Whether the process with this `/proc/PID/status` ignores a signal.
+/// Returns whether a process ignores `signal`, given the contents of its `/proc/PID/status`.
 pub(crate) fn is_ignored(status: &str, signal: Signal) -> bool {
     let bit = u32::try_from(signal.as_raw() - 1).ok().and_then(|shift| 1_u64.checked_shl(shift));
     bit.is_some_and(|bit| ignored_mask(status) & bit != 0)

@@ -11,7 +11,7 @@ use crate::connect;
 use crate::ctx::{Ctx, unexpected};
 use crate::error::Result;
 
-/// The endpoints that the user has named, that are not among these nodes, and do not answer.
+/// Returns the user-specified endpoints that are not in `nodes` and do not respond.
 pub(crate) async fn silent_endpoints(nodes: &[NodeReply<NodeInfo>], ctx: &Ctx) -> Vec<String> {
     if ctx.settings.has_default_endpoints {
         return Vec::new();

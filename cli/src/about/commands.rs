@@ -8,10 +8,10 @@ use crate::error::{Failure, Result};
 
 /// The command that these words name, built, with its full name.
 pub(crate) fn resolve(words: &[String]) -> Result<Command> {
-    below(Cli::command(), words)
+    find_subcommand(Cli::command(), words)
 }
 
-fn below(mut root: Command, words: &[String]) -> Result<Command> {
+fn find_subcommand(mut root: Command, words: &[String]) -> Result<Command> {
     root.build();
     let mut found = &mut root;
     for word in words {
@@ -27,5 +27,5 @@ fn below(mut root: Command, words: &[String]) -> Result<Command> {
 /// The long help of the command that these words name.
 pub(crate) fn long_help(words: &[String]) -> Result<clap::builder::StyledStr> {
     let root = if words.is_empty() { Cli::command() } else { with_short_help() };
-    Ok(below(root, words)?.render_long_help())
+    Ok(find_subcommand(root, words)?.render_long_help())
 }

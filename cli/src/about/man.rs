@@ -53,7 +53,9 @@ fn page(command: Command) -> Result<String> {
     clap_mangen::Man::new(command.disable_help_flag(true))
         .title(name.to_uppercase())
         .render(&mut text)
-        .map_err(|error| Failure::new(Code::Internal, format!("cannot write a page: {error}")))?;
+        .map_err(|error| {
+            Failure::new(Code::Internal, format!("cannot render a manual page: {error}"))
+        })?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 

@@ -77,23 +77,23 @@ pub(crate) enum Token {
         /// Only for names that begin with this text, and only over HTTP, SQS and the Redis protocol; may be repeated
         #[arg(long = "prefix", value_name = "TEXT", value_parser = prefix)]
         prefixes: Vec<String>,
-        /// Put it into this TOKENS_FILE, for the nodes that read it, and not into the cluster
+        /// Write the token to this TOKENS_FILE instead of storing it in the cluster
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
     /// List the tokens that the nodes accept
     #[command(before_help = "Example:\n  dsctl token list")]
     List {
-        /// List those of this TOKENS_FILE instead
+        /// List the tokens in this TOKENS_FILE instead
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// End a token at all nodes, for good: its connections are closed within seconds
+    /// Revoke a token permanently on all nodes; its connections are closed within seconds
     #[command(before_help = "Example:\n  dsctl token revoke ci")]
     Revoke {
         /// Name of the token
         name: String,
-        /// Also take it out of this TOKENS_FILE
+        /// Also remove the token from this TOKENS_FILE
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
@@ -124,7 +124,10 @@ impl From<RightArg> for Right {
 fn prefix(text: &str) -> Result<String, String> {
     let splits = |c: char| c == ',' || c.is_whitespace() || c.is_control();
     if text.is_empty() || text.contains(splits) {
-        return Err(format!("{text:?} is empty, or has a comma or white space; write deploy/"));
+        return Err(format!(
+            "the prefix {text:?} is empty, or contains a comma or whitespace; use a prefix such \
+             as deploy/"
+        ));
     }
     Ok(text.to_owned())
 }

@@ -17,10 +17,10 @@ const REQUEST: &[u8] = b"GET /v1/node/ca HTTP/1.0\r\n\r\n";
 
 /// Prints the certificates of the cluster's authorities, as the first node that answers knows them.
 pub(crate) async fn run(ctx: &Ctx) -> Result<Exit> {
-    let mut failure = Failure::usage("no endpoint is given");
+    let mut failure = Failure::usage("no endpoint was specified");
     for endpoint in &ctx.settings.endpoints {
         let asked = tokio::time::timeout(EACH.min(ctx.left()), ask(ctx, endpoint)).await;
-        let said = asked.unwrap_or_else(|_| Err("it does not answer".to_owned()));
+        let said = asked.unwrap_or_else(|_| Err("the node does not answer".to_owned()));
         match said.as_deref().map(|said| said.split_once("\r\n\r\n")) {
             Ok(Some((head, pem))) if head.split(' ').nth(1) == Some("200") => {
                 ctx.out.raw(pem)?;
@@ -43,7 +43,7 @@ fn refused(ctx: &Ctx, endpoint: &str, head: &str, body: &str) -> Failure {
     let is_text = head.to_ascii_lowercase().contains("content-type: text/plain");
     let line = body.lines().next().filter(|_| is_text);
     let why = problem.get("detail").and_then(|why| why.as_str()).or(line);
-    let why = format!("{endpoint}: {}", why.unwrap_or("it is older"));
+    let why = format!("{endpoint}: {}", why.unwrap_or("the node runs an older version"));
     if is_text && ctx.settings.access.is_none() && head.split(' ').nth(1) == Some("400") {
         return Failure::new(Code::Denied, why).hint(token_hint(Right::Reader, &[]));
     }

@@ -26,7 +26,7 @@ pub(crate) fn token(name: &str, right: Right, token: &Token, ends_s: Option<u64>
     View::document("Token", fields).columns("NAME:name,ROLE:role,TOKEN:token").named("token")
 }
 
-/// A list of tokens, without their secrets.
+/// Builds the output of `dsctl token list`, which omits the secret token values.
 pub(crate) fn tokens(list: &TokenList, stored: &ClusterTokens, now_s: u64) -> View {
     let items = list.entries.iter().map(|entry| {
         json!({

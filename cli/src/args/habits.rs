@@ -30,21 +30,25 @@ const HABITS: [(&str, &str); 18] = [
     ("context ls", "context list"),
 ];
 
-/// Flags with one meaning. Each stands for the one of its group that a command has.
+/// Groups of synonymous flags. Any flag in a group is an alias for the one that the command
+/// defines.
 const SYNONYMS: [&[&str]; 3] =
     [&["--watch", "--follow"], &["--max", "--limit", "--count", "--lines"], &["--wait", "-w"]];
-/// The same for the commands of locks. The time to live of a job is not its lease.
-const OF_LOCKS: &[&str] = &["--ttl", "--lease"];
+/// Flags that are synonyms only in `dsctl lock` commands. For a job, the TTL and the lease are
+/// different things.
+const LOCK_SYNONYMS: &[&str] = &["--ttl", "--lease"];
 
-/// Parses a command line, and gives it back with the names of the help. Habits are looked up only if it is refused
-/// as it is, so they change nothing that works without them.
+/// Parses a command line, and returns its canonical form together with the result. Aliases are
+/// tried only if parsing fails, so they never change the meaning of a valid command line.
 pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap::Error>) {
     let parsed = |line: Vec<OsString>| {
         let matches = Cli::command().try_get_matches_from(&line);
         (line, matches)
     };
     let mut best = parsed(raw.to_vec());
-    for rewrite in [command_meant, with_default_verb, flags_meant, with_values_apart] {
+    for rewrite in
+        [expand_command_alias, with_default_verb, expand_flag_synonyms, escape_dashed_values]
+    {
         let (line, Err(error)) = &best else { break };
         if error.use_stderr()
             && let Some(other) = rewrite(line, error)
@@ -55,8 +59,9 @@ pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap
     best
 }
 
-/// Only a word that is no subcommand is looked up, so an argument is never taken for one.
-fn command_meant(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
+/// Replaces a command alias from [`HABITS`] with the real command. Only a word that clap rejected
+/// as an unknown subcommand is looked up, so an argument is never mistaken for an alias.
+fn expand_command_alias(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
     let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
     // The longest first: `endpoint status` is not `status`.
     let mut habits = HABITS.map(|(typed, meant)| (typed.split(' ').collect::<Vec<_>>(), meant));
@@ -73,10 +78,10 @@ fn command_meant(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>>
     )
 }
 
-/// `doctor cluster` means `doctor cluster health`.
+/// Expands `doctor cluster` to `doctor cluster health`.
 fn with_default_verb(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
     if error.kind() == ErrorKind::InvalidSubcommand
-        || Words::of(&Cli::command(), raw).path != ["doctor", "cluster"]
+        || Words::parse(&Cli::command(), raw).path != ["doctor", "cluster"]
     {
         return None;
     }
@@ -85,18 +90,19 @@ fn with_default_verb(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsStri
     Some(line)
 }
 
-fn flags_meant(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {
+fn expand_flag_synonyms(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {
     let root = Cli::command();
-    let words = Words::of(&root, raw);
-    let groups =
-        || SYNONYMS.into_iter().chain((words.path.first() == Some(&"lock")).then_some(OF_LOCKS));
+    let words = Words::parse(&root, raw);
+    let groups = || {
+        SYNONYMS.into_iter().chain((words.path.first() == Some(&"lock")).then_some(LOCK_SYNONYMS))
+    };
     let meant = |word: &OsString| {
         let typed = word
             .to_str()
             .filter(|_| words.others.iter().any(|other| std::ptr::eq(*other, word)))?;
         let (flag, value) = typed.split_at(typed.find('=').unwrap_or(typed.len()));
         let group = groups().find(|group| group.contains(&flag))?;
-        // `push --lines` is no number.
+        // The `--lines` flag of `queue push` is a switch, so it is not a synonym of `--count`.
         let own = words
             .command
             .get_arguments()
@@ -111,13 +117,14 @@ fn flags_meant(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {
     (line != raw).then_some(line)
 }
 
-/// What one command prints, the next one takes, also if it begins with a dash.
-fn with_values_apart(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {
+/// Rewrites the command line so that values with a leading dash are not parsed as flags. This lets
+/// users pass any id or receipt that another command printed.
+fn escape_dashed_values(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>> {
     let root = Cli::command();
-    let words = Words::of(&root, raw);
+    let words = Words::parse(&root, raw);
     let positionals: Vec<_> = words.command.get_positionals().collect();
     let of_place = |(at, word): (usize, &&OsString)| {
-        positionals.get(at).or(positionals.last()).is_some_and(|arg| is_value(arg, word))
+        positionals.get(at).or(positionals.last()).is_some_and(|arg| looks_like_value(arg, word))
     };
     if positionals.iter().any(|arg| arg.is_last_set())
         || !words.others.iter().enumerate().all(of_place)
@@ -127,7 +134,7 @@ fn with_values_apart(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>>
     let mut line: Vec<OsString> =
         std::iter::once("dsctl").chain(words.path.iter().copied()).map(Into::into).collect();
     for (arg, flag, value) in &words.flags {
-        match value.filter(|value| is_dashed(value) && is_value(arg, value)) {
+        match value.filter(|value| starts_with_dash(value) && looks_like_value(arg, value)) {
             Some(value) => line.push([flag.as_os_str(), value.as_os_str()].join("=".as_ref())),
             None => line.extend([Some(*flag), *value].into_iter().flatten().cloned()),
         }
@@ -137,15 +144,15 @@ fn with_values_apart(raw: &[OsString], _: &clap::Error) -> Option<Vec<OsString>>
     Cli::command().try_get_matches_from(&line).is_ok().then_some(line)
 }
 
-fn is_dashed(word: &OsString) -> bool {
+fn starts_with_dash(word: &OsString) -> bool {
     word.len() > 1 && word.as_encoded_bytes().starts_with(b"-")
 }
 
-/// Whether a word is a value of this argument, and no mistyped flag.
-fn is_value(arg: &Arg, word: &OsString) -> bool {
+/// Returns whether `word` looks like a value for `arg` rather than a mistyped flag.
+fn looks_like_value(arg: &Arg, word: &OsString) -> bool {
     let text = word.to_string_lossy();
     let after = text.strip_prefix('-').unwrap_or_default();
-    !is_dashed(word)
+    !starts_with_dash(word)
         || match value_name(arg).as_str() {
             "RECEIPT" => text.contains(':'),
             "ID" if after.len() > 1 && !after.starts_with('-') => true,

@@ -95,10 +95,10 @@ pub(crate) enum Command {
         before_help = "Example:\n  dsctl events --since 1h\n  dsctl events --follow -o jsonl"
     )]
     Events(Events),
-    /// Save all that the cluster keeps in Raft, and its tokens, to one file
+    /// Save all Raft data and the tokens of the cluster to one file
     ///
-    /// The cluster goes on serving. An existing file is replaced only when the new one is complete,
-    /// and was read back. Jobs and values in Redis are not saved, and the result says so.
+    /// The cluster keeps serving. An existing file is replaced only when the new one is complete
+    /// and verified. Jobs and values in Redis are not saved, and the result says so.
     #[command(before_help = "Example:\n  dsctl backup dsync.backup")]
     Backup(BackupFile),
     /// Restore a backup: it adds the locks and tokens, and replaces the jobs and cached values

@@ -1,4 +1,4 @@
-//! The policy of the verb that a command line names, and what it was given.
+//! Looks up the [`Policy`] of a parsed command, and extracts the arguments that hints refer to.
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
@@ -14,8 +14,9 @@ macro_rules! policies {
     };
 }
 
-/// The row of a verb; the commands that only `dsctl` has are in no table.
-pub(crate) fn of(path: &[&str]) -> Option<Policy> {
+/// Returns the policy of the subcommand at `path`. Returns `None` for commands that exist only in
+/// `dsctl`, which are not in the shared verb tables.
+pub(crate) fn for_command(path: &[&str]) -> Option<Policy> {
     let (verb, nouns) = path.split_last()?;
     let table: &[Policy] = match nouns {
         ["lock"] => dsync_ops::lock_verbs!(policies),
@@ -32,7 +33,7 @@ pub(crate) fn of(path: &[&str]) -> Option<Policy> {
     table.iter().copied().find(|row| row.verb.eq_ignore_ascii_case(&verb.replace('-', "")))
 }
 
-/// What a verb is about.
+/// The queue or lock that a command operates on, and how the command treats an unknown name.
 #[derive(Debug, Clone)]
 pub(crate) enum Subject {
     Queue(Name, Unknown),
@@ -40,15 +41,16 @@ pub(crate) enum Subject {
     Other,
 }
 
-/// The subject of a command line, and its arguments that are empty, as the help calls them.
-pub(crate) fn given(matches: &ArgMatches) -> (Subject, Vec<String>) {
+/// Returns the queue or lock that the command operates on, and the display names of all arguments
+/// that were given an empty value.
+pub(crate) fn subject_and_empty_args(matches: &ArgMatches) -> (Subject, Vec<String>) {
     let (mut path, mut own) = (Vec::new(), matches);
     while let Some((name, sub)) = own.subcommand() {
         path.push(name);
         own = sub;
     }
     let name = |id| own.try_get_one::<Name>(id).ok().flatten().cloned();
-    let subject = match (path.first(), of(&path), name("queue"), name("name")) {
+    let subject = match (path.first(), for_command(&path), name("queue"), name("name")) {
         (Some(&"queue"), Some(row), Some(queue), _) => Subject::Queue(queue, row.unknown),
         (Some(&"lock"), Some(row), _, Some(lock)) => Subject::Lock(lock, row.unknown),
         _ => Subject::Other,
@@ -62,11 +64,12 @@ pub(crate) fn given(matches: &ArgMatches) -> (Subject, Vec<String>) {
                 .is_some_and(|mut all| all.any(std::ffi::OsStr::is_empty))
     };
     let empty: Vec<&str> = own.ids().map(clap::Id::as_str).filter(is_empty).collect();
-    (subject, if empty.is_empty() { Vec::new() } else { spelled(&path, &empty) })
+    (subject, if empty.is_empty() { Vec::new() } else { argument_display_names(&path, &empty) })
 }
 
-/// Without the command that is to be run, whose arguments are its own business.
-fn spelled(path: &[&str], ids: &[&str]) -> Vec<String> {
+/// Returns the names that `--help` shows for the arguments `ids`. Skips the child command after
+/// `--`, because `dsctl` does not check its arguments.
+fn argument_display_names(path: &[&str], ids: &[&str]) -> Vec<String> {
     let root = Cli::command();
     let command = path.iter().try_fold(&root, |command, name| command.find_subcommand(name));
     let all = command.into_iter().chain([&root]).flat_map(clap::Command::get_arguments);

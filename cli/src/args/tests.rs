@@ -91,7 +91,7 @@ fn a_verb_that_destroys_says_so_in_its_first_line() {
     let mut destroying = 0;
     for (words, command) in commands() {
         let path: Vec<_> = words.split(' ').skip(1).collect();
-        let destroys = policy::of(&path).is_some_and(|row| row.effect == Effect::Destroys);
+        let destroys = policy::for_command(&path).is_some_and(|row| row.effect == Effect::Destroys);
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         assert!(!destroys || about.contains("for good"), "{words}: {about}");
         destroying += usize::from(destroys);
@@ -116,7 +116,9 @@ fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
                     habits::parse(&line).1
                 };
                 assert!(
-                    with("").ok().is_none_or(|it| !policy::given(&it).1.is_empty()),
+                    with("")
+                        .ok()
+                        .is_none_or(|it| !policy::subject_and_empty_args(&it).1.is_empty()),
                     "{own}: word {at}"
                 );
                 assert!(with("--froce").is_err(), "{own}: word {at}");
@@ -131,7 +133,7 @@ fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
 fn only_the_help_of_the_program_has_the_global_options() {
     let help = |line: &str| {
         let (line, parsed) = habits::parse(&line.split(' ').map(Into::into).collect::<Vec<_>>());
-        usage::asked_for(&parsed.unwrap_err(), &line).to_string()
+        usage::render_help_or_version(&parsed.unwrap_err(), &line).to_string()
     };
     assert!(help("dsctl --help").contains("--request-id"));
     let short = help("dsctl -o json version --help");
@@ -274,7 +276,7 @@ fn bad_arguments_end_with_64_and_say_what_is_good() {
         let words: Vec<_> =
             std::iter::once("dsctl").chain(bad.iter().copied()).map(Into::into).collect();
         let (line, parsed) = habits::parse(&words);
-        let failure = usage::failure(&parsed.unwrap_err(), &line);
+        let failure = usage::from_clap_error(&parsed.unwrap_err(), &line);
         assert_eq!(failure.exit.number(), 64, "{bad:?}");
         texts.push(format!(
             "$ dsctl {}\n{}",

@@ -1,26 +1,27 @@
-//! Reads a command line without judging it: which command it names, and which words are flags.
+//! Splits a command line into subcommands, flags and other arguments without validating it.
 
 use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
-/// A command line, as far as it names a command.
+/// A possibly invalid command line, split into subcommands, flags and other arguments.
 #[derive(Debug)]
 pub(crate) struct Words<'a> {
     /// The names of the subcommands.
     pub(crate) path: Vec<&'a str>,
-    /// The last of them, or the program.
+    /// The innermost subcommand, or the root command if there is none.
     pub(crate) command: &'a Command,
-    /// The flags that the command knows, each with the word after it if that is its value.
+    /// The recognized flags: the definition, the word as typed, and the value if it is a separate
+    /// word.
     pub(crate) flags: Vec<(&'a Arg, &'a OsString, Option<&'a OsString>)>,
-    /// The other words before `--`.
+    /// Positional arguments and unrecognized words before `--`.
     pub(crate) others: Vec<&'a OsString>,
-    /// The words after it.
+    /// The words after `--`, or `None` if there is no `--`.
     pub(crate) rest: Option<&'a [OsString]>,
 }
 
 impl<'a> Words<'a> {
-    pub(crate) fn of(root: &'a Command, raw: &'a [OsString]) -> Self {
+    pub(crate) fn parse(root: &'a Command, raw: &'a [OsString]) -> Self {
         let mut words = Self {
             path: Vec::new(),
             command: root,
@@ -35,7 +36,7 @@ impl<'a> Words<'a> {
             if text == "--" {
                 words.rest = Some(left.as_slice());
                 break;
-            } else if let Some(flag) = known.find(|arg| is_named(arg, &text)) {
+            } else if let Some(flag) = known.find(|arg| matches_flag(arg, &text)) {
                 let has_next = flag.get_action().takes_values() && !text.contains('=');
                 words.flags.push((flag, word, has_next.then(|| left.next()).flatten()));
             } else if let Some(sub) =
@@ -50,20 +51,20 @@ impl<'a> Words<'a> {
         words
     }
 
-    /// As it is typed.
+    /// Returns the full command name, such as `dsctl lock run`.
     pub(crate) fn name(&self) -> String {
         [&["dsctl"], self.path.as_slice()].concat().join(" ")
     }
 }
 
-fn is_named(arg: &Arg, word: &str) -> bool {
+fn matches_flag(arg: &Arg, word: &str) -> bool {
     match word.strip_prefix("--") {
         Some(long) => arg.get_long().is_some_and(|name| long.split('=').next() == Some(name)),
         None => arg.get_short().is_some_and(|short| word == format!("-{short}")),
     }
 }
 
-/// What the help calls the value of an argument.
+/// Returns the placeholder that `--help` shows for the value of `arg`, such as `FILE`.
 pub(crate) fn value_name(arg: &Arg) -> String {
     let named = arg.get_value_names().and_then(|names| names.first());
     named.map_or_else(|| arg.get_id().as_str().to_uppercase(), ToString::to_string)

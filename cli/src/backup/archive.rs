@@ -1,7 +1,9 @@
-//! The file of `dsctl backup`: a tar archive, so that `tar` can take out one part for `raft snapshot restore`.
+//! The file format of `dsctl backup`. It is a tar archive, so that users can extract a single part
+//! with `tar` for `raft snapshot restore`.
 //!
-//! It has `ROLE.snap` for each role on Raft, `tokens` if the cluster is closed, and last `contents`, with the size and
-//! the checksum of each. So a file that is cut between two parts is not taken for a whole one.
+//! The archive contains `ROLE.snap` for each role on Raft, and `tokens` if the cluster has a
+//! secret. The last entry, `contents`, lists the size and checksum of each part, so truncation is
+//! detected even between two parts.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
@@ -15,14 +17,14 @@ use crate::output::human;
 
 const CONTENTS: &str = "contents";
 const FIRST_LINE: &str = "dsync backup 1\n";
-const BLOCK: u64 = 512;
+const BLOCK_SIZE: u64 = 512;
 /// A snapshot ends with a checksum of this size.
-const TRAILER: u64 = 8;
+const CHECKSUM_SIZE: u64 = 8;
 
-/// What a part of the archive has.
+/// The kind of data in one part of the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The state of a role.
+    /// The Raft snapshot of a role.
     State(Role),
     /// The tokens of the cluster, and all revocations.
     Tokens,
@@ -37,49 +39,58 @@ impl Kind {
         if let Self::State(role) = self { format!("{role}.snap") } else { self.as_str().to_owned() }
     }
 
-    fn line(self, size: u64, hash: &Xxh3) -> String {
+    fn checksum_line(self, size: u64, hash: &Xxh3) -> String {
         format!("{} {size} {:016x}\n", self.file_name(), hash.digest())
     }
 }
 
-/// A part that was checked.
+/// An archive entry whose checksum has been verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) kind: Kind,
-    /// When it was saved, in seconds since 1970.
+    /// When the part was saved, in seconds since the Unix epoch.
     pub(super) saved_at: u64,
-    /// Where its bytes begin.
+    /// The byte offset of the part's data in the archive.
     pub(super) offset: u64,
     pub(super) size: u64,
 }
 
-/// An archive that is being written beside its place, for its owner only. It is removed if it is dropped.
+/// An unfinished archive, in a temporary file next to its destination that only the owner can read.
+/// The file is deleted on drop.
 pub(super) struct Draft {
     file: NamedTempFile,
     contents: String,
-    /// Where the header of the open part belongs.
-    begin: u64,
+    /// The byte offset at which the tar header of the current part will be written.
+    header_offset: u64,
     size: u64,
     hash: Xxh3,
 }
 
 impl Draft {
-    pub(super) fn beside(place: &Path) -> io::Result<Self> {
-        let file = tempfile::Builder::new().prefix(".dsync-backup-").tempfile_in(folder(place))?;
-        Ok(Self { file, contents: FIRST_LINE.to_owned(), begin: 0, size: 0, hash: Xxh3::new() })
+    pub(super) fn create_next_to(destination: &Path) -> io::Result<Self> {
+        let file = tempfile::Builder::new()
+            .prefix(".dsync-backup-")
+            .tempfile_in(parent_dir(destination))?;
+        Ok(Self {
+            file,
+            contents: FIRST_LINE.to_owned(),
+            header_offset: 0,
+            size: 0,
+            hash: Xxh3::new(),
+        })
     }
 
-    /// Adds to the open part.
+    /// Appends bytes to the current part.
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.seek(SeekFrom::Start(self.begin + BLOCK + self.size))?;
+        self.file.seek(SeekFrom::Start(self.header_offset + BLOCK_SIZE + self.size))?;
         self.hash.update(bytes);
         self.size += u64::try_from(bytes.len()).map_err(io::Error::other)?;
         self.file.write_all(bytes)
     }
 
-    /// Ends the open part.
-    pub(super) fn end(&mut self, kind: Kind) -> io::Result<()> {
-        self.contents.push_str(&kind.line(self.size, &self.hash));
+    /// Finishes the current part: records its checksum and writes its tar header.
+    pub(super) fn finish_part(&mut self, kind: Kind) -> io::Result<()> {
+        self.contents.push_str(&kind.checksum_line(self.size, &self.hash));
         self.write_header(&kind.file_name())
     }
 
@@ -90,48 +101,48 @@ impl Draft {
         header.set_mode(0o600);
         header.set_mtime(human::since_1970().as_secs());
         header.set_cksum();
-        self.file.seek(SeekFrom::Start(self.begin))?;
+        self.file.seek(SeekFrom::Start(self.header_offset))?;
         self.file.write_all(header.as_bytes())?;
-        self.begin += BLOCK + self.size.next_multiple_of(BLOCK);
+        self.header_offset += BLOCK_SIZE + self.size.next_multiple_of(BLOCK_SIZE);
         (self.size, self.hash) = (0, Xxh3::new());
         Ok(())
     }
 
-    /// Reads it back from the disk, and only then puts it in its place.
-    pub(super) fn finish(mut self, place: &Path) -> io::Result<Vec<Part>> {
+    /// Completes the archive, verifies it by reading it back, and then renames it to `destination`.
+    pub(super) fn finish(mut self, destination: &Path) -> io::Result<Vec<Part>> {
         let contents = std::mem::take(&mut self.contents);
         self.write(contents.as_bytes())?;
         self.write_header(CONTENTS)?;
-        // Two empty blocks end an archive.
-        self.file.as_file().set_len(self.begin + 2 * BLOCK)?;
+        // A tar archive ends with two zero-filled blocks.
+        self.file.as_file().set_len(self.header_offset + 2 * BLOCK_SIZE)?;
         self.file.as_file().sync_all()?;
         let parts = read(&self.file.reopen()?)?;
-        self.file.persist(place)?;
-        File::open(folder(place))?.sync_all()?;
+        self.file.persist(destination)?;
+        File::open(parent_dir(destination))?.sync_all()?;
         Ok(parts)
     }
 }
 
-fn folder(place: &Path) -> &Path {
-    place.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn parent_dir(destination: &Path) -> &Path {
+    destination.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn damaged(why: impl Into<String>) -> io::Error {
+fn invalid_data_error(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.into())
 }
 
-/// Checks every byte of every part.
+/// Reads the whole archive, verifies all checksums, and returns the list of parts.
 ///
 /// # Errors
-/// It cannot be read, is no such archive, or is damaged.
+/// Fails if the file cannot be read, is not a dsync backup, or is damaged.
 pub(super) fn read(file: &File) -> io::Result<Vec<Part>> {
     let (mut archive, mut parts) = (tar::Archive::new(file), Vec::new());
     let mut contents = FIRST_LINE.to_owned();
     let foreign = |parts: &[Part]| {
-        damaged(if parts.is_empty() {
-            "it is not a dsync backup"
+        invalid_data_error(if parts.is_empty() {
+            "the file is not a dsync backup"
         } else {
-            "it is damaged or truncated"
+            "the file is damaged or truncated"
         })
     };
     for entry in archive.entries()? {
@@ -139,10 +150,10 @@ pub(super) fn read(file: &File) -> io::Result<Vec<Part>> {
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         if name == CONTENTS {
             let mut stated = Vec::new();
-            entry.take(8 * BLOCK).read_to_end(&mut stated)?;
+            entry.take(8 * BLOCK_SIZE).read_to_end(&mut stated)?;
             if stated != contents.as_bytes() {
-                return Err(damaged(
-                    "it is damaged, or from a later version: its checksums do not match",
+                return Err(invalid_data_error(
+                    "the file is damaged, or from a later version: its checksums do not match",
                 ));
             }
             return Ok(parts);
@@ -151,22 +162,26 @@ pub(super) fn read(file: &File) -> io::Result<Vec<Part>> {
         let kind = kinds.find(|kind| kind.file_name() == name).ok_or_else(|| foreign(&parts))?;
         let saved_at = entry.header().mtime().unwrap_or(0);
         let part = Part { kind, saved_at, offset: entry.raw_file_position(), size: entry.size() };
-        contents.push_str(&kind.line(part.size, &hash_of(&mut entry, part)?));
+        contents.push_str(&kind.checksum_line(part.size, &hash_and_verify_part(&mut entry, part)?));
         parts.push(part);
     }
     Err(foreign(&parts))
 }
 
-/// The hash of a part. A snapshot also has the checksum that its node made.
-fn hash_of(bytes: &mut impl Read, Part { kind, size, .. }: Part) -> io::Result<Xxh3> {
+/// Computes the hash of a part. For a snapshot, also verifies the trailing checksum that the node
+/// wrote.
+fn hash_and_verify_part(bytes: &mut impl Read, Part { kind, size, .. }: Part) -> io::Result<Xxh3> {
     let (mut hash, mut buffer, mut trailer) = (Xxh3::new(), vec![0; 256 * 1024], Vec::new());
-    let mut body = bytes.by_ref().take(size.saturating_sub(TRAILER));
+    let mut body = bytes.by_ref().take(size.saturating_sub(CHECKSUM_SIZE));
     while let count @ 1.. = body.read(&mut buffer)? {
         hash.update(buffer.get(..count).unwrap_or_default());
     }
     bytes.read_to_end(&mut trailer)?;
     if kind != Kind::Tokens && trailer != hash.digest().to_le_bytes() {
-        return Err(damaged(format!("its {} part is damaged or truncated", kind.as_str())));
+        return Err(invalid_data_error(format!(
+            "the {} part is damaged or truncated",
+            kind.as_str()
+        )));
     }
     hash.update(&trailer);
     Ok(hash)
@@ -181,22 +196,22 @@ mod tests {
     #[test]
     fn no_cut_and_no_changed_byte_of_a_part_goes_unnoticed() {
         let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().join("backup");
-        let mut draft = Draft::beside(&place).unwrap();
+        let destination = folder.path().join("backup");
+        let mut draft = Draft::create_next_to(&destination).unwrap();
         draft.write(b"state").unwrap();
         draft.write(&xxh3_64(b"state").to_le_bytes()).unwrap();
-        draft.end(Kind::State(Role::Queue)).unwrap();
+        draft.finish_part(Kind::State(Role::Queue)).unwrap();
         draft.write(b"some tokens").unwrap();
-        draft.end(Kind::Tokens).unwrap();
-        let parts = draft.finish(&place).unwrap();
+        draft.finish_part(Kind::Tokens).unwrap();
+        let parts = draft.finish(&destination).unwrap();
         assert_eq!(
             parts.iter().map(|it| (it.offset, it.size)).collect::<Vec<_>>(),
             [(512, 13), (1_536, 11)]
         );
-        let whole = std::fs::read(&place).unwrap();
+        let whole = std::fs::read(&destination).unwrap();
         let opens = |bytes: &[u8]| {
-            std::fs::write(&place, bytes).unwrap();
-            read(&File::open(&place).unwrap()).is_ok()
+            std::fs::write(&destination, bytes).unwrap();
+            read(&File::open(&destination).unwrap()).is_ok()
         };
         assert!(opens(&whole));
         for at in (512..525).chain(1_536..1_547).chain([0, 1_024, 2_048, 2_560]) {
@@ -209,11 +224,11 @@ mod tests {
     #[test]
     fn a_snapshot_that_has_arrived_damaged_replaces_no_backup() {
         let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().join("backup");
-        let mut draft = Draft::beside(&place).unwrap();
+        let destination = folder.path().join("backup");
+        let mut draft = Draft::create_next_to(&destination).unwrap();
         draft.write(b"no checksum at its end").unwrap();
-        draft.end(Kind::State(Role::Lock)).unwrap();
-        assert!(draft.finish(&place).unwrap_err().to_string().contains("its lock part"));
+        draft.finish_part(Kind::State(Role::Lock)).unwrap();
+        assert!(draft.finish(&destination).unwrap_err().to_string().contains("the lock part"));
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }

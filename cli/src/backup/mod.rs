@@ -1,4 +1,5 @@
-//! `dsctl backup` and `dsctl restore`: every role that is on Raft, and the tokens, in one file.
+//! `dsctl backup` and `dsctl restore`, which keep the state of all Raft groups and the tokens in
+//! one file.
 
 mod archive;
 mod tokens;
@@ -23,47 +24,47 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, Cell, Table, View, human};
-use crate::raft::snapshot::{self, cannot};
+use crate::raft::snapshot::{self, file_error};
 use crate::signals::{Signals, interrupted};
 use crate::survey::silent_endpoints;
 
-/// The file of a backup.
+/// The arguments of `dsctl backup` and `dsctl restore`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupFile {
-    /// The file
+    /// Path of the backup file
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
 }
 
 /// Where a cluster keeps the state of a role.
-enum Place {
+enum RoleStorage {
     Raft(NodeRoute),
     Redis,
-    /// It has no such nodes.
+    /// The cluster has no nodes with this role.
     Nowhere,
 }
 
-async fn place_of(role: Role, ctx: &Ctx) -> Result<Place> {
+async fn find_role_storage(role: Role, ctx: &Ctx) -> Result<RoleStorage> {
     ctx.renew_time();
     let error = match group_route::of(Some(role), ctx).await {
-        Ok(group) => return Ok(Place::Raft(group.route)),
-        Err(error) if error.fault.code == Code::WrongRole => return Ok(Place::Redis),
+        Ok(group) => return Ok(RoleStorage::Raft(group.route)),
+        Err(error) if error.fault.code == Code::WrongRole => return Ok(RoleStorage::Redis),
         Err(error) if matches!(error.fault.code, Code::Denied | Code::WrongCluster) => {
             return Err(error.into());
         }
         Err(error) => error,
     };
-    if is_absent(role, ctx).await? {
-        return Ok(Place::Nowhere);
+    if is_role_absent(role, ctx).await? {
+        return Ok(RoleStorage::Nowhere);
     }
     Err(Failure::from(error).hint(format!(
         "nothing was done; start the {role} nodes, or use `dsctl raft snapshot` for one of the other roles"
     )))
 }
 
-/// Whether the cluster has no nodes of that role. Those that are all down may be in no directory, so nothing else
-/// that could be one of them may be missing.
-async fn is_absent(role: Role, ctx: &Ctx) -> Result<bool> {
+/// Returns whether the cluster has no nodes with `role`. If all nodes of a role are down, no other
+/// node may list them, so this returns `false` while any unreachable address could be one of them.
+async fn is_role_absent(role: Role, ctx: &Ctx) -> Result<bool> {
     ctx.renew_time();
     let nodes = survey::node_infos(ctx).await?;
     let may_be = |one: &NodeRef| one.node.is_none() || one.role.is_none_or(|its| its == role);
@@ -76,40 +77,50 @@ async fn is_absent(role: Role, ctx: &Ctx) -> Result<bool> {
     ctx.renew_time();
     let answer = ctx.admin_at(&NodeRoute::default(), AdminRequest::Report).await;
     Ok(match answer.map(|served| served.reply) {
-        // It remembers the voters of a role that no longer answers.
+        // A node remembers the voters of other roles, and reports DS-WRITE-006 if a role no longer
+        // responds.
         Ok(AdminReply::Report(it)) => it.local_problems.iter().all(|it| it.check != "DS-WRITE-006"),
         Ok(_) => true,
         Err(error) => error.fault.code == Code::Incompatible,
     })
 }
 
-/// Writes the backup. It fails as a whole if a role cannot be saved, and an existing file stays.
+/// Writes a backup to `file`. If any role cannot be saved, the whole backup fails and an existing
+/// file is left unchanged.
 pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
     let file = &output::replaceable(file)?;
     let mut signals = Signals::ending()?;
     tokio::select! {
-        view = write(file, ctx) => ctx.out.show(&view?)?,
+        view = write_backup(file, ctx) => ctx.out.show(&view?)?,
         signal = signals.next_ending() => return Err(interrupted(signal)),
     }
     Ok(Exit::Done)
 }
 
-async fn write(file: &Path, ctx: &Ctx) -> Result<View> {
-    let failed = |error: io::Error| cannot("write", file, &error);
-    let mut draft = Draft::beside(file).map_err(failed)?;
+async fn write_backup(file: &Path, ctx: &Ctx) -> Result<View> {
+    let failed = |error: io::Error| file_error("write", file, &error);
+    let mut draft = Draft::create_next_to(file).map_err(failed)?;
     let (mut in_redis, mut absent) = (Vec::new(), Vec::new());
     for role in Role::ALL {
-        match place_of(role, ctx).await? {
-            Place::Raft(route) => {
-                snapshot::copy(&mut |piece| draft.write(piece).map_err(failed), route, ctx).await?;
-                draft.end(Kind::State(role)).map_err(failed)?;
+        match find_role_storage(role, ctx).await? {
+            RoleStorage::Raft(route) => {
+                snapshot::stream_snapshot(
+                    &mut |piece| draft.write(piece).map_err(failed),
+                    route,
+                    ctx,
+                )
+                .await?;
+                draft.finish_part(Kind::State(role)).map_err(failed)?;
             }
-            Place::Redis => in_redis.push(role.as_str()),
-            Place::Nowhere => absent.push(role.as_str()),
+            RoleStorage::Redis => in_redis.push(role.as_str()),
+            RoleStorage::Nowhere => absent.push(role.as_str()),
         }
     }
     if let Some(text) = tokens::save(ctx).await? {
-        draft.write(text.as_bytes()).and_then(|()| draft.end(Kind::Tokens)).map_err(failed)?;
+        draft
+            .write(text.as_bytes())
+            .and_then(|()| draft.finish_part(Kind::Tokens))
+            .map_err(failed)?;
     }
     let parts = draft.finish(file).map_err(failed)?;
     let item = |part: &Part| json!({"part": part.kind.as_str(), "bytes": part.size});
@@ -121,29 +132,32 @@ async fn write(file: &Path, ctx: &Ctx) -> Result<View> {
     let mut view = view
         .table(table)
         .named("file")
-        .note(format!("{} was written, and read back.", file.display()));
+        .note(format!("{} was written and verified.", file.display()));
     if !in_redis.is_empty() {
         view = view.note(format!(
-            "Not saved: the {} nodes keep their data in Redis. `docker/redis-data save` backs that up.",
+            "Not saved: the {} nodes keep their data in Redis. Back it up with \
+             `docker/redis-data save`.",
             in_redis.join(" and ")
         ));
     }
     if !absent.is_empty() {
-        view =
-            view.note(format!("Not saved: the endpoints know no {} nodes.", absent.join(" or ")));
+        view = view.note(format!(
+            "Not saved: no {} nodes were found through the endpoints.",
+            absent.join(" or ")
+        ));
     }
     Ok(view)
 }
 
 /// Restores a backup, or the snapshot of one role.
 pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
-    let mut from = File::open(file).map_err(|error| cannot("read", file, &error))?;
+    let mut from = File::open(file).map_err(|error| file_error("read", file, &error))?;
     if !file.is_file() || is_snapshot(&mut from) {
         return snapshot::restore(file, None, ctx).await;
     }
     let parts = archive::read(&from).map_err(|why| {
         Failure::new(Code::InvalidArgument, format!("{} cannot be restored: {why}", file.display()))
-            .hint("nothing was changed; use a file as `dsctl backup` wrote it, not compressed")
+            .hint("nothing was changed; use an unmodified, uncompressed file from `dsctl backup`")
             .exit(Exit::Data)
     })?;
     for part in &parts {
@@ -163,10 +177,10 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
     for (at, part) in parts.iter().enumerate() {
         let done = names.get(..at).unwrap_or_default();
         let restored = tokio::select! {
-            restored = restore_part((&mut from, file), *part, ctx) => restored,
+            restored = restore_part(&mut from, file, *part, ctx) => restored,
             signal = signals.next_ending() => Err(interrupted(signal)),
         };
-        let (count, result) = restored.map_err(|it| half_done(it, done))?;
+        let (count, result) = restored.map_err(|it| partial_restore_error(it, done))?;
         items.push(json!({"part": part.kind.as_str(), "bytes": part.size, "restored": count}));
         results.push(Cell::text(result));
     }
@@ -184,30 +198,33 @@ fn is_snapshot(from: &mut File) -> bool {
 }
 
 async fn route_for(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
-    let why = match place_of(role, ctx).await? {
-        Place::Raft(route) => return Ok(route),
-        Place::Redis => "keep their data in Redis",
-        Place::Nowhere => "are missing",
+    let why = match find_role_storage(role, ctx).await? {
+        RoleStorage::Raft(route) => return Ok(route),
+        RoleStorage::Redis => "keep their data in Redis",
+        RoleStorage::Nowhere => "are missing",
     };
     let text = format!("the backup has a {role} part, but the {role} nodes here {why}");
     Err(Failure::new(Code::WrongRole, text).hint(
-        "`tar -xf FILE` takes the parts out, and `dsctl restore` takes each .snap file alone",
+        "extract the parts with `tar -xf FILE`, then run `dsctl restore` on each .snap file that \
+         you need",
     ))
 }
 
-/// Returns how many records came back, and the same for people.
+/// Restores one part of a backup. Returns the number of restored records, if known, and a
+/// human-readable summary.
 async fn restore_part(
-    (from, file): (&mut File, &Path),
+    from: &mut File,
+    file: &Path,
     Part { kind, offset, size, .. }: Part,
     ctx: &Ctx,
 ) -> Result<(Option<u64>, String)> {
-    let failed = |error: io::Error| cannot("read", file, &error);
+    let failed = |error: io::Error| file_error("read", file, &error);
     from.seek(SeekFrom::Start(offset)).map_err(failed)?;
     if let Kind::State(role) = kind {
         let (report, _) =
-            snapshot::upload((from, file, size), route_for(role, ctx).await?, ctx).await?;
+            snapshot::upload(from, file, size, route_for(role, ctx).await?, ctx).await?;
         let back = Restored::in_report(role, &report);
-        // Locks that the cluster has are left as they are.
+        // Restoring locks only adds to them: existing locks are left unchanged.
         let how = if role == Role::Lock { " added" } else { "" };
         let text = back.map_or(report, |back| format!("{back}{how}"));
         return Ok((back.map(|back| back.count), text));
@@ -215,12 +232,12 @@ async fn restore_part(
     tokens::restore(&io::read_to_string(from.take(size)).map_err(failed)?, ctx).await
 }
 
-fn half_done(mut failure: Failure, done: &[&str]) -> Failure {
+fn partial_restore_error(mut failure: Failure, done: &[&str]) -> Failure {
     if done.is_empty() {
         return failure;
     }
     failure.fault.message =
-        format!("{}; restored before that: {}", failure.fault.message, done.join(", "));
+        format!("{}; parts already restored: {}", failure.fault.message, done.join(", "));
     failure.fault.effect = Effect::Unknown;
     failure.hint("it is safe to restore again")
 }

@@ -1,5 +1,5 @@
-//! The tokens in a backup. They come back only to a cluster with the same secret: to another one, they would let
-//! strangers in.
+//! Backs up and restores access tokens. Tokens are restored only to a cluster with the same secret,
+//! because their holders must not gain access to a different cluster.
 
 use dsync_core::Code;
 use dsync_core::access::ClusterTokens;
@@ -8,9 +8,10 @@ use crate::access::token::cluster;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 
-/// Adds to the tokens of the cluster, and returns them; `None`: it has no secret, or an earlier version.
-async fn merge(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<ClusterTokens>> {
-    match cluster::send(more, ctx).await {
+/// Merges `more` into the cluster's tokens, and returns the resulting list. Returns `None` if the
+/// cluster has no secret, or if it runs an earlier version and `more` is empty.
+async fn merge_into_cluster(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<ClusterTokens>> {
+    match cluster::broadcast(more, ctx).await {
         Ok(answers) => Ok(Some(answers.list)),
         Err(failure) if failure.fault.code == Code::Conflict => Ok(None),
         Err(failure) if failure.fault.code == Code::Incompatible && more.is_empty() => Ok(None),
@@ -18,45 +19,50 @@ async fn merge(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<ClusterTokens>>
     }
 }
 
-/// A comment for each authority by which this client knows the cluster.
-fn origins(ctx: &Ctx) -> Vec<String> {
+/// Returns one comment line for each certificate authority that this client trusts. These lines
+/// identify the cluster that a backup came from.
+fn authority_lines(ctx: &Ctx) -> Vec<String> {
     let Some(access) = &ctx.settings.access else { return Vec::new() };
     let cluster = access.cluster.as_deref().unwrap_or("-");
     access.authorities.iter().map(|one| format!("# authority {one} {cluster}\n")).collect()
 }
 
-/// The text of the part, if the cluster keeps tokens.
+/// Returns the contents of the backup's `tokens` part, or `None` if the cluster cannot store
+/// tokens.
 pub(super) async fn save(ctx: &Ctx) -> Result<Option<String>> {
-    let list = merge(&ClusterTokens::default(), ctx).await?;
-    Ok(list.map(|list| origins(ctx).concat() + &list.print()))
+    let list = merge_into_cluster(&ClusterTokens::default(), ctx).await?;
+    Ok(list.map(|list| authority_lines(ctx).concat() + &list.print()))
 }
 
-/// Returns how many tokens were added, and for people what has changed.
+/// Restores the tokens in `text`. Returns the number of added tokens and a human-readable summary
+/// of the changes.
 pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, String)> {
-    let list = ClusterTokens::parse(text)
-        .map_err(|why| Failure::new(Code::InvalidArgument, format!("its tokens: {why}")))?;
-    let Some(before) = merge(&ClusterTokens::default(), ctx).await? else {
+    let list = ClusterTokens::parse(text).map_err(|why| {
+        Failure::new(Code::InvalidArgument, format!("invalid token list in the backup: {why}"))
+    })?;
+    let Some(before) = merge_into_cluster(&ClusterTokens::default(), ctx).await? else {
         return Ok((None, "none: this cluster keeps no tokens".to_owned()));
     };
-    if !origins(ctx).iter().any(|line| text.contains(line)) {
-        // A TOKENS_FILE outlasts the secret, and may still have a revoked token.
-        merge(&list.only_revocations(), ctx).await?;
+    if !authority_lines(ctx).iter().any(|line| text.contains(line)) {
+        // Restore the revocations anyway: a TOKENS_FILE stays valid when the secret changes, and
+        // may still contain a revoked token.
+        merge_into_cluster(&list.only_revocations(), ctx).await?;
         return Ok((
             None,
-            "none: they were saved under another secret; create new ones".to_owned(),
+            "none: the tokens were saved under another secret; create new ones".to_owned(),
         ));
     }
-    let now = merge(&list, ctx).await?.unwrap_or_default();
-    let (added, revoked) = (only_in(&now, &before), only_in(&before, &now));
+    let now = merge_into_cluster(&list, ctx).await?.unwrap_or_default();
+    let (added, revoked) = (token_names_only_in(&now, &before), token_names_only_in(&before, &now));
     let changes = [("added", &added), ("revoked", &revoked)];
     let changes = changes.iter().filter(|(_, names)| !names.is_empty());
     let changes: Vec<_> =
         changes.map(|(how, names)| format!("{how} {}", names.join(", "))).collect();
-    let text = if changes.is_empty() { "as they were".to_owned() } else { changes.join("; ") };
+    let text = if changes.is_empty() { "unchanged".to_owned() } else { changes.join("; ") };
     Ok((u64::try_from(added.len()).ok(), text))
 }
 
-fn only_in<'a>(list: &'a ClusterTokens, other: &ClusterTokens) -> Vec<&'a str> {
+fn token_names_only_in<'a>(list: &'a ClusterTokens, other: &ClusterTokens) -> Vec<&'a str> {
     let only = list.entries().filter(|one| other.entries().all(|it| it.hash != one.hash));
     only.map(|one| one.name.as_str()).collect()
 }

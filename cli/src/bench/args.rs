@@ -140,7 +140,11 @@ pub(crate) enum Slo {
 }
 
 fn slo(text: &str) -> Result<Slo, String> {
-    let bad = || format!("{text:?} is not a limit; write p99=50ms, p50=5ms, rate=1000 or errors=0");
+    let bad = || {
+        format!(
+            "{text:?} is not a limit; use a value such as p99=50ms, p50=5ms, rate=1000 or errors=0"
+        )
+    };
     let (what, value) = text.trim().split_once('=').ok_or_else(bad)?;
     match what {
         "p50" => parse::positive(value).map(Slo::P50),

@@ -143,7 +143,8 @@ impl Plan {
         };
         if !deleted {
             ctx.out.note(&format!(
-                "the keys could not be deleted; `dsctl cache invalidate --prefix {}` does it",
+                "the benchmark keys could not be deleted; delete them with \
+                 `dsctl cache invalidate --prefix {}`",
                 self.prefix
             ));
         }

@@ -61,7 +61,7 @@ pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
             .map(|(_, client)| measured.repeat(async || plan.cycle(client).await));
         Ok(measured.drive(loops.collect(), "jobs", ctx, &mut signals).await)
     } else {
-        with_workers(&plan, &clients, args.clients, &measured, (ctx, &mut signals)).await
+        with_workers(&plan, &clients, args.clients, &measured, ctx, &mut signals).await
     };
     let interrupted = signals.ended_by();
     clean_up(ctx, &plan, first).await;
@@ -78,11 +78,12 @@ async fn with_workers(
     connections: &[Client],
     clients: u32,
     measured: &Measured,
-    (ctx, signals): (&Ctx, &mut Signals),
+    ctx: &Ctx,
+    signals: &mut Signals,
 ) -> std::result::Result<(usize, Duration), Fault> {
     let used = connections.get(..usize::try_from(clients).unwrap_or(0)).unwrap_or(connections);
-    let names = (plan.queue.as_str(), plan.consumer.as_str());
-    let workers = &Workers::new(used, names, clients * plan.batch, plan.timeout)?;
+    let (queue, owner) = (plan.queue.as_str(), plan.consumer.as_str());
+    let workers = &Workers::new(used, queue, owner, clients * plan.batch, plan.timeout)?;
     let loops = (0..clients).zip(workers.producers.iter().cycle()).map(|(_, producer)| {
         measured.repeat(async || workers.cycle(producer, &plan.payload, plan.batch).await)
     });
@@ -115,7 +116,8 @@ async fn clean_up(ctx: &Ctx, plan: &Plan, client: &Client) {
     }
     let more = if plan.others.is_empty() { "" } else { " and the queues below it" };
     let queue = &plan.queue;
-    ctx.out.note(&format!("{queue}{more} could not be removed; `dsctl queue delete` does it"));
+    ctx.out
+        .note(&format!("{queue}{more} could not be removed; clean up with `dsctl queue delete`"));
 }
 
 impl Plan {

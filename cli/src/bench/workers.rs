@@ -24,7 +24,8 @@ impl Workers {
     /// Together they have a place for each of so many jobs.
     pub(super) fn new(
         clients: &[Client],
-        (queue, owner): (&str, &str),
+        queue: &str,
+        owner: &str,
         jobs: u32,
         timeout: Duration,
     ) -> Result<Self, Fault> {

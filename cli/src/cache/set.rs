@@ -12,7 +12,7 @@ use crate::input;
 use crate::verbs::Execute;
 
 /// Hint for a value that is too large.
-const ELSEWHERE: &str = "store it elsewhere, and a reference to it here";
+const ELSEWHERE: &str = "store the value elsewhere, and cache a reference to it";
 
 /// Set a key
 ///
@@ -35,9 +35,11 @@ pub(crate) struct Set {
 
 impl Execute for Set {
     async fn execute(mut self, ctx: &Ctx) -> Result<Exit> {
-        self.verb.value = input::bytes(self.value.as_deref(), "value", (VALUE_MAX, ELSEWHERE))?;
-        if let Some(doubt) = input::doubt(self.value.as_deref(), &self.verb.value, "value") {
-            ctx.out.note(&doubt);
+        self.verb.value = input::bytes(self.value.as_deref(), "value", VALUE_MAX, ELSEWHERE)?;
+        if let Some(warning) =
+            input::empty_stdin_warning(self.value.as_deref(), &self.verb.value, "value")
+        {
+            ctx.out.note(&warning);
         }
         // Typing the value may have taken the user some time.
         ctx.renew_time();
@@ -75,10 +77,12 @@ impl Execute for Mset {
             if self.literal || !value.starts_with('@') {
                 return Ok((key, value.into_bytes()));
             }
-            let bytes = input::bytes(Some(&value), "value", (VALUE_MAX, ELSEWHERE));
+            let bytes = input::bytes(Some(&value), "value", VALUE_MAX, ELSEWHERE);
             bytes.map(|bytes| (key, bytes)).map_err(|failure| match failure.fault.hint.as_deref() {
                 Some(ELSEWHERE) => failure,
-                _ => failure.hint("--literal takes a value with @ as text; nothing was set"),
+                _ => failure.hint(
+                    "use --literal to treat a value that starts with @ as text; nothing was set",
+                ),
             })
         };
         let pairs = self.pairs.into_iter().map(read).collect::<Result<_>>()?;

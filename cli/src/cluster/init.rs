@@ -1,4 +1,4 @@
-//! `dsctl cluster init`: it waits for a node that was started a moment ago.
+//! `dsctl cluster init`, which first waits for a recently started node to become reachable.
 
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use crate::settings::Settings;
 use crate::verbs::Execute;
 
 /// Time between two attempts to reach a node.
-const PAUSE: Duration = Duration::from_millis(200);
-/// The minimum timeout once a node answers. Founding takes about a dozen syncs in a row.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// The minimum timeout once a node responds. Founding a cluster takes about a dozen sequential
+/// fsyncs.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Found the cluster of nodes that have JOIN, once
@@ -31,10 +32,10 @@ impl Execute for Init {
             let answer = ctx.admin(AdminRequest::Ping, None).await;
             answer.is_err_and(|failure| failure.fault.code == Code::Unavailable)
         };
-        while ctx.left() > 2 * PAUSE && is_down().await {
-            tokio::time::sleep(PAUSE).await;
+        while ctx.left() > 2 * RETRY_INTERVAL && is_down().await {
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        if ctx.left() <= 2 * PAUSE {
+        if ctx.left() <= 2 * RETRY_INTERVAL {
             return dsync_ops::cluster::Init.execute(ctx).await;
         }
         let timeout = ctx.settings.timeout.max(FOUNDING_TIMEOUT);

@@ -19,8 +19,8 @@ use crate::verbs::Execute;
 const PAUSE: Duration = Duration::from_millis(200);
 /// A node that was just started has greeted the others after this time.
 const GREETED: Duration = Duration::from_secs(5);
-const GOES_ON: &str =
-    "the change is in the log, and goes on by itself: see `dsctl cluster members`";
+const GOES_ON: &str = "the membership change is in the Raft log, and continues automatically: see \
+                       `dsctl cluster members`";
 
 /// Add nodes to a Raft group, and wait until they vote
 ///
@@ -109,8 +109,11 @@ async fn finish(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
             bar.finish_and_clear();
             let hint =
                 members.stuck.map_or_else(|| GOES_ON.to_owned(), |fix| format!("{fix}; {GOES_ON}"));
-            let mut failure =
-                Failure::new(Code::Timeout, format!("not finished: {said}")).hint(hint);
+            let mut failure = Failure::new(
+                Code::Timeout,
+                format!("the membership change is not finished: {said}"),
+            )
+            .hint(hint);
             failure.fault.effect = Effect::Done;
             return Err(failure);
         }

@@ -49,7 +49,7 @@ pub(crate) enum Goal {
 }
 
 fn goal(text: &str) -> std::result::Result<Goal, String> {
-    let bad = || format!("{text:?} is not a goal; write leader, all-up or nodes=3");
+    let bad = || format!("{text:?} is not a goal; use leader, all-up or nodes=3");
     match text {
         "leader" => Ok(Goal::Leader),
         "all-up" => Ok(Goal::AllUp),
@@ -98,7 +98,9 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
                 ctx.out.detail(&missing.message);
                 // Waiting does not help a client that is not let in.
                 advice = (missing.code == Code::Denied).then(|| {
-                    missing.hint.unwrap_or_else(|| "`dsctl context show` has the token".to_owned())
+                    missing
+                        .hint
+                        .unwrap_or_else(|| "check the token with `dsctl context show`".to_owned())
                 });
                 last = missing.message;
             }
@@ -110,7 +112,7 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
             let hint = advice.as_deref().unwrap_or(
                 "wait longer with a higher --timeout, or check with `dsctl cluster status`",
             );
-            let text = format!("not reached within {given}: {last}");
+            let text = format!("the goal was not reached within {given}: {last}");
             return Err(Failure::new(Code::Timeout, text).hint(hint));
         }
         tokio::time::sleep(PAUSE).await;
@@ -134,7 +136,7 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
         .map_err(|why| Fault::unavailable(format!("{met}, but {why}")))?;
     // They may not exist yet, or no longer, so they are not waited for.
     let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
-    // Beside a node with all roles, nothing is expected at the default ports of other roles.
+    // If a node runs all roles, no nodes are expected on the default ports of the other roles.
     let has_all_roles = replies.iter().flat_map(|one| &one.answer).any(NodeInfo::has_all_roles);
     if !has_all_roles || !ctx.settings.has_default_endpoints {
         unheard.extend(survey::silent_endpoints(ctx, &replies).await);
@@ -147,21 +149,23 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     Ok(format!("{met}; nothing has answered yet at {}", unheard.join(", ")))
 }
 
-/// Whether all voters are among these nodes. A lost one whose address another node has taken is not, and only
-/// its group can tell: so a group that has not answered in time is no success. Pure.
+/// Checks that every Raft voter appears in `replies`. A lost voter is missing from them if another
+/// node has taken over its address. Only its Raft group can reveal that, so the check also fails if
+/// a group did not respond in time.
 fn check_voters(
     groups: &[Group],
     replies: &[NodeReply<NodeInfo>],
 ) -> std::result::Result<(), String> {
     let is_asked = |name: &String| replies.iter().any(|one| one.known.label() == name);
     for group in groups.iter().filter(|group| !group.elsewhere && !group.replies.is_empty()) {
-        // The leader may be out of reach, if it is no endpoint and the roles do not know each other.
+        // Fall back to the most up-to-date member. The leader may be unreachable if it is not one
+        // of the endpoints and the roles do not know each other.
         let answers = group.replies.iter().flat_map(|one| &one.answer);
         let newest = answers.max_by_key(|status| status.applied);
         let voters = &verdict::leader(group).or_else(|why| newest.ok_or(why))?.voters;
         if let Some((name, ..)) = voters.iter().find(|(name, ..)| !is_asked(name)) {
             return Err(format!(
-                "not the voter {name}: start it, or `dsctl cluster remove {name}`"
+                "the voter {name} is missing: start it, or run `dsctl cluster remove {name}`"
             ));
         }
     }

@@ -34,8 +34,9 @@ pub(super) fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
         Verb::Show { name } => {
             let contexts = Contexts::read(file)?;
             let name = name.or_else(|| contexts.current.clone()).ok_or_else(|| {
-                Failure::new(Code::NotFound, "no context is in use")
-                    .hint("name one, or choose one with `dsctl context use NAME`")
+                Failure::new(Code::NotFound, "no context is in use").hint(
+                    "specify a context name, or select a context with `dsctl context use NAME`",
+                )
             })?;
             let context = contexts.get(&name)?;
             let in_use = contexts.current.as_ref() == Some(&name);
@@ -90,15 +91,17 @@ fn export(name: Option<String>, ctx: &Ctx) -> Result<Exit> {
         && context.context.endpoints.is_empty()
         && context.context.node_files.is_empty()
     {
-        context.context.endpoints = Installed::find().map(|it| it.machines()).unwrap_or_default();
+        context.context.endpoints =
+            Installed::find().map(|it| it.join_addresses()).unwrap_or_default();
     }
     if context.context.access.is_none() && !named {
         return Err(Failure::new(
             Code::NotFound,
-            "there is nothing to export: no context, no secret",
+            "there is nothing to export: found no stored credentials and no cluster secret",
         )
         .hint(
-            "run this as root on a machine of a closed cluster, or with CLUSTER_SECRET_FILE set",
+            "run this as root on a node of a cluster that has a secret, or with \
+             CLUSTER_SECRET_FILE set",
         ));
     }
     let text = serde_json::to_string(&context)
@@ -119,14 +122,18 @@ struct Exported {
 const EXPORTED_MAX: usize = 64 * 1024;
 
 fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> Result<()> {
-    let limit = (EXPORTED_MAX, "import what `dsctl context export` printed");
-    // As for `queue import`, a file needs no @.
+    let hint = "import the output of `dsctl context export`";
+    // Accept a file name without the `@` prefix, as `queue import` does.
     let is_file = |text: &&str| *text != "-" && !text.trim_start().starts_with(['@', '{']);
     let named = from.filter(is_file).map(|file| format!("@{file}"));
-    let bytes = super::input::bytes(named.as_deref().or(from).or(Some("-")), "context", limit)?;
+    let bytes = super::input::bytes(
+        named.as_deref().or(from).or(Some("-")),
+        "context",
+        EXPORTED_MAX,
+        hint,
+    )?;
     let imported: Exported = serde_json::from_slice(&utf8(&bytes)).map_err(|error| {
-        super::input::bad_data(format!("that is not an exported context: {error}"))
-            .hint("import what `dsctl context export` printed")
+        super::input::bad_data(format!("the input is not an exported context: {error}")).hint(hint)
     })?;
     let name = String::from(Name::parse("context", &name.unwrap_or(imported.name))?);
     let mut context = imported.context;
@@ -153,7 +160,9 @@ fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> R
 fn add(ctx: &Ctx, args: ContextAdd, file: &Path) -> Result<()> {
     let name = String::from(Name::parse("context", &args.name)?);
     if name == "-" {
-        return Err(Failure::usage("a context cannot be called -: `context use -` means none"));
+        return Err(Failure::usage(
+            "a context cannot be called -: `context use -` deselects the current context",
+        ));
     }
     let mut node_files = Vec::new();
     for path in args.node_file {

@@ -106,7 +106,9 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
         }
     }
     if let (true, Some(fault)) = (met.is_empty(), last) {
-        return Err(Failure::from(fault).hint("`dsctl doctor cluster health` says what is wrong"));
+        return Err(
+            Failure::from(fault).hint("run `dsctl doctor cluster health` to find the cause")
+        );
     }
     let once = met.iter().filter(|(_, info)| !info.has_all_roles() || info.role == Role::Lock);
     collected.nodes = once.clone().map(|(_, info)| info.node.clone()).collect();

@@ -22,10 +22,10 @@ cache-stats.json            the statistics of every cache node
 /// The text; `at` is when the collection started.
 pub(super) fn text(collected: &Collected, at: &str) -> String {
     let mut text = format!(
-        "What `dsctl debug bundle` collected from a dsync cluster at {at}, for \
-         troubleshooting.\n\n{FILES}\nNot in it: payloads of jobs, keys and values of the cache. \
-         Names of locks, queues and nodes\nare, and addresses. Passwords, secrets and tokens are \
-         masked: ****\n\nNodes: {}\n",
+        "`dsctl debug bundle` collected these files from a dsync cluster at {at}, for \
+         troubleshooting.\n\n{FILES}\nThe bundle contains no job payloads, cache keys or cached \
+         values.\nIt does contain addresses, and the names of locks, queues and nodes.\n\
+         Passwords, secrets and tokens are masked: ****\n\nNodes: {}\n",
         collected.nodes.join(", ")
     );
     if !collected.missing.is_empty() {

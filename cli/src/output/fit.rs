@@ -1,52 +1,55 @@
-//! Tables as people get them: with their words, and within the width of the terminal. Pure.
+//! Adapts tables and messages for human readers and to the terminal width. Performs no I/O.
 
 use unicode_width::UnicodeWidthStr as _;
 
 use super::view::{Cell, Look, Table};
 
-/// The spaces after a column.
+/// The number of spaces between columns.
 const GAP: usize = 2;
 
-/// The table without columns that say nothing, nor spare ones that do not fit. Also gives the headings of the latter.
-/// `text` is how a cell is printed.
-pub(super) fn for_people(
+/// Applies the table's display rules: replaces headings and words, hides optional columns that are
+/// empty, and drops spare columns while the table exceeds `width`. Returns the new table and the
+/// headings of the dropped spare columns. `text` formats a cell.
+pub(super) fn apply_display_rules(
     table: &Table,
     width: usize,
     text: fn(&Cell) -> String,
 ) -> (Table, Vec<&'static str>) {
     let (mut shown, mut left_out) = (table.clone(), Vec::new());
     for (heading, look) in &table.for_people {
-        let Some(at) = position(&shown, heading) else { continue };
+        let Some(at) = column_index(&shown, heading) else { continue };
         let mut cells = shown.rows.iter_mut().filter_map(|row| row.get_mut(at));
         match look {
-            Look::Worded(words) => cells.for_each(|cell| reword(cell, words)),
+            Look::Worded(words) => cells.for_each(|cell| replace_cell_text(cell, words)),
             Look::IfAny if cells.all(|cell| matches!(cell, Cell::None | Cell::Number(0))) => {
-                remove(&mut shown, at);
+                remove_column(&mut shown, at);
             }
             Look::IfAny | Look::Spare | Look::Headed(_) => {}
         }
     }
     for (heading, _) in table.for_people.iter().filter(|(_, look)| *look == Look::Spare) {
-        if let Some(at) = position(&shown, heading).filter(|_| width_of(&shown, text) > width) {
-            remove(&mut shown, at);
-            left_out.push(heading_of(table, heading));
+        if let Some(at) =
+            column_index(&shown, heading).filter(|_| table_width(&shown, text) > width)
+        {
+            remove_column(&mut shown, at);
+            left_out.push(display_heading(table, heading));
         }
     }
-    shown.columns = shown.columns.iter().map(|heading| heading_of(table, heading)).collect();
+    shown.columns = shown.columns.iter().map(|heading| display_heading(table, heading)).collect();
     (shown, left_out)
 }
 
-/// The width of its longest line, at most.
-pub(super) fn width_of(table: &Table, text: fn(&Cell) -> String) -> usize {
+/// Returns an upper bound on the width of the table's longest line.
+pub(super) fn table_width(table: &Table, text: fn(&Cell) -> String) -> usize {
     let column = |(at, heading): (usize, &&'static str)| {
         let cells = table.rows.iter().filter_map(|row| row.get(at));
-        cells.map(|cell| text(cell).width()).fold(heading_of(table, heading).len(), usize::max)
+        cells.map(|cell| text(cell).width()).fold(display_heading(table, heading).len(), usize::max)
             + GAP
     };
     table.columns.iter().enumerate().map(column).sum::<usize>().saturating_sub(GAP)
 }
 
-fn heading_of(table: &Table, heading: &'static str) -> &'static str {
+fn display_heading(table: &Table, heading: &'static str) -> &'static str {
     let other = |(of, look): &(&str, Look)| match look {
         Look::Headed(other) if *of == heading => Some(*other),
         _ => None,
@@ -54,18 +57,18 @@ fn heading_of(table: &Table, heading: &'static str) -> &'static str {
     table.for_people.iter().find_map(other).unwrap_or(heading)
 }
 
-fn position(table: &Table, heading: &str) -> Option<usize> {
+fn column_index(table: &Table, heading: &str) -> Option<usize> {
     table.columns.iter().position(|column| *column == heading)
 }
 
-fn remove(table: &mut Table, at: usize) {
+fn remove_column(table: &mut Table, at: usize) {
     table.columns.remove(at);
     for row in table.rows.iter_mut().filter(|row| at < row.len()) {
         row.remove(at);
     }
 }
 
-fn reword(cell: &mut Cell, words: &[(&str, &str)]) {
+fn replace_cell_text(cell: &mut Cell, words: &[(&str, &str)]) {
     if let Cell::Text(text) | Cell::State(text, _) = cell
         && let Some((_, better)) = words.iter().find(|(word, _)| word == text)
     {
@@ -73,7 +76,7 @@ fn reword(cell: &mut Cell, words: &[(&str, &str)]) {
     }
 }
 
-/// Breaks a message between words. A command stays on one line, so that it can be copied.
+/// Wraps a message at word boundaries. A command stays on one line, so that it can be copied.
 pub(super) fn wrap_prose(text: &str, mut width: usize) -> String {
     let mut is_in_command = false;
     let mut words = text.split(|c| {
@@ -87,7 +90,7 @@ pub(super) fn wrap_prose(text: &str, mut width: usize) -> String {
         let fits = column + 1 + length <= width;
         wrapped.extend([if fits { " " } else { "\n  " }, word]);
         column = length + if fits { column + 1 } else { 2 };
-        // Without backticks, the end of the command is unknown.
+        // Stop wrapping at a command without backticks, because its end cannot be detected.
         if ["dsctl", "dsd", "sudo", "export"].contains(&word) {
             width = usize::MAX;
         }

@@ -117,8 +117,8 @@ impl Output {
         self.progress
     }
 
-    fn text(&self, view: &View, format: Format) -> String {
-        text_of(view, format, self.color_out, terminal_width().unwrap_or(usize::MAX))
+    fn render(&self, view: &View, format: Format) -> String {
+        render_view(view, format, self.color_out, terminal_width().unwrap_or(usize::MAX))
     }
 
     /// Whether --quiet was given.
@@ -128,13 +128,13 @@ impl Output {
 
     /// Prints a result.
     pub(crate) fn show(&self, view: &View) -> Result<()> {
-        self.answer(&self.text(view, self.format))
+        self.answer(&self.render(view, self.format))
     }
 
     /// Prints a result that somebody must get. Without a reader of stdout, this fails too, and prints it to
     /// stderr.
     pub(crate) fn deliver(&self, view: &View) -> Result<()> {
-        let text = self.text(view, self.format);
+        let text = self.render(view, self.format);
         self.answer(&text)?;
         self.delivered().inspect_err(|_| print_unwritten(&text))
     }
@@ -142,7 +142,7 @@ impl Output {
     /// Fails if stdout had no reader for what was printed.
     pub(crate) fn delivered(&self) -> Result<()> {
         if self.closed.load(Ordering::Relaxed) {
-            return Err(Failure::new(Code::Internal, "nobody reads stdout any more").on_stderr());
+            return Err(Failure::new(Code::Internal, "stdout was closed by its reader").on_stderr());
         }
         Ok(())
     }
@@ -160,7 +160,7 @@ impl Output {
         let json = self.format == Format::Json;
         let format = if json { Format::Jsonl } else { self.format };
         let separator = if format == Format::Yaml { "---\n" } else { "" };
-        self.answer(&format!("{separator}{}", self.text(view, format)))
+        self.answer(&format!("{separator}{}", self.render(view, format)))
     }
 
     /// Prints a text unchanged: help, a completion script, a manual page.
@@ -185,7 +185,7 @@ impl Output {
     /// Prints a note for people to stderr, unless --quiet is set.
     pub(crate) fn note(&self, text: &str) {
         if self.verbosity != Verbosity::Quiet {
-            line_to_stderr(&for_stderr(text));
+            line_to_stderr(&format_for_stderr(text));
         }
     }
 
@@ -210,7 +210,7 @@ impl Output {
     /// Prints a note without waiting for stderr, because it may have no reader.
     pub(crate) fn note_aside(&self, text: String) {
         if self.verbosity != Verbosity::Quiet {
-            drop(tokio::task::spawn_blocking(move || line_to_stderr(&for_stderr(&text))));
+            drop(tokio::task::spawn_blocking(move || line_to_stderr(&format_for_stderr(&text))));
         }
     }
 
@@ -247,7 +247,7 @@ impl Output {
             | Format::Nagios
             | Format::Prometheus => {
                 for line in failure.lines() {
-                    let line = for_stderr(&line);
+                    let line = format_for_stderr(&line);
                     match (self.color_err, line.strip_prefix("error:")) {
                         (true, Some(rest)) => {
                             line_to_stderr(&format!("\u{1b}[1;31merror:\u{1b}[0m{rest}"));
@@ -285,18 +285,18 @@ impl Output {
 }
 
 /// Escapes a message, and wraps it if stderr is a terminal. Files and pipes get whole lines.
-fn for_stderr(text: &str) -> String {
+fn format_for_stderr(text: &str) -> String {
     let columns = rustix::termios::tcgetwinsize(io::stderr()).map_or(0, |size| size.ws_col);
     fit::wrap_prose(&human::printable(text), if columns == 0 { usize::MAX } else { columns.into() })
 }
 
 fn print_unwritten(text: &str) {
-    line_to_stderr("this could not be written to stdout:");
+    line_to_stderr("the following output could not be written to stdout:");
     line_to_stderr(text.trim_end());
 }
 
-/// Whether there is a terminal at which somebody can answer a question.
-pub(crate) fn can_ask() -> bool {
+/// Returns whether stdin and stderr are terminals, so that the user can answer a prompt.
+pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
@@ -305,7 +305,7 @@ pub(crate) fn confirm(question: &str, yes: bool) -> Result<()> {
     if yes {
         return Ok(());
     }
-    if !can_ask() {
+    if !is_interactive() {
         return Err(Failure::usage(format!("{question} Not done without confirmation"))
             .hint("add --yes to confirm"));
     }
@@ -316,7 +316,7 @@ pub(crate) fn confirm(question: &str, yes: bool) -> Result<()> {
     let read = asked.and_then(|()| io::stdin().lock().read_line(&mut answer));
     match (read, answer.trim().to_ascii_lowercase().as_str()) {
         (Ok(_), "y" | "yes") => Ok(()),
-        _ => Err(Failure::usage("not done: the answer was not yes")),
+        _ => Err(Failure::usage("cancelled: the answer was not yes")),
     }
 }
 
@@ -340,7 +340,7 @@ pub(crate) fn replaceable(file: &Path) -> Result<PathBuf> {
     // A path to a stream of this process may lead to a file that others write to as well.
     let is_in_memory = file.starts_with("/dev/shm") && file.iter().all(|part| part != "..");
     if file.starts_with("/dev") && !is_in_memory || file.starts_with("/proc") {
-        return Err(refused("leads to a device or a stream"));
+        return Err(refused("refers to a device or a stream"));
     }
     match fs::metadata(file) {
         Ok(there) if !there.is_file() => Err(refused("exists and is not a regular file")),
@@ -363,7 +363,7 @@ fn line_to_stderr(line: &str) {
 }
 
 /// A view as text in a format.
-fn text_of(view: &View, format: Format, color: bool, width: usize) -> String {
+fn render_view(view: &View, format: Format, color: bool, width: usize) -> String {
     match format {
         // The doctor creates the formats for monitoring itself.
         Format::Table | Format::Junit | Format::Nagios | Format::Prometheus => {
@@ -398,5 +398,5 @@ fn lines(texts: impl IntoIterator<Item = String>) -> String {
 
 #[cfg(test)]
 pub(crate) fn text_for_test(view: &View, format: Format) -> String {
-    text_of(view, format, false, usize::MAX)
+    render_view(view, format, false, usize::MAX)
 }

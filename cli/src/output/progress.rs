@@ -19,17 +19,18 @@ pub(crate) fn spinner(out: &Output, text: String) -> ProgressBar {
     bar
 }
 
-/// Shows what is waited for: in a spinner, or else in one line if that takes a while and is not to be silent.
-pub(crate) async fn waiting<T>(
+/// Awaits `wait` while showing `text` in a spinner. If spinners are disabled, prints `text` once
+/// after a second instead, unless `is_silent` is set.
+pub(crate) async fn wait_with_spinner<T>(
     out: &Output,
     text: String,
     is_silent: bool,
     wait: impl Future<Output = T>,
 ) -> T {
-    const A_WHILE: Duration = Duration::from_secs(1);
+    const NOTE_DELAY: Duration = Duration::from_secs(1);
     out.detail(&text);
     let (bar, mut wait) = (spinner(out, text.clone()), std::pin::pin!(wait));
-    let end = tokio::time::timeout(A_WHILE, &mut wait).await.ok();
+    let end = tokio::time::timeout(NOTE_DELAY, &mut wait).await.ok();
     if end.is_none() && !(is_silent || out.progress() || out.is_verbose()) {
         out.note_aside(text);
     }

@@ -7,13 +7,13 @@ use comfy_table::{
 use super::view::{Cell, Section, Severity, Table, View};
 use super::{fit, human};
 
-/// Columns with headings and without borders, for a terminal of this width.
+/// Renders a view as borderless tables with headings, for a terminal that is `width` columns wide.
 pub(crate) fn table(view: &View, color: bool, width: usize) -> String {
     let mut text = String::new();
     let at_terminal = view.terminal_sections.as_ref().filter(|_| width < usize::MAX);
     for section in at_terminal.unwrap_or(&view.sections) {
         match section {
-            Section::Table(table) => push_lines(&mut text, &fitted(table, color, width)),
+            Section::Table(table) => push_lines(&mut text, &draw_within_width(table, color, width)),
             Section::Fields(fields) => push_lines(&mut text, &draw_fields(fields, color)),
             Section::Line(cells) => {
                 let cells: Vec<_> = cells.iter().map(human_cell).collect();
@@ -62,14 +62,15 @@ fn push_lines(text: &mut String, lines: &str) {
     }
 }
 
-/// No cell is cut, for any may have to be copied: what does not fit side by side is printed as a block for each row.
-fn fitted(table: &Table, color: bool, width: usize) -> String {
-    let (narrow, left_out) = fit::for_people(table, width, human_cell);
-    if narrow.rows.is_empty() || fit::width_of(&narrow, human_cell) <= width {
-        let note = format!("\n(too wide: {}; `-o yaml` shows all)", left_out.join(", "));
+/// Renders a table for the given width. Cells are never truncated, because the user may need to
+/// copy them. If the table is too wide, each row is printed as a block of fields instead.
+fn draw_within_width(table: &Table, color: bool, width: usize) -> String {
+    let (narrow, left_out) = fit::apply_display_rules(table, width, human_cell);
+    if narrow.rows.is_empty() || fit::table_width(&narrow, human_cell) <= width {
+        let note = format!("\n(hidden columns: {}; `-o yaml` shows all)", left_out.join(", "));
         return draw(&narrow, color) + if left_out.is_empty() { "" } else { &note };
     }
-    let (whole, _) = fit::for_people(table, usize::MAX, human_cell);
+    let (whole, _) = fit::apply_display_rules(table, usize::MAX, human_cell);
     let block = |row: Vec<Cell>| {
         let fields: Vec<_> = whole
             .columns

@@ -50,7 +50,7 @@ pub(crate) struct Add {
     second: Option<String>,
 }
 
-fn looks_like_expression(text: &str) -> bool {
+fn looks_like_cron_expression(text: &str) -> bool {
     text.split_whitespace().count() >= 5
         && text.trim_start().starts_with(|c: char| c == '*' || c.is_ascii_digit())
 }
@@ -64,7 +64,7 @@ impl Execute for Add {
         } else if second.is_some() {
             return Err(Error::usage("give either an expression or --every").into());
         } else {
-            if let Some(text) = first.as_deref().filter(|text| looks_like_expression(text)) {
+            if let Some(text) = first.as_deref().filter(|text| looks_like_cron_expression(text)) {
                 ctx.out.note(&format!(
                     "with --every, {text:?} is the payload of the jobs, not a cron expression"
                 ));
@@ -72,10 +72,13 @@ impl Execute for Add {
             first
         };
         // A deploy script that forgets it would schedule an empty job, and succeed.
-        let missing = || Error::usage("the payload is missing").hint("give it, or - for stdin");
+        let missing = || {
+            Error::usage("the payload is missing")
+                .hint("pass the payload as an argument, or - for stdin")
+        };
         let payload = payload.ok_or_else(missing)?;
-        let hint = "store it elsewhere, and give the schedule a reference to it";
-        verb.payload = bytes(Some(&payload), "payload", (PAYLOAD_MAX, hint))?;
+        let hint = "store the payload elsewhere, and give the schedule a reference to it";
+        verb.payload = bytes(Some(&payload), "payload", PAYLOAD_MAX, hint)?;
         // Typing the payload may have taken the user some time.
         ctx.renew_time();
         verb.execute(ctx).await

@@ -98,7 +98,7 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
     }
     if has_changed {
         let risk = if is_complete {
-            "jobs that came meanwhile may be missing, and some may be done by now"
+            "newly pushed jobs may be missing, and some exported jobs may already be done"
         } else {
             "jobs may be missing or written twice"
         };
@@ -121,7 +121,7 @@ fn left_out(cut: &[JobId]) -> Failure {
             "{some} jobs were left out: their payloads are too long to peek at: {names}{more}"
         ),
     };
-    bad_data(why).hint("finish the upgrade, or take them with `dsctl queue pop`").on_stderr()
+    bad_data(why).hint("finish the upgrade, or fetch these jobs with `dsctl queue pop`").on_stderr()
 }
 
 /// The file to write; `None`: stdout.
@@ -130,8 +130,9 @@ fn destination(file: Option<&Path>, ctx: &Ctx) -> Result<Option<PathBuf>> {
         return Ok(None);
     };
     let file = output::replaceable(file)?;
-    // A nightly script replaces its file. An empty one has nothing to lose.
-    if output::can_ask() && fs::metadata(&file).is_ok_and(|there| there.len() > 0) {
+    // Prompt only at a terminal, so that a nightly script can overwrite its previous export. An
+    // empty file is overwritten without a prompt.
+    if output::is_interactive() && fs::metadata(&file).is_ok_and(|there| there.len() > 0) {
         output::confirm(&format!("{} exists. Replace it?", file.display()), ctx.settings.yes)?;
     }
     Ok(Some(file))

@@ -56,7 +56,10 @@ impl Execute for Import {
         let mut rest = Rest { ctx, queue, are_nodes_old, left_out, limits: None, is_open: false };
         let pushed = push_lines(ctx, queue, &self.fields, from, &mut rest).await;
         if let Err(failure) = rest.set_limits().await {
-            ctx.out.note(&format!("{queue} is left without --max-jobs: {}", failure.fault.message));
+            ctx.out.note(&format!(
+                "cannot apply the --max-jobs limit to {queue}: {}",
+                failure.fault.message
+            ));
         }
         if rest.left_out.load(Ordering::Relaxed) {
             ctx.out.note(LEFT_OUT);
@@ -72,7 +75,7 @@ const LEFT_OUT: &str = "warning: the upgrade of these nodes to format 3 is not f
     time limits, retention, attempts and errors of jobs";
 
 fn cut_off() -> Failure {
-    bad_data("the export is cut off: its last line is missing".to_owned())
+    bad_data("the export is truncated: its last line is missing".to_owned())
         .hint("import the whole file; the jobs that were imported are not added again")
 }
 
@@ -94,7 +97,7 @@ fn read(line: &str) -> Result<Line> {
         let text = error.to_string();
         // Its position would be mistaken for a line of the file.
         let why = text.split(" at line ").next().unwrap_or_default();
-        bad_data(format!("it is not a line of an export: {why}"))
+        bad_data(format!("the line is not in the export format: {why}"))
     })
 }
 
@@ -133,7 +136,7 @@ impl Rest<'_> {
         if head.version > VERSION {
             let why =
                 format!("the export has version {}, and this dsctl reads {VERSION}", head.version);
-            return Err(bad_data(why).hint("use the dsctl that wrote it"));
+            return Err(bad_data(why).hint("use the version of dsctl that wrote the export"));
         }
         self.is_open = true;
         if let Some(reason) = head.paused {
@@ -153,7 +156,8 @@ impl Rest<'_> {
                 warn_after_ms: Some(head.warn_after_ms),
                 ..SettingsChange::default()
             };
-            // Nodes that do not know it have no warnings either.
+            // Skip the setting on nodes that do not support it, since they produce no warnings
+            // anyway.
             if_supported(self.send(Command::Adjust(Box::new(change))).await)?;
         }
         Ok(())
@@ -173,7 +177,8 @@ impl Rest<'_> {
 
     async fn set_limits(&mut self) -> Result<()> {
         if let Some(limits) = self.limits.clone() {
-            // Only this one, for others may have been changed during the import.
+            // Set only `max_jobs`, because the other limits may have been changed during the
+            // import.
             let change =
                 SettingsChange { max_jobs: Some(limits.max_jobs), ..SettingsChange::default() };
             if if_supported(self.send(Command::Adjust(Box::new(change))).await)?.is_none() {

@@ -49,7 +49,8 @@ pub(super) fn print_result(ctx: &Ctx, answer: &impl Answer, job: &QueueJobStatus
             // The result comes from another program, and must not control the terminal.
             let text = String::from_utf8_lossy(result);
             let shown: String = if crate::output::is_terminal() {
-                // A reader could mistake further lines for messages of dsctl.
+                // Escape newlines, so that the user cannot mistake later lines of the result for
+                // messages from dsctl.
                 printable(text.trim_end_matches(['\r', '\n'])) + "\n"
             } else {
                 text.lines().map(|line| printable(line) + "\n").collect()

@@ -56,7 +56,7 @@ impl<R: BufRead> LineReader<R> {
             Encoding::Utf16(unit) => self.utf16(unit)?,
         };
         let line =
-            line.ok_or_else(|| io::Error::other("it is not UTF-8: save the file as UTF-8"))?;
+            line.ok_or_else(|| io::Error::other("the line is not UTF-8: save the file as UTF-8"))?;
         // Each of several concatenated files may have a byte order mark.
         Ok(Some(line.trim_start_matches('\u{feff}').trim_ascii().to_owned()))
     }
@@ -82,7 +82,7 @@ impl<R: BufRead> LineReader<R> {
 
 fn check_length(length: usize) -> io::Result<()> {
     if length > LINE_MAX {
-        return Err(io::Error::other(format!("it is longer than {LINE_MAX} bytes")));
+        return Err(io::Error::other(format!("the line is longer than {LINE_MAX} bytes")));
     }
     Ok(())
 }

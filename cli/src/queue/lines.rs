@@ -76,7 +76,10 @@ pub(super) async fn push_lines(
         return Err(failure.after_pushing(count.all(), ctx.request_id));
     }
     if stream.is_empty {
-        ctx.out.note("warning: the input is empty, so nothing was pushed: has the command that wrote it failed?");
+        ctx.out.note(
+            "warning: the input is empty, so nothing was pushed: check whether the \
+                      command that produced the input failed",
+        );
     }
     ctx.out.show(&pushed_many(queue, &count))?;
     let shortfall = |reached| {
@@ -125,8 +128,8 @@ fn so_far(queue: &Name, jobs: u64, effect: Effect) -> String {
     match jobs {
         0 if effect == Effect::Unknown => format!("no push to {queue} was confirmed"),
         0 => format!("nothing was pushed to {queue}"),
-        1 => format!("the job before it was pushed to {queue}"),
-        some => format!("the {some} jobs before it were pushed to {queue}"),
+        1 => format!("the preceding job was pushed to {queue}"),
+        some => format!("the preceding {some} jobs were pushed to {queue}"),
     }
 }
 
@@ -139,7 +142,7 @@ struct Stream<'a> {
     batch: Vec<(u64, PushItem)>,
     /// Their size.
     bytes: usize,
-    /// No line has had anything.
+    /// Whether all input lines so far were blank.
     is_empty: bool,
     /// The notes that were printed; each is printed only for its first line.
     noted: Vec<&'static str>,

@@ -1,4 +1,4 @@
-//! Lines of any bytes, as the lines of JSON that `push --jsonl` reads.
+//! Converts lines of arbitrary bytes into the JSON lines that `push --jsonl` reads.
 
 use std::io::{self, BufRead as _, BufReader, Cursor, Read};
 
@@ -8,7 +8,8 @@ use dsync_core::queue::PAYLOAD_MAX;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// An empty line stays one, so that errors have the right number.
+/// A reader that turns each input line into a JSON job. Empty lines are preserved, so that errors
+/// report the right line number.
 pub(super) struct PlainLines {
     from: BufReader<Box<dyn Read + Send>>,
     line: Cursor<Vec<u8>>,
@@ -22,7 +23,8 @@ impl PlainLines {
 
     fn next_line(&mut self) -> io::Result<Vec<u8>> {
         let mut whole = Vec::new();
-        // What is longer is refused as a payload, which ends the command.
+        // Limiting the read is safe: a longer line is rejected as an oversized payload, which ends
+        // the command.
         let most = u64::try_from(PAYLOAD_MAX + 8).unwrap_or(u64::MAX);
         self.from.by_ref().take(most).read_until(b'\n', &mut whole)?;
         let is_first = std::mem::take(&mut self.is_first);

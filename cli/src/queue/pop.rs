@@ -144,10 +144,10 @@ fn empty(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Fai
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         return Failure::new(Code::NotFound, format!("{queue} is paused{why}"))
             .named("paused")
-            .hint("`dsctl queue show QUEUE` says since when, and what resumes it");
+            .hint("`dsctl queue show QUEUE` shows when the queue was paused and how to resume it");
     }
     let when = match popped.next_ms {
-        Some(0) => "; it is still looking through its backlog".to_owned(),
+        Some(0) => "; the queue is still scanning its backlog".to_owned(),
         Some(ms) => format!("; the next one may be available in {}", human::ms(ms)),
         None => String::new(),
     };
@@ -155,5 +155,5 @@ fn empty(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Fai
         limit.map_or_else(|| "no available job".to_owned(), |limit| format!("reached {limit}"));
     let failure = Failure::new(Code::NotFound, format!("{queue} has {what}{when}"));
     let failure = failure.named("empty");
-    if args.wait.is_zero() { failure.hint("wait for one with --wait 30s") } else { failure }
+    if args.wait.is_zero() { failure.hint("wait for a job with --wait 30s") } else { failure }
 }

@@ -13,12 +13,12 @@ use super::plain_lines::PlainLines;
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::input::{bytes, doubt, open, open_file};
+use crate::input::{bytes, empty_stdin_warning, open, open_file};
 use crate::output::style::Format;
 use crate::verbs::{Execute, print};
 
 /// Hint for a payload that is too large.
-const ELSEWHERE: &str = "store it elsewhere, and push a reference to it";
+const ELSEWHERE: &str = "store the payload elsewhere, and push a reference to it";
 
 /// Push a job; with --lines or --jsonl, one for each line
 ///
@@ -66,11 +66,11 @@ impl Execute for Push {
             return push_lines(ctx, &verb.queue, &verb.fields, lines, &mut super::import::OnlyJobs)
                 .await;
         }
-        verb.payload = bytes(given, "payload", (PAYLOAD_MAX, ELSEWHERE))?;
-        if let Some(doubt) =
-            doubt(given, &verb.payload, "payload").or_else(|| several(given, &verb.payload))
+        verb.payload = bytes(given, "payload", PAYLOAD_MAX, ELSEWHERE)?;
+        if let Some(warning) = empty_stdin_warning(given, &verb.payload, "payload")
+            .or_else(|| multiline_payload_warning(given, &verb.payload))
         {
-            ctx.out.note(&doubt);
+            ctx.out.note(&warning);
         }
         let at_ms = verb.fields.template(ctx)?.options.at_ms;
         // Typing the payload may have taken the user some time.
@@ -83,21 +83,24 @@ impl Execute for Push {
         if let Some(at_ms) =
             at_ms.filter(|_| answer.status != "duplicate" && ctx.out.format() == Format::Table)
         {
-            ctx.out.raw(&format!("{}\n", due(at_ms)))?;
+            ctx.out.raw(&format!("{}\n", format_due_time(at_ms)))?;
         }
         Ok(exit)
     }
 }
 
-fn several(given: Option<&str>, payload: &[u8]) -> Option<String> {
+fn multiline_payload_warning(given: Option<&str>, payload: &[u8]) -> Option<String> {
     let lines = std::str::from_utf8(payload).ok().filter(|_| given.is_none())?.lines().count();
     let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok();
     (lines > 1 && !is_json()).then(|| {
-        format!("the {lines} lines of stdin are one job: say so with -, or push each with --lines")
+        format!(
+            "the {lines} lines of stdin are pushed as one job: pass - if that is intended, or \
+                 --lines for one job per line"
+        )
     })
 }
 
-fn due(at_ms: u64) -> String {
+fn format_due_time(at_ms: u64) -> String {
     match delay_until(at_ms) {
         0 => format!("due at {}, which has passed", human::utc(at_ms)),
         ms => format!("due at {}, in {}", human::utc(at_ms), human::ms(ms)),

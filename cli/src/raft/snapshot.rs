@@ -47,7 +47,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
         signal = signals.next_ending() => Err(interrupted(signal)),
     };
     let renamed = result.and_then(|(total, node)| {
-        fs::rename(&draft, file).map_err(|error| cannot("write", file, &error))?;
+        fs::rename(&draft, file).map_err(|error| file_error("write", file, &error))?;
         Ok((total, node))
     });
     if renamed.is_err() {
@@ -64,12 +64,12 @@ async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
     let mut signals = Signals::ending()?;
     let mut to = |piece: &[u8]| ctx.out.bytes(piece);
     let (total, node) = tokio::select! {
-        copied = copy(&mut to, place.route, ctx) => copied?,
+        copied = stream_snapshot(&mut to, place.route, ctx) => copied?,
         signal = signals.next_ending() => return Err(interrupted(signal).on_stderr()),
     };
     ctx.out.delivered()?;
     ctx.out.note(&format!(
-        "{} of the {} nodes written, from {node}",
+        "wrote a {} snapshot of the {} nodes, from {node}",
         human::bytes(total),
         place.role
     ));
@@ -94,48 +94,50 @@ pub(super) fn save_from(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
         let said = said.trim().trim_start_matches("dsd: ");
         return Err(Failure::new(Code::InvalidArgument, said.to_owned()).exit(Exit::Data));
     }
-    let mut written = File::open(&draft).map_err(|error| cannot("read", &draft, &error))?;
-    let total = written.metadata().map_err(|error| cannot("read", &draft, &error))?.len();
+    let mut written = File::open(&draft).map_err(|error| file_error("read", &draft, &error))?;
+    let total = written.metadata().map_err(|error| file_error("read", &draft, &error))?.len();
     let role = role_in(&mut written, &draft)?;
-    fs::rename(&draft, file).map_err(|error| cannot("write", file, &error))?;
+    fs::rename(&draft, file).map_err(|error| file_error("write", file, &error))?;
     let node = String::from_utf8_lossy(&run.stdout);
     ctx.out.show(&saved(file, total, role, node.trim()))?;
     Ok(Exit::Done)
 }
 
 /// Copies the snapshot in chunks from the node that took it.
-async fn copy_to(draft: &Path, way: NodeRoute, ctx: &Ctx) -> Result<(u64, String)> {
+async fn copy_to(draft: &Path, route: NodeRoute, ctx: &Ctx) -> Result<(u64, String)> {
     // The file contains names, values and payloads, so only its owner may read it.
     let made = File::options().write(true).create(true).truncate(true).mode(0o600).open(draft);
-    let mut file = made.map_err(|error| cannot("write", draft, &error))?;
+    let mut file = made.map_err(|error| file_error("write", draft, &error))?;
     let mut to =
-        |piece: &[u8]| file.write_all(piece).map_err(|error| cannot("write", draft, &error));
-    let copied = copy(&mut to, way, ctx).await?;
-    file.sync_all().map_err(|error| cannot("write", draft, &error))?;
+        |piece: &[u8]| file.write_all(piece).map_err(|error| file_error("write", draft, &error));
+    let copied = stream_snapshot(&mut to, route, ctx).await?;
+    file.sync_all().map_err(|error| file_error("write", draft, &error))?;
     Ok(copied)
 }
 
-/// Fails in the usual time if the group has no majority. The request for a snapshot would wait for all the time that
-/// is meant for making it.
-async fn check_majority(way: &NodeRoute, ctx: &Ctx) -> Result<()> {
+/// Fails within the normal timeout if the Raft group has no majority. Without this check, the
+/// snapshot request would fail only after its much longer timeout.
+async fn check_majority(route: &NodeRoute, ctx: &Ctx) -> Result<()> {
     ctx.renew_time();
-    match ctx.admin_at(way, AdminRequest::RaftProbe).await {
+    match ctx.admin_at(route, AdminRequest::RaftProbe).await {
         Err(error) if matches!(error.fault.code, Code::Unavailable | Code::Timeout) => {
             Err(Failure::new(Code::Unavailable, error.into_fault().message).hint(
-                "start a majority; if that is gone, stop a node and use `dsctl raft snapshot save --from DATA_DIR`",
+                "start a majority of the nodes; if the majority is permanently lost, stop a node \
+                 and use `dsctl raft snapshot save --from DATA_DIR`",
             ))
         }
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// Passes on the state of a group in pieces. Returns its size, and the node that sent it.
-pub(crate) async fn copy(
+/// Downloads a snapshot of a Raft group, and passes each chunk to `to`. Returns the total size and
+/// the name of the node that sent it.
+pub(crate) async fn stream_snapshot(
     to: &mut dyn FnMut(&[u8]) -> Result<()>,
-    mut way: NodeRoute,
+    mut route: NodeRoute,
     ctx: &Ctx,
 ) -> Result<(u64, String)> {
-    check_majority(&way, ctx).await?;
+    check_majority(&route, ctx).await?;
     let (mut id, mut offset) = (0_u64, 0_u64);
     let bar = progress::bytes(&ctx.out, 0, "saving".to_owned());
     loop {
@@ -144,14 +146,14 @@ pub(crate) async fn copy(
             ctx.extend(ENCODE_MAX);
         }
         let request = AdminRequest::SnapshotRead { id, offset };
-        let (reply, served_by) = ask_and_stay(&mut way, request, ctx).await?;
+        let (reply, served_by) = ask_and_stay(&mut route, request, ctx).await?;
         let AdminReply::Snapshot { id: given, total, data } = reply else {
             return Err(unexpected(&served_by));
         };
         id = given;
         if data.is_empty() && offset < total {
             let why = format!("{served_by} ended the snapshot at {offset} of {total} bytes");
-            return Err(Failure::new(Code::Internal, why).hint("take it again"));
+            return Err(Failure::new(Code::Internal, why).hint("save the snapshot again"));
         }
         to(&data)?;
         offset += u64::try_from(data.len()).unwrap_or(u64::MAX);
@@ -166,8 +168,8 @@ pub(crate) async fn copy(
 
 /// Restores the state from a file.
 pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
-    let mut from = File::open(file).map_err(|error| cannot("read", file, &error))?;
-    let about = from.metadata().map_err(|error| cannot("read", file, &error))?;
+    let mut from = File::open(file).map_err(|error| file_error("read", file, &error))?;
+    let about = from.metadata().map_err(|error| file_error("read", file, &error))?;
     let total = about.len();
     if !about.is_file() {
         return Err(Failure::usage(format!("{} is not a regular file", file.display()))
@@ -189,16 +191,19 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     let question = format!("Restore {what} from {} ({size})?", file.display());
     output::confirm(&question, ctx.settings.yes)?;
     ctx.renew_time();
-    let way = group_route::of(role, ctx).await?.route;
-    let (report, served_by) = upload((&mut from, file, total), way, ctx).await?;
+    let route = group_route::of(role, ctx).await?.route;
+    let (report, served_by) = upload(&mut from, file, total, route, ctx).await?;
     ctx.out.show(&restored(file, total, its, &report, &served_by))?;
     Ok(Exit::Done)
 }
 
-/// Restores a state of `total` bytes from the current position of a file. Returns the report of the node, and its name.
+/// Uploads and restores a snapshot of `total` bytes, read from the current position of `from`.
+/// Returns the node's report and the node's name.
 pub(crate) async fn upload(
-    (from, file, total): (&mut File, &Path, u64),
-    mut way: NodeRoute,
+    from: &mut File,
+    file: &Path,
+    total: u64,
+    mut route: NodeRoute,
     ctx: &Ctx,
 ) -> Result<(String, String)> {
     let id = rand::random::<u64>().max(1);
@@ -210,7 +215,7 @@ pub(crate) async fn upload(
         (&*from)
             .take(limit)
             .read_to_end(&mut data)
-            .map_err(|error| cannot("read", file, &error))?;
+            .map_err(|error| file_error("read", file, &error))?;
         let length = u64::try_from(data.len()).unwrap_or(u64::MAX);
         let done = offset + length >= total || data.is_empty();
         ctx.renew_time();
@@ -220,7 +225,7 @@ pub(crate) async fn upload(
             ctx.extend(Duration::from_millis(total / 1_000).min(RESTORE_MAX));
         }
         let request = AdminRequest::SnapshotWrite { id, offset, data, done };
-        let answer = ask_and_stay(&mut way, request, ctx).await;
+        let answer = ask_and_stay(&mut route, request, ctx).await;
         let (reply, served_by) = answer.map_err(|failure| of_a_piece(failure, offset, done))?;
         let AdminReply::Done(report) = reply else { return Err(unexpected(&served_by)) };
         offset += length;
@@ -274,13 +279,16 @@ fn role_in(from: &mut File, file: &Path) -> Result<Role> {
     let mut head = Vec::new();
     let most = u64::try_from(backup::HEADER_MAX).unwrap_or(u64::MAX);
     let read = (&*from).take(most).read_to_end(&mut head);
-    read.and_then(|_| from.rewind()).map_err(|error| cannot("read", file, &error))?;
+    read.and_then(|_| from.rewind()).map_err(|error| file_error("read", file, &error))?;
     match backup::Header::read(&head) {
         Ok((header, _)) => Ok(header.role),
         Err(why) => {
             let why = format!("{} cannot be restored: {why}", file.display());
             let failure = Failure::new(Code::InvalidArgument, why).exit(Exit::Data);
-            Err(failure.hint("use a file that `dsctl raft snapshot save` wrote; one of `dsctl backup` is for `dsctl restore`"))
+            Err(failure.hint(
+                "use a file that `dsctl raft snapshot save` wrote; for a file from \
+                              `dsctl backup`, use `dsctl restore`",
+            ))
         }
     }
 }
@@ -309,7 +317,7 @@ fn of_a_piece(mut failure: Failure, offset: u64, is_last: bool) -> Failure {
     }
 }
 
-pub(crate) fn cannot(what: &str, file: &Path, error: &std::io::Error) -> Failure {
+pub(crate) fn file_error(what: &str, file: &Path, error: &std::io::Error) -> Failure {
     let failure =
         Failure::new(Code::Internal, format!("cannot {what} {}: {error}", file.display()));
     match (what, error.kind()) {

@@ -61,7 +61,7 @@ impl TryFrom<Text> for Access {
         let authorities = text.authorities.iter().map(|one| Fingerprint::parse(one));
         let authorities = authorities.collect::<std::result::Result<Vec<_>, _>>()?;
         if authorities.is_empty() {
-            return Err("it lists no certificate authority".to_owned());
+            return Err("no certificate authority is listed".to_owned());
         }
         Ok(Self { authorities, cluster: text.cluster, token: Token::parse(&text.token)? })
     }
@@ -98,7 +98,10 @@ impl Access {
         let Some(file) = vars("TLS_CA") else { return Ok(Some(access)) };
         let own = vars("TLS_CERT").ok_or_else(|| {
             Failure::usage("TLS_CA is set without TLS_CERT, which contains the name of the cluster")
-                .hint("copy both from a node, or run `dsctl init --authority FILE --cluster NAME`")
+                .hint(
+                    "copy both files from a node, or run \
+                       `dsctl init --authority FILE --cluster NAME`",
+                )
                 .exit(Exit::Config)
         })?;
         let cluster = read_pem(Path::new(&own), "no cluster", cluster_in)?;
@@ -129,10 +132,12 @@ fn read_pem<T>(
     lacks: &str,
     parse: impl FnOnce(&[u8]) -> std::result::Result<T, String>,
 ) -> Result<T> {
-    let read = std::fs::read(file).map_err(|error| format!("it cannot be read: {error}"));
+    let read = std::fs::read(file).map_err(|error| format!("the file cannot be read: {error}"));
     read.and_then(|pem| parse(&pem)).map_err(|why| {
         let text = format!("{} contains {lacks}: {why}", file.display());
-        Failure::usage(text).hint("files in PEM: the nodes' TLS_CA and TLS_CERT").exit(Exit::Config)
+        Failure::usage(text)
+            .hint("use the nodes' TLS_CA and TLS_CERT files, in PEM format")
+            .exit(Exit::Config)
     })
 }
 

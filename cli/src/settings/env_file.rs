@@ -67,12 +67,12 @@ fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String>
                 format!("NODE_TYPE {text:?} is not one of lock, queue, cache, all")
             })?),
         };
-    // With JOIN, the file is that of every machine, and does not tell which this is.
+    // A file with JOIN but no host is shared by all machines, so it does not identify one node.
     let usual = DEFAULT_PORT.to_string();
     let is_shared =
         is_all && get("JOIN").is_some() && get("NODE_ADVERTISE").or(get("NODE_HOST")).is_none();
     let port = get("NODE_PORT").or(is_all.then_some(&usual)).filter(|_| !is_shared);
-    let listen = port.map(|port| with_port(reachable(get("NODE_HOST")), port));
+    let listen = port.map(|port| with_port(connectable_host(get("NODE_HOST")), port));
     let own = match (get("NODE_ADVERTISE"), port) {
         // It may be a host alone.
         (Some(host), Some(port)) if parse::endpoint(host).is_err() => Some(with_port(host, port)),
@@ -89,7 +89,7 @@ fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String>
     for address in parse::endpoints(get("PEER_ADDRESSES").unwrap_or_default())? {
         found.push(Expected { node: None, role, address, listen: None });
     }
-    // Those of JOIN are the last resort: their machines may have gone.
+    // Use the JOIN addresses only as a last resort, because those machines may no longer exist.
     if found.is_empty() {
         let listed = parse::endpoints(get("JOIN").unwrap_or_default())?.into_iter();
         found.extend(listed.map(|address| Expected {
@@ -100,15 +100,13 @@ fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String>
         }));
     }
     if found.is_empty() {
-        return Err(
-            "it has neither NODE_PORT nor NODE_ADVERTISE nor JOIN nor PEER_ADDRESSES".to_owned()
-        );
+        return Err("none of NODE_PORT, NODE_ADVERTISE, JOIN or PEER_ADDRESSES is set".to_owned());
     }
     Ok(found)
 }
 
 /// Replaces an address that can only be listened on, such as 0.0.0.0, by one to connect to.
-pub(super) fn reachable(host: Option<&str>) -> &str {
+pub(super) fn connectable_host(host: Option<&str>) -> &str {
     match host {
         None | Some("0.0.0.0" | "::" | "[::]" | "*") => "127.0.0.1",
         Some(host) => host,
@@ -123,7 +121,7 @@ pub(super) fn with_port(host: &str, port: &str) -> String {
 
 fn wrong(file: &str, why: &dyn std::fmt::Display) -> Failure {
     Failure::new(Code::InvalidArgument, format!("node file {file}: {why}"))
-        .hint("`dsd --env-file FILE --node-type TYPE --check-config` explains a node file")
+        .hint("check the file with `dsd --env-file FILE --node-type TYPE --check-config`")
         .exit(Exit::Config)
 }
 

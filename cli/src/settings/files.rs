@@ -123,7 +123,8 @@ fn belong_like(other: &Metadata, new: &File) -> io::Result<()> {
     }
     fchown(new, Some(other.uid()), None).map_err(|_| {
         let text = format!(
-            "user {} could not read it any more: run this as that user, or as root",
+            "user {} would no longer be able to read the file: run this command as that user, or \
+             as root",
             other.uid()
         );
         io::Error::new(io::ErrorKind::PermissionDenied, text)

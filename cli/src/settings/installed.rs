@@ -1,4 +1,5 @@
-//! The last default of `dsctl`: the cluster that `/etc/dsync` describes.
+//! Reads the installed node's configuration in `/etc/dsync`. `dsctl` falls back to that cluster if
+//! the user specifies no other.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
@@ -14,12 +15,13 @@ use super::{env_file, node_file};
 /// The first port of each role of `dsd dev` and of the nine-node Compose stack.
 const DEV_PORTS: [u16; 3] = [9001, 7001, 8001];
 
-/// The node file of this machine.
+/// The configuration file of the node that is installed on this machine.
 #[derive(Debug)]
 pub(crate) struct Installed(EnvFile);
 
 impl Installed {
-    /// Reads the file. Returns `None` if there is none, or a development cluster runs on this machine.
+    /// Reads the installed node file. Returns `None` if there is no such file, or if a development
+    /// cluster is running on this machine.
     pub(crate) fn find() -> Option<Self> {
         let file = node_file::read(NODE_FILE).file;
         let listens = |port: &u16| {
@@ -32,7 +34,7 @@ impl Installed {
         (!file.lines.is_empty() && !DEV_PORTS.iter().all(listens)).then_some(Self(file))
     }
 
-    /// Returns a setting of the node, as it runs under the systemd unit.
+    /// Returns the value that a setting has when the node runs under the systemd unit.
     pub(crate) fn setting(&self, key: &str) -> Option<String> {
         let line =
             self.0.lines.iter().rfind(|line| line.key == key && !line.value.trim().is_empty());
@@ -43,26 +45,29 @@ impl Installed {
             .map(str::to_owned)
     }
 
-    /// The addresses in `JOIN`.
-    pub(crate) fn machines(&self) -> Vec<String> {
+    /// Returns the addresses in the `JOIN` setting.
+    pub(crate) fn join_addresses(&self) -> Vec<String> {
         self.setting("JOIN").and_then(|list| parse::endpoints(&list).ok()).unwrap_or_default()
     }
 
-    /// The same after the local node, which may have been added later.
+    /// Returns the local node's address, followed by the `JOIN` addresses. The local node may be
+    /// missing from `JOIN` if it was added later.
     pub(super) fn endpoints(&self) -> Vec<String> {
         let port = self.setting("NODE_PORT").unwrap_or_else(|| DEFAULT_PORT.to_string());
-        let own =
-            env_file::with_port(env_file::reachable(self.setting("NODE_HOST").as_deref()), &port);
-        let mut all = self.machines();
+        let own = env_file::with_port(
+            env_file::connectable_host(self.setting("NODE_HOST").as_deref()),
+            &port,
+        );
+        let mut all = self.join_addresses();
         all.retain(|address| *address != own);
         all.insert(0, own);
         all
     }
 
-    /// The access that the secret gives, if this user can read it and the endpoints belong to this cluster.
-    /// Other endpoints may be those of a cluster without TLS.
+    /// Returns credentials derived from the installed secret, if the user can read it and one of
+    /// `endpoints` belongs to this cluster. Other endpoints may belong to a cluster without TLS.
     pub(super) fn access_to(&self, endpoints: &[String]) -> Option<Access> {
-        // A script whose token is missing must not become an admin.
+        // If DSCTL_TOKEN is set but empty, a script must not fall back to admin rights.
         if std::env::var_os("DSCTL_TOKEN").is_some() {
             return None;
         }
@@ -73,8 +78,9 @@ impl Installed {
         Access::of_node(&|key| self.setting(key)).ok()?
     }
 
-    /// Explains why a command did not use the secret of this machine, if it ran with other access.
-    pub(crate) fn advice(&self, used: Option<&Access>) -> Option<String> {
+    /// Returns a hint on how to use this machine's cluster secret, if the command ran with other
+    /// credentials or none.
+    pub(crate) fn access_hint(&self, used: Option<&Access>) -> Option<String> {
         let Ok(own) = Access::of_node(&|key| self.setting(key)) else {
             return used.is_none().then(|| {
                 "this user cannot read the cluster's secret: run dsctl as root".to_owned()

@@ -28,7 +28,7 @@ use self::installed::Installed;
 /// Default ports on this machine: those of the example node files.
 pub(crate) const LOCAL_PORTS: [u16; 9] = [8001, 8002, 8003, 9001, 9002, 9003, 7001, 7002, 7003];
 
-/// The endpoints of a user who names none.
+/// Returns the default endpoints on localhost.
 pub(crate) fn local_endpoints() -> Vec<String> {
     LOCAL_PORTS.iter().map(|port| format!("127.0.0.1:{port}")).collect()
 }
@@ -52,7 +52,7 @@ pub(crate) const LOCK_IDS: &str = "DSYNC_LOCK_IDS";
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
-    /// The user did not choose the endpoints, so some of them may have no node.
+    /// Whether the endpoints are the defaults, in which case some of them may have no node.
     pub(crate) has_default_endpoints: bool,
     /// Nodes that node files name; empty without node files.
     pub(crate) expected: Vec<Expected>,
@@ -112,7 +112,7 @@ impl Settings {
         };
         if timeout.is_zero() {
             return Err(Failure::usage("--timeout 0 leaves no time for an answer")
-                .hint("leave it out for 5s, or give more"));
+                .hint("use a positive timeout, or omit it for the default of 5s"));
         }
         let output = global.output.or(parsed(vars, "DSCTL_OUTPUT", value_of::<Format>)?);
         let color = global.color.or(parsed(vars, "DSCTL_COLOR", value_of::<Color>)?);
@@ -236,8 +236,9 @@ impl ClusterAddresses {
             (true, _) => Vec::new(),
         };
         if files.is_empty() && !global.env_file.is_empty() {
-            // It would mean another cluster.
-            return Err(Failure::usage("--env-file names no file").hint("is a variable not set?"));
+            // Ignoring an empty `--env-file` would send the command to a different cluster.
+            return Err(Failure::usage("--env-file names no file")
+                .hint("check for an unset shell variable"));
         }
         let expected = env_file::read_all(&files)?;
         let from_flag_file = !global.env_file.is_empty();
@@ -323,7 +324,8 @@ fn find_access(
 fn named_endpoints(global: &Global, vars: Vars<'_>) -> Result<Vec<String>> {
     match vars("DSCTL_ENDPOINTS") {
         _ if !global.endpoints.is_empty() => {
-            // Only the flag has a default port, because the libraries read the variable too.
+            // Only `--endpoints` accepts a host without a port. `DSCTL_ENDPOINTS` does not, because
+            // the client libraries read it too.
             let listed = global.endpoints.iter().flat_map(|text| text.split(','));
             parse_endpoints("--endpoints", &listed.map(with_default_port).collect::<Vec<_>>())
         }

@@ -49,14 +49,14 @@ fn refused(one: &NodeFile, line: &EnvLine) -> Option<Problem> {
         "CLUSTER_SECRET_FILE" | "CLUSTER_SECRET_PREVIOUS_FILE" => text()?,
         "TOKENS_FILE" if !value.is_empty() => {
             let message = format!("TOKENS_FILE {value}: {}", File::open(value).err()?);
-            return Some(Problem::new(place, message, "touch it: an empty file has no tokens"));
+            return Some(Problem::new(place, message, "create the file; it may be empty"));
         }
         _ => return None,
     };
     // An empty one is judged with the other settings.
     let why = ClusterSecret::parse(Some(secret).filter(|text| !text.trim().is_empty())?).err()?;
     let message = format!("{key} has no cluster secret: {why}");
-    Some(Problem::new(place, message, "`dsctl init` creates one"))
+    Some(Problem::new(place, message, "create a secret with `dsctl init`"))
 }
 
 /// Maximum size of a secret in bytes.

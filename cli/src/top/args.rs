@@ -55,9 +55,10 @@ impl Tab {
 
 fn pace(text: &str) -> Result<Duration, String> {
     match parse::duration(text)? {
-        short if short < FASTEST => {
-            Err(format!("{text:?} is less than 100ms: every refresh asks all nodes; write 1s"))
-        }
+        short if short < FASTEST => Err(format!(
+            "{text:?} is less than 100ms: every refresh queries all nodes; use a longer interval, \
+             such as 1s"
+        )),
         some => Ok(some),
     }
 }
@@ -69,7 +70,7 @@ mod tests {
     #[test]
     fn a_look_asks_all_nodes_and_so_is_not_taken_too_often() {
         assert_eq!(pace("100ms"), Ok(FASTEST));
-        assert!(pace("99ms").unwrap_err().contains("write 1s"));
+        assert!(pace("99ms").unwrap_err().contains("such as 1s"));
         assert!(pace("soon").is_err());
     }
 }

@@ -57,7 +57,7 @@ impl<T> Fetched<T> {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<NodeReply<NodeInfo>>,
     pub(crate) groups: Vec<Group>,
-    /// Empty unless the nodes have all roles.
+    /// The status of each node process. Empty unless the nodes run all roles in one process.
     pub(crate) processes: Vec<dsync_ops::cluster::NodeProcess>,
 }
 

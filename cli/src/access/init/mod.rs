@@ -26,15 +26,15 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
     let previous = args.previous.as_deref();
     let mut previous = previous.map(|file| other(file, &args.secret)).transpose()?.flatten();
     if let (Some(step), Some(file)) = (args.change, &args.previous) {
-        (secret, previous) = change(step, (&args.secret, secret), (file, previous))?;
+        (secret, previous) = change(step, &args.secret, secret, file, previous)?;
     }
     let old = previous.as_ref();
     if let Some(file) = &args.redis_acl {
         let password = secret.redis_password();
         let beside = args.secret.with_file_name("redis.password");
         let before = old.map(ClusterSecret::redis_password);
-        let text = (&*format!("{password}\n"), &*password);
-        derive(&beside, text, before.as_deref(), &args.secret)?;
+        let text = format!("{password}\n");
+        derive(&beside, &text, &password, before.as_deref(), &args.secret)?;
         let hashes = [Some(&secret), old].into_iter().flatten();
         let hashes: Vec<String> = hashes.map(ClusterSecret::redis_password_hash).collect();
         if redis_users::write(file, &hashes, args.previous.is_some())? {
@@ -44,8 +44,8 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
     if let Some(file) = &args.reader_token {
         let token = secret.token(Right::Reader);
         let before = old.map(|old| old.token(Right::Reader));
-        let text = (token.expose(), token.expose());
-        derive(file, text, before.as_ref().map(Token::expose), &args.secret)?;
+        let text = token.expose();
+        derive(file, text, text, before.as_ref().map(Token::expose), &args.secret)?;
     }
     let secrets: Vec<ClusterSecret> =
         [Some(secret.clone()), previous].into_iter().flatten().collect();
@@ -90,30 +90,32 @@ fn other(file: &Path, secret: &Path) -> Result<Option<ClusterSecret>> {
 /// was already done, or an earlier one is missing.
 fn change(
     step: Change,
-    (file, secret): (&Path, ClusterSecret),
-    (beside, previous): (&Path, Option<ClusterSecret>),
+    file: &Path,
+    secret: ClusterSecret,
+    previous_file: &Path,
+    previous: Option<ClusterSecret>,
 ) -> Result<(ClusterSecret, Option<ClusterSecret>)> {
     match (step, previous) {
         (Change::Next, None) => {
             let next = ClusterSecret::new(rand::random());
-            replace(beside, &format!("{}\n", next.print()), FileMode::Owner)?;
+            replace(previous_file, &format!("{}\n", next.print()), FileMode::Owner)?;
             Ok((secret, Some(next)))
         }
         (Change::Swap, Some(previous)) => {
-            swap(file, beside)?;
+            swap(file, previous_file)?;
             Ok((previous, Some(secret)))
         }
         (Change::Forget, Some(_)) => {
-            replace(beside, "", FileMode::Owner)?;
+            replace(previous_file, "", FileMode::Owner)?;
             Ok((secret, None))
         }
         (Change::Next, Some(_)) => {
-            let text = format!("{} already contains another secret", beside.display());
+            let text = format!("{} already contains another secret", previous_file.display());
             Err(Failure::new(Code::Conflict, text)
                 .hint("continue with --change swap, or remove it with --change forget"))
         }
         (Change::Swap | Change::Forget, None) => {
-            let text = format!("{} contains no other secret", beside.display());
+            let text = format!("{} contains no other secret", previous_file.display());
             Err(Failure::new(Code::Conflict, text).hint("start the change with --change next"))
         }
     }
@@ -122,12 +124,7 @@ fn change(
 /// Writes a file that is derived from the `secret`, readable by the owner of that only. An existing
 /// file is kept if it contains the `mark` of this secret, and replaced if it contains that of the
 /// one `before`.
-fn derive(
-    file: &Path,
-    (text, mark): (&str, &str),
-    before: Option<&str>,
-    secret: &Path,
-) -> Result<()> {
+fn derive(file: &Path, text: &str, mark: &str, before: Option<&str>, secret: &Path) -> Result<()> {
     create(file, text, FileMode::OwnerOf(secret))?;
     let there = read(file)?.unwrap_or_default();
     if there.contains(mark) {
@@ -140,10 +137,10 @@ fn derive(
 }
 
 fn of_another(file: &Path) -> Failure {
-    Failure::new(Code::Conflict, format!("{} was made from another secret", file.display()))
+    Failure::new(Code::Conflict, format!("{} was derived from another secret", file.display()))
         .hint(
-            "name the file with that secret in --previous, or remove this file and run the \
-             command again",
+            "pass the file that contains that secret with --previous, or remove this file and run \
+             the command again",
         )
         .exit(Exit::Config)
 }
@@ -162,7 +159,8 @@ fn remember(args: &Init, access: Option<Access>, ctx: &Ctx) -> Result<String> {
             contexts.current.replace(name.clone()).filter(|before| *before != name)
         {
             ctx.out.note(&format!(
-                "context {name} is in use from now on; `dsctl context use {before}` goes back"
+                "context {name} is in use from now on; to switch back, run \
+                 `dsctl context use {before}`"
             ));
         }
         Ok(())

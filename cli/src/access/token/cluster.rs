@@ -1,5 +1,6 @@
-//! The tokens of a cluster. Every node is asked and told directly: nodes tell each other too, but one may be lost
-//! before it has, and roles need not know each other.
+//! Manages the tokens that a cluster stores. `dsctl` contacts every node directly. Nodes also
+//! propagate changes to each other, but a node may fail before it has done so, and nodes of
+//! different roles may not know each other.
 
 use std::time::Duration;
 
@@ -18,61 +19,73 @@ use crate::error::{Failure, Result};
 use crate::settings::installed::Installed;
 use crate::survey::silent_endpoints;
 
-/// Maximum time for one node, which writes to its disk with two syncs, perhaps after another write.
-const EACH: Duration = Duration::from_secs(5);
+/// Timeout for a request to one node. The node needs two fsyncs to store a change, and may have to
+/// finish another write first.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the nodes have answered.
+/// The combined responses of all nodes to a token request.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
-    /// Their lists, merged.
+    /// The stored token lists of all responding nodes, merged.
     pub(crate) list: ClusterTokens,
-    /// The tokens that any of them accepts, with those in files.
+    /// The tokens that at least one node accepts, including tokens from a `TOKENS_FILE`.
     accepted: ClusterTokens,
     /// The addresses of all nodes.
     addresses: Vec<String>,
-    /// How many have answered.
+    /// The number of nodes that responded successfully.
     count: usize,
-    /// The others.
+    /// The name and error of each node for which the request failed.
     failures: Vec<(String, Failure)>,
-    /// Endpoints that are silent, and that no running node knows: none may ever tell them.
-    strangers: Vec<String>,
+    /// Endpoints that do not respond and that no running node knows. A change may never propagate
+    /// to them.
+    unreachable_endpoints: Vec<String>,
 }
 
 impl Answers {
-    fn missing(&self) -> String {
+    fn failed_node_names(&self) -> String {
         self.failures.iter().map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(", ")
     }
 
-    /// The nodes that have answered, for a message.
-    fn counted(&self) -> String {
+    /// Formats the number of successful responses as "N of M nodes".
+    fn format_node_count(&self) -> String {
         format!("{} of {} nodes", self.count, self.count + self.failures.len())
     }
 
-    /// Any working cluster has a node of a majority.
+    /// Returns whether a majority of the nodes responded. Any working cluster then includes at
+    /// least one of those nodes.
     fn is_majority(&self) -> bool {
         self.count > self.failures.len()
     }
 
-    /// The nodes that know only their `TOKENS_FILE`.
-    fn earlier(&self) -> Vec<&str> {
+    /// Returns the nodes of an earlier version, which read tokens only from their `TOKENS_FILE`.
+    fn outdated_nodes(&self) -> Vec<&str> {
         let earlier = self.failures.iter().filter(|(_, it)| it.fault.code == Code::Incompatible);
         earlier.map(|(node, _)| node.as_str()).collect()
     }
 
-    /// Fails unless what these nodes know of a revocation reaches all others.
-    fn reach_all(&self, name: &str) -> Result<()> {
-        let (why, fix) = if !self.earlier().is_empty() {
-            let why = format!("{} run an earlier version", self.earlier().join(", "));
+    /// Returns an error unless a revocation stored on the responding nodes will propagate to all
+    /// other nodes.
+    fn check_revocation_propagates(&self, name: &str) -> Result<()> {
+        let (why, fix) = if !self.outdated_nodes().is_empty() {
+            let why = format!("{} run an earlier version", self.outdated_nodes().join(", "));
             (why, format!("run `dsctl token revoke {name} --file FILE` with their TOKENS_FILE"))
         } else if !self.is_majority() {
             let first = self.failures.first().map(|(_, it)| it.fault.message.as_str());
-            let why = format!("only {} have stored it ({})", self.counted(), first.unwrap_or("-"));
-            (why, format!("start or mend {}, and run this again", self.missing()))
-        } else if !self.strangers.is_empty() {
-            let why = format!("nothing answers at {}", self.strangers.join(", "));
+            let why = format!(
+                "only {} have stored the revocation ({})",
+                self.format_node_count(),
+                first.unwrap_or("-")
+            );
             (
                 why,
-                "start those nodes, or take them out of the endpoints; then run this again".into(),
+                format!("start or repair {}, and run this command again", self.failed_node_names()),
+            )
+        } else if !self.unreachable_endpoints.is_empty() {
+            let why = format!("nothing answers at {}", self.unreachable_endpoints.join(", "));
+            (
+                why,
+                "start those nodes, or remove them from the endpoints; then run this command again"
+                    .into(),
             )
         } else {
             return Ok(());
@@ -81,7 +94,8 @@ impl Answers {
     }
 }
 
-/// Asks one of the nodes. If the roles do not know each other, only some endpoints can forward to it.
+/// Sends a request to the node `known`. If the node is not found, retries through the other nodes:
+/// when the roles do not know each other, only some endpoints can forward to it.
 async fn ask_node(
     known: &NodeRef,
     request: AdminRequest,
@@ -89,27 +103,28 @@ async fn ask_node(
     ctx: &Ctx,
 ) -> Result<Served<AdminReply>> {
     let route = ctx.route_to(known);
-    let mut served = ctx.admin_within(&route, request.clone(), EACH).await;
+    let mut served = ctx.admin_within(&route, request.clone(), NODE_TIMEOUT).await;
     for through in nodes {
         let is_unknown = served.as_ref().is_err_and(|error| error.fault.code == Code::NotFound);
         if is_unknown && through.answer.is_ok() && route.target.is_some() {
             let direct = ctx.route_to(&through.known).direct;
             let other = NodeRoute { direct, target: route.target.clone(), role: route.role };
-            served = ctx.admin_within(&other, request.clone(), EACH).await;
+            served = ctx.admin_within(&other, request.clone(), NODE_TIMEOUT).await;
         }
     }
     served.map_err(Failure::from)
 }
 
-/// Adds to the list of every node; with an empty one it only reads.
+/// Merges `more` into the token list of every node. Pass an empty list to only read the lists.
 ///
 /// # Errors
-/// No node has done so. `Conflict`: they have no secret. `Incompatible`: they run an earlier version.
-pub(crate) async fn send(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
-    send_text(if more.is_empty() { String::new() } else { more.print() }, ctx).await
+/// Fails if the request succeeded on no node. The code is `Conflict` if the nodes have no cluster
+/// secret, and `Incompatible` if they run an earlier version.
+pub(crate) async fn broadcast(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
+    broadcast_text(if more.is_empty() { String::new() } else { more.print() }, ctx).await
 }
 
-async fn send_text(list: String, ctx: &Ctx) -> Result<Answers> {
+async fn broadcast_text(list: String, ctx: &Ctx) -> Result<Answers> {
     ctx.renew_time();
     let (nodes, mut all) = (processes(ctx).await?, Answers::default());
     let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
@@ -131,44 +146,50 @@ async fn send_text(list: String, ctx: &Ctx) -> Result<Answers> {
     }
     if all.count > 0 {
         all.addresses = nodes.iter().map(|one| one.known.address.clone()).collect();
-        all.strangers = silent_endpoints(&nodes, ctx).await;
+        all.unreachable_endpoints = silent_endpoints(&nodes, ctx).await;
         return Ok(all);
     }
-    // A refusal tells more than a node that is down.
+    // Prefer an error that a node returned, because it is more informative than "node is down".
     let failures = all.failures.into_iter().map(|(_, failure)| failure);
     let first =
         failures.min_by_key(|it| matches!(it.fault.code, Code::Unavailable | Code::Timeout));
-    Err(first.unwrap_or_else(|| Failure::new(Code::Unavailable, "no node is known")))
+    Err(first.unwrap_or_else(|| Failure::new(Code::Unavailable, "no nodes were found")))
 }
 
-/// The tokens that some node accepts, by name, and the stored list, which tells how they were created.
+/// Returns the tokens that at least one node accepts, sorted by name, and the stored list, which
+/// records who created each token and when.
 pub(super) async fn list(ctx: &Ctx) -> Result<(TokenList, ClusterTokens)> {
-    let all = send(&ClusterTokens::default(), ctx).await?;
+    let all = broadcast(&ClusterTokens::default(), ctx).await?;
     if !all.failures.is_empty() {
-        ctx.out.note(&format!("no list from {}", all.missing()));
+        ctx.out.note(&format!("could not get the token list from {}", all.failed_node_names()));
     }
     let mut entries: Vec<Entry> = all.accepted.entries().cloned().collect();
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     Ok((TokenList { entries, revoked: Vec::new() }, all.list))
 }
 
-/// Gives the nodes a new token, and returns what the user should know.
+/// Stores a new token on the nodes, and returns a note to show to the user.
 pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let name = entry.name.clone();
     check_name(&name).map_err(Failure::usage)?;
-    let before = send(&ClusterTokens::default(), ctx).await?;
-    if let Some(node) = before.earlier().first() {
-        let text = format!("{node} runs an earlier version, and would not know the token");
-        return Err(Failure::new(Code::Incompatible, text).hint("upgrade it first, or use --file"));
+    let before = broadcast(&ClusterTokens::default(), ctx).await?;
+    if let Some(node) = before.outdated_nodes().first() {
+        let text = format!("{node} runs an earlier version, and would not accept the token");
+        return Err(
+            Failure::new(Code::Incompatible, text).hint("upgrade that node first, or use --file")
+        );
     }
-    // Otherwise the others could neither list nor revoke it.
+    // Require a majority. Otherwise the remaining nodes could neither list nor revoke the token.
     if !before.is_majority() {
-        return Err(Failure::new(Code::Unavailable, format!("only {} answer", before.counted()))
-            .hint(format!("nothing was done; start {}", before.missing())));
+        return Err(Failure::new(
+            Code::Unavailable,
+            format!("cannot create the token: only {} answer", before.format_node_count()),
+        )
+        .hint(format!("nothing was done; start {}", before.failed_node_names())));
     }
     if before.accepted.entries().any(|one| one.name == name) {
         return Err(Failure::usage(format!("the cluster already has a token {name}")).hint(
-            format!("choose another name, or end that token first: dsctl token revoke {name}"),
+            format!("choose another name, or revoke that token first: dsctl token revoke {name}"),
         ));
     }
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
@@ -176,24 +197,24 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
         before.accepted.entries().find(|one| Some(one.hash) == own).map(|one| one.name.clone());
     let creation =
         (entry.revocation(), Creation { at_s: crate::output::human::since_1970().as_secs(), by });
-    let settings = client_settings(&entry, &before.addresses, ctx);
-    let all = send(&ClusterTokens::of([entry], []).with_creations([creation]), ctx).await?;
+    let settings = client_setup_hint(&entry, &before.addresses, ctx);
+    let all = broadcast(&ClusterTokens::of([entry], []).with_creations([creation]), ctx).await?;
     let late = if all.failures.is_empty() {
         String::new()
     } else {
-        format!(", and pass it on to {}", all.missing())
+        format!(", and will forward it to {}", all.failed_node_names())
     };
-    if !all.strangers.is_empty() {
+    if !all.unreachable_endpoints.is_empty() {
         ctx.out.note(&format!(
-            "nothing answers at {}: a node there may never learn of it",
-            all.strangers.join(", ")
+            "nothing answers at {}: a node there may never receive the new token",
+            all.unreachable_endpoints.join(", ")
         ));
     }
-    Ok(format!("{} accept it{late}; {settings}", all.counted()))
+    Ok(format!("{} accept the token{late}; {settings}", all.format_node_count()))
 }
 
-/// Tells which variables a client needs for a new token.
-pub(super) fn client_settings(entry: &Entry, nodes: &[String], ctx: &Ctx) -> String {
+/// Returns instructions for configuring a client to use a new token.
+pub(super) fn client_setup_hint(entry: &Entry, nodes: &[String], ctx: &Ctx) -> String {
     if !entry.prefixes.is_empty() {
         return "a token with prefixes works over HTTP, Redis and SQS, but not in dsctl; `dsctl ca` prints the \
                 certificate that those clients must trust".to_owned();
@@ -213,33 +234,45 @@ pub(super) fn client_settings(entry: &Entry, nodes: &[String], ctx: &Ctx) -> Str
     format!("clients set {more}DSCTL_TOKEN to the token, and DSCTL_AUTHORITY to {authorities}")
 }
 
-/// Ends a token that was taken out of a file. The nodes may read other copies of that.
-pub(super) async fn revoke_of_file(token: &Entry, ctx: &Ctx) -> Result<()> {
+/// Revokes a token on the nodes after it was removed from a tokens file, because the nodes may be
+/// reading other copies of that file.
+pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
     let again = format!("run `dsctl token revoke {name}`");
-    let doubt =
+    let unconfirmed =
         |why: &str| Failure::new(Code::Timeout, format!("{name} may still be accepted: {why}"));
-    match send_text(ClusterTokens::revoking(&[token]), ctx).await {
-        // It is left alone: it may be the successor, or the file may be for another cluster.
+    match broadcast_text(ClusterTokens::revocation_text(&[token]), ctx).await {
+        // Do not revoke a different token with the same name: it may be the replacement, or the
+        // file may belong to another cluster.
         Ok(all) if all.accepted.entries().any(|one| one.name == *name) => {
-            return Err(doubt("the nodes have another token of that name than the file had")
-                .hint(format!("to end that too, {again}")));
+            return Err(unconfirmed(
+                "the nodes have a token with the same name that differs from the one in the file",
+            )
+            .hint(format!("to revoke that token too, {again}")));
         }
-        // Nodes of an earlier version store nothing, but the check asks them.
-        Ok(all) if all.count + all.earlier().len() <= all.failures.len() - all.earlier().len() => {
-            return Err(doubt(&format!("only {} have stored it", all.counted()))
-                .hint(format!("start or mend {}, and {again}", all.missing())));
+        // Nodes of an earlier version cannot store the revocation. They still count towards the
+        // majority, because `revoked::check` queries them below.
+        Ok(all)
+            if all.count + all.outdated_nodes().len()
+                <= all.failures.len() - all.outdated_nodes().len() =>
+        {
+            return Err(unconfirmed(&format!(
+                "only {} have stored the revocation",
+                all.format_node_count()
+            ))
+            .hint(format!("start or repair {}, and {again}", all.failed_node_names())));
         }
-        // No failure, because a file can be prepared without a cluster.
+        // Only warn, because a tokens file can be edited without a running cluster.
         Err(failure) if !matches!(failure.fault.code, Code::Conflict | Code::Incompatible) => {
             let why = &failure.fault.message;
             ctx.out.note(&format!(
-                "no node was told ({why}): unless they read this very file, {again}"
+                "no node was notified of the revocation ({why}): unless the nodes read this same \
+                 file, {again}"
             ));
         }
-        // The check does not count them.
-        Ok(all) if !all.strangers.is_empty() => {
-            let silent = all.strangers.join(", ");
+        // Warn about these endpoints here, because `revoked::check` does not count them.
+        Ok(all) if !all.unreachable_endpoints.is_empty() => {
+            let silent = all.unreachable_endpoints.join(", ");
             ctx.out.note(&format!(
                 "nothing answers at {silent}: a node there may accept {name} until it reads this file"
             ));
@@ -249,8 +282,9 @@ pub(super) async fn revoke_of_file(token: &Entry, ctx: &Ctx) -> Result<()> {
     revoked::check(token, ctx).await
 }
 
-/// Names the tokens that the holder of a revoked one may still have.
-fn note_descendants(name: &str, revoked: &[&Entry], list: &ClusterTokens, ctx: &Ctx) {
+/// Warns about tokens that were created, directly or indirectly, with the revoked token, because
+/// its holder may still have them.
+fn warn_about_descendant_tokens(name: &str, revoked: &[&Entry], list: &ClusterTokens, ctx: &Ctx) {
     let mut family = vec![name];
     while let Some(child) = list.entries().find(|entry| {
         let creator = list.creation(entry).and_then(|it| it.by.as_deref());
@@ -274,34 +308,38 @@ fn note_descendants(name: &str, revoked: &[&Entry], list: &ClusterTokens, ctx: &
     }
 }
 
-/// Ends every token of that name, also those in the files of nodes.
+/// Revokes every token called `name`, including tokens from a node's `TOKENS_FILE`.
 pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
-    let before = send(&ClusterTokens::default(), ctx).await?;
+    let before = broadcast(&ClusterTokens::default(), ctx).await?;
     let tokens: Vec<&Entry> = before.accepted.entries().filter(|one| one.name == name).collect();
     let Some(first) = tokens.first() else {
-        // A revocation keeps no name, so this may be the repetition of one that has not reached all.
-        let text = format!("{} were asked, and none accepts a token {name:?}", before.counted());
-        before.reach_all(name).inspect_err(|_| ctx.out.note(&text))?;
-        return Err(Failure::new(Code::NotFound, text).hint("`dsctl token list` lists them"));
+        // Revocations do not record the token's name, so the user may be retrying a revocation that
+        // has not reached all nodes yet.
+        let text =
+            format!("{} were asked, and none accepts a token {name:?}", before.format_node_count());
+        before.check_revocation_propagates(name).inspect_err(|_| ctx.out.note(&text))?;
+        return Err(Failure::new(Code::NotFound, text)
+            .hint("run `dsctl token list` to see the existing tokens"));
     };
-    let sent = send_text(ClusterTokens::revoking(&tokens), ctx).await;
-    note_descendants(name, &tokens, &before.list, ctx);
+    let sent = broadcast_text(ClusterTokens::revocation_text(&tokens), ctx).await;
+    warn_about_descendant_tokens(name, &tokens, &before.list, ctx);
     if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
         ctx.out.note(&format!(
-            "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it while it is there: also run \
-             `dsctl token revoke {name} --file FILE`"
+            "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it until it is \
+             removed from that file: also run `dsctl token revoke {name} --file FILE`"
         ));
     }
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
     if tokens.iter().any(|one| Some(one.hash) == own) {
-        // The nodes end the connections before they can answer.
+        // This command revoked its own token, so the nodes close the connections before they can
+        // reply. A denied ping confirms the revocation.
         let check = Ctx::again(ctx).admin(AdminRequest::Ping, None).await;
         if check.is_err_and(|failure| failure.fault.code == Code::Denied) {
-            before.reach_all(name)?;
-            let text = format!("{name} revoked: it was the token of this command");
+            before.check_revocation_propagates(name)?;
+            let text = format!("{name} revoked: it was the token that this command used");
             return ctx.out.done("TokenRevoked", json!({"name": name}), &text);
         }
     }
-    sent?.reach_all(name)?;
+    sent?.check_revocation_propagates(name)?;
     revoked::check(first, ctx).await
 }

@@ -21,8 +21,8 @@ use super::view;
 pub(crate) mod cluster;
 mod revoked;
 
-/// Shows, creates, lists and revokes tokens, of the cluster or in a file. After a revocation, asks the nodes whether
-/// they still accept the token.
+/// Shows, creates, lists or revokes tokens in the cluster or in a file. After a revocation, checks
+/// whether the nodes still accept the token.
 pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
     match verb {
         Verb::Show { role } => {
@@ -47,8 +47,8 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             let entry = Entry { right, name: name.clone(), hash: token.hash(), ends_s, prefixes };
             let note = match file {
                 Some(file) => {
-                    let settings = cluster::client_settings(&entry, &[], ctx);
-                    format!("{}; {settings}", put_in(entry, file)?)
+                    let settings = cluster::client_setup_hint(&entry, &[], ctx);
+                    format!("{}; {settings}", add_to_file(entry, file)?)
                 }
                 None => cluster::create(entry, ctx).await?,
             };
@@ -66,22 +66,22 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             ctx.out.show(&view::tokens(&list, &stored, human::since_1970().as_secs()))?;
         }
         Verb::Revoke { name, file: Some(file) } => {
-            cluster::revoke_of_file(&take_out(&name, &file)?, ctx).await?;
+            cluster::revoke_file_token(&take_out(&name, &file)?, ctx).await?;
         }
         Verb::Revoke { name, file: None } => cluster::revoke(&name, ctx).await?,
     }
     Ok(Exit::Done)
 }
 
-/// Adds a token to a file, and returns what the user should know.
-fn put_in(entry: Entry, file: PathBuf) -> Result<String> {
+/// Adds a token to a tokens file, and returns a note to show to the user.
+fn add_to_file(entry: Entry, file: PathBuf) -> Result<String> {
     let _held = hold(&resolve_symlinks(&file))?;
     let mut list = listed(&file)?;
     check_new(&entry.name, &list, &file)?;
     list.entries.push(entry);
     write(&file, &list)?;
     Ok(format!(
-        "nodes accept it if TOKENS_FILE is {} or a copy of it",
+        "nodes accept the token if their TOKENS_FILE is {} or a copy of that file",
         std::path::absolute(&file).unwrap_or(file).display()
     ))
 }
@@ -104,7 +104,8 @@ fn take_out(name: &str, file: &Path) -> Result<Entry> {
     let Some(token) = list.revoke(name) else {
         let text = format!("{} has no token {name:?}", file.display());
         return Err(Failure::new(Code::NotFound, text).hint(
-            "`dsctl token list --file FILE` lists its tokens; without --file, the nodes are asked",
+            "`dsctl token list --file FILE` lists the tokens in a file; omit --file to use the \
+             tokens of the cluster",
         ));
     };
     write(file, &list)?;

@@ -62,8 +62,9 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
         accept.join(", ")
     );
     Err(Failure::new(Code::Timeout, text).hint(
-        "nodes learn it from each other within seconds; one of an earlier version only from its TOKENS_FILE: \
-         mount its folder, or copy the list there",
+        "revocations propagate between nodes within seconds, but a node of an earlier version \
+         reads only its TOKENS_FILE: mount the file's directory, or copy the updated file to that \
+         node",
     ))
 }
 

@@ -186,7 +186,7 @@ impl ScheduleLine {
     }
 }
 
-/// A job as a line.
+/// Serializes a job as one line of JSON.
 pub(crate) fn job_line(item: &PushItem) -> String {
     let mut all = fields(&item.submission);
     if item.redrive_ttl_ms > 0 {

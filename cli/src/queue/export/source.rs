@@ -27,7 +27,8 @@ pub(super) struct Copied {
     /// The jobs that were left out, because a peek shows only the start of their payloads.
     pub(super) cut: Vec<JobId>,
     pub(super) has_changed: bool,
-    /// It has each job once that was there all the time, whatever has changed.
+    /// Whether every job that stayed in the queue throughout the export was written exactly once,
+    /// even if the queue changed.
     pub(super) is_complete: bool,
 }
 
@@ -66,10 +67,10 @@ impl<'a> Source<'a> {
         if self.copied.is_partial {
             self.peek_at_all(with_dead).await?;
         } else {
-            if let Some(keys) = if_supported(self.census(with_dead).await)? {
+            if let Some(keys) = if_supported(self.list_job_keys(with_dead).await)? {
                 self.copied.is_complete = true;
                 let is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
-                self.fetch(&keys, with_dead, is_limited).await?;
+                self.export_jobs(&keys, with_dead, is_limited).await?;
             } else {
                 self.scan_all(with_dead).await?;
             }
@@ -81,8 +82,8 @@ impl<'a> Source<'a> {
         Ok(self.copied)
     }
 
-    /// All jobs, in the order of the file.
-    async fn census(&self, with_dead: bool) -> dsync_ops::Result<Vec<JobKey>> {
+    /// Returns the keys of all jobs, in export order.
+    async fn list_job_keys(&self, with_dead: bool) -> dsync_ops::Result<Vec<JobKey>> {
         let read = |result| if let QueryResult::Census(page) = result { Some(page) } else { None };
         let mut census = Census::new(self.queue.clone(), with_dead);
         while let Some(next) = census.query() {
@@ -92,8 +93,9 @@ impl<'a> Source<'a> {
         Ok(census.keys())
     }
 
-    /// Writes those of the jobs that are still there, as they are now.
-    async fn fetch(
+    /// Fetches the current state of the jobs in `keys` and writes it to the export. Skips jobs that
+    /// no longer exist.
+    async fn export_jobs(
         &mut self,
         mut keys: &[JobKey],
         with_dead: bool,
@@ -116,9 +118,10 @@ impl<'a> Source<'a> {
                 if let Some(job) =
                     job.filter(|job| with_dead || job.details.view.state != State::Dead)
                 {
-                    let next = self.successor(&job.details, job.is_leaving()).await?;
+                    let next = self.fetch_successor(&job.details, job.is_leaving()).await?;
                     if job.details.has_successor && next.is_none() {
-                        // That one has taken its place since, so the id is fetched again.
+                        // The successor has replaced the job in the meantime, so fetch this id
+                        // again.
                         break;
                     }
                     if job.is_leaving() {
@@ -134,8 +137,13 @@ impl<'a> Source<'a> {
         last.iter().try_for_each(|item| self.write(item))
     }
 
-    /// The job that follows another one, which is left out if it `is_leaving`.
-    async fn successor(&self, job: &JobDetails, is_leaving: bool) -> Result<Option<PushItem>> {
+    /// Fetches the job that is queued to run after `job` under the same id, if any. `is_leaving`
+    /// means that `job` itself is omitted from the export.
+    async fn fetch_successor(
+        &self,
+        job: &JobDetails,
+        is_leaving: bool,
+    ) -> Result<Option<PushItem>> {
         if !job.has_successor {
             return Ok(None);
         }
@@ -147,9 +155,10 @@ impl<'a> Source<'a> {
         Ok(Some((*next).into()))
     }
 
-    /// For nodes before format 4.
+    /// Exports the jobs by scanning each state in turn. This is the fallback for nodes before
+    /// format 4.
     async fn scan_all(&mut self, with_dead: bool) -> Result<()> {
-        // In this order, the jobs that have the places of their groups get them again.
+        // With this order, the jobs that hold their group's slots get them back on import.
         let states = [State::Leased, State::Ready, State::Delayed];
         for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
             self.scan(state).await?;
@@ -167,7 +176,7 @@ impl<'a> Source<'a> {
             let scan = Query::Scan { queue: self.queue.clone(), state, cursor, whole: true };
             let (items, after) = query(self.ctx, scan, read).await?.found;
             for job in items {
-                let next = self.successor(&job, job.is_cancelled).await?;
+                let next = self.fetch_successor(&job, job.is_cancelled).await?;
                 if !job.is_cancelled {
                     self.job(export::of_details(job))?;
                 }

@@ -94,6 +94,6 @@ fn weight(text: &str) -> std::result::Result<(String, u32), &'static str> {
     let parts = text.rsplit_once('=');
     match parts.map(|(queue, number)| (queue, number.parse())) {
         Some((queue, Ok(weight @ 1..))) => Ok((queue.to_owned(), weight)),
-        _ => Err("use QUEUE=N with a whole number from 1, as in mails=3"),
+        _ => Err("use QUEUE=N with a positive integer, such as mails=3"),
     }
 }

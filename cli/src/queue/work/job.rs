@@ -30,7 +30,7 @@ const TRY_AGAIN: u8 = 75;
 /// Time between TERM and KILL for a command whose lease was lost, because another consumer may have
 /// the job.
 const SHORT_GRACE: Duration = Duration::from_millis(500);
-/// Time between two looks at the lease of a command that was asked to end.
+/// How often the job's lease is checked while waiting for its command to exit after SIGTERM.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much later than its command the worker may receive the same signal.
 const SAME_SIGNAL: Duration = Duration::from_millis(200);
@@ -61,8 +61,8 @@ pub(super) enum Ended {
     GivenBack,
     /// No node confirmed that the job is settled.
     Unsettled,
-    /// The worker can do no job, and has returned this one to the queue.
-    Unfit(Failure),
+    /// The worker cannot run any job, and has returned this job to the queue.
+    WorkerFailed(Failure),
 }
 
 /// How a command ended.
@@ -88,7 +88,8 @@ enum Verdict {
 pub(super) async fn work_on(
     ctx: &Ctx,
     args: &Work,
-    (job, mut place): (JobGuard, Place),
+    job: JobGuard,
+    mut place: Place,
     stage: watch::Receiver<Stage>,
 ) -> Ended {
     let how = SpawnOptions {
@@ -104,7 +105,7 @@ pub(super) async fn work_on(
         Err(_) if ctx.net().boot_time() >= job.deadline() => {
             return tell(ctx, &job.delivered(), Ok(Ended::Lost));
         }
-        Err(failure) => return unfit(ctx, job, failure).await,
+        Err(failure) => return requeue_after_worker_failure(ctx, job, failure).await,
     };
     let (tail, printed) = (RefCell::new(Tail::default()), RefCell::new(Vec::new()));
     let mut hurried = stage.clone();
@@ -125,10 +126,11 @@ pub(super) async fn work_on(
     };
     let verdict = match end {
         Ok(End::Itself(status)) if status.success() => Verdict::Done,
-        // The command shares that pipe, and every other would fail in the same way.
+        // The command inherits the worker's stdout. With that pipe closed, every other job would
+        // fail in the same way.
         Ok(End::Itself(_)) if !args.result && ctx.out.reader_gone() => {
-            let failure = Failure::new(Code::Internal, "nobody reads stdout any more");
-            return unfit(ctx, job, failure).await;
+            let failure = Failure::new(Code::Internal, "stdout was closed by its reader");
+            return requeue_after_worker_failure(ctx, job, failure).await;
         }
         Ok(End::Itself(status)) => Verdict::Failed(failed(in_words(status))),
         Ok(End::Stopped(StopReason::LeaseLost)) => return tell(ctx, &delivered, Ok(Ended::Lost)),
@@ -137,7 +139,7 @@ pub(super) async fn work_on(
             Verdict::TooSlow(failed(limit.to_string()))
         }
         Ok(End::GivenBack) => return give_back(ctx, job).await,
-        Err(failure) => return unfit(ctx, job, failure).await,
+        Err(failure) => return requeue_after_worker_failure(ctx, job, failure).await,
     };
     if matches!(verdict, Verdict::Done) {
         place.done();
@@ -167,17 +169,20 @@ async fn beside<T>(watching: impl Future<Output = T>, talking: impl Future) -> T
     }
 }
 
-/// A fault of the worker is not charged to the job.
-async fn unfit(ctx: &Ctx, job: JobGuard, failure: Failure) -> Ended {
+/// Requeues a job after a failure of the worker itself, so that the job does not lose an attempt.
+async fn requeue_after_worker_failure(ctx: &Ctx, job: JobGuard, failure: Failure) -> Ended {
     give_back(ctx, job).await;
-    Ended::Unfit(failure)
+    Ended::WorkerFailed(failure)
 }
 
 /// Returns a job to the queue. The worker is about to end, and does not wait for the whole lease.
 async fn give_back(ctx: &Ctx, job: JobGuard) -> Ended {
     let delivered = job.delivered();
     let Ok(released) = tokio::time::timeout(RELEASE_TIMEOUT, job.release()).await else {
-        ctx.out.note_aside(format!("job {}: its return was not confirmed", delivered.id()));
+        ctx.out.note_aside(format!(
+            "job {}: its return to the queue was not confirmed",
+            delivered.id()
+        ));
         return Ended::Unsettled;
     };
     tell(ctx, &delivered, released.map(|()| Ended::GivenBack))
@@ -270,8 +275,9 @@ async fn ended_with_us(status: ExitStatus, stage: &mut watch::Receiver<Stage>) -
     ending.contains(&signal) && tokio::time::timeout(SAME_SIGNAL, ends).await.is_ok()
 }
 
-/// A command that handles such a signal may end with any code, and before the processes that it has started.
-async fn failed_at_stop(
+/// Returns whether the command failed while the worker is shutting down. A command that handles the
+/// shutdown signal may exit with any code, and before its child processes do.
+async fn failed_during_shutdown(
     child: &Child,
     status: ExitStatus,
     stage: &mut watch::Receiver<Stage>,
@@ -304,7 +310,8 @@ async fn watch_over(
     };
     let grace = match ended {
         End::Itself(status) => {
-            if child.was_stopped(status) || failed_at_stop(child, status, &mut stage).await {
+            if child.was_stopped(status) || failed_during_shutdown(child, status, &mut stage).await
+            {
                 child.end_rest(args.grace, is_lost).await;
             } else if args.stop_leftovers {
                 child.ask_leftovers_to_stop().await;
@@ -324,7 +331,7 @@ async fn watch_over(
     };
     let asked = tokio::time::Instant::now();
     child.signal(Signal::TERM);
-    // The grace may be longer than the lease.
+    // Also watch for the loss of the lease, which may expire before the grace period ends.
     let loss = async {
         while !is_lost() {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -99,7 +99,7 @@ impl Execute for Work {
 /// Runs a command for each job, until it is stopped or no job is left.
 async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     if ctx.settings.request_id.is_some() {
-        ctx.out.note("`queue work` does not use the request id: each time it takes jobs");
+        ctx.out.note("`queue work` does not use the request id: every run takes new jobs");
     }
     let owner = ctx.settings.owner(args.owner.as_ref())?;
     let options = ConsumerOptions::new(owner.as_str()).lease(args.lease.unwrap_or_default());
@@ -116,7 +116,7 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         return Err(Failure::new(Code::Incompatible, why).hint("see `dsctl cluster upgrade`"));
     }
     for queue in &args.queues {
-        doubts::remark(ctx, queue, Unknown::Remark).await;
+        doubts::warn_if_queue_mistyped(ctx, queue, Unknown::Remark).await;
     }
     let mut worker = Worker {
         args: &args,
@@ -142,7 +142,8 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     drop(tokio::time::timeout(GIVING_BACK, given_back).await);
     if let left @ 1.. = worker.intake.not_returned() {
         ctx.out.note(&format!(
-            "jobs that were taken ahead, and lose an attempt when their leases end: {left}"
+            "prefetched jobs whose return to the queue was not confirmed: {left}; they lose an \
+             attempt when their leases expire"
         ));
     }
     ctx.out.note(&worker.tally.in_words());
@@ -164,9 +165,9 @@ impl Worker<'_> {
             if !is_taking {
                 self.intake.give_back();
             }
-            while let Some(job) = self.intake.start() {
+            while let Some((job, place)) = self.intake.start() {
                 self.tally.taken += 1;
-                working.push(work_on(self.ctx, self.args, job, self.stage.subscribe()));
+                working.push(work_on(self.ctx, self.args, job, place, self.stage.subscribe()));
             }
             if taking.is_none() {
                 (taking, self.has_ended) = (self.take(working.len()), false);
@@ -286,13 +287,14 @@ impl Worker<'_> {
     }
 
     fn interrupted(&mut self, signal: Signal) {
-        // An alarm is a time limit, and comes only once.
+        // SIGALRM means that a time limit expired. It is sent only once, so stop the commands
+        // without waiting for a second signal.
         if *self.stage.borrow() != Stage::Take || signal == Signal::ALARM {
             self.signal = Some(signal);
             return self.give_back();
         }
         let note = "taking no more jobs; waiting for running commands (signal again to end them)";
-        // Waiting for stderr would stop the renewals, but not the commands.
+        // Do not block on stderr: lease renewals would stop while the commands keep running.
         self.ctx.out.note_aside(note.to_owned());
         self.stage.send_replace(Stage::Finish);
         self.stops_at = self.args.stop_timeout.and_then(|time| Instant::now().checked_add(time));
@@ -320,7 +322,7 @@ impl Worker<'_> {
             Ended::Lost => tally.lost += 1,
             Ended::GivenBack => tally.given_back += 1,
             Ended::Unsettled => tally.unsettled += 1,
-            Ended::Unfit(failure) => {
+            Ended::WorkerFailed(failure) => {
                 tally.given_back += 1;
                 self.stop(failure);
             }

@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 
 use dsync_core::work::failure::main_line;
 
-/// Number of bytes that are kept: the cause may stand above a long stack.
-const KEPT: usize = 256 * 1024;
-/// Number of bytes that fit into the error message together with the exit code.
-const TOLD: usize = 900;
+/// How many bytes of stderr are buffered. The limit is large because a long stack trace may follow
+/// the actual error.
+const BUFFER_BYTES: usize = 256 * 1024;
+/// How many bytes of stderr fit into a job's error message together with the exit code.
+const MESSAGE_BYTES: usize = 900;
 
 /// The last bytes of a stream.
 #[derive(Debug, Default)]
@@ -16,17 +17,17 @@ pub(super) struct Tail(VecDeque<u8>);
 impl Tail {
     /// Adds bytes.
     pub(super) fn add(&mut self, bytes: &[u8]) {
-        self.0.extend(bytes.iter().skip(bytes.len().saturating_sub(KEPT)));
-        let over = self.0.len().saturating_sub(KEPT);
+        self.0.extend(bytes.iter().skip(bytes.len().saturating_sub(BUFFER_BYTES)));
+        let over = self.0.len().saturating_sub(BUFFER_BYTES);
         self.0.drain(..over);
     }
 
-    /// So many of the last bytes as text, from the start of a line if possible.
-    fn text(&self, most: usize) -> String {
+    /// Returns up to the last `max_bytes` bytes as text, starting at a line boundary if possible.
+    fn text(&self, max_bytes: usize) -> String {
         let bytes: Vec<u8> =
-            self.0.iter().skip(self.0.len().saturating_sub(most)).copied().collect();
+            self.0.iter().skip(self.0.len().saturating_sub(max_bytes)).copied().collect();
         let text = String::from_utf8_lossy(&bytes);
-        let cut = bytes.len() == most;
+        let cut = bytes.len() == max_bytes;
         match text.split_once('\n') {
             Some((_, rest)) if cut && !rest.trim().is_empty() => rest.trim().to_owned(),
             _ => text.trim().to_owned(),
@@ -34,17 +35,18 @@ impl Tail {
     }
 }
 
-/// The error message of a job: how the command ended and why, as its summary; then the end of its stderr.
+/// Builds the error message of a failed job: a summary line with the exit status and the likely
+/// cause, followed by the end of the command's stderr.
 pub(super) fn error_text(ended: &str, tail: &Tail) -> String {
-    let said = tail.text(KEPT);
+    let said = tail.text(BUFFER_BYTES);
     if said.is_empty() {
         return ended.to_owned();
     }
     if !said.contains('\n') {
-        return format!("{ended}: {}", tail.text(TOLD));
+        return format!("{ended}: {}", tail.text(MESSAGE_BYTES));
     }
     let why = main_line(&said);
-    format!("{ended}: {why}\n\n{}", tail.text(TOLD - why.len()))
+    format!("{ended}: {why}\n\n{}", tail.text(MESSAGE_BYTES - why.len()))
 }
 
 #[cfg(test)]
@@ -61,10 +63,10 @@ mod tests {
         for number in 0..1_000 {
             tail.add(format!("line {number}\n").as_bytes());
         }
-        let text = tail.text(TOLD);
-        assert!(text.len() < TOLD && text.ends_with("line 999"), "{text}");
+        let text = tail.text(MESSAGE_BYTES);
+        assert!(text.len() < MESSAGE_BYTES && text.ends_with("line 999"), "{text}");
         assert!(text.starts_with("line 9"), "{text}");
         tail.add("é".repeat(2_000).as_bytes());
-        assert!(tail.text(TOLD).len() <= TOLD + 4);
+        assert!(tail.text(MESSAGE_BYTES).len() <= MESSAGE_BYTES + 4);
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn draw_screen(
     if let Some(column) = place.sort {
         grid::sort(&mut table, column);
     }
-    let mut lines = head(sample, state, size);
+    let mut lines = head(sample, state, width, height);
     let notes = notes.iter().take(NOTES).map(|note| cut(&human::printable(note), width));
     lines.extend(notes.map(Line::from));
     let foot = usize::from(height >= FULL_LAYOUT_HEIGHT);
@@ -68,7 +68,7 @@ pub(super) fn draw_screen(
 }
 
 /// The head line: the state of the cluster, the leaders and the views.
-fn head(sample: &Sample, state: &State, (width, height): (usize, usize)) -> Vec<Line<'static>> {
+fn head(sample: &Sample, state: &State, width: usize, height: usize) -> Vec<Line<'static>> {
     let (nodes, leaders) = top::verdict(sample);
     let time = match (state.paused, sample.at(state.tab)) {
         (true, Some(at)) => format!("paused at {} UTC", human::time_of_day(at)),

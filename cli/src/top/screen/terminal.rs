@@ -87,7 +87,7 @@ impl Screen {
                 Some(Ok(Happened::Resize(..))) => return Ok(Event::Resized),
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(failed(error)),
-                None => return Err(failed("no more keys can be read from it")),
+                None => return Err(failed("keyboard input was closed")),
             }
         }
     }

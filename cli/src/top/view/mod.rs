@@ -48,7 +48,7 @@ impl ViewContent {
     }
 }
 
-/// The content of one view at a terminal.
+/// Returns the content of one tab for display in a terminal.
 pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
     let cluster = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
     match cluster.filter(|found| tab == Tab::Cluster && !found.processes.is_empty()) {
@@ -60,7 +60,7 @@ pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
     }
 }
 
-/// The same for scripts, which expect a row for each role of a node.
+/// Returns the content of one tab, with a separate row for each role of a node, as scripts expect.
 fn tab_by_role(sample: &Sample, tab: Tab) -> ViewContent {
     match tab {
         Tab::Cluster => {
@@ -217,7 +217,7 @@ fn locks_shown(found: &Locks, columns: &'static str) -> ViewContent {
 }
 
 fn more(more: bool, noun: &str) -> Vec<String> {
-    let note = format!("there are more: `dsctl {noun} list` shows all");
+    let note = format!("the list is truncated: `dsctl {noun} list` shows all");
     more.then_some(note).into_iter().collect()
 }
 
