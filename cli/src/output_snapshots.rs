@@ -177,7 +177,7 @@ fn lock_results() {
     let (owner, left) = (name("ci@build7"), Duration::from_millis(29_996));
     record(
         "lock-acquire",
-        &LockGrant::of(&grant, (&owner, session), (lease, left), "node-lock-2").view(),
+        &LockGrant::of(&grant, &owner, session, lease, left, "node-lock-2").view(),
     );
     record("lock-release", &LockRelease::of(&grant.lock, grant.token, 0).view());
     let (lock, token) = (|| grant.lock.to_string(), Long(4711));

@@ -38,7 +38,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the state of {{ $labels.instance }} differs from that of {{ $value }} other {{ $labels.role }} nodes"
-          description: "dsctl doctor cluster raft names the node to mend (DS-RAFT-015)."
+          description: "dsctl doctor cluster raft shows which node to repair (DS-RAFT-015)."
       - alert: DsyncElections
         expr: sum by (role) (rate(dsync_raft_elections_total[10m])) > 0.05
         for: 10m
@@ -128,7 +128,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires within 14 days"
-          description: "Renew TLS_CERT; the node reads it again by itself (DS-SEC-004)."
+          description: "Renew TLS_CERT; the node reloads it automatically (DS-SEC-004)."
       - alert: DsyncCacheTooSmall
         expr: max(increase(dsync_cache_store_evictions_total[5m])) > max(dsync_cache_store_keys)
         for: 10m

@@ -165,8 +165,8 @@ async fn start(dir: &Path, format: Format) -> Node {
     let engine = engine.await.unwrap();
     let leadership = follow(Core::clone(&engine));
     let identity = Arc::new(Mutex::new(identity));
-    let role = (leadership.clone(), Role::Lock);
-    let group = RaftGroup::new(&engine, &identity, role, 7, &Command::Change(0));
+    let group =
+        RaftGroup::new(&engine, &identity, leadership.clone(), Role::Lock, 7, &Command::Change(0));
     while group.voters().is_empty() {
         group.step(&me, &[]).await;
         tokio::time::sleep(Duration::from_millis(50)).await;

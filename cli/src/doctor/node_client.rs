@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::{
     AdminReply, AdminRequest, NodeEnvironment, NodeInfo, QueueReply, QueueRequest, RaftStatus,
-    target_of,
+    request_target,
 };
 use dsync::{CallOptions, Client};
 use dsync_core::doctor::Dial;
@@ -60,7 +60,7 @@ impl Route {
 
     /// Returns the target for admin requests, which combines the forwarding address and the role.
     pub(super) fn admin_target(&self) -> Option<String> {
-        target_of(self.target.as_deref(), self.role)
+        request_target(self.target.as_deref(), self.role)
     }
 
     pub(super) async fn ask(

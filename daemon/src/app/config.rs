@@ -10,7 +10,7 @@ use std::path::Path;
 use super::stored_name;
 use crate::security;
 use dsync::api::Setting;
-use dsync::net::local::source_for;
+use dsync::net::local::source_address_for;
 use dsync_core::config::{
     self, EnvFile, EnvLine, Flag, Inputs, Key, NodeConfig, OLD_REDIS_PASSWORD, Problem, Refused,
     Resolved, Warning, dotenv, installed,
@@ -240,7 +240,7 @@ fn gather(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
         }
     }
     let routed = config::addresses_to_route(&inputs).into_iter();
-    inputs.routes = routed.filter_map(|to| Some((to, source_for(to)?))).collect();
+    inputs.routes = routed.filter_map(|to| Some((to, source_address_for(to)?))).collect();
     for path in config::files_to_read(&inputs) {
         let text = read_secret(Path::new(&path));
         inputs.texts.push((path, text));

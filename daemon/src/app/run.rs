@@ -65,7 +65,7 @@ pub(super) async fn start(
         security.load_tokens(Path::new(&config.data_dir)).map_err(CannotStart::internal)?;
     }
     let telemetry = if config.has_all_roles {
-        Telemetry::of_all_roles(recent)
+        Telemetry::for_all_roles(recent)
     } else {
         Telemetry::new(recent.clone())
     };
@@ -180,7 +180,7 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
             Ok(stop(node, signals).await)
         }
         StopReason::Failed(why) => {
-            Err(CannotStart::internal(why.leading_to("this node has failed")))
+            Err(CannotStart::internal(why.with_consequence("this node has failed")))
         }
         StopReason::Removed => {
             let what = removal_explanation(&node);

@@ -118,7 +118,7 @@ impl Nodes {
     /// from a copied configuration file must not receive requests meant for the voter of that name.
     pub fn list_preferring_voters(&self) -> Vec<DirectoryEntry> {
         let meant = |one: DirectoryEntry| DirectoryEntry {
-            address: self.clusters(|all, now| all.meant(now, &one)),
+            address: self.clusters(|all, now| all.resolve_address(now, &one)),
             ..one
         };
         self.list().into_iter().map(meant).collect()

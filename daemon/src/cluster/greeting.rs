@@ -208,7 +208,7 @@ impl Greeter {
             }
             Err(why) => {
                 if let Some((_, last)) = &slot.hello {
-                    self.inner.nodes.clusters(|all, _| all.miss(&last.address));
+                    self.inner.nodes.clusters(|all, _| all.record_no_response(&last.address));
                 }
                 slot.connection = None;
                 slot.error = Some(why);
@@ -287,7 +287,7 @@ impl Greeter {
     /// Processes a validated greeting in either direction.
     pub fn heard(&self, hello: &Hello) {
         self.inner.ended.heard(hello);
-        self.inner.nodes.clusters(|all, now| all.hear(now, hello));
+        self.inner.nodes.clusters(|all, now| all.record_greeting(now, hello));
         let itself = DirectoryEntry {
             node: hello.node.clone(),
             role: hello.role,
@@ -306,8 +306,11 @@ impl Greeter {
             inner.nodes.leave(node, &exit.address);
             return;
         }
-        let running =
-            if exit.reason.condition.is_displaced() { self.running() } else { Vec::new() };
+        let running = if exit.reason.condition.is_address_or_data_dir_unavailable() {
+            self.running()
+        } else {
+            Vec::new()
+        };
         let shared = match running.iter().find(|(_, at)| *at == exit.address) {
             // The node was started twice by mistake: the first process keeps running.
             Some((name, _)) if name == node => return,

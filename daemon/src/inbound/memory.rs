@@ -131,7 +131,7 @@ impl Share {
             return true;
         }
         let mut ledger = account.budget.ledger.lock();
-        if !ledger.take(account.holder(), more) {
+        if !ledger.try_reserve(account.holder(), more) {
             drop(ledger);
             (account.budget.on_exhausted)();
             return false;
@@ -185,7 +185,7 @@ impl Share {
             return;
         }
         let mut ledger = account.budget.ledger.lock();
-        ledger.give_back(account.holder(), less);
+        ledger.release(account.holder(), less);
         account.holds.fetch_sub(less, Relaxed);
         self.bytes.fetch_sub(less, Relaxed);
         drop(ledger);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use dsync::net::Stream;
-use dsync::net::local::adopt;
+use dsync::net::local::move_to_current_runtime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A stream that registers its socket with the current runtime after each move. Otherwise every
@@ -28,7 +28,7 @@ impl MovableStream {
     fn registered_stream(&mut self) -> Pin<&mut Stream> {
         if self.has_moved.load(Ordering::Relaxed) {
             self.has_moved.store(false, Ordering::Relaxed);
-            adopt(&mut self.stream);
+            move_to_current_runtime(&mut self.stream);
         }
         Pin::new(&mut self.stream)
     }

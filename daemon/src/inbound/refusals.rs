@@ -35,7 +35,7 @@ impl Refusals {
     pub(crate) fn record(&self, from: SocketAddr, token: Option<&str>, refused: Refused<'_>) {
         let ip = from.ip();
         let who = token.map_or_else(|| ip.to_string(), |token| format!("{ip} (token {token})"));
-        self.log.lock().note(millis(self.started.elapsed()), &who, refused);
+        self.log.lock().record(millis(self.started.elapsed()), &who, refused);
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {

@@ -44,20 +44,21 @@ pub async fn watch(
 /// not scraped.
 pub async fn serve_scrapes(service: NodeService) {
     let Parts { role, telemetry, security, me, .. } = service.parts();
-    let (metrics, mut scrapes) = (&telemetry.metrics.work, telemetry.metrics.work.scrapes());
+    let (metrics, mut scrapes) =
+        (&telemetry.metrics.work, telemetry.metrics.work.subscribe_to_scrapes());
     while scrapes.changed().await.is_ok() {
         let begun = Instant::now();
         let (queues, locks) = match role {
-            RunningRole::Lock(role) => (None, role.figures().await),
+            RunningRole::Lock(role) => (None, role.collect_gauges().await),
             RunningRole::Queue(role) => (role.figures(begun + QUEUE_METRICS_TIMEOUT).await, None),
             RunningRole::Cache(_) => (None, None),
         };
         if me.config.is_first_role()
             && let Some(left) = security.as_ref().and_then(|it| it.seconds_left())
         {
-            metrics.certificate(me.config.security.tls.is_some(), left);
+            metrics.set_certificate_expiry(me.config.security.tls.is_some(), left);
         }
-        metrics.show(&queues.unwrap_or_default(), locks.unwrap_or_default());
+        metrics.publish(&queues.unwrap_or_default(), locks.unwrap_or_default());
         // Pause for as long as the scrape took, so that frequent scrapes cannot starve other work.
         tokio::time::sleep(begun.elapsed()).await;
     }
@@ -84,8 +85,8 @@ fn update_connection_metrics(parts: &Parts) {
     metrics.held_back(HeldBack::Arriving, connections.waited);
     let denied = connections.denied.saturating_sub(metrics.denied_requests.get());
     metrics.denied_requests.inc_by(denied);
-    for (labels, total) in parts.counters.refusals.totals() {
-        metrics.work.refusals(labels, total);
+    for ((protocol, reason), total) in parts.counters.refusals.totals() {
+        metrics.work.set_refusal_total(protocol, reason, total);
     }
 }
 

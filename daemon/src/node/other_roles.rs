@@ -9,7 +9,7 @@ use dsync_core::config::NodeConfig;
 use dsync_core::doctor::Problem;
 use dsync_core::error::Fault;
 use dsync_core::format::Rule;
-use dsync_core::node::{Clusters, Role, Way};
+use dsync_core::node::{Clusters, Role, Route};
 use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -63,7 +63,7 @@ impl NodeService {
         let (parts, may_choose_cluster) = (&*self.parts, self.may_choose_cluster());
         let mut stored = parts.served.text.lock();
         let text = parts.nodes.clusters(|all, now| {
-            self.other_roles().for_each(|role| all.settle(now, role, may_choose_cluster));
+            self.other_roles().for_each(|role| all.refresh(now, role, may_choose_cluster));
             all.encode()
         });
         if text != *stored {
@@ -79,10 +79,12 @@ impl NodeService {
     async fn addresses_of(&self, role: Role) -> Vec<String> {
         let (nodes, may_choose_cluster) = (&self.parts.nodes, self.may_choose_cluster());
         let way = || {
-            nodes.clusters(|all, now| (all.served(role), all.way(now, role, may_choose_cluster)))
+            nodes.clusters(|all, now| {
+                (all.served(role), all.route_for(now, role, may_choose_cluster))
+            })
         };
         let mut found = way();
-        if may_choose_cluster && matches!(found, (None, Way::Voters(_))) {
+        if may_choose_cluster && matches!(found, (None, Route::Voters(_))) {
             let _turn = self.parts.served.choosing.lock().await;
             Box::pin(self.greet_reported_nodes()).await;
             // Save the chosen cluster before sending it the first request. If saving fails, the
@@ -91,8 +93,10 @@ impl NodeService {
             found = way();
         }
         match found {
-            (_, Way::Anyone) => nodes.of_role(role).into_iter().map(|node| node.address).collect(),
-            (_, Way::Voters(addresses)) => addresses,
+            (_, Route::Anyone) => {
+                nodes.of_role(role).into_iter().map(|node| node.address).collect()
+            }
+            (_, Route::Voters(addresses)) => addresses,
         }
     }
 
@@ -123,7 +127,9 @@ impl NodeService {
     /// last attempt, if any.
     fn unreachable_role_fault(&self, role: Role, last: Option<Fault>) -> Fault {
         let (me, config, nodes) = (&self.parts.me.name, &self.parts.me.config, &self.parts.nodes);
-        if let Some(Problem { what, .. }) = nodes.clusters(|all, now| all.split(now, role, None)) {
+        if let Some(Problem { what, .. }) =
+            nodes.clusters(|all, now| all.multiple_clusters_problem(now, role, None))
+        {
             let fix = what.fix.unwrap_or_default();
             return Fault::unavailable(format!(
                 "{me} cannot forward {role} requests: {}",
@@ -173,7 +179,7 @@ impl NodeService {
             answers
                 .iter()
                 .filter(|answer| answer.hello.is_err())
-                .for_each(|answer| all.miss(&answer.address));
+                .for_each(|answer| all.record_no_response(&answer.address));
             all.accept(now, role)
         })?;
         self.update_served_clusters().map_err(|error| {
@@ -190,8 +196,13 @@ impl NodeService {
     pub(super) fn split_cluster_problems(&self) -> Vec<Problem> {
         let (nodes, own) = (&self.parts.nodes, self.parts.me.config.role);
         nodes.clusters(|all, now| {
-            let of_others = self.other_roles().filter_map(|role| all.split(now, role, None));
-            all.split(now, own, nodes.own_cluster()).into_iter().chain(of_others).collect()
+            let of_others = self
+                .other_roles()
+                .filter_map(|role| all.multiple_clusters_problem(now, role, None));
+            all.multiple_clusters_problem(now, own, nodes.own_cluster())
+                .into_iter()
+                .chain(of_others)
+                .collect()
         })
     }
 

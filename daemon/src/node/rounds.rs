@@ -133,7 +133,7 @@ impl NodeService {
                     return;
                 }
                 seeds.extend(all.served_voters(role).cloned());
-                if role == me.role || !all.is_reached(now, role) {
+                if role == me.role || !all.is_reachable(now, role) {
                     seeds.extend(
                         reported.map(|entry| entry.address).chain(all.voters(now, role, None)),
                     );

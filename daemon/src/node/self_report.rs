@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::environment::supervisor;
 use super::{NodeService, RunningRole};
-use crate::raft::fs::lack_of_inodes;
+use crate::raft::fs::inode_shortage_fix;
 use crate::raft::log::holds_log;
 use crate::roles::cache::CacheRole;
 use crate::task::join_few;
@@ -40,7 +40,7 @@ impl NodeService {
             self.split_cluster_problems().into_iter().chain(self.partial_removal_problem()),
         );
         if let RunningRole::Queue(role) = &parts.role {
-            problems.extend(role.write_refusal().as_ref().map(Problem::of_fault));
+            problems.extend(role.write_refusal().as_ref().map(Problem::from_store_fault));
         }
         let mut ages = parts.problem_ages.0.lock();
         ages.retain(|check, _| problems.iter().any(|problem| problem.check == *check));
@@ -75,7 +75,7 @@ impl NodeService {
         local_problems.extend(parts.counters.refusals.problems());
         let starts = parts.telemetry.recent.starts.get();
         local_problems.extend(starts.and_then(|starts| crash_loop(starts, since_ms)));
-        local_problems.extend(parts.role.cache().and_then(CacheRole::waste));
+        local_problems.extend(parts.role.cache().and_then(CacheRole::early_eviction_problem));
         local_problems.extend(parts.telemetry.recent.repeated().map(|(text, lasting)| {
             let what = Explanation::new(format!("this warning is logged repeatedly: {text}")).fix(
                 "fix the cause of the warning; `dsctl logs --level warn` lists each occurrence",
@@ -144,7 +144,7 @@ impl NodeService {
         let (clients, most) = (parts.counters.read().clients, parts.clients_max);
         let mut found = Vec::new();
         let dir = &parts.me.config.data_dir;
-        if let Some(fix) = lack_of_inodes(Path::new(dir)) {
+        if let Some(fix) = inode_shortage_fix(Path::new(dir)) {
             let cause = format!("the disk of its DATA_DIR {dir} is running out of inodes");
             found.push(Problem::warning("DS-RAFT-009", cause).fix(fix));
         }

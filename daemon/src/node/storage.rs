@@ -112,7 +112,7 @@ impl Storage {
     pub fn waiting_for(&self) -> String {
         match self {
             Self::Raft(group) => group.waiting_for(),
-            Self::Redis(store) => store.waiting_for(),
+            Self::Redis(store) => store.unavailable_reason(),
         }
     }
 
@@ -136,7 +136,7 @@ impl Storage {
     pub async fn record_peer_formats(&self, heard: &Greeter) {
         match self {
             Self::Raft(_) => {}
-            Self::Redis(store) => Box::pin(store.settle(heard)).await,
+            Self::Redis(store) => Box::pin(store.advance_upgrade(heard)).await,
         }
     }
 

@@ -300,7 +300,7 @@ impl Shared {
         let active_problems = &self.snapshots.active_problems;
         active_problems.set(
             ProblemKind::Snapshot,
-            error.explanation().leading_to("its disk returned corrupted data"),
+            error.explanation().with_consequence("its disk returned corrupted data"),
         );
         let _snapshot_guard = self.snapshot_lock.lock();
         let frozen = self.freeze()?;

@@ -56,7 +56,8 @@ pub async fn scrub(
             pause = match read {
                 // Disks and file systems with their own checksums return an error for damaged data.
                 Err(error) if is_damage(&error) => {
-                    let what = error.explanation().leading_to("its disk returned corrupted data");
+                    let what =
+                        error.explanation().with_consequence("its disk returned corrupted data");
                     engine.active_problems().set(ProblemKind::Log, what);
                     replace_log(&engine).await;
                     SOON

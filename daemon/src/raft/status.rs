@@ -135,8 +135,10 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
     let m = &current_metrics(engine);
     let mut found = Vec::new();
     if let Err(fatal) = &m.running_state {
-        found
-            .push(Problem::failure("DS-NET-017", engine.why(fatal).leading_to("raft has stopped")));
+        found.push(Problem::failure(
+            "DS-NET-017",
+            engine.why(fatal).with_consequence("raft has stopped"),
+        ));
     }
     if !waiting_for.is_empty() {
         found.push(Problem::waiting(waiting_for));

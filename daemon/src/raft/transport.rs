@@ -128,7 +128,7 @@ impl Transport {
 
     /// Sets the cluster, which is already stored on disk.
     pub fn set_cluster(&self, cluster: ClusterId) {
-        self.nodes.belong_to(cluster);
+        self.nodes.set_own_cluster(cluster);
         self.cluster.send_replace(Some(cluster));
     }
 

@@ -210,7 +210,7 @@ impl<M: Batched> Proposer<M> {
         let (reply, answer) = oneshot::channel();
         let (size, place) = (M::size(&item), M::place(&item));
         let permits = u32::try_from(size.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX);
-        let memory = Arc::clone(place.0.of(&self.memory));
+        let memory = Arc::clone(place.0.select(&self.memory));
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
         let job = Job { item, size, place, reply, submitted: Instant::now(), deadline, memory };
         self.jobs.try_send(job).map_err(|_| NotProposed::QueueFull)?;

@@ -78,7 +78,7 @@ impl Security {
     ) -> Result<TokenReport, Fault> {
         let (more, (before, _)) = (parse(list)?, self.tokens.cluster_list());
         let after = before.merged(&more);
-        if after.has_more_than(&before) && !may_create {
+        if after.has_tokens_not_in(&before) && !may_create {
             let text = "cluster-wide tokens need format 4, but the upgrade is not finished";
             return Err(Fault::new(Code::Incompatible, text)
                 .hint("run `dsctl cluster upgrade --finish` first, or use --file"));

@@ -82,10 +82,11 @@ impl Security {
         } else {
             format!("the CA of {cert} (in that file, or in TLS_CA {ca})")
         };
-        Problem::of_certificate(
+        Problem::certificate_expiry(
             &which,
             &human::utc(until * 1_000),
-            (from, until),
+            from,
+            until,
             wall_ms() / 1_000,
         )
     }

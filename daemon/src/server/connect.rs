@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use dsync::codec::{FRAME_MAX_CLIENT, FRAME_MAX_PEER};
-use dsync::dial::{MIXED, member_as};
+use dsync::dial::{MIXED, member_for_role};
 use dsync::net::Stream;
 use dsync::net::local::local_address;
 use dsync::preamble::{ClientHello, Plane, Refusal};
@@ -289,7 +289,7 @@ fn admit<N, P>(
     Hail { hello, role, .. }: &Hail,
 ) -> Result<Admission, Refusal> {
     let admission = match &shared.lock {
-        Some(lock) => lock.security.admit(member_as(stream, *role), hello)?,
+        Some(lock) => lock.security.admit(member_for_role(stream, *role), hello)?,
         None => Admission::OPEN,
     };
     // Nodes with one role cannot be mixed with nodes with all roles: nodes identify each other by

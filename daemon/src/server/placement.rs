@@ -63,7 +63,7 @@ impl Placement {
     pub(super) fn count(&self, role: Role) -> bool {
         let Some(state) = &self.0 else { return true };
         let mut affinity = state.affinity.lock();
-        if affinity.count(role) {
+        if affinity.record_request(role) {
             state.must_move.store(true, Ordering::Relaxed);
         }
         affinity.role() == Some(role)

@@ -15,7 +15,7 @@ use dsync::codec::{LONG, Size};
 use dsync::oneshot_acquire::new_key;
 use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::Plane;
-use dsync::transport::fairly;
+use dsync::transport::run_cooperatively;
 use dsync::transport::serve::{Answered, Service};
 use dsync_core::access::token_hint;
 use dsync_core::error::Fault;
@@ -194,7 +194,11 @@ impl Scope {
         // cost is bounded by their size, which was counted when they were decoded.
         let may_wait = spec.idempotency == Idempotency::ReadOnly || spec.kind == RequestKind::Pop;
         let handled = pin!(handle(head, request));
-        let handled = if may_wait { fairly(handled).left_future() } else { handled.right_future() };
+        let handled = if may_wait {
+            run_cooperatively(handled).left_future()
+        } else {
+            handled.right_future()
+        };
         let handled = pin!(handled.instrument(span));
         self.record_if_refused::<R>(
             spec.name,

@@ -206,7 +206,7 @@ impl Pages {
             let allow = (header::ALLOW, HeaderValue::from_static("GET,HEAD"));
             return with(page(StatusCode::METHOD_NOT_ALLOWED, ""), allow);
         }
-        if let Err(why) = origin::check_page(request.headers(), true) {
+        if let Err(why) = origin::check_cross_site(request.headers(), true) {
             return page(StatusCode::FORBIDDEN, format!("{why}\n"));
         }
         match (path, self.check_access(request.headers())) {
@@ -221,7 +221,7 @@ impl Pages {
     fn check_access(&self, headers: &HeaderMap) -> Option<Page> {
         let Some(security) = &self.security else {
             // Only browsers have their `Host` header checked: a scraper may use any host name.
-            origin::is_of_a_browser(headers).then_some(())?;
+            origin::is_from_browser(headers).then_some(())?;
             let why = origin::check_host(headers, &self.names).err()?;
             return Some(page(StatusCode::MISDIRECTED_REQUEST, format!("{why}: see TLS_NAMES\n")));
         };
@@ -245,7 +245,7 @@ impl Pages {
 
     /// The reason may contain names of other machines, so it requires a token.
     fn readyz(&self, knows: bool) -> Page {
-        match self.telemetry.not_ready() {
+        match self.telemetry.not_ready_reason() {
             None => match self.telemetry.restriction().filter(|_| knows) {
                 None => page(StatusCode::OK, "ok\n"),
                 Some(but) => page(StatusCode::OK, format!("ok, but {but}\n")),

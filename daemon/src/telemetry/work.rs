@@ -205,7 +205,9 @@ impl WorkMetrics {
             report.consumers.iter().map(|one| u64::from(one.seen_ms_ago < CONSUMER_ACTIVE_MS));
         self.consumers.get_or_create(&queue).set(present.sum());
         for finding in report.findings.iter().filter(|one| one.is_warning) {
-            self.warning.get_or_create(&with("reason", finding.obstacle.names().0)).set(1);
+            self.warning
+                .get_or_create(&with("reason", finding.obstacle.name_and_check_id().0))
+                .set(1);
         }
     }
 

@@ -4,7 +4,7 @@
 //! are internal to this repository and may change.
 
 pub use crate::access::{Member, Right};
-/// The former name of [`RedisObservation`].
+/// Use [`RedisObservation`] instead; this is its former name.
 pub use crate::doctor::RedisObservation as RedisSeen;
 pub use crate::doctor::{
     About, Departure, DialClass as Class, NodeProblem, RedisClass, RedisObservation, SelfReport,
@@ -17,9 +17,9 @@ pub use crate::raft::change::{MemberList, MemberRequest, MemberState, MemberView
 
 /// Locks.
 pub mod lock {
-    /// The former name of [`GrantStatus`].
+    /// Use [`GrantStatus`] instead; this is its former name.
     pub use crate::lock::GrantStatus as Holding;
-    /// The former name of [`LockSpec`].
+    /// Use [`LockSpec`] instead; this is its former name.
     pub use crate::lock::LockSpec as Want;
     pub use crate::lock::{
         Command, CycleStep, Delay, Event, EventKind, Grant, GrantStatus, Holder, HolderDetails,
@@ -30,7 +30,7 @@ pub mod lock {
 
 /// Job queues.
 pub mod queue {
-    /// The former name of [`QueryResult`].
+    /// Use [`QueryResult`] instead; this is its former name.
     pub use crate::queue::QueryResult as Seen;
     pub use crate::queue::{
         Backoff, Command, Delivery, Fence, History, IfExists, JobChange, JobDetails, JobEnd, JobId,
@@ -56,9 +56,9 @@ pub mod cache {
         VALUE_MAX, Value,
     };
 
-    /// A key of at most 255 bytes, which all versions can read; [`LongKey`] is any key.
+    /// Prefer [`LongKey`]; this type holds only keys of up to 255 bytes, which all versions read.
     pub type Key = crate::name::Name;
-    /// A [`Key`] in a list.
+    /// Use [`LongKeyView`] instead; this list entry holds only keys of up to 255 bytes.
     pub type KeyView = crate::cache::command::KeyView<Key>;
     /// A [`LongKey`] in a list.
     pub type LongKeyView = crate::cache::command::KeyView<LongKey>;

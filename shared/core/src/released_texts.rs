@@ -83,7 +83,7 @@ impl fmt::Display for RedisFailure {
         let Self { kind, server } = self;
         match REDIS_PHRASES.iter().find(|(known, ..)| known == kind) {
             Some((_, before, after)) => write!(f, "{before}{server}{after}"),
-            None => write!(f, "{REDIS_AT}{server} {}", kind.what()),
+            None => write!(f, "{REDIS_AT}{server} {}", kind.description()),
         }
     }
 }

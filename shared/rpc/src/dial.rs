@@ -86,7 +86,7 @@ pub async fn check(net: &Net, address: &str, hello: &ClientHello, limit: Duratio
     if report.class != Class::Dns.as_str()
         && let Some(look_up) = net.look_up(address, within).await
     {
-        report.detail = format!("{}; {}", report.detail, released::look_up(&look_up));
+        report.detail = format!("{}; {}", report.detail, released::format_look_up(&look_up));
     }
     report
 }

@@ -156,7 +156,7 @@ impl AcquireRequest {
         wait: &mut Wait,
     ) -> Result<PendingAcquire, S::Failure> {
         let (sent, parks) = (waiter.now(), wait.limits().parks);
-        let opened = |session| wait.opened(session);
+        let opened = |session| wait.on_session_opened(session);
         let pending = if parks {
             // A ticket identifies only the session, so any node must be able to find the request
             // from the session id.
@@ -164,7 +164,8 @@ impl AcquireRequest {
         } else {
             self.begin(service, id, opened).await
         };
-        let pending = pending.inspect_err(|failure| wait.ask_failed(failure.as_ref().effect))?;
+        let pending =
+            pending.inspect_err(|failure| wait.on_request_failed(failure.as_ref().effect))?;
         let granted = |grants| Status::Granted { grants, asked: self.ttl, may_be_repeated };
         let take = Take {
             key: pending.key,

@@ -64,15 +64,15 @@ pub async fn drive<W: Waiter>(waiter: &W, wait: &mut Wait) -> Result<End, W::Fai
             Next::Idle(until) => tokio::select! {
                 biased;
                 reply = &mut call => match reply {
-                    Ok(reply) => wait.answered(reply, waiter.now()),
+                    Ok(reply) => wait.on_reply(reply, waiter.now()),
                     Err(failure) => {
-                        if !wait.failed(failure.as_ref(), waiter.now()) || waiter.is_stopping() {
+                        if !wait.on_call_failed(failure.as_ref(), waiter.now()) || waiter.is_stopping() {
                             return Err(failure);
                         }
                     }
                 },
                 left = &mut renewal => {
-                    wait.renewed(left.as_ref().copied().map_err(AsRef::as_ref), waiter.now());
+                    wait.on_renewal_result(left.as_ref().copied().map_err(AsRef::as_ref), waiter.now());
                 }
                 () = sleep(until.map(|until| until.saturating_sub(now))) => {}
             },

@@ -19,7 +19,7 @@ class Stuck(PageTest):
                 node.do("queue/push", queue, "x", id=job, group="g")
             if limits:
                 node.do("queue/pop", queue, owner="dead-host", lease="24h")
-        self.show(node, "", "no consumer has asked", "behind max in flight 1; dead-host", "in group g", "No dead jobs.")
+        self.show(node, "", "no consumer has polled", "max-in-flight limit of 1; dead-host", "in group g", "No dead jobs.")
         self.show(node, "queues/fifo?state=delayed", "after its group", "the oldest job has waited")
         assert "Run now" not in self.page.text()
         self.show(node, "queues/single?state=leased", "in flight 1", "Workers", "Lease left")
@@ -71,7 +71,7 @@ class Findings(PageTest):
         page.click("Open the queue to resume it")
         self.act("Resume second", "Resume", "second delivers again")
         self.show(node, "queues/single")
-        self.open_fix("max in flight")
+        self.open_fix("max-in-flight limit")
         page.click("Open the job to release")
         assert page.value("location.hash") == "#/queues/single?job=a%261"
         self.act("Release job a&1", "Release", "is released")

@@ -88,13 +88,13 @@ async fn start(dir: &Path) -> Node {
     let engine = Engine::open(BackingState::new(), log, snapshots, transport, on).await.unwrap();
     let leadership = follow(Core::clone(&engine));
     let group =
-        RaftGroup::new(&engine, &identity, (leadership.clone(), Role::Cache), 5, &noop(LIMIT));
+        RaftGroup::new(&engine, &identity, leadership.clone(), Role::Cache, 5, &noop(LIMIT));
     while group.voters().is_empty() {
         group.step(&hello, &[]).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let cluster = engine.transport().watch_cluster();
-    let peers = Peers::new(Arc::clone(&host.net), own_greeting, (name(id), 1), cluster);
+    let peers = Peers::new(Arc::clone(&host.net), own_greeting, name(id), 1, cluster);
     let stop = CancellationToken::new();
     let to_leader = LeaderClient::new(engine.clone(), leadership, forwarder, Role::Cache, stop);
     let backing = BackingStore::Raft(RaftBacking::start(to_leader, peers, LIMIT, metrics));

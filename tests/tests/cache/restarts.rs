@@ -69,7 +69,7 @@ async fn a_home_that_hangs_is_named() {
     cache.set("k", "before").await.unwrap();
     nodes.cluster.node(home).signal(Signal::STOP);
     let error = cache.set("k", "after").await.unwrap_err();
-    let named = format!("its home {} did not answer", nodes.cluster.node(home).name);
+    let named = format!("the key's home node {} did not answer", nodes.cluster.node(home).name);
     assert!(matches!(error, CacheError::Unknown { .. }), "{error:?}");
     assert!(error.to_string().contains(&named), "{error}");
 }

@@ -27,7 +27,7 @@ async fn what_keeps_being_refused_is_named_without_its_secrets() {
     assert!(!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("HSET"));
     let sqs = "POST / HTTP/1.1\r\nHost: localhost\r\nX-Amz-Target: AmazonSQS.SendMessage\r\n\r\n";
     for (request, asked, why) in [
-        (hash, "the Redis command HSET from 127.0.0.1", "dsync does not have it"),
+        (hash, "the Redis command HSET from 127.0.0.1", "dsync does not support this command"),
         (
             "GET /healthz?key=hunter2 HTTP/1.1\r\nHost: localhost\r\n\r\n",
             "GET /healthz from",

@@ -110,7 +110,7 @@ async fn good_files_in_every_form() {
 #[tokio::test]
 async fn broken_files_are_told_by_what_dsd_would_refuse() {
     for (from, to, id, node, says) in [
-        ("NODE_ID: b, ", "", "DS-DOCK-021", "b", "NODE_ID names the node"),
+        ("NODE_ID: b, ", "", "DS-DOCK-021", "b", "NODE_ID is required"),
         ("NODE_TYPE: lock", "NODE_TYPE: locks", "DS-DOCK-021", "a", "is not a node type"),
         ("  NODE_TYPE: lock\n", "", "DS-DOCK-021", "a", "NODE_TYPE says what"),
         (

@@ -103,7 +103,7 @@ async fn what_holds_jobs_back_is_named_and_freed(on_redis: bool) {
 
     let _typo =
         Background::start(&queues.cluster.endpoints(), &["queue", "work", "typo", "--", "true"]);
-    Diagnosis::finding(&queues.cluster, "where no job was ever pushed: typo").await;
+    Diagnosis::finding(&queues.cluster, "queues that never had a job: typo").await;
     queues.run(&format!("limit {odd} --warn-after 0")).await;
     Diagnosis::of(&queues.cluster.endpoints()).await.expect_healthy();
     assert_eq!(queues.reasons(&format!("show {odd}")).await, ["no_consumer"]);
@@ -118,7 +118,7 @@ async fn limits_are_named_and_freed(queues: &Queues) {
     queues
         .is_freed(
             "one",
-            ("in_flight_limit", "max in flight 1; dead-host has had job a"),
+            ("in_flight_limit", "max-in-flight limit of 1; dead-host has had job a"),
             "force-release",
         )
         .await;
@@ -160,7 +160,7 @@ async fn jobs_that_are_lost_or_repeated_are_named(on_redis: bool) {
     for _ in 0..3 {
         assert_ne!(queues.cluster.dsctl(&["queue", "push", "full", "x"]).await.code, 0);
     }
-    queues.is_freed("full", ("full", "it is full at max jobs 3"), "max-jobs").await;
+    queues.is_freed("full", ("full", "the queue is full (max jobs 3)"), "max-jobs").await;
 
     deaths_and_short_leases_are_named(&queues).await;
 }
@@ -172,7 +172,7 @@ async fn deaths_and_short_leases_are_named(queues: &Queues) {
             .run(&format!("reject bad {} --error KeyError", job["receipt"].as_str().unwrap()))
             .await;
     }
-    queues.is_freed("bad", ("jobs_die", "it has 3 dead jobs"), "redrive").await;
+    queues.is_freed("bad", ("jobs_die", "the queue has 3 dead jobs"), "redrive").await;
     assert!(queues.metrics().await.contains("dsync_queue_job_run_seconds_count 3"));
 
     queues.fill("long", "").await;
@@ -204,7 +204,7 @@ async fn a_schedule_that_ran_while_the_clocks_were_ahead_is_named() {
     queues.run("cron add q tick x --every 2s").await;
     queues.run("pop q --wait 20s --ack").await;
     std::fs::write(&file, "+0").unwrap();
-    queues.is_freed("q", ("schedule_ahead", "the clocks were once ahead"), "delete").await;
+    queues.is_freed("q", ("schedule_ahead", "the clocks were ahead"), "delete").await;
 }
 
 #[tokio::test]

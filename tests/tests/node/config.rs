@@ -104,7 +104,7 @@ fn all_problems_come_together_and_are_78() {
      fix: put the value in single quotes, where a backslash is a backslash
   4. node.env:1: NODE_ID: \"lock node\" is not a node id
      fix: 1 to 64 letters, digits, '.', '_' and '-', such as NODE_ID=lock-node-1; or NODE_ID=auto
-  5. not set: NODE_PORT is where the node listens and has no default
+  5. not set: NODE_PORT is required and has no default
      fix: NODE_PORT=8001, a port that nothing else on this machine uses
   6. node.env:4: PEER_ADDRESSES: \"b\" has no port
      fix: PEER_ADDRESSES=host:port,host:port

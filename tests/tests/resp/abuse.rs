@@ -11,7 +11,7 @@ use super::at;
 async fn broken_frames_end_the_connection(nodes: &Nodes) {
     let million = [&b"*1000000\r\n"[..], &b"$0\r\n\r\n".repeat(1_000_000)].concat();
     let cases: [(&[u8], &str); 5] = [
-        (&million, "invalid multibulk length: 1000000 arguments, at most 65536 are possible"),
+        (&million, "invalid multibulk length: 1000000 arguments, at most 65536 are allowed"),
         (b"*1\r\n\x00\xff", "expected '$', got '\\x00'"),
         (b"*1\r\n$2\r\nabcdef", "an argument is longer than its stated length"),
         (&vec![b'x'; 70_000], "too big inline request"),
@@ -32,7 +32,7 @@ async fn broken_frames_end_the_connection(nodes: &Nodes) {
 async fn long_commands_are_refused_and_the_connection_goes_on(nodes: &Nodes) {
     let mut client = at(nodes, 0).await;
     for bytes in [600_000, 3_000_000] {
-        let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are possible");
+        let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
         assert_eq!(client.call(["SET", "long", &"x".repeat(bytes), "EX", "5"]).await, refusal);
     }
     let value = "x".repeat(500_000);

@@ -25,7 +25,10 @@ async fn strangers_get_nothing(address: &str, token: &str) {
     assert!(client.call(["HELLO", "3", "AUTH", "anybody", token]).await.starts_with("%7"));
     client.expect(&[("GET none", "_"), ("RESET", "+RESET"), ("GET pay", no_auth)]).await;
     client.send(b"*2\r\n$4\r\nAUTH\r\n$100000\r\n").await;
-    assert_eq!(client.reply().await, "-ERR Protocol error: a long command before AUTH");
+    assert_eq!(
+        client.reply().await,
+        "-ERR Protocol error: large commands are not allowed before AUTH"
+    );
 }
 
 async fn a_prefix_holds(client: &mut Resp) {

@@ -58,7 +58,7 @@ async fn keys_are_those_of_the_other_clients() {
 
     let long = "k".repeat(65_537);
     assert_eq!(client.call(["SET", &long[1..], "v"]).await, "+OK");
-    let refusal = "-ERR the key is too long: at most 65536 bytes are possible";
+    let refusal = "-ERR the key is too long: at most 65536 bytes are allowed";
     assert_eq!(client.call(["MSET", "first", "v", &long, "v"]).await, refusal);
     assert!(client.ask("SET dsync:doctor/x v").await.contains("reserved"));
     let moment = [("SET m v PXAT 99999999999123", "+OK"), ("PEXPIRETIME m", ":99999999999123")];

@@ -9,7 +9,7 @@ use super::at;
 
 async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize) {
     let (mut client, mut other) = (at(nodes, 0).await, at(nodes, 1).await);
-    let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are possible");
+    let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
     let cases = [
         ("SET a ? EX 600", "?", "$-1 $3 old"),
         ("SETEX a 600 ?", "?", "$-1 $3 old"),

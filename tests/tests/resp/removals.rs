@@ -224,7 +224,7 @@ async fn a_pipeline_without_its_caller_waits_for_no_memory_on_redis() {
     for client in &mut slow {
         client.send(&frame(read.split(' '))).await;
     }
-    nodes.cluster.nodes[0].until_logged("the memory for the replies of clients is used up").await;
+    nodes.cluster.nodes[0].until_logged("the memory budget for client replies is exhausted").await;
     // After a wait in vain, the rest of a transaction would not run.
     swallow(&nodes, &["MULTI", read.as_str(), "DEL k0", "EXEC"].map(str::to_owned)).await;
     until(&nodes, "GET k0", "$-1").await;

@@ -114,14 +114,14 @@ fn what_no_earlier_queue_command_could_say_is_refused() {
         {
             let basic = queue::Push { is_basic: true, ..push.clone() };
             let refusal = queue::check(&queue::Command::Enqueue(basic)).unwrap_err();
-            assert_eq!(refusal.message, "a job of a basic push has options");
+            assert_eq!(refusal.message, "a basic push does not support job options");
             pushes += 1;
         } else if let queue::Command::Finish(ack) = command
             && ack.result.is_some()
         {
             let without = queue::Ack { receipts: Vec::new(), ..ack };
             let refusal = queue::check(&queue::Command::Finish(without)).unwrap_err();
-            assert_eq!(refusal.message, "a result has 0 receipts");
+            assert_eq!(refusal.message, "an ack with a result must have one receipt, not 0");
             acks += 1;
         }
     }

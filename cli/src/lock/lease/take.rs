@@ -177,7 +177,7 @@ async fn acquire(
 ) -> Result<Acquired> {
     let (ask, what) = (&options.ask, options.ask.what());
     let repeated = ctx.settings.request_id == Some(options.id);
-    let pending = ask.start((ctx, waiter), options.id, repeated, wait).await?;
+    let pending = ask.start(ctx, waiter, options.id, repeated, wait).await?;
     waiter.served_by.replace(pending.served_by);
     let has_waited = pending.grants.is_err();
     if let (true, Ok(grants)) = (repeated, &pending.grants) {
@@ -190,7 +190,9 @@ async fn acquire(
     let text = pending.grants.err().map(|waiting| waiting_text(&what, &waiting));
     waiting.replace(text.clone());
     let end = match text {
-        Some(text) => progress::waiting(&ctx.out, text, options.skips, drive(waiter, wait)).await,
+        Some(text) => {
+            progress::wait_with_spinner(&ctx.out, text, options.skips, drive(waiter, wait)).await
+        }
         None => drive(waiter, wait).await,
     };
     let end = end.map_err(|mut failure| {

@@ -178,7 +178,7 @@ impl<'a> Source<'a> {
             for job in items {
                 let next = self.fetch_successor(&job, job.is_cancelled).await?;
                 if !job.is_cancelled {
-                    self.job(export::of_details(job))?;
+                    self.job(export::submission_from_details(job))?;
                 }
                 next.map_or(Ok(()), |next| self.write(&next))?;
             }
@@ -225,7 +225,7 @@ impl<'a> Source<'a> {
                     if is_truncated(&job) {
                         self.copied.cut.push(job.id);
                     } else {
-                        self.job(export::of_view(job))?;
+                        self.job(export::submission_from_view(job))?;
                     }
                 }
             }

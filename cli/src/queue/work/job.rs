@@ -285,7 +285,7 @@ async fn failed_during_shutdown(
     if status.success() {
         return false;
     }
-    let patience = if child.has_rest() { SAME_SIGNAL } else { Duration::ZERO };
+    let patience = if child.has_group_members() { SAME_SIGNAL } else { Duration::ZERO };
     let ends = stage.wait_for(|stage| *stage != Stage::Take);
     tokio::time::timeout(patience, ends).await.is_ok()
 }
@@ -312,10 +312,10 @@ async fn watch_over(
         End::Itself(status) => {
             if child.was_stopped(status) || failed_during_shutdown(child, status, &mut stage).await
             {
-                child.end_rest(args.grace, is_lost).await;
+                child.stop_leftovers(args.grace, is_lost).await;
             } else if args.stop_leftovers {
                 child.ask_leftovers_to_stop().await;
-                child.end_rest(args.grace, is_lost).await;
+                child.stop_leftovers(args.grace, is_lost).await;
             } else {
                 child.warn_of_leftovers(status, "job's lease").await;
             }
@@ -346,7 +346,7 @@ async fn watch_over(
         child.kill();
         child.wait().await?;
     }
-    child.end_rest(grace.saturating_sub(asked.elapsed()), is_lost).await;
+    child.stop_leftovers(grace.saturating_sub(asked.elapsed()), is_lost).await;
     Ok(ended)
 }
 

@@ -97,8 +97,9 @@ pub(super) async fn on_raft(
     let (seed, stop_role) = (host.seed, stop.child_token());
     let role = move |to_leader: LeaderClient<BackingState>, config: &NodeConfig| {
         let cluster = to_leader.engine().transport().watch_cluster();
-        let run = (me.node.clone(), me.incarnation);
-        let peers = Peers::new(net, OwnGreeting::new(&config.node_id), run, cluster);
+        let (node_name, incarnation) = (me.node.clone(), me.incarnation);
+        let peers =
+            Peers::new(net, OwnGreeting::new(&config.node_id), node_name, incarnation, cluster);
         let forwarder = Arc::clone(to_leader.forwarder());
         let limit = config.cache.memory_bytes;
         let backing = RaftBacking::start(to_leader, peers.clone(), limit, metrics);
@@ -126,9 +127,10 @@ pub(super) async fn on_redis(
     let backing = RedisBacking::new(link.clone()).map_err(CannotStart::invalid)?;
     let backing = backing.counting_from(config.count_from).limited_to(config.cache.memory_bytes);
     let backing = BackingStore::Redis(backing);
-    let run = (me.node.clone(), me.incarnation);
+    let (node_name, incarnation) = (me.node.clone(), me.incarnation);
     let own_greeting = OwnGreeting::new(&config.node_id);
-    let peers = Peers::new(Arc::clone(&host.net), own_greeting, run, cluster.clone());
+    let peers =
+        Peers::new(Arc::clone(&host.net), own_greeting, node_name, incarnation, cluster.clone());
     let forwarder = Arc::clone(&common.forwarder);
     let stop = stop.child_token();
     let store_mismatch = Arc::<AtomicBool>::default();
@@ -142,7 +144,7 @@ pub(super) async fn on_redis(
         let _held = &lock;
         watched.problems()
     });
-    let store = RedisStore::new(cluster, problems, (link, store), Role::Cache)
+    let store = RedisStore::new(cluster, problems, link, store, Role::Cache)
         .with_mismatch_flag(mismatch, on_redis::initial_agreement(config));
     Ok((common, Started::on_redis(RunningRole::Cache(role), store)))
 }

@@ -213,8 +213,8 @@ impl RaftBase {
             .await
             .map_err(CannotStart::from_data_dir_error)?;
         let leadership = look_after(&engine, &config, host, stop);
-        let group = (leadership.clone(), config.role);
-        let raft = RaftGroup::new(&engine, &identity, group, host.seed, &noop);
+        let raft =
+            RaftGroup::new(&engine, &identity, leadership.clone(), config.role, host.seed, &noop);
         let to_leader = LeaderClient::new(
             engine,
             leadership.clone(),
@@ -239,8 +239,8 @@ fn look_after(
     let leadership = follow(engine.clone());
     let watch = keep_short(engine.clone(), host.engine, stop.child_token());
     spawn(watch);
-    let files = (Arc::clone(&host.fs), Path::new(&config.data_dir).join("log"));
-    let reading = scrub(engine.clone(), files, host.engine.scrub_every, stop.child_token());
+    let (fs, log_dir) = (Arc::clone(&host.fs), Path::new(&config.data_dir).join("log"));
+    let reading = scrub(engine.clone(), fs, log_dir, host.engine.scrub_every, stop.child_token());
     spawn(reading);
     leadership
 }

@@ -85,7 +85,8 @@ pub(super) async fn queues(
         link.clone(),
         me,
         Arc::clone(&common.forwarder),
-        (stop.clone(), Arc::clone(&telemetry.metrics)),
+        stop.clone(),
+        Arc::clone(&telemetry.metrics),
     )
     .await
     .map_err(CannotStart::config)?;
@@ -96,7 +97,7 @@ pub(super) async fn queues(
     queues
         .store_mismatch
         .store(config.has_all_roles && config.joins(), std::sync::atomic::Ordering::Relaxed);
-    let store = RedisStore::new(queues.cluster(), problems, (link, store), Role::Queue)
+    let store = RedisStore::new(queues.cluster(), problems, link, store, Role::Queue)
         .with_mismatch_flag(Arc::clone(&queues.store_mismatch), initial_agreement(config));
     let role = RunningRole::Queue(QueueRole::Redis(queues));
     Ok((common, Started::on_redis(role, store)))

@@ -102,7 +102,7 @@ impl RunningNode {
         let listener = listen(&config, &host.net, &telemetry.recent).await?;
         let shared = Shared::default();
         let starting = config.roles().into_iter().map(|role| {
-            let telemetry = telemetry.of(role.role).clone();
+            let telemetry = telemetry.for_role(role.role).clone();
             StartedRole::start(role, settings.clone(), telemetry, host.clone(), shared.clone())
         });
         let mut others = join_few(starting).await.into_iter().collect::<Result<Vec<_>, _>>()?;

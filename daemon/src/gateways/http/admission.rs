@@ -38,17 +38,19 @@ pub(super) fn check_origin(
     let own = std::iter::once(&state.node.address).chain(&state.node.names);
     let is_by_name = audience != Audience::Probe && state.authenticator.is_open();
     let host = if is_by_name { origin::check_host(headers, own) } else { Ok(()) };
-    host.and_then(|()| origin::check_page(headers, audience != Audience::Private)).map_err(|why| {
-        let problem = Problem::new(Code::Denied, why.to_string());
-        match why {
-            OriginError::Page(_) => {
-                problem.hint("send the request from that page's server instead of the browser")
+    host.and_then(|()| origin::check_cross_site(headers, audience != Audience::Private)).map_err(
+        |why| {
+            let problem = Problem::new(Code::Denied, why.to_string());
+            match why {
+                OriginError::Page(_) => {
+                    problem.hint("send the request from that page's server instead of the browser")
+                }
+                OriginError::Name(_) => problem
+                    .named(StatusCode::MISDIRECTED_REQUEST, "misdirected")
+                    .hint("use the node's address, or a name in NODE_ADVERTISE or TLS_NAMES"),
             }
-            OriginError::Name(_) => problem
-                .named(StatusCode::MISDIRECTED_REQUEST, "misdirected")
-                .hint("use the node's address, or a name in NODE_ADVERTISE or TLS_NAMES"),
-        }
-    })
+        },
+    )
 }
 
 /// Returns whether the request passes the origin check and has access to all names.
@@ -78,7 +80,7 @@ impl AdmittedRequest {
     ) -> Result<Self> {
         check_origin(state, &head.headers, Audience::Private)?;
         let access = state.authenticator.admit(token.as_deref()).map_err(|refusal| {
-            state.authenticator.turned_away(&refusal);
+            state.authenticator.record_auth_failure(&refusal);
             unauthorized(refusal.text)
         })?;
         let arrivals = state.intake.of(access.caller().admission.right);

@@ -107,5 +107,5 @@ pub(super) async fn give_back(backend: NodeBackend, queue: Name) {
             }
         }
     };
-    abandoned::give_back(send, POP_IN_FLIGHT, ()).await;
+    abandoned::requeue_with_retries(send, POP_IN_FLIGHT, ()).await;
 }

@@ -52,6 +52,6 @@ impl RequestSummary {
         let access = state.authenticator.admit(token(&headers).as_deref()).ok();
         let (code, why, fix) = (fault.code, &fault.message, fault.hint.as_deref());
         let refused = Refused { protocol: "http", code, asked, name: name.as_deref(), why, fix };
-        state.authenticator.refused(access.as_ref().map(|it| it.caller()), refused);
+        state.authenticator.record_refusal(access.as_ref().map(|it| it.caller()), refused);
     }
 }

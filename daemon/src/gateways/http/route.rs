@@ -174,7 +174,7 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, St
     }
     if others.is_empty() {
         let cause = Cause::NoRoute { path: path.chars().take(100).collect() };
-        let problem = Problem::from(dsync_ops::Error::of(Code::NotFound, cause));
+        let problem = Problem::from(dsync_ops::Error::from_cause(Code::NotFound, cause));
         // With the code `not_found`, a client would take a wrong path for a missing key.
         return Err(problem.named(StatusCode::NOT_FOUND, "no_route").hint(if path == "/metrics" {
             "metrics have their own port: set METRICS_ADDR=0.0.0.0:9464 on the node, restart it, and scrape that port"

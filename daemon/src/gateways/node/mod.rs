@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use self::limited::{Confined, Limited};
 use self::scope::NameScope;
 use crate::inbound::memory::Share;
-use crate::inbound::replies::within_budget;
+use crate::inbound::replies::call_within_budget;
 use crate::inbound::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
@@ -108,7 +108,7 @@ impl Node {
     pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), Fault> {
         match self.prefixes() {
             Some(prefixes) if !scope.is_within(prefixes) => {
-                self.authenticator.denied();
+                self.authenticator.count_denied();
                 let names = prefixes.join(", ");
                 let text = format!("this token is only for names that begin with {names}");
                 let hint = "use a name with an allowed prefix, or a token that covers this name: `dsctl token create --help`";
@@ -143,11 +143,11 @@ impl Node {
             let ask = move |request: R| request.ask(&*self.access, until, head.clone());
             let answer = match &self.reply_memory {
                 Some(reply_memory) => {
-                    within_budget(reply_memory, (request.clone(), until), ask).await
+                    call_within_budget(reply_memory, request.clone(), until, ask).await
                 }
                 None => ask(request.clone()).await,
             };
-            if self.reply_memory.as_ref().is_some_and(|share| share.account().holds_much()) {
+            if self.reply_memory.as_ref().is_some_and(|share| share.account().is_usage_large()) {
                 // Yield before processing a large reply, so that the server can schedule that work
                 // fairly.
                 tokio::task::yield_now().await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dsync::net::Stream;
-use dsync::transport::fairly;
+use dsync::transport::run_cooperatively;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
 use dsync_core::resp::reply::{Failure, Reply, ReplyCombiner};
@@ -130,10 +130,11 @@ impl Connection {
                 }
                 // Boxed, so that the loop of hits stays small.
                 Frame::Command(length) => {
-                    fairly(Box::pin(self.handle_command(length, true)).as_mut()).await?;
+                    run_cooperatively(Box::pin(self.handle_command(length, true)).as_mut()).await?;
                 }
                 Frame::Part(length) => {
-                    fairly(Box::pin(self.handle_command(length, false)).as_mut()).await?;
+                    run_cooperatively(Box::pin(self.handle_command(length, false)).as_mut())
+                        .await?;
                 }
                 Frame::Cut(bytes) => self.wire.discard_input(bytes),
                 Frame::Skip(length) => self.wire.consume(length),

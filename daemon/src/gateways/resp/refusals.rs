@@ -28,7 +28,7 @@ pub(super) fn record_refusal(
     fix: &str,
 ) {
     let refused = Refused { protocol: "resp", code, asked, name: None, why, fix: Some(fix) };
-    authenticator.refused(node.map(|node| node.access.caller()), refused);
+    authenticator.record_refusal(node.map(|node| node.access.caller()), refused);
 }
 
 /// Records a refusal of the command `name`, if `reply` is an error that the doctor should report.

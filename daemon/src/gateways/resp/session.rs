@@ -193,7 +193,7 @@ impl Session {
         match &self.node {
             Some(node) => command
                 .allow(node.access.caller().admission.right)
-                .inspect_err(|_| self.state.authenticator.denied()),
+                .inspect_err(|_| self.state.authenticator.count_denied()),
             None if command.kind == Kind::Entry => Ok(()),
             None => Err(not_authenticated()),
         }
@@ -211,7 +211,7 @@ impl Session {
             && listing.admin_action(*db).is_some()
             && node.access.caller().admission.right < Right::Admin
         {
-            self.state.authenticator.denied();
+            self.state.authenticator.count_denied();
             let why =
                 "like FLUSHDB, deleting keys by a pattern without a prefix requires an admin token";
             return Err(Failure::Denied(why.to_owned()).reply());
@@ -390,7 +390,7 @@ impl Session {
         }
         let token = String::from_utf8_lossy(password);
         let access = authenticator.admit(Some(token.trim())).map_err(|refusal| {
-            authenticator.turned_away(&refusal);
+            authenticator.record_auth_failure(&refusal);
             refusals::record_refusal(
                 &*authenticator,
                 None,

@@ -89,7 +89,7 @@ pub(super) fn unexpected() -> Failure {
 /// Tries to reserve `bytes` for replies without waiting. Returns whether it succeeded.
 fn try_grow(share: &Share, bytes: usize) -> bool {
     bytes <= UNTRACKED_BYTES_MAX
-        || (share.account().holds() + bytes <= REPLIES_MAX && share.try_grow(bytes))
+        || (share.account().reserved_bytes() + bytes <= REPLIES_MAX && share.try_grow(bytes))
 }
 
 /// Reserves `bytes` for replies, waiting for memory to become available if necessary.
@@ -97,7 +97,7 @@ async fn grow(share: &Share, bytes: usize, caller: Caller<'_>) -> Result<(), Fai
     if try_grow(share, bytes) || caller.wait_for(share.grow(bytes, REPLIES_MAX, PATIENCE)).await? {
         return Ok(());
     }
-    let is_too_long = share.account().holds() + bytes > REPLIES_MAX;
+    let is_too_long = share.account().reserved_bytes() + bytes > REPLIES_MAX;
     Err(if is_too_long { Failure::TooLong(REPLIES_MAX) } else { Failure::OutOfMemory })
 }
 
@@ -164,7 +164,7 @@ impl Store<'_> {
 
     pub(super) async fn change(mut self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
         let mut within = ANSWER_TIMEOUT;
-        if abandoned::is_finished(&edit) && self.caller.is_gone() {
+        if abandoned::should_finish(&edit) && self.caller.is_gone() {
             // The cache finishes this change without its caller, so only allow time for forwarding
             // it to a cache node.
             let is_cache = self.node.access.cache_state().is_some();

@@ -65,7 +65,7 @@ fn to_u64(bytes: usize) -> u64 {
 /// Returns whether there is enough memory for one copy of this backup per transfer slot. Measures
 /// the exact size, because an estimate would omit headers, errors and schedules.
 fn fits_in_memory(memory: Usage, backup: &Encode) -> io::Result<bool> {
-    Ok(memory.survives(encode::length(backup)?.saturating_mul(to_u64(SLOTS))))
+    Ok(memory.fits_hard_limit(encode::length(backup)?.saturating_mul(to_u64(SLOTS))))
 }
 
 /// The bytes of a backup.

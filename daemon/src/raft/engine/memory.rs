@@ -111,7 +111,7 @@ impl Core {
         // Exclude the pieces of an earlier restore, because this restore replaces them.
         let usage =
             Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };
-        if usage.survives(backup) {
+        if usage.fits_hard_limit(backup) {
             return Ok(());
         }
         let text = format!(

@@ -132,7 +132,7 @@ impl LogFailure {
     }
 
     fn of(kind: io::ErrorKind, what: Explanation) -> Self {
-        Self { kind, what: Box::new(what.leading_to("the Raft log has stopped")) }
+        Self { kind, what: Box::new(what.with_consequence("the Raft log has stopped")) }
     }
 
     /// Returns the explanation that the node reports when it exits.

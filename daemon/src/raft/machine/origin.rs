@@ -32,7 +32,9 @@ impl Shared {
         let first = self.machine.lock().origin();
         let origin = match first {
             None => Origin::new(cluster, from, wall_ms()),
-            Some(first) if self.format().has(Rule::TermFollowsClock) => first.renewed(wall_ms()),
+            Some(first) if self.format().has(Rule::TermFollowsClock) => {
+                first.advanced_to(wall_ms())
+            }
             Some(_) => return Ok(entry),
         };
         replica::with_origin(origin, entry)

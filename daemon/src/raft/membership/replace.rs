@@ -171,7 +171,7 @@ impl Members {
         let problem = |Namesake { node: RaftNode { node, address }, .. }| {
             let what =
                 format!("two nodes have the NODE_ID {node}: a voter, and a newer one at {address}");
-            Problem::of_twin(Explanation::new(what).fix(format!(
+            Problem::duplicate_node_id(Explanation::new(what).fix(format!(
                 "give the node at {address} its own NODE_ID and an empty DATA_DIR; if it is to replace the voter, \
                  stop the voter, and run dsctl raft replace {node}"
             )))

@@ -203,7 +203,7 @@ impl Members {
             }
             Ok(_) => Vec::new(),
             Err(fault) => {
-                let mut problem = Problem::of_fault(&fault);
+                let mut problem = Problem::from_store_fault(&fault);
                 problem.what.message = format!("cannot write a heartbeat: {fault}");
                 self.note(Some(problem));
                 Vec::new()

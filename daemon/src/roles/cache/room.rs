@@ -151,7 +151,7 @@ impl Cache {
                 let victims = victims(counted, bytes);
                 let (freed, own) =
                     (victims.iter().map(|one| one.bytes).sum(), usage.size.limit / nodes.max(1));
-                self.shared.room.turnover.lock().note(self.now(), &reads, freed, own);
+                self.shared.room.turnover.lock().record_eviction(self.now(), &reads, freed, own);
                 self.evict(victims).await;
             }
         }

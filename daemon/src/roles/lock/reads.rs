@@ -7,7 +7,7 @@ use dsync_core::error::Fault;
 use dsync_core::lock::{AdjustAge, GrantStatus, LockMachine, LockView, Lookup, RequestKey, Token};
 use dsync_core::name::Name;
 use dsync_core::tunable_limit::TunableLimit;
-use dsync_core::work::of_lock;
+use dsync_core::work::explain_lock;
 use tokio::time::Instant;
 
 use super::state::PendingReply;
@@ -89,9 +89,10 @@ impl LockRole {
         drop(waiting);
         Ok(LockReply::Lookup(match decided {
             Ok(Ok(outcome)) => Lookup::Done(outcome),
-            _ => {
-                self.engine().peek_again(|state| state.machine.lookup(&key)).map_err(read_fault)?
-            }
+            _ => self
+                .engine()
+                .peek_unless_loading(|state| state.machine.lookup(&key))
+                .map_err(read_fault)?,
         }))
     }
 
@@ -118,7 +119,7 @@ impl LockRole {
             let (awaited, _) = machine.list("", true, None, page(PAGE));
             let finding = |lock: LockView| {
                 let first = machine.holders(std::slice::from_ref(&lock.name), 1).aged(age);
-                of_lock(&lock.aged(age), first.first())
+                explain_lock(&lock.aged(age), first.first())
             };
             let skipped = self
                 .skipped_lock_findings(machine, now, None)
@@ -171,7 +172,7 @@ impl LockRole {
             let now = self.engine().leader_time().map_or(0, |(_, t)| t);
             let (status, change) = self
                 .engine()
-                .peek_again(|state| state.holding(of.0, of.1, now))
+                .peek_unless_loading(|state| state.holding(of.0, of.1, now))
                 .map_err(read_fault)?;
             if !same(&status) || Instant::now() >= until {
                 return Ok(status);

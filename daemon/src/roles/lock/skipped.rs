@@ -29,7 +29,7 @@ impl LockRole {
         self.engine().peek(|LockState { machine, .. }| {
             let is_held = |lock: &Name, token| machine.validate(lock.as_str(), token).is_some();
             for lock in command.lock_names().into_iter().flatten().filter(|it| is_held(it, token)) {
-                self.skipped.lock().count(machine.now_ms(), lock, token, is_held);
+                self.skipped.lock().record_blocked(machine.now_ms(), lock, token, is_held);
             }
         });
     }

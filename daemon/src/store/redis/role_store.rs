@@ -150,7 +150,7 @@ impl RedisStore {
         let mut all = (self.problems)();
         all.extend(self.others.lock().iter().cloned().map(Problem::other_store));
         let of_redis = self.link.emptied().into_iter().chain(self.link.outages());
-        all.extend(of_redis.map(|fault| Problem::of_fault(&fault)));
+        all.extend(of_redis.map(|fault| Problem::from_store_fault(&fault)));
         all
     }
 

@@ -23,7 +23,7 @@ impl Key {
     /// # Errors
     /// Returns `InvalidArgument`, naming the rule that `text` violates.
     pub fn parse(what: &str, text: &str) -> Result<Self, Fault> {
-        checked(what, text, ("key", KEY_MAX)).map(Self)
+        checked(what, text, "key", KEY_MAX).map(Self)
     }
 
     /// Converts the key to a name. Returns `None` if it is longer than 255 bytes.

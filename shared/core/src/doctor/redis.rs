@@ -142,7 +142,8 @@ fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
 }
 
 fn refused(at: &str, known: KnownError, said: &str) -> Check {
-    let check = Check::fail(known.check(), format!("Redis at {at} {}: {said}", known.what()));
+    let check =
+        Check::fail(known.check_id(), format!("Redis at {at} {}: {said}", known.description()));
     // "No answer" is marked as vague, so that any more specific finding about the server wins.
     Check { is_vague: known == KnownError::Silent, ..check }.fix(fix_for_error(known, at))
 }

@@ -4,7 +4,7 @@
 use super::machine::LockMachine;
 use super::state::{HeldGrant, Session, Ticket};
 use super::{CycleStep, Outcome};
-use crate::memory::{LargestUse, SHARED, allocated, mib, of_records};
+use crate::memory::{LargestUse, SHARED, allocated, mib, records_size};
 use crate::name::Name;
 
 fn name_bytes(name: &Name) -> u64 {
@@ -62,7 +62,7 @@ impl LockMachine {
     /// Returns the estimated memory use of the lock state in bytes.
     pub fn memory(&self) -> u64 {
         let state = &self.state;
-        self.tracked_bytes + of_records(state.locks.len(), 260) + state.remembered.memory()
+        self.tracked_bytes + records_size(state.locks.len(), 260) + state.remembered.memory()
     }
 
     /// Returns the part of the lock state that uses the most memory, with advice on reducing it.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::QueueMachine;
 use super::query::count;
 use super::state::{Indexes, Queue};
-use crate::memory::{LargestUse, mib, of_records};
+use crate::memory::{LargestUse, mib, records_size};
 use crate::name::Name;
 use crate::record::Record;
 use crate::text::shell_word;
@@ -147,13 +147,13 @@ impl Queue {
     pub(super) fn memory(&self) -> QueueMemory {
         let Indexes { live, letters, done_memory, result_bytes, schedule_memory, .. } = &self.order;
         let records =
-            2_048 + of_records(self.pops.len(), 240) + of_records(self.extra.fences.len(), 160);
+            2_048 + records_size(self.pops.len(), 240) + records_size(self.extra.fences.len(), 160);
         QueueMemory {
             bytes: Footprint {
                 jobs: live.memory_without_history(),
                 dead_letters: letters.memory_without_history(),
                 // The allocator rounds the size of a result up by at most 25%.
-                results: of_records(self.extra.ends.len(), 320) + result_bytes + result_bytes / 4,
+                results: records_size(self.extra.ends.len(), 320) + result_bytes + result_bytes / 4,
                 errors: live.long_error_bytes + letters.long_error_bytes,
                 other: done_memory + schedule_memory + records,
             },

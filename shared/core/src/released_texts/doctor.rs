@@ -122,7 +122,7 @@ pub fn is_unsynced(redis: &RedisObservation) -> bool {
 /// when the observation's class is not specific enough.
 pub fn examination_error(redis: &RedisObservation) -> KnownError {
     let in_our_words = super::redis_failure(&redis.detail).map(|failure| failure.kind);
-    in_our_words.unwrap_or_else(|| KnownError::of(&redis.detail))
+    in_our_words.unwrap_or_else(|| KnownError::classify(&redis.detail))
 }
 
 /// Returns the server's version if the server is Valkey.

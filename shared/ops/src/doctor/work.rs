@@ -7,7 +7,7 @@ use dsync_core::doctor::WorkObservation;
 use dsync_core::node::Role;
 use dsync_core::work::Survey;
 
-use crate::lock::holders::skipped;
+use crate::lock::holders::skipped_lock_findings;
 use crate::lock::{Holders, List};
 use crate::queue::service::{explain, if_supported};
 use crate::{Backend, Error, Result};
@@ -49,11 +49,12 @@ async fn survey_queues(backend: &dyn Backend) -> Result<Survey> {
 }
 
 async fn survey_locks(backend: &dyn Backend) -> Result<Survey> {
-    let (mut awaited, _) = List { waiting: true, ..List::default() }.many(backend).await?;
+    let (mut awaited, _) = List { waiting: true, ..List::default() }.fetch_pages(backend).await?;
     awaited.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
     let holders = Holders::first_of(backend, &awaited).await;
     let mut survey = Survey::default();
-    let skipped = skipped(backend, None).await.into_iter().map(|(name, it)| (name, Some(it)));
+    let skipped =
+        skipped_lock_findings(backend, None).await.into_iter().map(|(name, it)| (name, Some(it)));
     let awaited = awaited.iter().map(|lock| (lock.name.clone(), holders.finding(lock)));
     for (name, finding) in awaited.chain(skipped) {
         survey.checked += 1;

@@ -3,7 +3,7 @@
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{HolderDetails, LockView, Token};
 use dsync_core::name::Name;
-use dsync_core::work::{Finding, of_lock};
+use dsync_core::work::{Finding, explain_lock};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -60,7 +60,7 @@ impl Holders {
 
     /// Returns the finding that explains why the waiters of `lock` are blocked, if any.
     pub(crate) fn finding(&self, lock: &LockView) -> Option<Finding> {
-        of_lock(lock, self.find(&lock.name, lock.holders.first()?.token))
+        explain_lock(lock, self.find(&lock.name, lock.holders.first()?.token))
     }
 }
 

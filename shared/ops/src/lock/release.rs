@@ -112,7 +112,7 @@ impl Answer for LockRelease {
     fn view(&self) -> View {
         View::from(self.document())
             .columns("NAME:name,RELEASED:released,TOKEN:token,LEVELS LEFT:remaining")
-            .look("LEVELS LEFT", Look::IfAny)
+            .style_columns("LEVELS LEFT", Look::IfAny)
             .named("name")
     }
 }

@@ -117,7 +117,7 @@ impl Lock {
         let holders = Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
         let mut document = Self::of(lock, &holders);
         for (name, finding) in skipped_lock_findings(backend, Some(lock.name.clone())).await {
-            document.obstacles.extend(Obstacle::all(&name, &[finding]));
+            document.obstacles.extend(Obstacle::from_findings(&name, &[finding]));
         }
         document
     }
@@ -147,7 +147,7 @@ impl Lock {
             delay_reason: lock.delay.as_ref().map(|delay| delay.reason.clone()),
             more_holders: lock.more_holders,
             more_waiters: lock.more_waiters,
-            obstacles: Obstacle::all(&lock.name, holders.finding(lock).as_slice()),
+            obstacles: Obstacle::from_findings(&lock.name, holders.finding(lock).as_slice()),
         }
     }
 
@@ -168,7 +168,9 @@ impl Lock {
         if table.rows.is_empty() {
             table.row([name, Cell::text("free")]);
         }
-        table.look("WAITING,NOTE", Look::IfAny).look("SESSION,LEVELS,HELD,NAME", Look::Spare)
+        table
+            .style_columns("WAITING,NOTE", Look::IfAny)
+            .style_columns("SESSION,LEVELS,HELD,NAME", Look::Spare)
     }
 }
 
@@ -188,6 +190,6 @@ impl Answer for Lock {
             view =
                 view.note(format!("cannot be granted for another {}: {reason}", human::ms(left)));
         }
-        Obstacle::after(view, &self.obstacles)
+        Obstacle::append_notes(view, &self.obstacles)
     }
 }

@@ -1,7 +1,7 @@
 //! How a request reaches one node.
 
 use dsync::Client;
-use dsync::api::target_of;
+use dsync::api::request_target;
 use dsync_core::node::Role;
 
 /// The route to one node. The default leads to whichever node the backend asks first.
@@ -29,7 +29,7 @@ impl NodeRoute {
 
     /// Returns the target string for an admin request, which encodes the node and the role.
     pub fn admin_target(&self) -> Option<String> {
-        target_of(self.target.as_deref(), self.role)
+        request_target(self.target.as_deref(), self.role)
     }
 
     /// Returns the route for requesting a node directory that lists every role of every node.

@@ -312,7 +312,7 @@ impl JobFacts {
             leased_for_ms: None,
             consumer: job.consumer.as_ref().map(Name::to_string),
             errors: job.errors.clone(),
-            error_summary: failure::of_job(job),
+            error_summary: failure::last_error_summary(job),
             job_kind: super::kind::job_kind(job),
             cause: job.cause.clone(),
             headers: headers(&job.headers),

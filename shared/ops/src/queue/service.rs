@@ -160,7 +160,7 @@ pub async fn report(
     let found =
         if_supported(explain(backend, Explain::Queue { queue: queue.clone(), group }).await)?;
     let Some(Served { reply: Explained::Queue(report), .. }) = found else { return Ok(None) };
-    Ok(report.map(|report| report.received()))
+    Ok(report.map(|report| report.merge_newer_findings()))
 }
 
 /// The result of a request; `None` if the cluster has a format that does not know it.

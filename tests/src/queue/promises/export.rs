@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use dsync_core::format::Rule;
-use dsync_core::queue::export::{Census, JobKey, of_details};
+use dsync_core::queue::export::{Census, JobKey, submission_from_details};
 use dsync_core::queue::{IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State};
 
 use super::ledger::{Fate, Ledger, Serial, Stage, serial_of};
@@ -103,7 +103,7 @@ impl Export {
         let QueryResult::Scan { items, next } = site.ask(query) else { panic!("no jobs") };
         for job in items {
             let next = follower(site, &job, job.is_cancelled);
-            self.items.extend((!job.is_cancelled).then(|| of_details(job).into()));
+            self.items.extend((!job.is_cancelled).then(|| submission_from_details(job).into()));
             self.items.extend(next);
         }
         states.drain(..usize::from(next.is_none()));

@@ -289,7 +289,7 @@ mod seldom {
             }
             consumers.push(raw);
         }
-        node.until_logged("the memory for the replies of clients is used up").await;
+        node.until_logged("the memory budget for client replies is exhausted").await;
         sleep(pause).await;
         let read = async |mut raw: Raw| {
             for _ in 0..128 {

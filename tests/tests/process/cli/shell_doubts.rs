@@ -113,7 +113,7 @@ async fn a_first_push_is_quiet_and_what_is_doubtful_is_a_line() {
         ("dsctl queue list --env-file ''", 64, "--env-file names no file"),
         ("dsctl queue push mails </dev/null", 0, "the payload is empty"),
         ("dsctl cache set k </dev/null", 0, "the value is empty"),
-        ("seq 3 | dsctl queue push mails", 0, "the 3 lines of stdin are one job"),
+        ("seq 3 | dsctl queue push mails", 0, "the 3 lines of stdin are pushed as one job"),
         ("seq 3 | dsctl queue push mails -", 0, ""),
         ("dsctl queue push mails @ann", 66, "a value that begins with @ names a file"),
         ("printf '{\n}' | dsctl queue push mails", 0, ""),
@@ -124,7 +124,7 @@ async fn a_first_push_is_quiet_and_what_is_doubtful_is_a_line() {
         ("dsctl token list --file missing", 0, "there is no file missing"),
         ("dsctl cache set k v --ttl 400d", 0, ""),
         ("dsctl cache set-policy legacy", 64, "choose refuse"),
-        ("dsctl context add prod --use -q; dsctl init", 0, "`dsctl context use prod` goes back"),
+        ("dsctl context add prod --use -q; dsctl init", 0, "back, run `dsctl context use prod`"),
         ("dsctl context export prod > c.json; dsctl context import c.json --name other -q", 0, ""),
     ] {
         let run = shell.run(line).await;

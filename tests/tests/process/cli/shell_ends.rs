@@ -87,7 +87,7 @@ async fn a_job_that_was_refused_does_not_free_the_lock_of_another() {
         );
         let run = shell.run(&text).await;
         assert_eq!(run.stdout, "second 77\nfirst 0\n", "{run}");
-        assert!(run.stderr.contains("another script, which still runs"), "{run}");
+        assert!(run.stderr.contains("another script, which is still running"), "{run}");
     }
 }
 

@@ -29,7 +29,7 @@ async fn a_lock_that_is_skipped_or_lost_is_named() {
     let shell = Shell::start();
     let skips = "dsctl lock acquire nightly --ttl 24h --owner ann
         for pause in 0 0 11; do sleep $pause; dsctl lock run nightly -n -E 0 -- true; done; dsctl lock show nightly";
-    says(&shell, skips, "3 requests did not get it").await;
+    says(&shell, skips, "3 requests failed to acquire it").await;
     let late = "for _ in $(seq 60); do dsctl lock release nightly --token 999999 2>/dev/null; done; dsctl doctor cluster -o json";
     says(&shell, late, "lock release for nightly from").await;
 }

@@ -74,7 +74,7 @@ async fn a_lock_that_only_commands_hold_is_released_when_they_end() {
     let text = "dsctl lock run k -- dsctl lock run k -- \
                 sh -c 'dsctl lock release k --token $DSYNC_LOCK_TOKEN'";
     let run = script(&cluster, text).await;
-    assert!(run.expect(73).stderr.contains("k is held by 2 commands of dsctl"), "{run}");
+    assert!(run.expect(73).stderr.contains("k is held by 2 dsctl commands"), "{run}");
 }
 
 /// As `make -j` starts them: the same command is around them, and yet they exclude each other.
@@ -189,7 +189,7 @@ async fn a_command_of_another_user_is_said_to_be_out_of_reach() {
     let run = ended.await.unwrap();
     let said = &run.expect(80).stderr;
     assert!(said.contains("run `sudo dsctl … -- COMMAND`"), "{run}");
-    assert!(said.contains("run on without the lease"), "{run}");
+    assert!(said.contains("still running without the lease"), "{run}");
 }
 
 /// The first process of a container inherits all orphans.

@@ -45,7 +45,7 @@ async fn what_is_wrong_is_named() {
         (&format!("POST /v1/lock/acquire?names=a{}", "&names=b".repeat(64)), "", 400, "at most 64"),
         ("POST /v1/lock/aquire/a", "", 404, "openapi.json"),
         ("GET /v1/cache/kee/a", "", 404, "\"code\":\"no_route\""),
-        ("GET /v1/lock/acquire/a", "", 405, "this route wants POST"),
+        ("GET /v1/lock/acquire/a", "", 405, "this route accepts POST"),
         ("POST /v1/queue/push/q", "x", 421, "no address of a queue node"),
     ] {
         let answer = ask(address, line, body.as_bytes()).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync::CallOptions;
-use dsync::api::{AdminRequest, target_of};
+use dsync::api::{AdminRequest, request_target};
 use dsync_core::node::Role;
 use dsync_core::raft::change::MemberRequest;
 use dsync_tests::process::doctor::Diagnosis;
@@ -121,7 +121,8 @@ async fn one_machine_is_durable_and_grows_to_three_and_five() {
 async fn in_one_role(cluster: &Cluster, role: Role, request: MemberRequest) {
     let client = cluster.client("admin");
     let begins = async || {
-        let options = CallOptions { target: target_of(None, Some(role)), ..CallOptions::default() };
+        let options =
+            CallOptions { target: request_target(None, Some(role)), ..CallOptions::default() };
         client.admin(AdminRequest::Members(request.clone()), options).await.ok()?.result.ok()
     };
     cluster.wait_until("the change to begin", begins).await;

@@ -174,7 +174,7 @@ async fn dead_letters_are_not_deleted_silently(cluster: &Cluster) {
     kill(0..90).await;
     Diagnosis::finding(cluster, "its oldest dead letters will be deleted").await;
     kill(90..DEAD_MAX / 1_000 + 2).await;
-    Diagnosis::finding(cluster, "it has lost 2000 dead letters").await;
+    Diagnosis::finding(cluster, "the queue has lost 2000 dead letters").await;
     assert_eq!(memory_of(cluster, "dying").await["dropped_dead_letters"], 2_000);
     let metrics = http_get(&cluster.nodes[0].metrics, "/metrics").await;
     let is_count =

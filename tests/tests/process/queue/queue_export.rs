@@ -215,7 +215,7 @@ async fn files_are_neither_lost_nor_taken_for_whole() {
 
     let mut lines = lines_in(&fs::read_to_string(&path).unwrap());
     let cut = run(format!("import cut {}", written(&cluster, "cut", &lines[..2]))).await;
-    assert!(cut.expect(65).stderr.contains("cut off"), "{cut}");
+    assert!(cut.expect(65).stderr.contains("is truncated"), "{cut}");
     let shown = run("show cut".to_owned()).await.ok();
     assert_eq!((&shown["ready"], &shown["limits"]["max_jobs"]), (&json!(1), &json!(1)));
     lines[0]["export"]["version"] = 2.into();

@@ -141,7 +141,7 @@ async fn the_end_by_a_signal_says_how_many_were_pushed() {
     let document: Value = serde_json::from_slice(&output.stdout).unwrap();
     let said = &document["error"];
     assert_eq!((&said["outcome"], &said["pushed"]), (&"done".into(), &2.into()), "{said:#}");
-    assert!(text(said, "message").contains("the 2 jobs before it were pushed"), "{said:#}");
+    assert!(text(said, "message").contains("the preceding 2 jobs were pushed"), "{said:#}");
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn durability_that_is_not_reached_is_69_and_the_jobs_are_there() {
     let reached = text(&document, "durability").to_owned();
     let note = format!("--durability replica was not reached, only {reached}");
     assert!(one.stderr.contains(&note), "{one}");
-    assert!(one.stderr.contains("it was carried out"), "{one}");
+    assert!(one.stderr.contains("the request was carried out"), "{one}");
     let words = ["push", "q", "--jsonl", "--durability", "replica"];
     let many = fed(&cluster, &words, GOOD).await;
     assert_eq!(many.expect(69).json()["pushed"], 2);

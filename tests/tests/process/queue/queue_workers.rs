@@ -45,7 +45,7 @@ async fn several_queues_share_a_worker_by_their_weights() {
     assert!(run.expect(0).stderr.contains("8 jobs: 8 done"), "{run}");
     for (options, error) in [
         ("q --weight other=2", "not one of the worker's queues"),
-        ("q --weight q=0", "a whole number from 1"),
+        ("q --weight q=0", "a positive integer"),
         ("q q", "named twice"),
     ] {
         let run = work(options).await;

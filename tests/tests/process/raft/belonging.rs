@@ -329,6 +329,6 @@ async fn a_removed_node_that_files_still_list_is_not_to_be_started() {
     let found =
         Diagnosis::of(&format!("{},{}", queue.listen, addresses(&cluster, &[1, 2, 3]))).await;
     let fix =
-        format!("take {} out of CLUSTER_ADDRESSES of node-queue-1", cluster.nodes[0].advertise);
+        format!("remove {} from CLUSTER_ADDRESSES of node-queue-1", cluster.nodes[0].advertise);
     assert!(found.run.expect(0).stdout.contains(&fix), "{}", found.run);
 }

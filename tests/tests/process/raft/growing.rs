@@ -139,7 +139,7 @@ async fn a_removed_disk_never_votes_again_and_its_name_can() {
     }
     cluster.node(3).wipe();
     let added = add(&mut cluster, &[3]).await;
-    assert!(added["advice"].to_string().contains("with 4 voters, 1 can fail"), "{added:#}");
+    assert!(added["advice"].to_string().contains("with 4 voters, only 1 can fail"), "{added:#}");
     keeps_its_lock(&cluster.node(3).listen).await;
 }
 

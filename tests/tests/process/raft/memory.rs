@@ -189,7 +189,10 @@ async fn the_backup_of_a_full_cluster_fits_an_empty_one_and_no_other() {
     full.dsctl(&["raft", "snapshot", "save", &file]).await.expect(0);
     let restore = ["raft", "snapshot", "restore", &file, "--yes"];
     let refused = full.dsctl(&restore).await;
-    assert!(refused.expect(69).stderr.contains("no memory for this restore"), "{refused}");
+    assert!(
+        refused.expect(69).stderr.contains("not have enough memory for this restore"),
+        "{refused}"
+    );
     assert_eq!(drain(&full).await, count);
     let empty = Cluster::start_plan(plan(1)).await;
     empty.dsctl(&restore).await.expect(0);

@@ -251,8 +251,8 @@ async fn certificates_that_nobody_would_take() {
     let node = cluster.node(0);
     let mut before = String::new();
     for (lines, told) in [
-        (foreign, "no CA in TLS_CA has signed it"),
-        (authority.lines_until("old", uri, 2_001), "it has expired"),
+        (foreign, "no CA in TLS_CA has signed the certificate"),
+        (authority.lines_until("old", uri, 2_001), "the certificate has expired"),
         (good.replace("good.key", "old.key"), "TLS_KEY"),
         (good.replace("ca.pem", "none.pem"), "none.pem cannot be read"),
     ] {

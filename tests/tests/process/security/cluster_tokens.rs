@@ -160,7 +160,7 @@ async fn a_revocation_in_a_file_is_no_success_beside_a_namesake_or_at_a_minority
     }
     let namesake = create(&cluster.endpoints(), "ci", &[]).await;
     let revoke = cluster.dsctl(&["token", "revoke", "ci", "--file", &file]).await;
-    assert!(revoke.expect(75).stderr.contains("another token of that name"), "{revoke}");
+    assert!(revoke.expect(75).stderr.contains("a token with the same name"), "{revoke}");
     assert!(first_answer(&cluster.nodes[0], &namesake).await);
 
     cluster.node(1).kill();

@@ -184,7 +184,7 @@ async fn view(
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
     if let Some(AdminReply::Surroundings(around)) = around {
-        observations::around(&mut node, *around, (sent, answered));
+        observations::around(&mut node, *around, sent, answered);
     }
     (node, report)
 }

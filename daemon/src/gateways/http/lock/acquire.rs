@@ -109,7 +109,7 @@ async fn acquire(
 ) -> Result<Reply> {
     let (backend, what) = (&context.backend, request.what());
     let locks = &Locks(backend);
-    let pending = request.start((locks, waiter), backend.id, backend.has_key, wait).await?;
+    let pending = request.start(locks, waiter, backend.id, backend.has_key, wait).await?;
     let id = pending.session;
     if let (true, Ok(grants)) = (backend.has_key, &pending.grants) {
         repetition::check(backend, request, grants).await?;
@@ -118,7 +118,7 @@ async fn acquire(
         // If this request is a retry, the lease has not been renewed since the first attempt ended.
         let asked = waiter.now();
         if let Some(view) = service::session(backend, id).await? {
-            wait.keep(id, session_lease(&view, asked));
+            wait.keep_renewing(id, session_lease(&view, asked));
         }
     }
     let end = drive(waiter, wait).await?;
@@ -146,8 +146,8 @@ pub(super) fn reply(
     let served_by = context.backend.served_by();
     match end {
         End::Held { grants, lease } => {
-            let lease = (lease.ttl, waiter.remaining_ttl(lease));
-            let document = |grant| LockGrant::of(grant, (owner, *id), lease, &served_by);
+            let (ttl, left) = (lease.ttl, waiter.remaining_ttl(lease));
+            let document = |grant| LockGrant::of(grant, owner, *id, ttl, left, &served_by);
             Ok(match grants.as_slice() {
                 [grant] if *single => context.reply(&document(grant)),
                 all => context.reply(&LockGrantList { items: all.iter().map(document).collect() }),

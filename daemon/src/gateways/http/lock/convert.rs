@@ -64,7 +64,7 @@ async fn wait_for_conversion(backend: &NodeBackend, verb: &Convert) -> Result<Ou
     let mut pending = WaitGuard::new(backend, waiter.limits_for_decision(verb.wait));
     let _rollback = pending.withdraw_on_token_invalidation();
     if let Some((session, lease)) = verb.lease(backend, waiter.now()).await? {
-        pending.wait.keep(session, lease);
+        pending.wait.keep_renewing(session, lease);
     }
     let end = drive(&waiter, &mut pending.wait).await?;
     if let End::Decided(outcome) = end { Ok(outcome) } else { Err(refusal::expired("the request")) }

@@ -133,7 +133,7 @@ pub(super) async fn answer(
     id: u128,
 ) -> Reply {
     let note = |asked, why: &str, (code, fix)| {
-        state.authenticator.refused(
+        state.authenticator.record_refusal(
             None,
             Refused { protocol: "sqs", code, asked, name: None, why, fix: Some(fix) },
         );

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync::transport::fairly;
+use dsync::transport::run_cooperatively;
 use dsync_core::Effect;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Delivery, GROUP_HEADER, Outcome};
@@ -126,7 +126,7 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     let (mut body, is_empty) = (JsonBody::default(), jobs.is_empty());
     for (at, job) in jobs.into_iter().enumerate() {
         body.add_raw(if at == 0 { r#"{"Messages":["# } else { "," });
-        fairly(pin!(async { body.add(json!(poll.received(job, now_ms))) })).await;
+        run_cooperatively(pin!(async { body.add(json!(poll.received(job, now_ms))) })).await;
     }
     body.add_raw(if is_empty { "{}" } else { "]}" });
     Ok(Reply::json(JSON, body).by(call.backend.served_by()).with_rollback(rollback))

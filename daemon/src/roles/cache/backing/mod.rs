@@ -126,7 +126,9 @@ impl BackingStore {
     pub fn problems(&self) -> Vec<Problem> {
         match self {
             Self::Raft(_) => Vec::new(),
-            Self::Redis(backing) => backing.problems().iter().map(Problem::of_fault).collect(),
+            Self::Redis(backing) => {
+                backing.problems().iter().map(Problem::from_store_fault).collect()
+            }
         }
     }
 

@@ -268,13 +268,13 @@ impl RedisBacking {
         let known = self.known.lock();
         if known.run.is_empty() {
             let text = format!("this node has not connected to {} yet", self.link.name());
-            return Err(self.link.blame(KnownError::Silent, Fault::unavailable(text)));
+            return Err(self.link.attach_cause(KnownError::Silent, Fault::unavailable(text)));
         }
         if by_view && known.view_of != known.run {
             let name = self.link.name();
             let text =
                 format!("the cache nodes have not formed a new view since {name} was restarted");
-            return Err(self.link.blame(KnownError::Silent, Fault::unavailable(text)));
+            return Err(self.link.attach_cause(KnownError::Silent, Fault::unavailable(text)));
         }
         Ok(known.run.clone())
     }
@@ -290,7 +290,7 @@ impl RedisBacking {
     }
 
     fn timeout_error(&self) -> Fault {
-        let fault = self.link.silent(Fault::unknown, "did not answer in time");
+        let fault = self.link.unresponsive_fault(Fault::unknown, "did not answer in time");
         Fault { code: Code::Unavailable, ..fault }
     }
 

@@ -127,7 +127,7 @@ impl KeyLimit {
     /// Returns the configured limit, capped by the memory that a majority of the nodes has. The cap
     /// is therefore the same whichever node is the leader.
     pub(super) fn bytes(&self) -> u64 {
-        self.engine.memory().for_keys(self.configured)
+        self.engine.memory().cache_key_limit(self.configured)
     }
 }
 

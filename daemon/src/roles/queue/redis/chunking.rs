@@ -26,7 +26,7 @@ impl Store for Dispatch {
     }
 
     fn timeout_fault(&self) -> Fault {
-        self.link().silent(Fault::unknown, "did not confirm the command in time")
+        self.link().unresponsive_fault(Fault::unknown, "did not confirm the command in time")
     }
 }
 

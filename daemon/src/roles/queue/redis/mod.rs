@@ -197,7 +197,7 @@ impl RedisQueues {
         self.link
             .problem()
             .as_ref()
-            .map(Problem::of_fault)
+            .map(Problem::from_store_fault)
             .into_iter()
             .chain(self.members.name_conflict())
             .collect()
@@ -410,7 +410,7 @@ impl RedisQueues {
         }
         // A new store raises its format by itself, within moments.
         if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
-            let early = || self.link.silent(Fault::unavailable, "is not ready yet");
+            let early = || self.link.unresponsive_fault(Fault::unavailable, "is not ready yet");
             // Always retryable, because another node may be able to reach Redis.
             return Err(Fault { retryable: true, ..self.link.problem().unwrap_or_else(early) });
         }

@@ -96,7 +96,7 @@ impl ScheduleHost for RedisQueues {
 
     async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
         let seen = timeout_at(until, Box::pin(self.read(query))).await;
-        let late = || self.link.silent(Fault::unavailable, "did not answer in time");
+        let late = || self.link.unresponsive_fault(Fault::unavailable, "did not answer in time");
         seen.unwrap_or_else(|_| Err(late()))
     }
 

@@ -14,7 +14,7 @@ use dsync_core::queue::{
     Command, Fire, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
 };
 use dsync_core::schedule::Record;
-use dsync_core::work::{Finding, of_schedule};
+use dsync_core::work::{Finding, explain_schedule};
 use tokio::time::Instant;
 
 pub(super) use self::requests::answer;
@@ -82,7 +82,7 @@ pub(super) async fn findings(
         found.extend(page.iter().filter_map(|(name, stored)| {
             let record = decode(name, stored).ok()?;
             let calendar = |ms| calendar::Times::of(&record.schedule.timing).ok()?.after(ms);
-            of_schedule((name, &record), now_ms, &calendar)
+            explain_schedule(name, &record, now_ms, &calendar)
         }));
         after = page.pop().filter(|_| more).map(|(name, _)| name);
         if after.is_none() {

@@ -225,8 +225,8 @@ fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
             drop(service(docker, "node_2").environment.remove(key));
         }
     };
-    found(without("NODE_ID"), Failed, "DS-DOCK-021", "NODE_ID names the node");
-    found(without("NODE_TYPE"), Failed, "DS-DOCK-021", "NODE_TYPE says what the node does");
+    found(without("NODE_ID"), Failed, "DS-DOCK-021", "NODE_ID is required");
+    found(without("NODE_TYPE"), Failed, "DS-DOCK-021", "NODE_TYPE is required");
     found(without("CLUSTER_SECRET_FILE"), Failed, "DS-DOCK-021", "without CLUSTER_SECRET");
     found(without("PEER_ADDRESSES"), Failed, "DS-DOCK-022", "node_2 does not have node_1");
     for (key, value, id, says) in [

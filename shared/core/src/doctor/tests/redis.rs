@@ -262,5 +262,5 @@ fn what_nodes_report_of_their_sentinels() {
     let report = root_is(&observed, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     let root = report.root_cause.unwrap();
-    assert!(root.summary.contains("at m:1") && root.fix.contains("log of Sentinel"), "{root:?}");
+    assert!(root.summary.contains("at m:1") && root.fix.contains("the Sentinel log"), "{root:?}");
 }

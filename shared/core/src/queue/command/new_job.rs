@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::JobId;
 
-/// A new job.
+/// Use `dsync::queue::Job` to build a job; this is its wire format without the options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewJob {
     /// Identifies the job: pushing the same id again within the dedup window does not add a second

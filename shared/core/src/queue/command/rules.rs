@@ -78,7 +78,7 @@ impl Command {
             }
             // These refer to one delivery, and receipts are never reused.
             Self::Finish(ack) => {
-                settle("queue ack", ack.since()).releases_with(ack.optional_size())
+                settle("queue ack", ack.since()).with_release_priority_for_size(ack.optional_size())
             }
             Self::Ack { .. } => settle("queue ack", FIRST).releases(),
             Self::Nack { .. } => settle("queue nack", FIRST).releases(),
@@ -103,9 +103,8 @@ impl Command {
             Self::Once { .. } => {
                 Spec::new("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since()).unaudited()
             }
-            Self::Complete { result, .. } => {
-                settle("queue ack", Rule::JobResults.since()).releases_with(result.0.len())
-            }
+            Self::Complete { result, .. } => settle("queue ack", Rule::JobResults.since())
+                .with_release_priority_for_size(result.0.len()),
             Self::Progress { .. } => settle("queue progress", Rule::JobResults.since()),
             Self::ChangeJob { change, .. } => change.spec(),
             Self::Configure { .. } => {

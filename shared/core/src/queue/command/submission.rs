@@ -11,7 +11,7 @@ pub const GROUP_HEADER: &str = "dsync-group";
 /// The header that tells a consumer the time limit of a delivery, in milliseconds.
 pub const TIMEOUT_HEADER: &str = "dsync-timeout-ms";
 
-/// A new job with its options.
+/// Use `dsync::queue::Job` to build a job; this is its wire format with the options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submission {
     /// The job. Its delay and its time to live may be up to ten years.

@@ -54,7 +54,7 @@ impl Operation for Errors {
 
 /// Returns the summary of a dead letter's last error, or its cause if it has no error.
 pub(super) fn error_of(job: &JobView) -> String {
-    let error = failure::of_job(job).or_else(|| job.cause.clone()).unwrap_or_default();
+    let error = failure::last_error_summary(job).or_else(|| job.cause.clone()).unwrap_or_default();
     // The error of an expired lease names the consumer, which differs from job to job.
     match &job.consumer {
         Some(consumer) => error.replace(&format!(" of {consumer} "), " "),

@@ -35,7 +35,7 @@ impl Filter {
             let error = error_of(job);
             error.contains(text)
                 || without_numbers(&error).contains(text)
-                || failure::of_job(job).is_some_and(|summary| summary.contains(text))
+                || failure::last_error_summary(job).is_some_and(|summary| summary.contains(text))
         };
         (self.kind.is_none() || self.kind == kind::job_kind(job))
             && self.error.as_ref().is_none_or(has_error)
