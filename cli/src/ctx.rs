@@ -8,7 +8,7 @@ use dsync::api::{AdminReply, AdminRequest, Answer, LockReply, LockRequest, NodeA
 use dsync::net::Net;
 use dsync::{CallOptions, Client};
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::Role;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -158,7 +158,7 @@ impl Ctx {
     /// Turns a fault of dsctl or of the node into a failure with the request id.
     pub(crate) fn outcome<T>(
         &self,
-        result: std::result::Result<NodeAnswer<T>, Fault>,
+        result: std::result::Result<NodeAnswer<T>, CausedFault>,
     ) -> Result<Answer<T>> {
         match result {
             Ok(NodeAnswer { result: Err(fault), .. }) | Err(fault) => {

@@ -49,12 +49,12 @@ impl AsRef<Fault> for Failure {
 
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Self {
-        error::Fault::from(fault).into()
+        error::CausedFault::from(fault).into()
     }
 }
 
-impl From<error::Fault> for Failure {
-    fn from(fault: error::Fault) -> Self {
+impl From<error::CausedFault> for Failure {
+    fn from(fault: error::CausedFault) -> Self {
         let (fault, cause) = fault.split();
         let exit = Exit::of(fault.code);
         Self {

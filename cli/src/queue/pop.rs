@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::queue::{Command, POP_MEMORY_MS, QueueDetails, Receipt, Stats};
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
@@ -82,7 +82,7 @@ async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
                 let is_known = doubt.may_repeat(start.elapsed() + PAUSE + ctx.settings.timeout);
                 if !is_known || !goes_on(args, ctx, &failure, heard) || left.is_zero() {
                     let (fault, cause) =
-                        doubt.worst(Fault::join(failure.fault, failure.cause)).split();
+                        doubt.worst(CausedFault::join(failure.fault, failure.cause)).split();
                     return Err(Failure { fault, cause, ..failure });
                 }
                 ctx.out.detail(&format!("still waiting: {}", failure.fault.message));

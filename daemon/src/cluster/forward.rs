@@ -11,7 +11,7 @@ use dsync::preamble::{Greeting, Plane};
 use dsync::{CallError, NodeConnection};
 use dsync_core::Code;
 use dsync_core::config::NodeConfig;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lanes::Priority;
 use dsync_core::node::{ClusterId, Role};
 use dsync_core::vec_map::VecMap;
@@ -89,7 +89,7 @@ impl Forwarder {
     }
 
     /// Wraps a result of this node as an answer.
-    pub fn answer<T>(&self, result: Result<T, Fault>) -> NodeAnswer<T> {
+    pub fn answer<T>(&self, result: Result<T, CausedFault>) -> NodeAnswer<T> {
         NodeAnswer::new(self.node.clone(), self.address.clone(), result)
     }
 
@@ -110,7 +110,7 @@ impl Forwarder {
         head: &RequestHeader,
         request: R,
         until: Instant,
-    ) -> Result<NodeAnswer<R::Reply>, Fault> {
+    ) -> Result<NodeAnswer<R::Reply>, CausedFault> {
         let route = self.route_for_request(address, &request);
         let mut ready = self.prepare(address, &route, head, until).await?;
         if let Some(wanted) = self.expected_cluster(ready.0.greeting().role) {
@@ -121,7 +121,7 @@ impl Forwarder {
             }
             let Greeting { id, role, cluster, .. } = ready.0.greeting();
             if *cluster != Some(wanted) {
-                return Err(Fault::unavailable(format!(
+                return Err(CausedFault::unavailable(format!(
                     "{id} at {address} is not a member of the {role} cluster {wanted}"
                 )));
             }
@@ -140,7 +140,7 @@ impl Forwarder {
         head: &RequestHeader,
         request: R,
         until: Instant,
-    ) -> Result<NodeAnswer<R::Reply>, Fault> {
+    ) -> Result<NodeAnswer<R::Reply>, CausedFault> {
         let route = self.route_for_request(address, &request);
         let (client, head, left) = self.prepare(address, &route, head, until).await?;
         self.send(address, &route, client, head, left, request).await
@@ -162,7 +162,7 @@ impl Forwarder {
         head: RequestHeader,
         left: Duration,
         request: R,
-    ) -> Result<NodeAnswer<R::Reply>, Fault> {
+    ) -> Result<NodeAnswer<R::Reply>, CausedFault> {
         let sent = client.send(head, request, left).await;
         if sent.is_ok() {
             route.answered.store(true, Ordering::Relaxed);
@@ -263,9 +263,9 @@ impl Forwarder {
         route: &Route,
         head: &RequestHeader,
         until: Instant,
-    ) -> Result<(NodeConnection, RequestHeader, Duration), Fault> {
+    ) -> Result<(NodeConnection, RequestHeader, Duration), CausedFault> {
         if head.hops >= HOPS_MAX {
-            return Err(Fault::unavailable(format!(
+            return Err(CausedFault::unavailable(format!(
                 "the request was forwarded {HOPS_MAX} times: the nodes disagree about which one \
                  serves it"
             )));
@@ -285,7 +285,7 @@ impl Forwarder {
         address: &str,
         route: &Route,
         until: Instant,
-    ) -> Result<NodeConnection, Fault> {
+    ) -> Result<NodeConnection, CausedFault> {
         let open = |within| async move {
             let hail = self.own_greeting.hail(Plane::Forward);
             let opened = NodeConnection::open(&self.net, address, &hail, within).await;
@@ -293,7 +293,7 @@ impl Forwarder {
         };
         let dialed = route.connection.dial(DIAL, until, open).await;
         dialed.map_err(|why| {
-            Fault::unavailable(format!("{} cannot reach {address}: {why}", self.node))
+            CausedFault::unavailable(format!("{} cannot reach {address}: {why}", self.node))
         })
     }
 
@@ -301,21 +301,21 @@ impl Forwarder {
         &self,
         address: &str,
         sent: Result<NodeAnswer<T>, CallError>,
-    ) -> Result<NodeAnswer<T>, Fault> {
+    ) -> Result<NodeAnswer<T>, CausedFault> {
         let error = match sent {
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
         let why = format!("{} forwarded the request to {address}: {error}", self.node);
         match error {
-            CallError::TooLarge(_) => return Err(Fault::new(Code::InvalidArgument, why)),
+            CallError::TooLarge(_) => return Err(CausedFault::new(Code::InvalidArgument, why)),
             // Clients check for this code to fall back to an older request.
-            CallError::Unreadable(_) => return Err(Fault::new(Code::Incompatible, why)),
+            CallError::Unreadable(_) => return Err(CausedFault::new(Code::Incompatible, why)),
             CallError::NotSent | CallError::Lost(_) | CallError::TimedOut(_) => {}
         }
         if error.not_executed() {
-            return Err(Fault::unavailable(why));
+            return Err(CausedFault::unavailable(why));
         }
-        Err(Fault { code: Code::Unavailable, ..Fault::unknown(why) })
+        Err(CausedFault { code: Code::Unavailable, ..CausedFault::unknown(why) })
     }
 }

@@ -14,7 +14,7 @@ use dsync::api::{
 use dsync::codec::Size;
 use dsync_core::Effect;
 use dsync_core::budget::MESSAGE;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::queue::Command;
 use dsync_core::spec::{Idempotency, RequestKind};
 use futures::future::BoxFuture;
@@ -30,8 +30,8 @@ pub(crate) const UNCOUNTED_BYTES_MAX: usize = 2 * 1024;
 const KEPT_MAX: usize = 12 * MESSAGE;
 
 /// Returns the error for a request or reply that does not fit into its memory budget.
-pub(crate) fn out_of_memory_fault(what: &str) -> Fault {
-    Fault::unavailable(format!("this node is temporarily out of memory for {what}"))
+pub(crate) fn out_of_memory_fault(what: &str) -> CausedFault {
+    CausedFault::unavailable(format!("this node is temporarily out of memory for {what}"))
         .hint("try again with fewer or smaller concurrent requests, and read replies promptly")
 }
 
@@ -68,7 +68,7 @@ pub(crate) async fn call_within_budget<'a, R: Budgeted>(
         if is_counted { bytes } else { 0 }
     };
     let lost = |mut answer: NodeAnswer<R::Reply>, effect| {
-        answer.result = Err(Fault { effect, ..out_of_memory_fault("replies") });
+        answer.result = Err(CausedFault { effect, ..out_of_memory_fault("replies") });
         answer
     };
     let spec = request.spec();

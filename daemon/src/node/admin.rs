@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
 use dsync_core::doctor::{NodeReport, ProbeReport, ProbeRequest};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::node::same_node;
 use dsync_core::{Code, Effect};
@@ -47,7 +47,7 @@ impl NodeService {
                 let known = forwarder.address_of(&leader);
                 let mut sent =
                     forwarder.forward_request(&known, &head, request.clone(), until).await;
-                let unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
+                let unsent = |fault: &CausedFault| fault.retryable && fault.effect == Effect::None;
                 if leader.address != known && sent.as_ref().is_err_and(unsent) {
                     // The directory may have the address of an earlier process, or of another node
                     // with the same name, so try the address in the Raft membership.
@@ -90,7 +90,7 @@ impl NodeService {
     }
 
     /// Only nodes that this one knows: a request must not make it connect to other addresses.
-    pub(super) fn address_of_target(&self, target: &str) -> Result<String, Fault> {
+    pub(super) fn address_of_target(&self, target: &str) -> Result<String, CausedFault> {
         if let Some(entry) = self.parts.nodes.find(target) {
             return Ok(entry.address);
         }
@@ -100,7 +100,7 @@ impl NodeService {
             || {
                 let known = self.parts.nodes.list();
                 let names: Vec<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
-                Fault::new(
+                CausedFault::new(
                     Code::NotFound,
                     format!(
                         "{} does not know a node {target:?}; it knows {}",
@@ -125,7 +125,11 @@ impl NodeService {
         Some(node)
     }
 
-    async fn restore(&self, piece: backup::Upload, within: Duration) -> Result<AdminReply, Fault> {
+    async fn restore(
+        &self,
+        piece: backup::Upload,
+        within: Duration,
+    ) -> Result<AdminReply, CausedFault> {
         let (parts, done) = (&*self.parts, piece.done);
         let written = Box::pin(parts.storage.require_raft()?.write_backup(piece, within)).await?;
         if done && matches!(parts.role, RunningRole::Cache(_)) {
@@ -136,16 +140,16 @@ impl NodeService {
         Ok(AdminReply::Done(written))
     }
 
-    async fn replace(&self, node: String) -> Result<String, Fault> {
+    async fn replace(&self, node: String) -> Result<String, CausedFault> {
         let raft = self.parts.storage.require_raft()?;
         // Greet again, because the node's last greeting may predate the loss of its data.
         let (me, answers) = self.greet().await;
         raft.replace(&self.named(node), &me, &answers).await
     }
 
-    pub(super) fn security(&self) -> Result<&Arc<Security>, Fault> {
+    pub(super) fn security(&self) -> Result<&Arc<Security>, CausedFault> {
         self.parts.security.as_ref().ok_or_else(|| {
-            Fault::new(
+            CausedFault::new(
                 Code::Conflict,
                 format!("{} needs no tokens: it has no CLUSTER_SECRET", self.parts.me.name),
             )
@@ -153,7 +157,7 @@ impl NodeService {
         })
     }
 
-    async fn update_tokens(&self, list: String) -> Result<AdminReply, Fault> {
+    async fn update_tokens(&self, list: String) -> Result<AdminReply, CausedFault> {
         let may_create =
             self.parts.storage.format().is_none_or(|format| format.has(Rule::ClusterTokens));
         self.security()?.change_tokens(&list, may_create).await.map(AdminReply::Tokens)
@@ -174,7 +178,11 @@ impl NodeService {
     }
 
     #[expect(clippy::cognitive_complexity, reason = "a table with one arm for each request")]
-    async fn admin_here(&self, request: AdminRequest, until: Instant) -> Result<AdminReply, Fault> {
+    async fn admin_here(
+        &self,
+        request: AdminRequest,
+        until: Instant,
+    ) -> Result<AdminReply, CausedFault> {
         let parts = &*self.parts;
         let within = until.saturating_duration_since(Instant::now());
         let raft = || parts.storage.require_raft();

@@ -7,7 +7,7 @@ use dsync::api::{
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
 use dsync_core::spec::RequestKind;
 use dsync_core::{Code, Effect, queue};
@@ -201,17 +201,17 @@ fn warn_of_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>)
 }
 
 /// A node with a certificate can only make requests in its own name and role.
-fn vouch(call: &Call, node: &str, role: Role) -> Result<(), Fault> {
+fn vouch(call: &Call, node: &str, role: Role) -> Result<(), CausedFault> {
     let Some(member) = &call.caller.admission.member else { return Ok(()) };
     if member.node == node && member.role == role {
         return Ok(());
     }
     let text = format!("the certificate of {member} is not valid for the {role} node {node}");
-    Err(Fault::new(Code::Denied, text))
+    Err(CausedFault::new(Code::Denied, text))
 }
 
 impl PeerHandler for NodeService {
-    async fn hello(&self, call: Call, from: Hello) -> Result<Hello, Fault> {
+    async fn hello(&self, call: Call, from: Hello) -> Result<Hello, CausedFault> {
         from.check()?;
         vouch(&call, from.node.as_str(), from.role)?;
         self.parts.greeter.heard(&from);
@@ -224,7 +224,7 @@ impl PeerHandler for NodeService {
         Ok(me)
     }
 
-    async fn ends(&self, call: Call, exit: ExitReport) -> Result<(), Fault> {
+    async fn ends(&self, call: Call, exit: ExitReport) -> Result<(), CausedFault> {
         vouch(&call, dsync_core::name::Name::parse("NODE_ID", &exit.node)?.as_str(), exit.role)?;
         self.parts.greeter.ended(exit);
         Ok(())
@@ -235,7 +235,7 @@ impl PeerHandler for NodeService {
         call: Call,
         to: Destination,
         request: RaftCall,
-    ) -> Result<RaftReply, Fault> {
+    ) -> Result<RaftReply, CausedFault> {
         vouch(&call, &call.caller.id, self.parts.me.config.role)?;
         let by = call.caller.admission.member.as_ref().map(|member| member.node.as_str());
         Box::pin(self.parts.storage.require_raft()?.call(by, to, request)).await
@@ -246,13 +246,13 @@ impl PeerHandler for NodeService {
         call: Call,
         from: CacheSender,
         request: CacheCall,
-    ) -> Result<CacheAnswer, Fault> {
+    ) -> Result<CacheAnswer, CausedFault> {
         vouch(&call, from.node.as_str(), Role::Cache)?;
         if let RunningRole::Cache(role) = &self.parts.role {
             return Box::pin(role.asked(from, request, call.deadline)).await;
         }
         let text =
             format!("{} is not a cache node, but {} thinks it is", self.parts.me.name, from.node);
-        Err(Fault::new(Code::WrongRole, text))
+        Err(CausedFault::new(Code::WrongRole, text))
     }
 }

@@ -6,16 +6,16 @@ use dsync::api::{
 };
 use dsync_core::Code;
 use dsync_core::doctor::is_probe;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lock::EventKind;
 use dsync_core::queue::{Query, QueryResult};
 
 /// The error for a client that changes a queue or a key of the probes: they would take its jobs and overwrite its values.
-pub(super) fn reserved(mut names: impl Iterator<Item = impl AsRef<str>>) -> Option<Fault> {
+pub(super) fn reserved(mut names: impl Iterator<Item = impl AsRef<str>>) -> Option<CausedFault> {
     let name = names.find(|name| is_probe(name.as_ref()))?;
     let name = name.as_ref();
     let text = format!("the name {name} is reserved for `dsctl doctor`");
-    Some(Fault::new(Code::InvalidArgument, text).hint("use another name"))
+    Some(CausedFault::new(Code::InvalidArgument, text).hint("use another name"))
 }
 
 /// A request whose reply may show probes.

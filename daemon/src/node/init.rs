@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, RequestHeader, RoleRequest};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role, Standing};
 use dsync_core::raft::advertise::is_itself;
 use dsync_core::raft::founding::{self, Founders};
@@ -22,7 +22,7 @@ const FOUNDER_UPTIME_MIN: Duration = Duration::from_millis(3_500);
 
 impl NodeService {
     /// Asks the first founding member of each role to create that role's cluster.
-    pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, Fault> {
+    pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
         let (_, plan) = self.plan_founding().await?;
         let asked = plan.iter().map(|Founders { role, first, .. }| async {
             let (head, request) =
@@ -55,7 +55,7 @@ impl NodeService {
         &self,
         role: Role,
         until: Instant,
-    ) -> Result<AdminReply, Fault> {
+    ) -> Result<AdminReply, CausedFault> {
         tokio::time::sleep_until(self.parts.me.started + FOUNDER_UPTIME_MIN).await;
         let (me, plan) = self.plan_founding().await?;
         let is_mine = |founders: &Founders| {
@@ -63,7 +63,7 @@ impl NodeService {
                 && founders.first.hello.as_ref().is_ok_and(|first| is_itself(&me, first))
         };
         let Founders { first, others, .. } = plan.into_iter().find(is_mine).ok_or_else(|| {
-            Fault::new(
+            CausedFault::new(
                 Code::Conflict,
                 format!("the {role} nodes have changed while their cluster was being founded"),
             )
@@ -79,22 +79,23 @@ impl NodeService {
         let names: Vec<String> = founders.map(|hello| hello.node.to_string()).collect();
         let text = format!("founded the {role} cluster {cluster} with {}", names.join(", "));
         if !raft.has_leader() {
-            let fault = Fault::new(Code::Timeout, format!("{text}, but it has no leader yet"));
+            let fault =
+                CausedFault::new(Code::Timeout, format!("{text}, but it has no leader yet"));
             let hint = "do not initialize the cluster again; run `dsctl doctor cluster health` to \
                         check that the nodes can reach each other";
-            return Err(Fault { effect: Effect::Done, retryable: false, ..fault.hint(hint) });
+            return Err(CausedFault { effect: Effect::Done, retryable: false, ..fault.hint(hint) });
         }
         Ok(AdminReply::Done(text))
     }
 
-    async fn plan_founding(&self) -> Result<(Hello, Vec<Founders>), Fault> {
+    async fn plan_founding(&self) -> Result<(Hello, Vec<Founders>), CausedFault> {
         let (parts, me) = (&*self.parts, self.hello_of_mine().await);
         if !parts.me.config.joins() {
             let text = format!(
                 "{} has no JOIN: its cluster forms automatically from PEER_ADDRESSES",
                 me.node
             );
-            return Err(Fault::new(Code::Conflict, text)
+            return Err(CausedFault::new(Code::Conflict, text)
                 .hint("`dsctl cluster status` shows whether the cluster has formed"));
         }
         let answers =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, LOGS_WAIT_MAX_MS, LogPage, NodeAnswer, RequestHeader};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use tokio::time::Instant;
 
 use super::NodeService;
@@ -37,7 +37,7 @@ impl NodeService {
             answer = self.serve_admin(head, request, until) => answer,
             () = self.parts.stop.cancelled(), if elsewhere => {
                 let text = format!("{} is stopping", self.parts.me.name);
-                self.parts.forwarder.answer(Err(Fault::unavailable(text)))
+                self.parts.forwarder.answer(Err(CausedFault::unavailable(text)))
             }
         }
     }

@@ -4,7 +4,7 @@ use dsync::api::{AdminReply, Setting};
 use dsync_core::Code;
 use dsync_core::config::Address;
 use dsync_core::doctor::{Condition, ExitReport, Explanation, Fix, PEERS_IN_FORCE, Problem};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::Hello;
 use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
 use dsync_core::raft::change::MemberRequest;
@@ -21,7 +21,10 @@ const REMOVED_MAX: usize = 32;
 
 impl NodeService {
     /// Answers a request about the members, at the leader.
-    pub(super) async fn change_members(&self, request: MemberRequest) -> Result<AdminReply, Fault> {
+    pub(super) async fn change_members(
+        &self,
+        request: MemberRequest,
+    ) -> Result<AdminReply, CausedFault> {
         let (storage, greeter) = (&self.parts.storage, &self.parts.greeter);
         let (me, peers) = match &request {
             // A newcomer may have greeted only a follower so far.
@@ -34,7 +37,7 @@ impl NodeService {
             MemberRequest::Add(nodes) | MemberRequest::Remove(nodes)
                 if !(1..=NODES_MAX).contains(&nodes.len()) =>
             {
-                return Err(Fault::new(
+                return Err(CausedFault::new(
                     Code::InvalidArgument,
                     format!("specify 1 to {NODES_MAX} nodes"),
                 ));
@@ -69,7 +72,7 @@ impl NodeService {
     /// Greets a node that is to be added. Normally the node must be in the directory. With `JOIN`,
     /// whose machines may all be gone, any address is tried, but the error does not reveal what
     /// else listens there.
-    async fn greet_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, Fault> {
+    async fn greet_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, CausedFault> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
         if let Some(entry) = parts.nodes.find(given) {
             return Ok(parts.greeter.meet(&entry.address, me).await);
@@ -94,7 +97,7 @@ impl NodeService {
             format!("known nodes that are not members: {}", waiting.join(", "))
         };
         let text = format!("no node {given:?} has contacted the {} nodes", config.role);
-        Err(Fault::new(Code::NotFound, text).hint(hint))
+        Err(CausedFault::new(Code::NotFound, text).hint(hint))
     }
 
     /// Returns the addresses of the other members if the configuration does not determine them,

@@ -9,7 +9,7 @@ use dsync::api::{
 use dsync::net::Net;
 use dsync_core::Code;
 use dsync_core::config::NodeConfig;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Hello, Role};
 use dsync_core::raft::formation;
@@ -202,7 +202,7 @@ impl NodeService {
         until: Instant,
     ) -> NodeAnswer<LockReply> {
         if head.target.is_some() {
-            return self.parts.forwarder.answer(Err(Fault::new(
+            return self.parts.forwarder.answer(Err(CausedFault::new(
                 Code::InvalidArgument,
                 "lock requests always go to the leader: omit the target node",
             )));
@@ -221,7 +221,7 @@ impl NodeService {
         until: Instant,
     ) -> NodeAnswer<QueueReply> {
         if head.target.is_some() {
-            return self.parts.forwarder.answer(Err(Fault::new(
+            return self.parts.forwarder.answer(Err(CausedFault::new(
                 Code::InvalidArgument,
                 "queue requests always go to the node in charge: omit the target node",
             )));
@@ -245,7 +245,7 @@ impl NodeService {
     ) -> NodeAnswer<CacheReply> {
         if let Some(target) = head.target.as_deref() {
             if !is_about_one_node(&request) {
-                return self.parts.forwarder.answer(Err(Fault::new(
+                return self.parts.forwarder.answer(Err(CausedFault::new(
                     Code::InvalidArgument,
                     "any cache node serves any key: omit the target node",
                 )));
@@ -260,7 +260,7 @@ impl NodeService {
                 };
                 // A request about one node must fail fast if that node does not answer.
                 return sent.unwrap_or_else(|fault| {
-                    self.parts.forwarder.answer(Err(Fault { retryable: false, ..fault }))
+                    self.parts.forwarder.answer(Err(CausedFault { retryable: false, ..fault }))
                 });
             }
         }
@@ -269,7 +269,7 @@ impl NodeService {
         }
         if head.target.is_some() {
             let text = format!("{} is not a cache node", self.parts.me.name);
-            return self.parts.forwarder.answer(Err(Fault::new(Code::WrongRole, text)));
+            return self.parts.forwarder.answer(Err(CausedFault::new(Code::WrongRole, text)));
         }
         Box::pin(self.forward_to_role(Role::Cache, head, request, until)).await
     }

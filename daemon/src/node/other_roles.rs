@@ -7,7 +7,7 @@ use std::path::Path;
 use dsync::api::{AdminReply, NodeAnswer, RequestHeader, ServiceRequest};
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::Problem;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::node::{Clusters, Role, Route};
 use dsync_core::{Code, Effect};
@@ -125,13 +125,13 @@ impl NodeService {
 
     /// Builds the error for a request that reached no node of `role`. `last` is the error of the
     /// last attempt, if any.
-    fn unreachable_role_fault(&self, role: Role, last: Option<Fault>) -> Fault {
+    fn unreachable_role_fault(&self, role: Role, last: Option<CausedFault>) -> CausedFault {
         let (me, config, nodes) = (&self.parts.me.name, &self.parts.me.config, &self.parts.nodes);
         if let Some(Problem { what, .. }) =
             nodes.clusters(|all, now| all.multiple_clusters_problem(now, role, None))
         {
             let fix = what.fix.unwrap_or_default();
-            return Fault::unavailable(format!(
+            return CausedFault::unavailable(format!(
                 "{me} cannot forward {role} requests: {}",
                 what.summary
             ))
@@ -141,7 +141,7 @@ impl NodeService {
             return last;
         }
         if let Some(cluster) = nodes.clusters(|all, _| all.served(role)) {
-            return Fault::unavailable(format!(
+            return CausedFault::unavailable(format!(
                 "{me} does not know any voter of its {role} cluster {cluster}"
             ));
         }
@@ -154,21 +154,21 @@ impl NodeService {
             let text = format!("{me} is a {own} node and has no address of a {role} node");
             let hint =
                 format!("add a {role} node to its {key}, or use a {role} node as the endpoint");
-            return Fault::new(Code::WrongRole, text).hint(hint);
+            return CausedFault::new(Code::WrongRole, text).hint(hint);
         }
-        Fault::unavailable(format!(
+        CausedFault::unavailable(format!(
             "{me} has not connected to any {role} node yet; it tries {}",
             tried.join(", ")
         ))
     }
 
     /// Switches this node to forward `role` requests to the only running cluster of that role.
-    pub(super) async fn accept_cluster(&self, role: Role) -> Result<AdminReply, Fault> {
+    pub(super) async fn accept_cluster(&self, role: Role) -> Result<AdminReply, CausedFault> {
         let parts = &*self.parts;
         if role == parts.me.config.role {
             let text =
                 format!("{} is a {role} node itself, and never changes its cluster", parts.me.name);
-            return Err(Fault::new(Code::WrongRole, text));
+            return Err(CausedFault::new(Code::WrongRole, text));
         }
         // Greet the nodes again, so that one that has just stopped does not count as running.
         let (me, heard) = (self.hello_of_mine().await, parts.nodes.running(role));
@@ -183,7 +183,7 @@ impl NodeService {
             all.accept(now, role)
         })?;
         self.update_served_clusters().map_err(|error| {
-            Fault::new(
+            CausedFault::new(
                 Code::Internal,
                 format!("cannot save the accepted cluster in DATA_DIR: {error}"),
             )

@@ -13,7 +13,7 @@ use dsync::api::{
 use dsync_core::Code;
 use dsync_core::cache::op::{self, Action, Condition, Value, no_room};
 use dsync_core::doctor::PROBE_NAME;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lock::{self, Acquire, LockSpec, Mode, NewSession, Request, RequestKey, Requester};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
@@ -44,7 +44,7 @@ struct Probe<'a> {
 
 impl NodeService {
     /// Uses a role through this node.
-    pub(super) async fn probe(&self, role: Role, within: Duration) -> Result<(), Fault> {
+    pub(super) async fn probe(&self, role: Role, within: Duration) -> Result<(), CausedFault> {
         let (begun, within) = (Instant::now(), within.min(LONGEST));
         let name = Name::parse("name", PROBE_NAME)?;
         let probe = Probe { node: self, name, begun, until: begun + within };
@@ -57,13 +57,13 @@ impl NodeService {
             }
         };
         // A little later than the requests themselves, whose own errors tell more.
-        let late = |_| Fault::unknown(format!("no answer within {} ms", within.as_millis()));
+        let late = |_| CausedFault::unknown(format!("no answer within {} ms", within.as_millis()));
         tokio::time::timeout(within + PAUSE, done).await.map_err(late)?
     }
 }
 
-fn refused(what: impl std::fmt::Debug) -> Fault {
-    Fault::new(Code::Internal, format!("unexpected answer: {what:?}"))
+fn refused(what: impl std::fmt::Debug) -> CausedFault {
+    CausedFault::new(Code::Internal, format!("unexpected answer: {what:?}"))
 }
 
 impl Probe<'_> {
@@ -71,7 +71,7 @@ impl Probe<'_> {
     async fn ask<T, F: Future<Output = NodeAnswer<T>>>(
         &self,
         send: impl Fn(RequestHeader) -> F,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, CausedFault> {
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
         let last = self.until.min(self.begun + PATIENCE);
         loop {
@@ -85,7 +85,7 @@ impl Probe<'_> {
     }
 
     /// Sends a read to the nodes of another role. Whatever they answer, they were reached: their own probes tell more.
-    async fn forward(&self, role: Role) -> Result<(), Fault> {
+    async fn forward(&self, role: Role) -> Result<(), CausedFault> {
         fn reached<T>(answer: NodeAnswer<T>, me: &Name) -> NodeAnswer<()> {
             let NodeAnswer { served_by, address, result, .. } = answer;
             let result = if served_by == me.as_str() { result.map(drop) } else { Ok(()) };
@@ -110,7 +110,7 @@ impl Probe<'_> {
         self.ask(send).await
     }
 
-    async fn lock_command(&self, command: lock::Command) -> Result<lock::Outcome, Fault> {
+    async fn lock_command(&self, command: lock::Command) -> Result<lock::Outcome, CausedFault> {
         let send = |head: RequestHeader| {
             let key = RequestKey::Detached(head.request_id);
             let request = Request { key, first_outstanding: 0, command: command.clone() };
@@ -118,14 +118,14 @@ impl Probe<'_> {
         };
         match self.ask(send).await? {
             LockReply::Outcome(lock::Outcome::LimitReached(why)) => {
-                Err(Fault::new(Code::LimitReached, why))
+                Err(CausedFault::new(Code::LimitReached, why))
             }
             LockReply::Outcome(outcome) => Ok(outcome),
             other => Err(refused(other)),
         }
     }
 
-    async fn lock(&self) -> Result<(), Fault> {
+    async fn lock(&self) -> Result<(), CausedFault> {
         // Shared, because the probes of all nodes run at once.
         let wants = vec![LockSpec { lock: self.name.clone(), mode: Mode::Shared }];
         let session = NewSession { owner: self.name.clone(), meta: String::new(), ttl_ms: LIFE_MS };
@@ -143,21 +143,21 @@ impl Probe<'_> {
         Ok(())
     }
 
-    async fn queue_command(&self, command: queue::Command) -> Result<queue::Outcome, Fault> {
+    async fn queue_command(&self, command: queue::Command) -> Result<queue::Outcome, CausedFault> {
         let queue = self.name.clone();
         let request = &QueueRequest::Do { queue, command, wait_ms: 0, durability: None };
         let send =
             |head| async move { self.node.serve_queue(&head, request.clone(), self.until).await };
         match self.ask(send).await? {
             QueueReply::Outcome { outcome: queue::Outcome::LimitReached(why), .. } => {
-                Err(Fault::new(Code::LimitReached, why))
+                Err(CausedFault::new(Code::LimitReached, why))
             }
             QueueReply::Outcome { outcome, .. } => Ok(outcome),
             other => Err(refused(other)),
         }
     }
 
-    async fn queue(&self) -> Result<(), Fault> {
+    async fn queue(&self) -> Result<(), CausedFault> {
         let job = NewJob {
             id: JobId::random(rand::random()),
             payload: Vec::new(),
@@ -171,7 +171,7 @@ impl Probe<'_> {
         match self.queue_command(queue::Command::basic_push(vec![job])).await? {
             queue::Outcome::Pushed(all) => {
                 if let Some(Pushed::Refused(why)) = all.first() {
-                    return Err(Fault::new(Code::LimitReached, why));
+                    return Err(CausedFault::new(Code::LimitReached, why));
                 }
             }
             other => return Err(refused(other)),
@@ -197,7 +197,7 @@ impl Probe<'_> {
         Ok(())
     }
 
-    async fn cache_request(&self, request: &CacheRequest) -> Result<(), Fault> {
+    async fn cache_request(&self, request: &CacheRequest) -> Result<(), CausedFault> {
         let send = |head| async move {
             let mut answer = self.node.serve_cache(&head, request.clone(), self.until).await;
             if let Ok(CacheReply::Done(all)) = &answer.result
@@ -205,7 +205,7 @@ impl Probe<'_> {
             {
                 // The error of an individual change has no field for the cause, so look it up here.
                 let cause = self.node.parts.role.cache().and_then(CacheRole::store_failure);
-                answer.result = Err(Fault::join(fault.clone(), cause));
+                answer.result = Err(CausedFault::join(fault.clone(), cause));
             }
             answer
         };
@@ -213,14 +213,14 @@ impl Probe<'_> {
             && let Some(Ok(changed)) = all.first()
             && let op::Outcome::Full { used, limit } = changed.outcome
         {
-            let fault = Fault::new(Code::LimitReached, no_room(used, limit));
+            let fault = CausedFault::new(Code::LimitReached, no_room(used, limit));
             return Err(fault.hint("delete keys, let it evict (dsctl cache set-policy evict), or raise CACHE_MEMORY_BYTES on all cache nodes"));
         }
         Ok(())
     }
 
     /// One key for each node: on a common one they would wait for each other, and new ones would push out those of users.
-    async fn cache(&self) -> Result<(), Fault> {
+    async fn cache(&self) -> Result<(), CausedFault> {
         let key = Name::parse("key", &format!("{PROBE_NAME}/{}", self.node.parts().me.name))?;
         let (value, condition) = (Value::default(), Condition::Always);
         let set = Action::Set { value, condition, ttl_ms: Some(LIFE_MS) };

@@ -11,7 +11,7 @@ use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, Ra
 use dsync_core::Code;
 use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ impl Roles {
 
     /// Founds the cluster of each role that uses Raft. Roles that already have one are ignored if
     /// another role succeeds, so that a second run can complete a partial one.
-    async fn init(&self, until: Instant) -> Result<AdminReply, Fault> {
+    async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
         let on_raft = self.all().filter(|one| one.parts.storage.raft().is_some());
         let (mut done, mut failures) = (Vec::new(), Vec::new());
         for result in join_few(on_raft.map(|one| one.init(until))).await {
@@ -83,7 +83,7 @@ impl Roles {
         request: &AdminRequest,
         role: Option<Role>,
         until: Instant,
-    ) -> Option<Result<AdminReply, Fault>> {
+    ) -> Option<Result<AdminReply, CausedFault>> {
         Some(match request {
             AdminRequest::NodeInfo if role.is_none() => {
                 Ok(AdminReply::Node(Box::new(self.info().await)))
@@ -136,7 +136,7 @@ impl NodeHandler for Roles {
             && storage.cluster().borrow().is_none()
         {
             let text = format!("{} is not a member of a cache cluster yet", me.name);
-            return forwarder.answer(Err(Fault::unavailable(text)));
+            return forwarder.answer(Err(CausedFault::unavailable(text)));
         }
         NodeHandler::cache(service, call, head, request).await
     }
@@ -189,7 +189,7 @@ impl NodeHandler for Roles {
 }
 
 impl PeerHandler for Roles {
-    fn hello(&self, call: Call, from: Hello) -> impl Future<Output = Result<Hello, Fault>> {
+    fn hello(&self, call: Call, from: Hello) -> impl Future<Output = Result<Hello, CausedFault>> {
         self.service_for(call.caller.role).hello(call, from)
     }
 
@@ -198,7 +198,7 @@ impl PeerHandler for Roles {
         call: Call,
         to: Destination,
         request: RaftCall,
-    ) -> impl Future<Output = Result<RaftReply, Fault>> {
+    ) -> impl Future<Output = Result<RaftReply, CausedFault>> {
         self.service_for(call.caller.role).raft(call, to, request)
     }
 
@@ -207,15 +207,15 @@ impl PeerHandler for Roles {
         call: Call,
         from: CacheSender,
         request: CacheCall,
-    ) -> impl Future<Output = Result<CacheAnswer, Fault>> {
+    ) -> impl Future<Output = Result<CacheAnswer, CausedFault>> {
         PeerHandler::cache(self.service_for(call.caller.role), call, from, request)
     }
 
-    fn tokens(&self, news: TokenNews) -> Result<TokenNews, Fault> {
+    fn tokens(&self, news: TokenNews) -> Result<TokenNews, CausedFault> {
         self.service_for(None).security()?.merge_peer_tokens(&news)
     }
 
-    fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), Fault>> {
+    fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), CausedFault>> {
         self.service_for(call.caller.role).ends(call, exit)
     }
 }

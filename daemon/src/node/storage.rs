@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::doctor::Problem;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId};
 use dsync_core::raft::formation::PeerAnswer;
@@ -38,10 +38,13 @@ impl Storage {
     ///
     /// # Errors
     /// Returns `WrongRole` if the node uses Redis.
-    pub fn require_raft(&self) -> Result<&RaftGroup, Fault> {
+    pub fn require_raft(&self) -> Result<&RaftGroup, CausedFault> {
         self.raft().ok_or_else(|| {
-            Fault::new(Code::WrongRole, "this node keeps its state in Redis and has no Raft group")
-                .hint("ask a lock node, or a node with STORE=raft")
+            CausedFault::new(
+                Code::WrongRole,
+                "this node keeps its state in Redis and has no Raft group",
+            )
+            .hint("ask a lock node, or a node with STORE=raft")
         })
     }
 
@@ -144,7 +147,7 @@ impl Storage {
     ///
     /// # Errors
     /// Returns `Unavailable` if the store does not answer.
-    pub async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, Fault> {
+    pub async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, CausedFault> {
         match self {
             Self::Raft(group) => Ok(group.upgrade(heard)),
             Self::Redis(store) => Box::pin(store.upgrade(heard)).await,
@@ -155,7 +158,7 @@ impl Storage {
     ///
     /// # Errors
     /// Returns `Unavailable` if the change was not confirmed. The format may still become active.
-    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
+    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), CausedFault> {
         match self {
             Self::Raft(group) => Box::pin(group.set_format(format, within)).await,
             Self::Redis(store) => Box::pin(store.set_format(format, within)).await,

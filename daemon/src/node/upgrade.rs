@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync::api::AdminReply;
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::format::Format;
 
 use super::NodeService;
@@ -23,7 +23,7 @@ impl NodeService {
     }
 
     /// The formats that the nodes of this role support.
-    pub(super) async fn upgrade(&self) -> Result<AdminReply, Fault> {
+    pub(super) async fn upgrade(&self) -> Result<AdminReply, CausedFault> {
         let parts = self.parts();
         let mut upgrade = parts.storage.upgrade(&parts.greeter).await?;
         if upgrade.check().is_err() {
@@ -39,7 +39,7 @@ impl NodeService {
     ///
     /// # Errors
     /// `Conflict`: some members have not announced it; the text lists them.
-    pub(super) async fn finish_upgrade(&self, within: Duration) -> Result<AdminReply, Fault> {
+    pub(super) async fn finish_upgrade(&self, within: Duration) -> Result<AdminReply, CausedFault> {
         // An old announcement may be wrong, because the node may have gone back to the earlier
         // version.
         self.greet().await;
@@ -58,7 +58,7 @@ impl NodeService {
 
 /// Adds to `fault` that the new format may still become active. An existing cause is preserved,
 /// because a gateway must still be able to see that this node is cut off.
-fn mark_format_in_doubt(fault: Fault) -> Fault {
+fn mark_format_in_doubt(fault: CausedFault) -> CausedFault {
     let fault = fault.hint(Cause::FormatInDoubt.to_string());
     if fault.cause.is_some() { fault } else { fault.because(Cause::FormatInDoubt) }
 }

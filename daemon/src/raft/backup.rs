@@ -13,7 +13,7 @@ use bytes::Bytes;
 use dsync::api::AdminReply;
 use dsync::backup::{FORMAT, HEADER_MAX, Header};
 use dsync_core::Code;
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
 use dsync_core::tunable_limit::TunableLimit;
@@ -56,21 +56,21 @@ pub struct Transfers {
     into: TransferSlots<Chunks>,
 }
 
-fn not_done(error: &ProposeError) -> Fault {
+fn not_done(error: &ProposeError) -> CausedFault {
     match error {
-        ProposeError::Refused(why) => Fault::new(Code::InvalidArgument, why.clone()),
+        ProposeError::Refused(why) => CausedFault::new(Code::InvalidArgument, why.clone()),
         ProposeError::NotLeader(_) | ProposeError::NoQuorum(_) | ProposeError::Stopped(_) => {
-            Fault::unavailable(error.to_string())
+            CausedFault::unavailable(error.to_string())
         }
     }
 }
 
 /// The last piece was not accepted yet, so the state is unchanged.
-fn interrupted(why: &str) -> Fault {
-    Fault::outage(Cause::RestoreInterrupted).detail(why).hint("run the command again")
+fn interrupted(why: &str) -> CausedFault {
+    CausedFault::outage(Cause::RestoreInterrupted).detail(why).hint("run the command again")
 }
 
-fn interrupted_by(error: &ProposeError) -> Fault {
+fn interrupted_by(error: &ProposeError) -> CausedFault {
     match error {
         ProposeError::NotLeader(_) => interrupted("the leader has changed"),
         ProposeError::Refused(why) | ProposeError::NoQuorum(why) | ProposeError::Stopped(why) => {
@@ -80,12 +80,12 @@ fn interrupted_by(error: &ProposeError) -> Fault {
 }
 
 /// The last piece may have replaced the state, although there was no answer.
-fn in_doubt(error: &ProposeError) -> Fault {
+fn in_doubt(error: &ProposeError) -> CausedFault {
     match error {
         ProposeError::NotLeader(_) | ProposeError::Stopped(_) => {
             let text =
                 format!("the state may have been restored, but the last step failed: {error}");
-            Fault { code: Code::Unavailable, ..Fault::unknown(text) }
+            CausedFault { code: Code::Unavailable, ..CausedFault::unknown(text) }
                 .hint("check the state; it is safe to restore again")
         }
         ProposeError::Refused(_) | ProposeError::NoQuorum(_) => not_done(error),
@@ -104,7 +104,7 @@ impl Transfers {
         id: u64,
         offset: u64,
         within: Duration,
-    ) -> Result<AdminReply, Fault> {
+    ) -> Result<AdminReply, CausedFault> {
         if id == 0 {
             // Take the slot first, because a backup uses space as soon as its encoding starts.
             let slot = self.out.take(rand::random::<u64>() | 1).await?;
@@ -112,8 +112,11 @@ impl Transfers {
         }
         let taken = self.out.with(id, |taken| Arc::clone(taken)).ok_or_else(|| {
             let why = "the node was restarted, or the download was idle for too long";
-            Fault::new(Code::Unavailable, format!("this node no longer has the backup: {why}"))
-                .hint("run the command again")
+            CausedFault::new(
+                Code::Unavailable,
+                format!("this node no longer has the backup: {why}"),
+            )
+            .hint("run the command again")
         })?;
         let reply = engine.run_blocking(move || taken.read_piece(id, offset)).await;
         let reply = reply.map_err(|error| failed(&error))??;
@@ -137,13 +140,13 @@ impl Transfers {
         role: Role,
         upload: Upload,
         within: Duration,
-    ) -> Result<String, Fault> {
+    ) -> Result<String, CausedFault> {
         let (id, is_first) = (upload.id, upload.offset == 0);
         let written = self.write_piece(engine, role, upload, within).await;
         written.map_err(|fault| {
             drop(self.into.end(id));
             // The pieces before it are gone, so it is useless to repeat this one.
-            Fault { retryable: fault.retryable && is_first, ..fault }
+            CausedFault { retryable: fault.retryable && is_first, ..fault }
         })
     }
 
@@ -153,7 +156,7 @@ impl Transfers {
         role: Role,
         upload: Upload,
         within: Duration,
-    ) -> Result<String, Fault> {
+    ) -> Result<String, CausedFault> {
         let (id, done, until) = (upload.id, upload.done, Instant::now() + within);
         if upload.offset == 0 {
             let slot = self.into.take_exclusive(id).await?;
@@ -179,7 +182,7 @@ impl Transfers {
     }
 
     /// Adds a piece; returns the size of all so far.
-    fn collect(&self, upload: Upload) -> Result<u64, Fault> {
+    fn collect(&self, upload: Upload) -> Result<u64, CausedFault> {
         let size = |pieces: &Chunks| u64::try_from(pieces.len()).unwrap_or(u64::MAX);
         let added = self.into.with(upload.id, |pieces| {
             let is_next = size(pieces) == upload.offset;
@@ -196,7 +199,7 @@ impl Transfers {
 
 /// Sends a state through the log; the last piece replaces that of all nodes. Returns how many
 /// locks, jobs or keys came back.
-async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u64, Fault> {
+async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u64, CausedFault> {
     if !engine.tells_format() {
         // The origin comes with it. Without that, a new cluster may take the backup for its own.
         before_the_end(until, engine.set_format(engine.format())).await?;
@@ -213,7 +216,7 @@ async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u6
         if done.is_some() {
             return tokio::time::timeout_at(until, engine.restore(piece))
                 .await
-                .map_err(|_| Fault::unknown("the restore did not finish in time"))?
+                .map_err(|_| CausedFault::unknown("the restore did not finish in time"))?
                 .map_err(|error| in_doubt(&error));
         }
         before_the_end(until, engine.restore(piece)).await?;
@@ -225,7 +228,7 @@ async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u6
 async fn before_the_end<T>(
     until: Instant,
     written: impl Future<Output = Result<T, ProposeError>>,
-) -> Result<T, Fault> {
+) -> Result<T, CausedFault> {
     tokio::time::timeout_at(until, written)
         .await
         .map_err(|_| interrupted("the quorum did not answer in time"))?
@@ -246,7 +249,7 @@ async fn take(
     role: Role,
     slot: TransferSlot<Arc<EncodedBackup>>,
     within: Duration,
-) -> Result<AdminReply, Fault> {
+) -> Result<AdminReply, CausedFault> {
     engine.catch_up(within.min(CONFIRMED_WITHIN)).await.map_err(|e| not_done(&e))?;
     let (index, t_ms, state) = engine.backup();
     let (backup, core) = (
@@ -257,7 +260,7 @@ async fn take(
     // slot stays taken until that ends, even if the client has gone.
     let encode = move || {
         let taken = EncodedBackup::new(&core, backup)?;
-        Ok::<_, Fault>((taken.read_piece(slot.id(), 0)?, slot, taken))
+        Ok::<_, CausedFault>((taken.read_piece(slot.id(), 0)?, slot, taken))
     };
     let (first, slot, taken) =
         engine.run_blocking(encode).await.map_err(|error| failed(&error))??;
@@ -265,8 +268,8 @@ async fn take(
     Ok(first)
 }
 
-fn failed(error: &std::io::Error) -> Fault {
-    Fault::new(Code::Internal, format!("backup: {error}"))
+fn failed(error: &std::io::Error) -> CausedFault {
+    CausedFault::new(Code::Internal, format!("backup: {error}"))
 }
 
 /// The state in a backup.
@@ -277,9 +280,9 @@ struct State {
 }
 
 /// Verifies a backup and returns its state.
-fn open(mut whole: Chunks, role: Role) -> Result<(Header, State), Fault> {
+fn open(mut whole: Chunks, role: Role) -> Result<(Header, State), CausedFault> {
     let bad = |why: &str| {
-        Fault::new(Code::InvalidArgument, format!("this backup cannot be restored: {why}"))
+        CausedFault::new(Code::InvalidArgument, format!("this backup cannot be restored: {why}"))
             .hint("use a file that `dsctl raft snapshot save` wrote")
     };
     let checksum = whole.take_end().map(u64::from_le_bytes);

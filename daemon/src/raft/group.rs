@@ -8,7 +8,7 @@ use dsync::api::{AdminReply, Probe, RaftStatus};
 use dsync::peer::{Destination, RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::doctor::Problem;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::change::MemberList;
@@ -153,8 +153,11 @@ impl RaftGroup {
     ///
     /// # Errors
     /// `Conflict` if a peer's format is too old, or the cluster id cannot be stored.
-    pub async fn found(&self, me: &Hello, others: &[PeerAnswer]) -> Result<ClusterId, Fault> {
-        self.members.initialize(me, others).await.map_err(|why| Fault::new(Code::Conflict, why))
+    pub async fn found(&self, me: &Hello, others: &[PeerAnswer]) -> Result<ClusterId, CausedFault> {
+        self.members
+            .initialize(me, others)
+            .await
+            .map_err(|why| CausedFault::new(Code::Conflict, why))
     }
 
     /// Returns the active format.
@@ -186,7 +189,7 @@ impl RaftGroup {
     ///
     /// # Errors
     /// The entry was not committed in time.
-    pub async fn probe(&self, within: Duration) -> Result<Probe, Fault> {
+    pub async fn probe(&self, within: Duration) -> Result<Probe, CausedFault> {
         status::probe(&self.engine, self.noop.clone(), within).await
     }
 
@@ -194,7 +197,7 @@ impl RaftGroup {
     ///
     /// # Errors
     /// Fails if `node` is not a voter, or does not take over in time.
-    pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, Fault> {
+    pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, CausedFault> {
         self.members.transfer(node, within).await
     }
 
@@ -207,7 +210,7 @@ impl RaftGroup {
         node: &str,
         me: &Hello,
         peers: &[PeerAnswer],
-    ) -> Result<String, Fault> {
+    ) -> Result<String, CausedFault> {
         self.members.replace_named(node, me, peers).await
     }
 
@@ -220,7 +223,7 @@ impl RaftGroup {
         wanted: Wanted<'_>,
         me: &Hello,
         peers: &[PeerAnswer],
-    ) -> Result<MemberList, Fault> {
+    ) -> Result<MemberList, CausedFault> {
         self.members.change(wanted, me, peers).await
     }
 
@@ -248,7 +251,7 @@ impl RaftGroup {
         id: u64,
         at: u64,
         within: Duration,
-    ) -> Result<AdminReply, Fault> {
+    ) -> Result<AdminReply, CausedFault> {
         self.backups.read(&self.engine, self.role, id, at, within).await
     }
 
@@ -256,7 +259,11 @@ impl RaftGroup {
     ///
     /// # Errors
     /// The piece or the whole backup is refused, or was not committed.
-    pub async fn write_backup(&self, piece: Upload, within: Duration) -> Result<String, Fault> {
+    pub async fn write_backup(
+        &self,
+        piece: Upload,
+        within: Duration,
+    ) -> Result<String, CausedFault> {
         self.backups.write(&self.engine, self.role, piece, within).await
     }
 
@@ -283,10 +290,10 @@ impl RaftGroup {
     ///
     /// # Errors
     /// `Unavailable`: it may still be activated.
-    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
+    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), CausedFault> {
         let done = tokio::time::timeout(within, self.engine.set_format(format)).await;
-        done.map_err(|_| Fault::unavailable("no quorum accepted the format in time"))?
-            .map_err(|error| Fault::unavailable(error.to_string()))
+        done.map_err(|_| CausedFault::unavailable("no quorum accepted the format in time"))?
+            .map_err(|error| CausedFault::unavailable(error.to_string()))
     }
 
     /// Handles a Raft call from a peer.
@@ -298,7 +305,7 @@ impl RaftGroup {
         by: Option<&str>,
         to: Destination,
         call: RaftCall,
-    ) -> Result<RaftReply, Fault> {
+    ) -> Result<RaftReply, CausedFault> {
         self.service.call(by, to, call).await
     }
 

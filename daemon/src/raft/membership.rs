@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::raft::formation::{self, Decision, PeerAnswer};
@@ -227,13 +227,16 @@ impl Members {
     }
 
     /// The voter with that name.
-    fn voter(&self, node: &str) -> Result<RaftId, Fault> {
+    fn voter(&self, node: &str) -> Result<RaftId, CausedFault> {
         let voters = self.voters();
         voters.iter().find(|(_, n)| n.node == node).map(|(id, _)| *id).ok_or_else(|| {
             // Sorted by name, because the order of raft ids is meaningless to users.
             let names: BTreeSet<&str> = voters.values().map(|n| n.node.as_str()).collect();
             let names = names.into_iter().collect::<Vec<_>>().join(", ");
-            Fault::new(Code::NotFound, format!("{node:?} is not a voter; the voters are {names}"))
+            CausedFault::new(
+                Code::NotFound,
+                format!("{node:?} is not a voter; the voters are {names}"),
+            )
         })
     }
 
@@ -241,7 +244,7 @@ impl Members {
     ///
     /// # Errors
     /// `NotFound`: no such voter; `Unavailable`: it did not become the leader in time.
-    pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, Fault> {
+    pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, CausedFault> {
         let to = self.voter(node)?;
         if self.engine.leader_time().is_some() && to == self.engine.transport().raft_id() {
             return Ok(format!("{node} leads"));
@@ -267,7 +270,7 @@ impl Members {
         to: RaftId,
         node: &str,
         within: Duration,
-    ) -> Result<String, Fault> {
+    ) -> Result<String, CausedFault> {
         self.can_take_over(to, node)?;
         let until = Instant::now() + within;
         let term = self.engine.metrics().current_term;
@@ -280,7 +283,7 @@ impl Members {
                 Some((_, winner)) if is_new_term => {
                     let text =
                         format!("{node} did not take over: {} was elected first", winner.node);
-                    return Err(Fault::unavailable(text).hint(format!(
+                    return Err(CausedFault::unavailable(text).hint(format!(
                         "`dsctl doctor cluster health` shows whether the disk of {node} is slow"
                     )));
                 }
@@ -288,7 +291,7 @@ impl Members {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Err(Fault::unavailable(format!(
+        Err(CausedFault::unavailable(format!(
             "{node} did not take over within {} ms",
             within.as_millis()
         )))
@@ -296,13 +299,13 @@ impl Members {
 
     /// Starts the transfer once the target has synced the whole log. The other voters campaign
     /// after one election timeout, which is too short for a slow sync.
-    async fn start_transfer(&self, to: RaftId) -> Result<(), Fault> {
+    async fn start_transfer(&self, to: RaftId) -> Result<(), CausedFault> {
         let _paused = self.engine.pause_proposals().await;
         while self.entries_behind(to).is_some_and(|behind| behind > 0) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         let started = self.engine.raft().trigger().transfer_leader(to).await;
-        started.map_err(|error| Fault::unavailable(error.to_string()))
+        started.map_err(|error| CausedFault::unavailable(error.to_string()))
     }
 
     /// Returns how many entries member `id` has not acknowledged, or `None` if this node is not the
@@ -328,15 +331,17 @@ impl Members {
 
     /// Refuses a transfer to a voter that could not take over soon, because no writes are possible
     /// until there is a new leader.
-    fn can_take_over(&self, to: RaftId, node: &str) -> Result<(), Fault> {
+    fn can_take_over(&self, to: RaftId, node: &str) -> Result<(), CausedFault> {
         let Some(behind) = self.entries_behind(to) else { return Ok(()) };
         if !self.answers(to) {
-            return Err(Fault::unavailable(format!("{node} does not answer; nothing was changed"))
-                .hint("start it, or name a node that `dsctl raft status` shows as reachable"));
+            return Err(CausedFault::unavailable(format!(
+                "{node} does not answer; nothing was changed"
+            ))
+            .hint("start it, or name a node that `dsctl raft status` shows as reachable"));
         }
         if behind > BEHIND_MAX {
             let text = format!("{node} is {behind} log entries behind; nothing was changed");
-            return Err(Fault::unavailable(text).hint("try again when it has caught up"));
+            return Err(CausedFault::unavailable(text).hint("try again when it has caught up"));
         }
         Ok(())
     }
@@ -347,7 +352,7 @@ impl Members {
         let Some((to, node)) = self.successor() else { return };
         let told = tokio::select! {
             told = self.transfer_now(to, &node, within) => told,
-            () = self.falls_silent(to) => Err(Fault::unavailable(format!(
+            () = self.falls_silent(to) => Err(CausedFault::unavailable(format!(
                 "{node} no longer answers"))),
         };
         match told {
@@ -387,8 +392,8 @@ impl Members {
     }
 }
 
-fn sync_timeout_error(node: &str) -> Fault {
-    Fault::unavailable(format!("{node} did not sync the log in time; nothing was changed"))
+fn sync_timeout_error(node: &str) -> CausedFault {
+    CausedFault::unavailable(format!("{node} did not sync the log in time; nothing was changed"))
         .hint("`dsctl doctor cluster health` shows whether its disk is slow")
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dsync::peer::{Destination, Membership, RaftCall, RaftReply};
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 use futures::future::{OptionFuture, join};
@@ -77,12 +77,12 @@ fn index_of(id: Option<&LogId>) -> u64 {
     id.map_or(0, LogId::index)
 }
 
-fn internal(error: impl std::fmt::Display) -> Fault {
-    Fault::unavailable(format!("raft: {error}"))
+fn internal(error: impl std::fmt::Display) -> CausedFault {
+    CausedFault::unavailable(format!("raft: {error}"))
 }
 
-fn unusable(error: impl std::fmt::Display) -> Fault {
-    Fault::new(Code::InvalidArgument, format!("invalid raft call: {error}"))
+fn unusable(error: impl std::fmt::Display) -> CausedFault {
+    CausedFault::new(Code::InvalidArgument, format!("invalid raft call: {error}"))
 }
 
 impl RaftService {
@@ -103,7 +103,7 @@ impl RaftService {
         by: Option<&str>,
         to: Destination,
         call: RaftCall,
-    ) -> Result<RaftReply, Fault> {
+    ) -> Result<RaftReply, CausedFault> {
         self.admit(to)?;
         self.vouch(by, to.from, &call)?;
         validate::check(&call, || self.engine.own_numbers()).map_err(unusable)?;
@@ -175,7 +175,7 @@ impl RaftService {
     async fn transfer(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
-    ) -> Result<RaftReply, Fault> {
+    ) -> Result<RaftReply, CausedFault> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         loop {
             let result = self.engine.raft().handle_transfer_leader(request.clone()).await;
@@ -191,7 +191,7 @@ impl RaftService {
 
     /// Refuses data that the disk cannot take now. The leader resends it after every timeout, and
     /// the copies would pile up here.
-    fn check_capacity(&self, call: &RaftCall) -> Result<(), Fault> {
+    fn check_capacity(&self, call: &RaftCall) -> Result<(), CausedFault> {
         let has_entries = matches!(call, RaftCall::Append { entries, .. } if !entries.is_empty());
         let starts_snapshot = matches!(call, RaftCall::Snapshot { offset: 0, .. });
         let log = self.engine.log();
@@ -207,7 +207,7 @@ impl RaftService {
     }
 
     /// Refuses a node that this one must not follow.
-    async fn check_sender(&self, from: u64, call: &RaftCall) -> Result<(), Fault> {
+    async fn check_sender(&self, from: u64, call: &RaftCall) -> Result<(), CausedFault> {
         if self.engine.transport().is_unfollowed(from) {
             return Err(internal(
                 "no node can connect to the sender: another leader must be elected",
@@ -227,21 +227,21 @@ impl RaftService {
     }
 
     /// Refuses calls for another destination; on first contact, adopts the id of the cluster.
-    fn admit(&self, to: Destination) -> Result<(), Fault> {
+    fn admit(&self, to: Destination) -> Result<(), CausedFault> {
         let transport = self.engine.transport();
         let me = transport.raft_id();
         if to.to != me {
             if is_same_name(to.to, me) {
                 transport.note_missed();
             }
-            return Err(Fault::new(
+            return Err(CausedFault::new(
                 Code::WrongCluster,
                 format!("raft call for {:016x}, this node is {me:016x}", to.to),
             ));
         }
         match transport.cluster() {
             Some(mine) if mine == to.cluster => Ok(()),
-            Some(mine) => Err(Fault::new(
+            Some(mine) => Err(CausedFault::new(
                 Code::WrongCluster,
                 format!("raft call of cluster {}, this node belongs to {mine}", to.cluster),
             )),
@@ -258,7 +258,7 @@ impl RaftService {
 
     /// Refuses calls in the name of another node: a call contains the vote of its sender, whose
     /// name must match its certificate.
-    fn vouch(&self, by: Option<&str>, from: u64, call: &RaftCall) -> Result<(), Fault> {
+    fn vouch(&self, by: Option<&str>, from: u64, call: &RaftCall) -> Result<(), CausedFault> {
         let vote = match call {
             RaftCall::Append { vote, .. }
             | RaftCall::Vote { vote, .. }
@@ -271,7 +271,7 @@ impl RaftService {
             | RaftCall::Roster(_)
             | RaftCall::Committed(_) => None,
         };
-        let denied = |why: String| Err(Fault::new(Code::Denied, why));
+        let denied = |why: String| Err(CausedFault::new(Code::Denied, why));
         if let Some(node) = vote.filter(|node| *node != from) {
             return denied(format!("raft node {from:016x} sent the vote of {node:016x}"));
         }
@@ -294,7 +294,11 @@ impl RaftService {
         }
     }
 
-    async fn vote(&self, request: VoteRequest<TypeConfig>, pre: bool) -> Result<RaftReply, Fault> {
+    async fn vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+        pre: bool,
+    ) -> Result<RaftReply, CausedFault> {
         let raft = self.engine.raft();
         let voted = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
         let voted = voted.map_err(internal)?;
@@ -310,7 +314,7 @@ impl RaftService {
         from: u64,
         time: (u64, u64),
         mut request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<RaftReply, Fault> {
+    ) -> Result<RaftReply, CausedFault> {
         let committed = index_of(request.leader_commit.as_ref());
         self.commits.limit(&mut request, || self.engine.extents().0.index);
         let (raft, vote) = (self.engine.raft(), request.vote);
@@ -341,7 +345,7 @@ impl RaftService {
     }
 
     /// Adds a piece; the last one installs the snapshot.
-    async fn receive(&self, from: u64, piece: Piece) -> Result<RaftReply, Fault> {
+    async fn receive(&self, from: u64, piece: Piece) -> Result<RaftReply, CausedFault> {
         let vote = vote_from_peer(&piece.vote).map_err(unusable)?;
         let last = piece.last.map(log_id_from_peer);
         let membership = membership_from_peer(&piece.membership).map_err(unusable)?;
@@ -353,7 +357,9 @@ impl RaftService {
             // The first bytes show whether this version can read the snapshot.
             check_format(piece.data.clone()).map_err(unusable)?;
             if self.engine.retry_at() {
-                return Err(Fault::unavailable("this node's disk has no space for a snapshot"));
+                return Err(CausedFault::unavailable(
+                    "this node's disk has no space for a snapshot",
+                ));
             }
             *incoming = None;
             None

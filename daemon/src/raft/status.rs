@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{Probe, RaftStatus, Replication};
 use dsync_core::Code;
 use dsync_core::doctor::{About, Explanation, Problem};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::released_texts::doctor::{LEADER_SILENT, MAJORITY_SILENT, NO_LEADER};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -189,12 +189,12 @@ pub async fn probe(
     engine: &Core,
     noop: Result<Vec<u8>, ProposeError>,
     within: Duration,
-) -> Result<Probe, Fault> {
+) -> Result<Probe, CausedFault> {
     let begun = Instant::now();
     let since = || micros(begun.elapsed());
     let (term, _) = engine
         .leader_time()
-        .ok_or_else(|| Fault::unavailable("this node is not the leader: ask the leader"))?;
+        .ok_or_else(|| CausedFault::unavailable("this node is not the leader: ask the leader"))?;
     let before = engine.metrics().last_log_index.unwrap_or(0);
     let index = before + 1;
     let mut flushed_us = None;
@@ -208,7 +208,7 @@ pub async fn probe(
         tokio::select! {
             biased;
             done = &mut proposed => {
-                done.map_err(|e| Fault { code: Code::Unavailable, ..Fault::unknown(e.to_string()) })?;
+                done.map_err(|e| CausedFault { code: Code::Unavailable, ..CausedFault::unknown(e.to_string()) })?;
                 break since();
             }
             _ = changes.changed() => {}
@@ -252,11 +252,11 @@ fn probe_timeout(
     flushed: Option<u64>,
     acked: &[(String, u64)],
     committed: Option<u64>,
-) -> Fault {
+) -> CausedFault {
     let stage = match (flushed, committed) {
         (None, _) => "not yet on the leader's own disk".to_owned(),
         (_, None) => format!("on the leader's disk, acknowledged by {} followers", acked.len()),
         (_, Some(_)) => "committed, not applied".to_owned(),
     };
-    Fault::unknown(format!("the probe at index {index} did not finish: {stage}"))
+    CausedFault::unknown(format!("the probe at index {index} did not finish: {stage}"))
 }

@@ -11,7 +11,7 @@ use dsync::peer::Destination;
 use dsync::preamble::Plane;
 use dsync_core::Code;
 use dsync_core::config::Timers;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::{ClusterId, RaftId};
 use dsync_core::vec_map::VecMap;
 use parking_lot::{Mutex, RwLock};
@@ -383,7 +383,7 @@ impl Transport {
     }
 
     /// Handles a refused call: perhaps the node at that address is not this member.
-    pub(super) fn refused(&self, id: RaftId, address: &str, fault: &Fault) -> String {
+    pub(super) fn refused(&self, id: RaftId, address: &str, fault: &CausedFault) -> String {
         if fault.code == Code::WrongCluster {
             self.wrong_addresses.lock().insert(id, address.to_owned());
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use tokio::time::Instant;
 
 use super::leader_route::{POLL_INTERVAL, others, ping_timeout};
@@ -17,9 +17,9 @@ use crate::raft::Core;
 use crate::task::join_few;
 
 /// Adds to a refusal that its node is cut off.
-pub(super) fn cut_off(node: &str, fault: Fault) -> Fault {
+pub(super) fn cut_off(node: &str, fault: CausedFault) -> CausedFault {
     let cause = Cause::CutOff { node: node.to_owned() };
-    Fault { message: format!("{fault}; {cause}"), ..fault }.because(cause)
+    CausedFault { message: format!("{fault}; {cause}"), ..fault }.because(cause)
 }
 
 /// Whether this node has lost its leader, and reaches too few members to elect one. Cheap to clone.

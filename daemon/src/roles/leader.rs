@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::NodeAnswer;
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::node::{RaftId, Role};
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
@@ -44,14 +44,15 @@ pub trait LeaderCall: Sync {
     }
 
     /// Serves it at this node, which is the leader.
-    fn here(&self, until: Instant) -> impl Future<Output = Result<Self::Reply, Fault>> + Send;
+    fn here(&self, until: Instant)
+    -> impl Future<Output = Result<Self::Reply, CausedFault>> + Send;
 
     /// Forwards it to the leader at this address.
     fn there(
         &self,
         address: &str,
         until: Instant,
-    ) -> impl Future<Output = Result<NodeAnswer<Self::Reply>, Fault>> + Send;
+    ) -> impl Future<Output = Result<NodeAnswer<Self::Reply>, CausedFault>> + Send;
 }
 
 /// Sends requests to the leader. Cheap to clone.
@@ -151,7 +152,7 @@ impl<M: Machine> LeaderClient<M> {
 
     async fn serve<C: LeaderCall>(&self, call: &C, mut until: Instant) -> NodeAnswer<C::Reply> {
         let mut last = None;
-        let or_no_leader = |last: Option<Fault>| last.unwrap_or_else(|| no_leader(self.role));
+        let or_no_leader = |last: Option<CausedFault>| last.unwrap_or_else(|| no_leader(self.role));
         let mut leadership = self.leadership.clone();
         // The directory may have the address of the leader's earlier process. Then the address in
         // the log is used.
@@ -234,7 +235,7 @@ impl<M: Machine> LeaderClient<M> {
         address: String,
         leadership: &mut watch::Receiver<Leadership>,
         until: Instant,
-    ) -> Result<NodeAnswer<C::Reply>, Fault> {
+    ) -> Result<NodeAnswer<C::Reply>, CausedFault> {
         let transport = self.engine.transport();
         let around = transport.relay_route_address(leader).filter(|_| !call.was_handed_on());
         let may_go_around = around.is_none() && !call.was_handed_on();
@@ -252,7 +253,7 @@ impl<M: Machine> LeaderClient<M> {
         };
         // The cache has connections of its own. If it cannot open one, old ones that still answer
         // pings must not hide it.
-        let is_unsent = |fault: &Fault| fault.retryable && fault.effect == Effect::None;
+        let is_unsent = |fault: &CausedFault| fault.retryable && fault.effect == Effect::None;
         if self.role == Role::Cache && told.as_ref().is_err_and(is_unsent) {
             self.forwarder.reconnect(&address);
         }
@@ -266,7 +267,7 @@ impl<M: Machine> LeaderClient<M> {
         call: &C,
         by: &str,
         until: Instant,
-    ) -> Result<NodeAnswer<C::Reply>, Fault> {
+    ) -> Result<NodeAnswer<C::Reply>, CausedFault> {
         let lost = async {
             while matches!(self.route(), Route::Through(now) if now == by) {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -315,9 +316,9 @@ impl<M: Machine> LeaderClient<M> {
         }
     }
 
-    fn alone(&self, age: Duration) -> Fault {
+    fn alone(&self, age: Duration) -> CausedFault {
         let (me, role) = (self.forwarder.node(), self.role);
-        Fault::unavailable(format!(
+        CausedFault::unavailable(format!(
             "{me} leads, but its last quorum acknowledgement is {} ms old",
             age.as_millis()
         ))
@@ -333,43 +334,46 @@ pub fn answer_by(until: Instant) -> Instant {
 }
 
 /// The fault for a proposal that was not executed, or may not have been.
-pub fn fault_of(error: ProposeError) -> Fault {
+pub fn fault_of(error: ProposeError) -> CausedFault {
     match error {
         // The entry may be in a deposed leader's log. The request key deduplicates a retry.
-        ProposeError::NotLeader(_) => Fault {
+        ProposeError::NotLeader(_) => CausedFault {
             code: Code::Unavailable,
-            ..Fault::unknown("the leader changed while the request was being processed")
+            ..CausedFault::unknown("the leader changed while the request was being processed")
         },
-        ProposeError::NoQuorum(why) => Fault::unavailable(format!("no quorum: {why}")),
-        ProposeError::Stopped(why) => Fault {
+        ProposeError::NoQuorum(why) => CausedFault::unavailable(format!("no quorum: {why}")),
+        ProposeError::Stopped(why) => CausedFault {
             code: Code::Unavailable,
-            ..Fault::unknown(format!("this node has stopped: {why}"))
+            ..CausedFault::unknown(format!("this node has stopped: {why}"))
         },
-        ProposeError::Refused(why) => Fault::new(Code::InvalidArgument, why),
+        ProposeError::Refused(why) => CausedFault::new(Code::InvalidArgument, why),
     }
 }
 
 /// The fault for a read, which has no effect in any case.
-pub fn read_fault(error: ProposeError) -> Fault {
-    Fault { effect: Effect::None, ..fault_of(error) }
+pub fn read_fault(error: ProposeError) -> CausedFault {
+    CausedFault { effect: Effect::None, ..fault_of(error) }
 }
 
 /// The fault while the node is stopping.
-pub fn stopping() -> Fault {
-    Fault::outage(Cause::Stopping)
+pub fn stopping() -> CausedFault {
+    CausedFault::outage(Cause::Stopping)
 }
 
 /// The fault while there is no leader.
-pub fn no_leader(role: Role) -> Fault {
-    Fault::outage(Cause::NoLeader { role }).hint(format!(
+pub fn no_leader(role: Role) -> CausedFault {
+    CausedFault::outage(Cause::NoLeader { role }).hint(format!(
         "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other, \
          and new nodes with JOIN need `dsctl cluster init`"
     ))
 }
 
 /// The fault for a request that is abandoned on one route to the leader, to try another.
-fn unanswered() -> Fault {
-    Fault { code: Code::Unavailable, ..Fault::unknown("the leader does not answer this node") }
+fn unanswered() -> CausedFault {
+    CausedFault {
+        code: Code::Unavailable,
+        ..CausedFault::unknown("the leader does not answer this node")
+    }
 }
 
 /// Whether the node that was asked is not the leader either.

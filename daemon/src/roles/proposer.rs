@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
 use dsync_core::lanes::{Lanes, OrderKey, Priority};
 use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
@@ -108,7 +108,7 @@ pub enum NotProposed {
     NotDone(#[from] ProposeError),
 }
 
-impl From<NotProposed> for Fault {
+impl From<NotProposed> for CausedFault {
     fn from(error: NotProposed) -> Self {
         match error {
             NotProposed::QueueFull => Self::unavailable(

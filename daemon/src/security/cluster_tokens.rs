@@ -9,7 +9,7 @@ use dsync::PeerConnection;
 use dsync::api::{TokenNews, TokenReport};
 use dsync_core::Code;
 use dsync_core::access::ClusterTokens;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 
 use super::Security;
 use crate::raft::fs::{Fs as _, RealFs, read_all, replace};
@@ -25,9 +25,10 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client waits for a newly started node to finish its first token exchange.
 const FIRST_EXCHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
-fn parse(list: &str) -> Result<ClusterTokens, Fault> {
-    ClusterTokens::parse(list)
-        .map_err(|why| Fault::new(Code::InvalidArgument, format!("invalid token list: {why}")))
+fn parse(list: &str) -> Result<ClusterTokens, CausedFault> {
+    ClusterTokens::parse(list).map_err(|why| {
+        CausedFault::new(Code::InvalidArgument, format!("invalid token list: {why}"))
+    })
 }
 
 impl Security {
@@ -75,15 +76,15 @@ impl Security {
         self: &Arc<Self>,
         list: &str,
         may_create: bool,
-    ) -> Result<TokenReport, Fault> {
+    ) -> Result<TokenReport, CausedFault> {
         let (more, (before, _)) = (parse(list)?, self.tokens.cluster_list());
         let after = before.merged(&more);
         if after.has_tokens_not_in(&before) && !may_create {
             let text = "cluster-wide tokens need format 4, but the upgrade is not finished";
-            return Err(Fault::new(Code::Incompatible, text)
+            return Err(CausedFault::new(Code::Incompatible, text)
                 .hint("run `dsctl cluster upgrade --finish` first, or use --file"));
         }
-        after.check(&before).map_err(|why| Fault::new(Code::LimitReached, why))?;
+        after.check(&before).map_err(|why| CausedFault::new(Code::LimitReached, why))?;
         self.tokens.merge(&more);
         // Skip the write for a plain listing. A node that cannot write must still list its tokens,
         // because otherwise none could be revoked.
@@ -100,7 +101,7 @@ impl Security {
     ///
     /// # Errors
     /// Fails if the other node's list is invalid.
-    pub fn merge_peer_tokens(&self, news: &TokenNews) -> Result<TokenNews, Fault> {
+    pub fn merge_peer_tokens(&self, news: &TokenNews) -> Result<TokenNews, CausedFault> {
         if !news.list.is_empty() {
             self.tokens.merge(&parse(&news.list)?);
         }
@@ -141,7 +142,7 @@ impl Security {
         }
     }
 
-    async fn store_tokens(self: &Arc<Self>) -> Result<(), Fault> {
+    async fn store_tokens(self: &Arc<Self>) -> Result<(), CausedFault> {
         // Use `try_lock`, because the lock is held while the file is being written.
         let is_stored = self.tokens.stored.try_lock().is_some_and(|stored| {
             stored.as_ref().is_none_or(|(_, digest)| *digest == self.tokens.cluster_list().1)
@@ -152,7 +153,10 @@ impl Security {
         let this = Arc::clone(self);
         let written = tokio::task::spawn_blocking(move || this.write_tokens()).await;
         written.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
-            Fault::new(Code::Internal, format!("cannot store the tokens in DATA_DIR: {error}"))
+            CausedFault::new(
+                Code::Internal,
+                format!("cannot store the tokens in DATA_DIR: {error}"),
+            )
         })
     }
 

@@ -16,7 +16,7 @@ use dsync::api::{
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::Hello;
 use tokio::time::Instant;
 
@@ -111,7 +111,11 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
 /// Answers requests of nodes. The rules of [`NodeHandler`] apply here too.
 pub trait PeerHandler: Clone + Send + Sync + 'static {
     /// Exchanges greetings.
-    fn hello(&self, call: Call, from: Hello) -> impl Future<Output = Result<Hello, Fault>> + Send;
+    fn hello(
+        &self,
+        call: Call,
+        from: Hello,
+    ) -> impl Future<Output = Result<Hello, CausedFault>> + Send;
 
     /// A Raft call.
     fn raft(
@@ -119,7 +123,7 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
         call: Call,
         to: Destination,
         request: RaftCall,
-    ) -> impl Future<Output = Result<RaftReply, Fault>> + Send;
+    ) -> impl Future<Output = Result<RaftReply, CausedFault>> + Send;
 
     /// A call between cache nodes.
     fn cache(
@@ -127,18 +131,22 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
         call: Call,
         from: CacheSender,
         request: CacheCall,
-    ) -> impl Future<Output = Result<CacheAnswer, Fault>> + Send;
+    ) -> impl Future<Output = Result<CacheAnswer, CausedFault>> + Send;
 
     /// Handles another node's request to compare and exchange the cluster's access tokens.
     ///
     /// # Errors
     /// Fails if the other node's token list is invalid.
-    fn tokens(&self, news: TokenNews) -> Result<TokenNews, Fault> {
+    fn tokens(&self, news: TokenNews) -> Result<TokenNews, CausedFault> {
         Ok(TokenNews { list: String::new(), ..news })
     }
 
     /// Another node stops, and reports why.
-    fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), Fault>> + Send;
+    fn ends(
+        &self,
+        call: Call,
+        exit: ExitReport,
+    ) -> impl Future<Output = Result<(), CausedFault>> + Send;
 }
 
 /// The handlers for all kinds of connections.

@@ -18,7 +18,7 @@ use dsync::preamble::Plane;
 use dsync::transport::run_cooperatively;
 use dsync::transport::serve::{Answered, Service};
 use dsync_core::access::token_hint;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
@@ -67,7 +67,11 @@ impl Scope {
     }
 
     /// Refuses requests that the caller's role does not allow, and writes the audit log.
-    fn allow(&self, head: &RequestHeader, request: &impl ServiceRequest) -> Result<(), Fault> {
+    fn allow(
+        &self,
+        head: &RequestHeader,
+        request: &impl ServiceRequest,
+    ) -> Result<(), CausedFault> {
         let (has, needs) = (self.caller.admission.right, request.rules().needs);
         if has >= needs {
             // Forwarded requests were already logged by the first node.
@@ -81,7 +85,7 @@ impl Scope {
         count(&self.counters.denied);
         let text = format!("this needs a token with role {needs}; the token used has role {has}");
         let hint = token_hint(needs, self.caller.admission.prefixes.as_deref().unwrap_or_default());
-        Err(Fault::new(Code::Denied, text).hint(hint))
+        Err(CausedFault::new(Code::Denied, text).hint(hint))
     }
 
     pub(super) fn audit(&self, action: &str, request_id: Option<u128>) {
@@ -113,7 +117,7 @@ impl Scope {
         &self,
         request: &impl Serialize,
         work: usize,
-    ) -> Result<Option<Share>, Fault> {
+    ) -> Result<Option<Share>, CausedFault> {
         // A forwarded request was already charged by the node that first received it.
         if self.caller.plane != Plane::Client {
             return Ok(None);
@@ -138,7 +142,7 @@ impl Scope {
         what: &str,
         request_id: Option<u128>,
         handler: Pin<&mut impl Future<Output = T>>,
-        failed: impl FnOnce(Fault) -> T,
+        failed: impl FnOnce(CausedFault) -> T,
     ) -> T {
         count(&self.counters.requests);
         let _in_flight = [&self.counters.in_flight, &self.memory.in_flight].map(Gauge::up);
@@ -238,16 +242,16 @@ impl Scope {
         answer
     }
 
-    fn refuse<T>(&self, fault: Fault) -> NodeAnswer<T> {
+    fn refuse<T>(&self, fault: CausedFault) -> NodeAnswer<T> {
         NodeAnswer::new(self.identity.node.clone(), self.identity.address.clone(), Err(fault))
     }
 }
 
-fn panic_fault(what: &str, request: Option<&str>) -> Fault {
+fn panic_fault(what: &str, request: Option<&str>) -> CausedFault {
     let name = request.map(|id| format!(" (request {id})")).unwrap_or_default();
-    Fault {
+    CausedFault {
         effect: Effect::Unknown,
-        ..Fault::new(Code::Internal, format!("the node failed while processing {what}{name}"))
+        ..CausedFault::new(Code::Internal, format!("the node failed while processing {what}{name}"))
             .hint("this is a bug in dsync; the node's log has the details")
     }
 }

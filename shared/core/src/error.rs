@@ -1,4 +1,4 @@
-//! The internal error type, [`Fault`], which carries a machine-readable [`Cause`].
+//! The internal error type, [`CausedFault`], which carries a machine-readable [`Cause`].
 //!
 //! Code must branch on the cause, never on the message. No field can be added to the exported
 //! [`crate::Fault`], so library users and released peers receive errors without their cause. A
@@ -81,7 +81,7 @@ impl From<RedisFailure> for Cause {
 /// peers that can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
-pub struct Fault {
+pub struct CausedFault {
     /// Kind of the error.
     pub code: Code,
     /// A human-readable description, in one sentence.
@@ -98,7 +98,7 @@ pub struct Fault {
     pub cause: Option<Box<Cause>>,
 }
 
-impl Fault {
+impl CausedFault {
     /// Creates a permanent error for a request that had no effect.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         crate::Fault::new(code, message).into()
@@ -161,14 +161,14 @@ impl Fault {
     }
 }
 
-impl From<crate::Fault> for Fault {
+impl From<crate::Fault> for CausedFault {
     fn from(fault: crate::Fault) -> Self {
         Self::join(fault, None)
     }
 }
 
-impl From<Fault> for crate::Fault {
-    fn from(fault: Fault) -> Self {
+impl From<CausedFault> for crate::Fault {
+    fn from(fault: CausedFault) -> Self {
         fault.split().0
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::error::Fault;
+use crate::error::CausedFault;
 use crate::fault::Effect;
 
 /// A retry must be answered this long before the stored reply expires: it may still be in transit
@@ -14,7 +14,7 @@ const MARGIN: Duration = Duration::from_secs(2);
 pub struct UnknownOutcome {
     known_for: Duration,
     /// The first attempt that may have been executed: its time and its error.
-    first: Option<(Duration, Fault)>,
+    first: Option<(Duration, CausedFault)>,
 }
 
 impl UnknownOutcome {
@@ -24,7 +24,7 @@ impl UnknownOutcome {
     }
 
     /// Records a failed attempt.
-    pub fn add(&mut self, sent: Duration, fault: &Fault) {
+    pub fn add(&mut self, sent: Duration, fault: &CausedFault) {
         if fault.effect == Effect::Unknown {
             self.first.get_or_insert_with(|| (sent, fault.clone()));
         }
@@ -49,7 +49,7 @@ impl UnknownOutcome {
 
     /// Of the last error and the first uncertain one, returns the one that says more about the
     /// outcome.
-    pub fn worst(self, last: Fault) -> Fault {
+    pub fn worst(self, last: CausedFault) -> CausedFault {
         match self.first {
             Some((_, doubt)) if last.effect == Effect::None => doubt,
             _ => last,
@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn what_may_have_been_done_is_repeated_while_its_answer_is_known() {
-        let (unknown, away) = (Fault::unknown("no answer"), Fault::unavailable("it is away"));
+        let (unknown, away) =
+            (CausedFault::unknown("no answer"), CausedFault::unavailable("it is away"));
         let at = Duration::from_secs;
         let mut doubt = UnknownOutcome::new(at(5) + MARGIN);
         doubt.add(at(1), &away);

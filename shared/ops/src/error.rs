@@ -118,12 +118,12 @@ impl AsRef<Fault> for Error {
 
 impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {
-        error::Fault::from(fault).into()
+        error::CausedFault::from(fault).into()
     }
 }
 
-impl From<error::Fault> for Error {
-    fn from(fault: error::Fault) -> Self {
+impl From<error::CausedFault> for Error {
+    fn from(fault: error::CausedFault) -> Self {
         let (fault, cause) = fault.split();
         Self(Box::new(Details {
             fault,
@@ -137,7 +137,7 @@ impl From<error::Fault> for Error {
     }
 }
 
-impl From<Error> for error::Fault {
+impl From<Error> for error::CausedFault {
     fn from(error: Error) -> Self {
         let Details { fault, cause, .. } = error.into_details();
         Self::join(fault, cause)
@@ -170,7 +170,7 @@ impl Error {
 
     /// Creates an error from `cause`, using the text of the cause as the message.
     pub fn from_cause(code: Code, cause: Cause) -> Self {
-        error::Fault::new(code, cause.to_string()).because(cause).into()
+        error::CausedFault::new(code, cause.to_string()).because(cause).into()
     }
 
     /// Sets the [`Reason`] for the failure.

@@ -295,7 +295,7 @@ impl Client {
         &'a self,
         request: R,
         options: &CallOptions,
-    ) -> BoxFuture<'a, Result<NodeAnswer<R::Reply>, error::Fault>> {
+    ) -> BoxFuture<'a, Result<NodeAnswer<R::Reply>, error::CausedFault>> {
         self.run(request.mark_id_unique(), head(options), options.timeout).boxed()
     }
 
@@ -370,7 +370,7 @@ impl Client {
         request: R,
         head: RequestHeader,
         timeout: Duration,
-    ) -> Result<NodeAnswer<R::Reply>, error::Fault> {
+    ) -> Result<NodeAnswer<R::Reply>, error::CausedFault> {
         let mut trip = CallInProgress::new(self, &request, head, timeout);
         loop {
             if self.gives_up == GivesUp::IfAllFail
@@ -409,11 +409,11 @@ impl Client {
                 AttemptError::Connect(error) => trip.note(error),
                 AttemptError::Call(CallError::NotSent) => {}
                 AttemptError::Call(CallError::TooLarge(why)) => {
-                    return Err(error::Fault::new(Code::LimitReached, why)
+                    return Err(error::CausedFault::new(Code::LimitReached, why)
                         .hint("send a smaller value, or split the request"));
                 }
                 AttemptError::Call(CallError::Unreadable(why)) => {
-                    return Err(error::Fault::new(
+                    return Err(error::CausedFault::new(
                         Code::Incompatible,
                         format!("{}: {why}", link.address()),
                     )
@@ -430,7 +430,7 @@ impl Client {
     }
 }
 
-fn without_cause<T>(result: Result<NodeAnswer<T>, error::Fault>) -> Result<Answer<T>, Fault> {
+fn without_cause<T>(result: Result<NodeAnswer<T>, error::CausedFault>) -> Result<Answer<T>, Fault> {
     Ok(result?.into())
 }
 

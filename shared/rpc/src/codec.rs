@@ -7,7 +7,7 @@
 //!
 //! Both directions have a limit:
 //! - A request that is too large fails only for its caller, before anything is sent.
-//! - A reply that is too large is replaced by a [`Fault`], and the connection stays open.
+//! - A reply that is too large is replaced by a [`CausedFault`], and the connection stays open.
 //! - A frame that announces a larger size is an error before any of it is stored, and so is a frame
 //!   that cannot be decoded. But if at least its envelope can be decoded, only this request gets an
 //!   error: it may be a new request of a later version.
@@ -26,7 +26,7 @@ use std::io;
 use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut, BytesMut};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::released_texts::{self};
 use dsync_core::{Code, Effect};
@@ -141,16 +141,16 @@ impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
             };
         let fault = match written {
             Ok(()) => return Ok(()),
-            Err(PutError::TooLarge(size)) => Fault {
+            Err(PutError::TooLarge(size)) => CausedFault {
                 effect: Effect::Done,
-                ..Fault::new(
+                ..CausedFault::new(
                     Code::LimitReached,
                     format!("the reply has {size} bytes, the limit is {}", self.frame_max),
                 )
                 .hint("request fewer results: use a smaller limit or a longer prefix")
             },
             Err(PutError::Codec(error)) => {
-                Fault::new(Code::Internal, format!("the reply cannot be encoded: {error}"))
+                CausedFault::new(Code::Internal, format!("the reply cannot be encoded: {error}"))
             }
         };
         let message = item.message.map(|reply| reply.with_fault(fault));
@@ -274,7 +274,7 @@ fn reply_fields_mut<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut R
     response.message.as_mut().ok()?.fields_mut()
 }
 
-fn reply_fault_mut<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut Fault> {
+fn reply_fault_mut<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut CausedFault> {
     response.message.as_mut().ok()?.fault_mut()
 }
 

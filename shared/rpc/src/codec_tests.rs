@@ -176,7 +176,7 @@ fn frames_have_a_limit_at_its_border() {
 }
 
 /// The frame of an error, for a peer of that format.
-fn error_frame(fault: Fault, peer_format: Format) -> BytesMut {
+fn error_frame(fault: CausedFault, peer_format: Format) -> BytesMut {
     let answer = NodeAnswer::new("n1".into(), "a:1".into(), Err(fault));
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
     let mut bytes = BytesMut::new();
@@ -196,22 +196,25 @@ fn cut_off() -> Cause {
 
 #[test]
 fn a_cause_arrives_whatever_the_message_says() {
-    let frame =
-        error_frame(Fault::unavailable("any words").because(cut_off()), Rule::ErrorCauses.since());
+    let frame = error_frame(
+        CausedFault::unavailable("any words").because(cut_off()),
+        Rule::ErrorCauses.since(),
+    );
     assert!(frame.ends_with(&[1, 1, 5, 1, 1, 2, b'n', b'1']), "{frame:?}");
     assert_eq!(cause_in(frame, Rule::ErrorCauses.since()), Some(cut_off()));
 }
 
 #[test]
 fn only_the_texts_of_released_peers_are_read() {
-    let frame = error_frame(Fault::unavailable(cut_off().to_string()), Rule::ErrorCauses.since());
+    let frame =
+        error_frame(CausedFault::unavailable(cut_off().to_string()), Rule::ErrorCauses.since());
     assert_eq!(cause_in(frame.clone(), Rule::ErrorCauses.since()), None);
     assert_eq!(cause_in(frame, Format(3)), Some(cut_off()));
 }
 
 #[test]
 fn a_released_peer_gets_the_exported_answer_and_nothing_after_it() {
-    let fault = Fault::outage(cut_off());
+    let fault = CausedFault::outage(cut_off());
     let result = Err::<LockReply, _>(fault.clone().into());
     let answer = Answer { served_by: "n1".into(), address: "a:1".into(), result };
     // The id, `Ok`, and the variant `Lock`.
@@ -221,8 +224,8 @@ fn a_released_peer_gets_the_exported_answer_and_nothing_after_it() {
 
 #[test]
 fn a_cause_of_a_later_version_is_skipped() {
-    let mut body =
-        error_frame(Fault::unavailable("any words"), Rule::ErrorCauses.since()).split_off(HEADER);
+    let mut body = error_frame(CausedFault::unavailable("any words"), Rule::ErrorCauses.since())
+        .split_off(HEADER);
     // Two fields: a cause with the number 100, and one with the tag 2.
     body.extend_from_slice(&[2, 1, 2, 1, 100, 2, 1, 7]);
     assert_eq!(cause_in(framed(&body), Format(5)), None);

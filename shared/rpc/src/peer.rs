@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 #[cfg(doc)]
 use dsync_core::format::Rule;
 use dsync_core::name::Name;
@@ -29,19 +29,19 @@ pub use cache::{CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, Revok
 #[tarpc::service]
 pub trait Peer {
     /// Exchanges greetings. Any node answers any other node.
-    async fn hello(from: Hello) -> Result<Hello, Fault>;
+    async fn hello(from: Hello) -> Result<Hello, CausedFault>;
     /// A Raft call for one particular node.
-    async fn raft(to: Destination, call: RaftCall) -> Result<RaftReply, Fault>;
+    async fn raft(to: Destination, call: RaftCall) -> Result<RaftReply, CausedFault>;
     /// A call between cache nodes.
-    async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, Fault>;
+    async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, CausedFault>;
     /// Reports why a node stops or cannot start. Since [`Rule::ShutdownNotices`].
-    async fn ends(words: ShutdownReason) -> Result<(), Fault>;
+    async fn ends(words: ShutdownReason) -> Result<(), CausedFault>;
     /// Like `ends`, but reports the reason as structured data. Since format 4.
-    async fn exits(exit: ExitReport) -> Result<(), Fault>;
+    async fn exits(exit: ExitReport) -> Result<(), CausedFault>;
     /// Compares the cluster's access token list with the peer's copy. Since format 4.
-    async fn tokens(news: TokenNews) -> Result<TokenNews, Fault>;
+    async fn tokens(news: TokenNews) -> Result<TokenNews, CausedFault>;
     /// Returns the last key that a `SCAN` cursor has passed, if the receiver issued it. Since format 5.
-    async fn scan_cursor(cursor: u64) -> Result<Option<Key>, Fault>;
+    async fn scan_cursor(cursor: u64) -> Result<Option<Key>, CausedFault>;
 }
 
 impl PeerClient {

@@ -14,7 +14,7 @@ use dsync::api::{
 };
 use dsync::net::{Listener, Stream};
 use dsync_core::cache::op::{Outcome, Value};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
 use dsync_core::raft::LogPosition;
 use dsync_core::{Code, lock, queue};
@@ -37,12 +37,12 @@ impl Machines {
     }
 }
 
-fn answer<T>(result: Result<T, Fault>) -> NodeAnswer<T> {
+fn answer<T>(result: Result<T, CausedFault>) -> NodeAnswer<T> {
     NodeAnswer::new("node".to_owned(), String::new(), result)
 }
 
-fn refusal<T>() -> Result<T, Fault> {
-    Err(Fault::new(Code::NotFound, "not in this test"))
+fn refusal<T>() -> Result<T, CausedFault> {
+    Err(CausedFault::new(Code::NotFound, "not in this test"))
 }
 
 fn next(index: &mut u64) -> LogPosition {

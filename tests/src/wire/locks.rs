@@ -11,7 +11,7 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lock::{
     Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey, SessionId, Token,
 };
@@ -271,7 +271,7 @@ impl Locks {
         tokio::time::timeout(Duration::from_secs(30), check).await.expect("not in 30 s");
     }
 
-    fn command(&self, request: &Request) -> Result<LockReply, Fault> {
+    fn command(&self, request: &Request) -> Result<LockReply, CausedFault> {
         let mut state = self.state.lock();
         let outcome = state.run(request);
         let lost = state.lose_replies > 0;
@@ -279,7 +279,7 @@ impl Locks {
         drop(state);
         self.changed.notify_waiters();
         if lost {
-            Err(Fault::unknown("the reply got lost"))
+            Err(CausedFault::unknown("the reply got lost"))
         } else {
             Ok(LockReply::Outcome(outcome))
         }
@@ -304,10 +304,10 @@ impl Locks {
         }
     }
 
-    fn keep_alive(&self, session: SessionId) -> Result<LockReply, Fault> {
+    fn keep_alive(&self, session: SessionId) -> Result<LockReply, CausedFault> {
         let mut state = self.state.lock();
         if !state.sessions.contains(&session) {
-            return Err(Fault::new(Code::SessionExpired, "the session is over"));
+            return Err(CausedFault::new(Code::SessionExpired, "the session is over"));
         }
         state.keep_alives += 1;
         // The whole lease: a client counts on no more than it has.
@@ -333,7 +333,7 @@ impl NodeHandler for Locks {
         let result = match request.encoded_for(dsync_core::format::Format::FIRST) {
             // As a node of the first format, which cannot read it.
             LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
-                Err(Fault::new(Code::Incompatible, "an unknown command"))
+                Err(CausedFault::new(Code::Incompatible, "an unknown command"))
             }
             LockRequest::Do(request) => self.command(&request),
             LockRequest::Await { key, wait_ms } => Ok(self.wait(key, wait_ms).await),
@@ -348,7 +348,7 @@ impl NodeHandler for Locks {
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
             | LockRequest::Holding { .. } => {
-                Err(Fault::new(Code::InvalidArgument, "not in this test"))
+                Err(CausedFault::new(Code::InvalidArgument, "not in this test"))
             }
         };
         NodeAnswer::new("node-1".into(), String::new(), result)
@@ -360,12 +360,12 @@ impl NodeHandler for Locks {
     }
 
     async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> NodeAnswer<QueueReply> {
-        let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
+        let result = Err(CausedFault::new(Code::InvalidArgument, "not in this test"));
         NodeAnswer::new("node-1".into(), String::new(), result)
     }
 
     async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> NodeAnswer<CacheReply> {
-        let result = Err(Fault::new(Code::InvalidArgument, "not in this test"));
+        let result = Err(CausedFault::new(Code::InvalidArgument, "not in this test"));
         NodeAnswer::new("node-1".into(), String::new(), result)
     }
 }

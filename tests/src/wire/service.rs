@@ -14,7 +14,7 @@ use dsync::net::{Listener, Net, Network, TcpNetwork};
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lock::{LockView, Lookup, Outcome, Request, RequestKey, SessionId};
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, Role};
@@ -92,18 +92,18 @@ impl Service {
         }
     }
 
-    fn answer<T>(&self, result: Result<T, Fault>) -> NodeAnswer<T> {
+    fn answer<T>(&self, result: Result<T, CausedFault>) -> NodeAnswer<T> {
         let (served_by, address) = self.who.lock().clone();
         NodeAnswer::new(served_by, address, result)
     }
 
-    async fn decide(&self, request: LockRequest) -> Result<LockReply, Fault> {
+    async fn decide(&self, request: LockRequest) -> Result<LockReply, CausedFault> {
         match request {
             LockRequest::Get { lock } if lock.as_str() == "panic" => {
                 std::panic::panic_any("a test asked for it")
             }
             LockRequest::Get { lock } if lock.as_str() == "unavailable" => {
-                Err(Fault::unavailable("no leader"))
+                Err(CausedFault::unavailable("no leader"))
             }
             LockRequest::Get { .. } => Ok(LockReply::Lock(None)),
             LockRequest::Await { wait_ms, .. } => {
@@ -139,7 +139,7 @@ impl Service {
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
             | LockRequest::Holding { .. } => {
-                Err(Fault::new(Code::InvalidArgument, "not in this test"))
+                Err(CausedFault::new(Code::InvalidArgument, "not in this test"))
             }
         }
     }
@@ -165,11 +165,11 @@ impl NodeHandler for Service {
     }
 
     async fn queue(&self, _: Call, _: RequestHeader, _: QueueRequest) -> NodeAnswer<QueueReply> {
-        self.answer(Err(Fault::new(Code::InvalidArgument, "not in this test")))
+        self.answer(Err(CausedFault::new(Code::InvalidArgument, "not in this test")))
     }
 
     async fn cache(&self, _: Call, _: RequestHeader, _: CacheRequest) -> NodeAnswer<CacheReply> {
-        self.answer(Err(Fault::new(Code::InvalidArgument, "not in this test")))
+        self.answer(Err(CausedFault::new(Code::InvalidArgument, "not in this test")))
     }
 
     fn cache_at_once(
@@ -185,23 +185,31 @@ impl NodeHandler for Service {
 }
 
 impl PeerHandler for Service {
-    async fn hello(&self, _: Call, from: Hello) -> Result<Hello, Fault> {
+    async fn hello(&self, _: Call, from: Hello) -> Result<Hello, CausedFault> {
         Ok(from)
     }
 
-    async fn raft(&self, _: Call, to: Destination, _: RaftCall) -> Result<RaftReply, Fault> {
+    async fn raft(&self, _: Call, to: Destination, _: RaftCall) -> Result<RaftReply, CausedFault> {
         if to.to == 0 {
-            return Err(Fault { effect: Effect::None, ..Fault::new(Code::Conflict, "not me") });
+            return Err(CausedFault {
+                effect: Effect::None,
+                ..CausedFault::new(Code::Conflict, "not me")
+            });
         }
         Ok(RaftReply::Appended)
     }
 
-    async fn ends(&self, _: Call, _: ExitReport) -> Result<(), Fault> {
+    async fn ends(&self, _: Call, _: ExitReport) -> Result<(), CausedFault> {
         Ok(())
     }
 
-    async fn cache(&self, _: Call, _: CacheSender, _: CacheCall) -> Result<CacheAnswer, Fault> {
-        Err(Fault::new(Code::InvalidArgument, "not in this test"))
+    async fn cache(
+        &self,
+        _: Call,
+        _: CacheSender,
+        _: CacheCall,
+    ) -> Result<CacheAnswer, CausedFault> {
+        Err(CausedFault::new(Code::InvalidArgument, "not in this test"))
     }
 }
 

@@ -25,7 +25,7 @@ use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, VALUE_MAX, Va
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::Timers;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -101,7 +101,7 @@ async fn start(dir: &Path) -> Node {
     Node { backing, group, engine }
 }
 
-async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Fault> {
+async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, CausedFault> {
     backing.ask(&req, Instant::now() + Duration::from_secs(10)).await
 }
 

@@ -13,7 +13,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value};
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::{Redis as Config, Store};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::{Code, Effect};
 use dsync_tests::process::{Redis, RedisPlan};
 use tokio::time::Instant;
@@ -46,7 +46,7 @@ async fn backing(server: &Redis) -> (BackingStore, CancellationToken) {
     (BackingStore::Redis(RedisBacking::new(link).unwrap()), stop)
 }
 
-async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Fault> {
+async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, CausedFault> {
     backing.ask(&req, Instant::now() + Duration::from_secs(2)).await
 }
 
@@ -55,7 +55,7 @@ fn me() -> Member {
     Member { node, incarnation: 3, address, lease_ms: 2_000, writes_back: false }
 }
 
-async fn live(backing: &BackingStore, count: u64) -> Result<HeartbeatReply, Fault> {
+async fn live(backing: &BackingStore, count: u64) -> Result<HeartbeatReply, CausedFault> {
     let reply =
         ask(backing, StoreRequest::Live(HeartbeatRequest { member: me(), count, leaves: false }))
             .await?;
@@ -101,7 +101,7 @@ async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMu
     }
 }
 
-fn refused(reply: Result<StoreReply, Fault>, why: &str) {
+fn refused(reply: Result<StoreReply, CausedFault>, why: &str) {
     let fault = reply.unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None), "{fault:?}");
     assert!(fault.message.contains(why), "{fault:?}");

@@ -402,7 +402,8 @@ fn admin_replies() {
         AdminReply::Members(Box::new(golden_logs::members())),
         AdminReply::Report(Box::new(golden_logs::node_report())),
         AdminReply::RoleProbe(Box::new(ProbeReport::new(Some(
-            dsync_core::error::Fault::unavailable("m").because(dsync_core::error::Cause::Stopping),
+            dsync_core::error::CausedFault::unavailable("m")
+                .because(dsync_core::error::Cause::Stopping),
         )))),
         AdminReply::Tokens(TokenReport { list: "l".into(), accepted: "a".into() }),
     ];

@@ -46,7 +46,7 @@ use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::preamble::Refusal;
 use dsync::transport::serve::finish_within;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::{Code, Effect};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
@@ -137,7 +137,8 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> i
 /// gone, whose request must not be executed late.
 fn abandoned() -> Problem {
     let text = "the request was abandoned, because the client closed its side of the connection";
-    let fault = Fault { effect: Effect::Unknown, ..Fault::new(Code::InvalidArgument, text) };
+    let fault =
+        CausedFault { effect: Effect::Unknown, ..CausedFault::new(Code::InvalidArgument, text) };
     Problem::from(fault)
         .named(StatusCode::BAD_REQUEST, "connection_closed")
         .hint("keep the connection open until the response arrives")

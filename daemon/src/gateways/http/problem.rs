@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::{Code, Effect};
 use dsync_ops::batch::BatchItem;
 use dsync_ops::documents::ids::hex_id;
@@ -24,7 +24,7 @@ pub(super) struct Details {
     pub(super) status: StatusCode,
     /// The name of the error, which programs compare.
     pub(super) code: &'static str,
-    pub(super) fault: Fault,
+    pub(super) fault: CausedFault,
     /// Further fields.
     more: Map<String, Value>,
     /// For a 405: the methods that the path allows.
@@ -48,8 +48,8 @@ impl DerefMut for Problem {
 /// The result of a request.
 pub(super) type Result<T> = std::result::Result<T, Problem>;
 
-impl From<Fault> for Problem {
-    fn from(fault: Fault) -> Self {
+impl From<CausedFault> for Problem {
+    fn from(fault: CausedFault) -> Self {
         let (status, code) = named(fault.code);
         // 503 promises that nothing has happened; if the outcome is unknown, it is 504.
         let lost = fault.effect == Effect::Unknown && status == StatusCode::SERVICE_UNAVAILABLE;
@@ -60,14 +60,14 @@ impl From<Fault> for Problem {
 
 impl From<dsync_core::Fault> for Problem {
     fn from(fault: dsync_core::Fault) -> Self {
-        Fault::from(fault).into()
+        CausedFault::from(fault).into()
     }
 }
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let error = error.into_details();
-        let mut problem = Self::from(Fault::join(error.fault, error.cause));
+        let mut problem = Self::from(CausedFault::join(error.fault, error.cause));
         problem.more = error.fields;
         if let Some(hint) = error.http_hint {
             problem = problem.hint(hint);
@@ -155,7 +155,7 @@ const fn named(code: Code) -> (StatusCode, &'static str) {
 impl Problem {
     /// A failure of that kind.
     pub(super) fn new(code: Code, message: impl Into<String>) -> Self {
-        Fault::new(code, message).into()
+        CausedFault::new(code, message).into()
     }
 
     /// The request itself is wrong.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use dsync::codec::LONG;
 use dsync::transport::InboundBudget;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::{Code, Effect};
 use dsync_ops::Method;
 use dsync_ops::parameters::Given;
@@ -59,8 +59,8 @@ pub(super) async fn serve(
     let answered = AssertUnwindSafe(answer(state, progress, request, &mut id)).catch_unwind().await;
     let response = answered.unwrap_or_else(|_| {
         tracing::error!(request = format!("{id:032x}"), "answering an HTTP request panicked");
-        let fault = Fault::new(Code::Internal, "the node failed while answering the request");
-        Err(Fault { effect: Effect::Unknown, ..fault }.into())
+        let fault = CausedFault::new(Code::Internal, "the node failed while answering the request");
+        Err(CausedFault { effect: Effect::Unknown, ..fault }.into())
     });
     match response {
         Ok(Outgoing { response, endless: true, .. }) => {

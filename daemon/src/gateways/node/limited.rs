@@ -10,7 +10,7 @@ use dsync::api::{
     LockRequest, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::cache::Selector;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_ops::Served;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use super::{Dispatch, Node, own_sessions, redaction};
 use crate::inbound::replies::Budgeted;
 
 /// The result of a request.
-pub(super) type Asked<R> = Result<Served<<R as ServiceRequest>::Reply>, Fault>;
+pub(super) type Asked<R> = Result<Served<<R as ServiceRequest>::Reply>, CausedFault>;
 
 /// Finds the items of a listing in a reply, and whether more follow.
 type FindPage<Reply, T> = fn(&mut Reply) -> Option<(&mut Vec<T>, &mut bool)>;
@@ -86,7 +86,10 @@ impl Limited<'_> {
                 return Ok(served);
             }
         }
-        Err(Fault::new(dsync_core::Code::Denied, "this token has no access to the requested names"))
+        Err(CausedFault::new(
+            dsync_core::Code::Denied,
+            "this token has no access to the requested names",
+        ))
     }
 }
 

@@ -14,7 +14,7 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
     QueueReply, QueueRequest, RequestHeader,
 };
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::lock::SessionView;
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
@@ -105,14 +105,14 @@ impl Node {
     }
 
     /// Checks that the caller's token is for these names.
-    pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), Fault> {
+    pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), CausedFault> {
         match self.prefixes() {
             Some(prefixes) if !scope.is_within(prefixes) => {
                 self.authenticator.count_denied();
                 let names = prefixes.join(", ");
                 let text = format!("this token is only for names that begin with {names}");
                 let hint = "use a name with an allowed prefix, or a token that covers this name: `dsctl token create --help`";
-                Err(Fault::new(Code::Denied, text).hint(hint))
+                Err(CausedFault::new(Code::Denied, text).hint(hint))
             }
             Some(_) | None => Ok(()),
         }
@@ -124,7 +124,7 @@ impl Node {
         request: R,
         head: &RequestHeader,
         until: Instant,
-    ) -> Result<Served<R::Reply>, Fault> {
+    ) -> Result<Served<R::Reply>, CausedFault> {
         let Some(prefixes) = self.prefixes() else { return self.send(request, head, until).await };
         let limited = Limited { node: self, prefixes, head, until };
         Box::pin(limited.ask(request)).await
@@ -136,7 +136,7 @@ impl Node {
         request: R,
         head: &RequestHeader,
         mut until: Instant,
-    ) -> Result<Served<R::Reply>, Fault> {
+    ) -> Result<Served<R::Reply>, CausedFault> {
         let (begun, mut doubt) = (Instant::now(), UnknownOutcome::new(request.rules().known_for()));
         loop {
             let sent = begun.elapsed();

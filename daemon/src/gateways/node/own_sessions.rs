@@ -6,7 +6,7 @@
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lock::{
     Acquire, Command, Holder, Lookup, Outcome, Policy, Request, RequestKey, SessionId, Token,
 };
@@ -33,7 +33,7 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
         LockRequest::KeepAlive { session }
             if opener(limited, *session).await? != Opener::Caller =>
         {
-            return Err(Fault::new(
+            return Err(CausedFault::new(
                 Code::SessionExpired,
                 format!("session {} has ended", session.0),
             ));
@@ -96,7 +96,7 @@ async fn send_without_preempting_others(
 }
 
 /// The outcome of a command that must not be sent.
-async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outcome>, Fault> {
+async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outcome>, CausedFault> {
     let key = if let Command::Cancel { target } = request.command { target } else { request.key };
     if let RequestKey::Session { session, .. } = key {
         return Ok(match opener(limited, session).await? {
@@ -146,7 +146,7 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
             limited.node.authenticator.count_denied();
             let text =
                 format!("{lock} was acquired by another client, whose lease may cover other names");
-            Err(Fault::new(Code::Denied, text)
+            Err(CausedFault::new(Code::Denied, text)
                 .hint("a token with a prefix can do this only with locks that it has acquired"))
         }
         // A repetition gets its first answer, although the grant has ended or has a new token since.
@@ -156,7 +156,7 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
 }
 
 /// How the wait of a session that is over has ended. Nobody knows any more whose it was, so no names are left.
-async fn ending(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome>, Fault> {
+async fn ending(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome>, CausedFault> {
     let Lookup::Done(outcome) = lookup(limited, key).await? else { return Ok(None) };
     Ok(if matches!(outcome, Outcome::Timeout | Outcome::Cancelled) {
         Some(outcome)
@@ -168,7 +168,7 @@ async fn ending(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome
     })
 }
 
-async fn opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, Fault> {
+async fn opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, CausedFault> {
     let request = LockRequest::Sessions { after: SessionId(id.0.saturating_sub(1)), limit: 1 };
     let Served { reply, by } = limited.send(request).await?;
     let LockReply::Sessions { items, .. } = reply else { return Err(unexpected(&by)) };
@@ -179,23 +179,27 @@ async fn opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, Fault> {
     })
 }
 
-async fn holder(limited: &Limited<'_>, lock: &Name, token: Token) -> Result<Option<Holder>, Fault> {
+async fn holder(
+    limited: &Limited<'_>,
+    lock: &Name,
+    token: Token,
+) -> Result<Option<Holder>, CausedFault> {
     let Served { reply, by } =
         limited.send(LockRequest::Validate { lock: lock.clone(), token }).await?;
     if let LockReply::Valid(holder) = reply { Ok(holder) } else { Err(unexpected(&by)) }
 }
 
-async fn lookup(limited: &Limited<'_>, key: RequestKey) -> Result<Lookup, Fault> {
+async fn lookup(limited: &Limited<'_>, key: RequestKey) -> Result<Lookup, CausedFault> {
     let Served { reply, by } = limited.send(LockRequest::Await { key, wait_ms: 0 }).await?;
     if let LockReply::Lookup(found) = reply { Ok(found) } else { Err(unexpected(&by)) }
 }
 
-async fn not_holder(limited: &Limited<'_>, lock: &Name) -> Result<Outcome, Fault> {
+async fn not_holder(limited: &Limited<'_>, lock: &Name) -> Result<Outcome, CausedFault> {
     let Served { reply, by } = limited.send(LockRequest::Get { lock: lock.clone() }).await?;
     let LockReply::Lock(view) = reply else { return Err(unexpected(&by)) };
     Ok(Outcome::NotHolder { current: view.map(|view| view.holders).unwrap_or_default() })
 }
 
-fn unexpected(served_by: &str) -> Fault {
+fn unexpected(served_by: &str) -> CausedFault {
     Error::unexpected(served_by).into()
 }

@@ -7,7 +7,7 @@ use dsync::api::{AdminReply, LockReply};
 use dsync_core::Code;
 use dsync_core::config::Key;
 use dsync_core::doctor::{Condition, Explanation, NodeReport, PEERS_IN_FORCE, Problem};
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
 
 use super::limited::Limited;
@@ -151,7 +151,7 @@ fn of_problems(problems: &mut Vec<String>) {
 ///
 /// An outage error may contain the address of Redis or quote its reply, even if Redis is not the
 /// cause. The message is therefore replaced, and describes the cause only if that is harmless.
-pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
+pub(in crate::gateways) fn of_fault(fault: CausedFault) -> CausedFault {
     let may_name_redis =
         matches!(fault.cause(), Some(Cause::Redis(_) | Cause::PartlyInvalidated { .. }));
     if !may_name_redis && !matches!(fault.code, Code::Unavailable | Code::Internal) {
@@ -166,16 +166,21 @@ pub(in crate::gateways) fn of_fault(fault: Fault) -> Fault {
             | Cause::RestoreInterrupted
             | Cause::UnknownParameter { .. }
             | Cause::NoRoute { .. }),
-        ) => return Fault { message: cause.to_string(), hint: None, ..fault },
+        ) => return CausedFault { message: cause.to_string(), hint: None, ..fault },
         Some(Cause::Redis(_)) => "the store of this service has a problem",
         // The count refers to the caller's own keys, but the rest of the message may mention Redis.
         Some(cause @ Cause::PartlyInvalidated { .. }) => {
             let message = format!("{cause}: the rest could not be served; {ASK_WITHOUT_PREFIX}");
-            return Fault { message, hint: None, ..fault };
+            return CausedFault { message, hint: None, ..fault };
         }
         None => "the request could not be served",
     };
-    Fault { message: format!("{what}; {ASK_WITHOUT_PREFIX}"), hint: None, cause: None, ..fault }
+    CausedFault {
+        message: format!("{what}; {ASK_WITHOUT_PREFIX}"),
+        hint: None,
+        cause: None,
+        ..fault
+    }
 }
 
 #[cfg(test)]
@@ -186,22 +191,25 @@ mod tests {
 
     #[test]
     fn an_outage_loses_the_address_of_redis_whatever_its_words_and_its_cause() {
-        let plain = Fault::unavailable("r:1 is silent").hint("redis-cli -h r");
+        let plain = CausedFault::unavailable("r:1 is silent").hint("redis-cli -h r");
         let of_redis = plain.clone().because(KnownError::Silent.at("r:1"));
-        for fault in [plain.clone(), of_redis.clone(), Fault { code: Code::Timeout, ..of_redis }] {
+        for fault in
+            [plain.clone(), of_redis.clone(), CausedFault { code: Code::Timeout, ..of_redis }]
+        {
             let redacted = of_fault(fault);
             assert!(redacted.message.ends_with(ASK_WITHOUT_PREFIX), "{redacted}");
             assert!(!redacted.message.contains("r:1"), "{redacted}");
             assert_eq!((redacted.hint, redacted.cause), (None, None));
         }
-        assert_eq!(of_fault(plain.because(Cause::Stopping)), Fault::outage(Cause::Stopping));
+        assert_eq!(of_fault(plain.because(Cause::Stopping)), CausedFault::outage(Cause::Stopping));
     }
 
     #[test]
     fn an_invalidation_keeps_its_count_and_loses_the_rest() {
         let cause = Cause::PartlyInvalidated { deleted: 7 };
         for code in [Code::Unavailable, Code::Timeout] {
-            let redacted = of_fault(Fault { code, ..Fault::outage(cause.clone()).detail("r:1") });
+            let redacted =
+                of_fault(CausedFault { code, ..CausedFault::outage(cause.clone()).detail("r:1") });
             assert!(redacted.message.starts_with("7 keys were deleted, then: "), "{redacted}");
             assert!(!redacted.message.contains("r:1"), "{redacted}");
             assert_eq!(redacted.cause(), Some(&cause));
@@ -210,8 +218,8 @@ mod tests {
 
     #[test]
     fn a_name_hides_nothing() {
-        let cut_off = Fault::outage(Cause::CutOff { node: "sentinel-1".to_owned() });
-        let refusal = Fault::new(Code::NotOwner, "the lock \"Redis at r:1\" is held");
+        let cut_off = CausedFault::outage(Cause::CutOff { node: "sentinel-1".to_owned() });
+        let refusal = CausedFault::new(Code::NotOwner, "the lock \"Redis at r:1\" is held");
         for fault in [cut_off, refusal] {
             assert_eq!(of_fault(fault.clone()), fault);
         }

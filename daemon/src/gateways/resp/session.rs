@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dsync_core::Code;
 use dsync_core::access::Right;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::resp::batch::Batch;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
@@ -222,7 +222,7 @@ impl Session {
         }
         command.keys().try_for_each(|key| {
             let denied =
-                |fault: Fault| Failure::Denied(format!("{}, not for {key}", fault.message));
+                |fault: CausedFault| Failure::Denied(format!("{}, not for {key}", fault.message));
             node.permit(&NameScope::All(key.as_str())).map_err(|fault| denied(fault).reply())
         })
     }

@@ -5,7 +5,7 @@ use std::io;
 use dsync::api::AdminReply;
 use dsync::backup::Header;
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::memory::Usage;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -77,7 +77,7 @@ pub(super) enum EncodedBackup {
 }
 
 impl EncodedBackup {
-    pub(super) fn new(engine: &Core, state: Encode) -> Result<Self, Fault> {
+    pub(super) fn new(engine: &Core, state: Encode) -> Result<Self, CausedFault> {
         let estimate = to_u64(engine.state_bytes());
         let backup = Frozen { meta: SnapshotMeta::default(), state, estimate };
         if let Ok(Ok(written)) = engine.write_backup_file(&backup) {
@@ -85,7 +85,7 @@ impl EncodedBackup {
         }
         if !fits_in_memory(engine.memory(), &backup.state).map_err(|error| failed(&error))? {
             let text = "the leader has neither enough disk space nor enough memory for a backup";
-            return Err(Fault::new(Code::LimitReached, text).hint(
+            return Err(CausedFault::new(Code::LimitReached, text).hint(
                 "free space on the disk of its DATA_DIR, or stop a node and use `--from DATA_DIR`",
             ));
         }
@@ -104,9 +104,9 @@ impl EncodedBackup {
     }
 
     /// Returns the reply that carries the piece at `offset` for transfer `id`.
-    pub(super) fn read_piece(&self, id: u64, offset: u64) -> Result<AdminReply, Fault> {
+    pub(super) fn read_piece(&self, id: u64, offset: u64) -> Result<AdminReply, CausedFault> {
         let past_end =
-            || Fault::new(Code::InvalidArgument, format!("offset {offset} is past the end"));
+            || CausedFault::new(Code::InvalidArgument, format!("offset {offset} is past the end"));
         let total = self.len();
         let left = total.checked_sub(offset).ok_or_else(past_end)?;
         let length = usize::try_from(left).map_or(PIECE, |left| left.min(PIECE));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -45,17 +45,18 @@ impl<T> Default for TransferSlots<T> {
 impl<T: Send + 'static> TransferSlots<T> {
     /// Takes a slot for the transfer with that id. If all are taken, waits until one is free, or
     /// its transfer has been idle for a few seconds.
-    pub(super) async fn take(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
-        let busy = || Fault::unavailable(format!("{SLOTS} backups are already being transferred"));
+    pub(super) async fn take(&self, id: u64) -> Result<TransferSlot<T>, CausedFault> {
+        let busy =
+            || CausedFault::unavailable(format!("{SLOTS} backups are already being transferred"));
         self.take_with_limit(SLOTS, id).await.ok_or_else(busy)
     }
 
     /// Like [`take`](Self::take), but allows only one transfer at a time. Restores use this,
     /// because memory and the log can each hold only one restore.
-    pub(super) async fn take_exclusive(&self, id: u64) -> Result<TransferSlot<T>, Fault> {
+    pub(super) async fn take_exclusive(&self, id: u64) -> Result<TransferSlot<T>, CausedFault> {
         self.take_with_limit(1, id)
             .await
-            .ok_or_else(|| Fault::unavailable("another restore is running"))
+            .ok_or_else(|| CausedFault::unavailable("another restore is running"))
     }
 
     async fn take_with_limit(&self, slots: usize, id: u64) -> Option<TransferSlot<T>> {

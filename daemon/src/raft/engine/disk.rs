@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dsync_core::Code;
 use dsync_core::doctor::Explanation;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::raft::disk_space::VoterDiskSpace;
 use dsync_core::vec_map::VecMap;
 use tokio::time::Instant;
@@ -54,7 +54,7 @@ impl Core {
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
-    pub fn check_room(&self) -> Result<(), Fault> {
+    pub fn check_room(&self) -> Result<(), CausedFault> {
         self.check_disks()?;
         self.check_memory()
     }
@@ -63,7 +63,7 @@ impl Core {
     ///
     /// # Errors
     /// `LimitReached`, or `Unavailable` if the state of the other disks is not known yet.
-    pub fn check_disks(&self) -> Result<(), Fault> {
+    pub fn check_disks(&self) -> Result<(), CausedFault> {
         let last = *self.peer_reports().disk_space.lock();
         let disk_space = match last {
             Some((at, disk_space)) if at.elapsed() < RECHECK_INTERVAL => disk_space,
@@ -76,10 +76,10 @@ impl Core {
         }
         if !disk_space.is_full() {
             let text = "the disk of this node is nearly full, and the others may be full too";
-            return Err(Fault::unavailable(text));
+            return Err(CausedFault::unavailable(text));
         }
         let text = "the disks of a majority of the nodes are nearly full: no new data is accepted";
-        Err(Fault::new(Code::LimitReached, text)
+        Err(CausedFault::new(Code::LimitReached, text)
             .hint("free space on the disks of DATA_DIR; `dsctl doctor cluster health` names them"))
     }
 
@@ -88,7 +88,7 @@ impl Core {
     ///
     /// # Errors
     /// Same as [`check_room`](Self::check_room); nothing was done.
-    pub(in crate::raft) fn check_room_for(&self, backup: u64) -> Result<(), Fault> {
+    pub(in crate::raft) fn check_room_for(&self, backup: u64) -> Result<(), CausedFault> {
         self.check_disks()?;
         let needs = self.next_snapshot().saturating_add(backup.saturating_mul(2));
         match self.inner.shared.snapshots.store.space() {
@@ -98,7 +98,7 @@ impl Core {
                     "the disk of the leader is too full for a restore: it needs about {needs} MB \
                      for a while, {free} MB are free"
                 );
-                Err(Fault::new(Code::LimitReached, text)
+                Err(CausedFault::new(Code::LimitReached, text)
                     .hint("free space on the disks of DATA_DIR, or use larger ones"))
             }
             Some(_) | None => Ok(()),

@@ -7,7 +7,7 @@ use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::doctor::Problem;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::memory::{LargestUse, Shortage, Usage, mib};
 use dsync_core::node::RaftId;
@@ -71,18 +71,18 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn check_memory(&self) -> Result<(), Fault> {
+    pub(super) fn check_memory(&self) -> Result<(), CausedFault> {
         if self.memory().is_full() { Err(self.out_of_memory()) } else { Ok(()) }
     }
 
     /// Returns the error with which new work is refused while memory is full.
-    pub fn out_of_memory(&self) -> Fault {
+    pub fn out_of_memory(&self) -> CausedFault {
         let LargestUse { what, fix } = self.largest_use();
         let limit = mib(self.memory().limit);
         let text = format!(
             "the memory of the nodes is full: {what}, and the limit for this role is {limit} MiB"
         );
-        Fault::new(Code::LimitReached, text).hint(fix)
+        CausedFault::new(Code::LimitReached, text).hint(fix)
     }
 
     fn largest_use(&self) -> LargestUse {
@@ -107,7 +107,7 @@ impl Core {
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
-    pub(in crate::raft) fn check_memory_for(&self, backup: u64) -> Result<(), Fault> {
+    pub(in crate::raft) fn check_memory_for(&self, backup: u64) -> Result<(), CausedFault> {
         // Exclude the pieces of an earlier restore, because this restore replaces them.
         let usage =
             Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };
@@ -120,7 +120,7 @@ impl Core {
             mib(usage.used),
             mib(usage.limit)
         );
-        Err(Fault::new(Code::LimitReached, text)
+        Err(CausedFault::new(Code::LimitReached, text)
             .hint("empty the cluster first, or give the nodes more memory (MAX_MEMORY_BYTES)"))
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::doctor::{Problem, is_loopback};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
@@ -43,8 +43,8 @@ pub enum Wanted<'a> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "`map_err` gives it so")]
-fn unavailable(error: ProposeError) -> Fault {
-    Fault::unavailable(error.to_string())
+fn unavailable(error: ProposeError) -> CausedFault {
+    CausedFault::unavailable(error.to_string())
 }
 
 impl Members {
@@ -115,7 +115,7 @@ impl Members {
         wanted: Wanted<'_>,
         me: &Hello,
         peers: &[PeerAnswer],
-    ) -> Result<MemberList, Fault> {
+    ) -> Result<MemberList, CausedFault> {
         let (format, mut advice) = (self.engine.format(), Vec::new());
         if matches!(wanted, Wanted::Nothing) {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
@@ -124,7 +124,9 @@ impl Members {
                 "changing members requires format {} or later, but this cluster uses format {format}",
                 Rule::MembershipChanges.since()
             );
-            return Err(Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"));
+            return Err(
+                CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
+            );
         } else {
             let _turn = self.asking.lock().await;
             self.write(wanted, me).await?;
@@ -138,7 +140,7 @@ impl Members {
         })
     }
 
-    async fn write(&self, wanted: Wanted<'_>, me: &Hello) -> Result<(), Fault> {
+    async fn write(&self, wanted: Wanted<'_>, me: &Hello) -> Result<(), CausedFault> {
         let is_removal = matches!(wanted, Wanted::Removed(_));
         let recent = if is_removal { self.commit_noop().await.map_err(unavailable)? } else { 0 };
         let until = Instant::now() + WITHIN;
@@ -169,7 +171,7 @@ impl Members {
             tokio::time::sleep(PAUSE).await;
         };
         let Some(intent) = intent else { return Ok(()) };
-        self.engine.intend(&intent).await.map_err(|error| Fault::unknown(error.to_string()))
+        self.engine.intend(&intent).await.map_err(|error| CausedFault::unknown(error.to_string()))
     }
 
     /// The change that is under way, as the leader knows it.

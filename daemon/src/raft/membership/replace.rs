@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::doctor::{Explanation, Problem};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId, Standing};
@@ -222,11 +222,11 @@ impl Members {
         node: &str,
         me: &Hello,
         peers: &[PeerAnswer],
-    ) -> Result<String, Fault> {
+    ) -> Result<String, CausedFault> {
         let before = self.voter(node)?;
         let hello = formation::find_replacement(me, node, before, peers)?.clone();
         if self.is_alive(before) {
-            return Err(Fault::unavailable(format!(
+            return Err(CausedFault::unavailable(format!(
                 "{node} answered under its raft id {before:016x} within the last {} s: it cannot \
                  be replaced while it is alive",
                 ALIVE.as_secs()
@@ -248,8 +248,9 @@ impl Members {
             done
         };
         let failed = |why: &dyn fmt::Display| format!("replacing {node}: {why}");
-        let done = spawn(work).await.map_err(|error| Fault::new(Code::Internal, failed(&error)))?;
-        done.map_err(|why| Fault::unavailable(failed(&why)))
+        let done =
+            spawn(work).await.map_err(|error| CausedFault::new(Code::Internal, failed(&error)))?;
+        done.map_err(|why| CausedFault::unavailable(failed(&why)))
     }
 
     /// Adds the new instance of a voter, lets it catch up, and then lets it vote in place of the

@@ -11,7 +11,7 @@ use dsync::api::Changed;
 use dsync::peer::CacheCall;
 use dsync_core::cache::abandoned::{WriteStep, removal, should_finish, write_step};
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
@@ -34,7 +34,7 @@ const STALLED_AFTER: Duration = Duration::from_millis(200);
 /// Receives a version number from the backing store when a pending request completes.
 type PendingVersion = watch::Receiver<Option<u64>>;
 /// The future that executes a delete, and retries it while the caller is waiting.
-type Attempts = BoxFuture<'static, Result<Changed, Fault>>;
+type Attempts = BoxFuture<'static, Result<Changed, CausedFault>>;
 
 /// The state that all abandoned changes of a node share.
 #[derive(Debug)]
@@ -173,7 +173,7 @@ impl Cache {
 
     /// Retries a request during an outage. Returns `None` if that lasts too long, or if the node
     /// stops.
-    async fn retry_during_outage<T, F: Future<Output = Result<T, Fault>>>(
+    async fn retry_during_outage<T, F: Future<Output = Result<T, CausedFault>>>(
         &self,
         request: impl Fn(Instant) -> F,
     ) -> Option<T> {
@@ -248,7 +248,7 @@ impl Cache {
         write: &Op,
         known: u64,
         until: Instant,
-    ) -> Result<bool, Fault> {
+    ) -> Result<bool, CausedFault> {
         // If the key changes after the first read, a retry by the client may have stored the same
         // value.
         for _ in 0..2 {
@@ -275,7 +275,7 @@ impl Cache {
         op: Op,
         known: u64,
         until: Instant,
-    ) -> Result<Changed, Fault> {
+    ) -> Result<Changed, CausedFault> {
         let waits = || caller.strong_count() > 0;
         let changed = self.change_while(&key, removal(&op, known), until, &waits).await?;
         if !(matches!(changed.outcome, Outcome::Unmet(_)) && waits()) {
@@ -301,7 +301,7 @@ impl Cache {
 
 impl AcceptedChange<'_> {
     /// Executes the change: see [`Cache::change`].
-    pub(super) async fn run(mut self, until: Instant) -> Result<Changed, Fault> {
+    pub(super) async fn run(mut self, until: Instant) -> Result<Changed, CausedFault> {
         let (cache, op) = (self.cache, self.op.clone());
         let is_write = op.action.value().is_some();
         let timed_out =
@@ -358,10 +358,10 @@ fn is_plain_write(op: &Op) -> bool {
 }
 
 /// Extends `fault` to say that the node will finish the change in the background.
-fn mark_as_continuing(fault: Fault, is_write: bool) -> Fault {
+fn mark_as_continuing(fault: CausedFault, is_write: bool) -> CausedFault {
     let work = if is_write { "replacing the old value" } else { "deleting the key" };
     let message = format!("{}; the node continues {work} in the background", fault.message);
-    Fault { message, effect: Effect::Unknown, retryable: false, ..fault }
+    CausedFault { message, effect: Effect::Unknown, retryable: false, ..fault }
 }
 
 impl Drop for AcceptedChange<'_> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, HomeAnswer, HomeCall};
 use dsync_core::cache::view::View;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
@@ -100,10 +100,11 @@ impl PartialBatches {
     }
 
     /// Removes and returns the partly answered batch with this number.
-    pub(super) fn take(&self, number: u64) -> Result<Pending, Fault> {
+    pub(super) fn take(&self, number: u64) -> Result<Pending, CausedFault> {
         let kept = self.0.lock().kept.remove(&number);
-        kept.map(|(_, pending)| pending)
-            .ok_or_else(|| Fault::unknown("the home node no longer has the results of this batch"))
+        kept.map(|(_, pending)| pending).ok_or_else(|| {
+            CausedFault::unknown("the home node no longer has the results of this batch")
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::view::Member;
 use dsync_core::config::Store;
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::format::Rule;
 use futures::StreamExt as _;
 use tokio::sync::{oneshot, watch};
@@ -32,7 +32,7 @@ const TAG_CHECKS_MAX: usize = 8;
 const KNOWN: usize = 256;
 
 /// The result of a request and its time, once it is known.
-type InvalidationResult = Option<(Instant, Result<u64, Fault>)>;
+type InvalidationResult = Option<(Instant, Result<u64, CausedFault>)>;
 
 /// A request to delete many keys.
 #[derive(Debug)]
@@ -45,9 +45,10 @@ pub(super) struct Invalidation {
 }
 
 /// The error of an invalidation that may have deleted some keys.
-fn unfinished(deleted: &AtomicU64, fault: Fault) -> Fault {
+fn unfinished(deleted: &AtomicU64, fault: CausedFault) -> CausedFault {
     let cause = Cause::PartlyInvalidated { deleted: deleted.load(Ordering::Relaxed) };
-    Fault { message: format!("{cause}: {fault}"), effect: Effect::Unknown, ..fault }.because(cause)
+    CausedFault { message: format!("{cause}: {fault}"), effect: Effect::Unknown, ..fault }
+        .because(cause)
 }
 
 impl CacheRole {
@@ -92,9 +93,9 @@ impl CacheRole {
         request: u128,
         of: Selector,
         until: Instant,
-    ) -> Result<u64, Fault> {
+    ) -> Result<u64, CausedFault> {
         let (mut told, deleted) = self.begin_or_join(request, of);
-        let late = || unfinished(&deleted, Fault::unknown("the request timed out"));
+        let late = || unfinished(&deleted, CausedFault::unknown("the request timed out"));
         let done = tokio::time::timeout_at(until, told.wait_for(Option::is_some)).await;
         let done = done.map_err(|_| late())?.map_err(|_| late())?;
         done.clone().map_or_else(|| Err(late()), |(_, result)| result)
@@ -146,7 +147,7 @@ impl CacheRole {
         scope: Scope,
         is_async: bool,
         until: Instant,
-    ) -> Result<u64, Fault> {
+    ) -> Result<u64, CausedFault> {
         let (cache, (tell, recorded)) = (self.cache.clone(), oneshot::channel());
         let deleting = spawn(async move {
             cache.invalidate(rand::random(), &scope, &AtomicU64::new(0), Some(tell)).await
@@ -159,7 +160,7 @@ impl CacheRole {
         tokio::select! {
         Ok(result) = deleting => result,
         Some(none) = hidden, if is_async => Ok(none),
-        () = tokio::time::sleep_until(until) => Err(Fault::unknown("the request timed out")),
+        () = tokio::time::sleep_until(until) => Err(CausedFault::unknown("the request timed out")),
         }
     }
 }
@@ -180,7 +181,7 @@ impl Cache {
         scope: &Scope,
         deleted: &AtomicU64,
         recorded: Option<oneshot::Sender<()>>,
-    ) -> Result<u64, Fault> {
+    ) -> Result<u64, CausedFault> {
         if let Some(running) = self.begin_removal(request, scope).await? {
             recorded.and_then(|tell| tell.send(()).ok());
             running.finish(deleted).await?;
@@ -204,12 +205,12 @@ impl Cache {
     }
 
     /// Calls `delete` for each key that matches `of`, and counts the deletions in `deleted`.
-    pub(super) async fn delete_matching<F: Future<Output = Result<bool, Fault>>>(
+    pub(super) async fn delete_matching<F: Future<Output = Result<bool, CausedFault>>>(
         &self,
         of: &Selector,
         deleted: &AtomicU64,
         delete: impl Fn(KeyView, Instant) -> F,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CausedFault> {
         let (mut after, end) = (None, Instant::now() + INVALIDATE);
         loop {
             let _turn = self.shared.removals.pages.acquire().await;
@@ -237,7 +238,12 @@ impl Cache {
 
     /// Deletes a key from the listing. If the key was changed since and does not have the tag any
     /// more, it stays.
-    async fn delete(&self, of: &Selector, view: KeyView, until: Instant) -> Result<bool, Fault> {
+    async fn delete(
+        &self,
+        of: &Selector,
+        view: KeyView,
+        until: Instant,
+    ) -> Result<bool, CausedFault> {
         let KeyView { key, mut version, .. } = view;
         if let Selector::Tag(tag) = of {
             for _ in 0..TAG_CHECKS_MAX {
@@ -262,7 +268,7 @@ impl Cache {
         key: &Key,
         condition: Condition,
         until: Instant,
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<Outcome, CausedFault> {
         let op = Op { request: rand::random(), action: Action::Delete { condition } };
         self.change(key, op, until).await.map(|changed| changed.outcome)
     }

@@ -21,7 +21,7 @@ use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
 use dsync_core::cache::merge::{Merged, can_merge};
 use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
 use dsync_core::cache::view::News;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
@@ -86,7 +86,7 @@ impl Cache {
         key: &Key,
         max_stale_ms: Option<u64>,
         until: Instant,
-    ) -> Result<GetResult, Fault> {
+    ) -> Result<GetResult, CausedFault> {
         // Check the removals both before and after the read, because a node without a lease only
         // learns of them while the read is waiting.
         let before = self.news();
@@ -109,7 +109,7 @@ impl Cache {
         key: &Key,
         max_stale_ms: Option<u64>,
         until: Instant,
-    ) -> Result<GetResult, Fault> {
+    ) -> Result<GetResult, CausedFault> {
         let (mut pause, mut first) = (PAUSE, true);
         loop {
             let found = self.with(false, |ctx| self.shared.table.read(key, ctx));
@@ -246,7 +246,7 @@ impl Cache {
         key: &Key,
         op: Op,
         until: Instant,
-    ) -> impl Future<Output = Result<Changed, Fault>> {
+    ) -> impl Future<Output = Result<Changed, CausedFault>> {
         self.change_while(key, op, until, &|| true)
     }
 
@@ -257,12 +257,13 @@ impl Cache {
         op: Op,
         until: Instant,
         is_wanted: &(dyn Fn() -> bool + Sync),
-    ) -> Result<Changed, Fault> {
+    ) -> Result<Changed, CausedFault> {
         if let Action::Edit(edit) = &op.action
             && let EditKind::Fill { ticket: 0, .. } = edit.kind
         {
-            let full = Fault::new(Code::LimitReached, "the cache was full when the load began");
-            return Err(Fault { retryable: true, ..full }.hint("see `dsctl cache policy`"));
+            let full =
+                CausedFault::new(Code::LimitReached, "the cache was full when the load began");
+            return Err(CausedFault { retryable: true, ..full }.hint("see `dsctl cache policy`"));
         }
         count(&self.shared.counters.writes);
         self.will_write(key, &op);
@@ -428,7 +429,7 @@ impl Cache {
     }
 
     /// The error if there is no answer now.
-    pub(super) fn unavailable(&self, why: &str) -> Fault {
+    pub(super) fn unavailable(&self, why: &str) -> CausedFault {
         let mut cause = self.shared.backing.failure();
         let text = if self.now() < self.shared.active.read().until {
             why.to_owned()
@@ -439,18 +440,18 @@ impl Cache {
             let problem = problem.unwrap_or_else(|| format!("{name} does not answer this node"));
             format!("{why}; this node has no lease: {problem}")
         };
-        Fault { cause, ..Fault::unavailable(text) }.hint(
+        CausedFault { cause, ..CausedFault::unavailable(text) }.hint(
             "`dsctl cache view` shows the cache nodes; reads with --max-stale accept an \
                  older copy",
         )
     }
 }
 
-fn unknown(key: &Key, why: &str) -> Fault {
-    Fault {
+fn unknown(key: &Key, why: &str) -> CausedFault {
+    CausedFault {
         code: Code::Unavailable,
         retryable: false,
-        ..Fault::unknown(format!("{key}: {why}; the change may have taken effect"))
+        ..CausedFault::unknown(format!("{key}: {why}; the change may have taken effect"))
     }
     .hint(
         "read the key to check whether it changed; if nobody else changes it, you can also repeat \

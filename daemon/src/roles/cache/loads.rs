@@ -9,7 +9,7 @@ use dsync::api::{GetResult, LoadTurn, Source};
 use dsync_core::Code;
 use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
 use dsync_core::cache::op::Key;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -68,7 +68,11 @@ impl Cache {
     ///
     /// # Errors
     /// `Unavailable`; the request can be repeated.
-    pub(super) async fn load(&self, load: &LoadRequest, until: Instant) -> Result<LoadTurn, Fault> {
+    pub(super) async fn load(
+        &self,
+        load: &LoadRequest,
+        until: Instant,
+    ) -> Result<LoadTurn, CausedFault> {
         if let Some(turn) = self.try_load(load, until).await? {
             return Ok(turn);
         }
@@ -95,7 +99,7 @@ impl Cache {
         &self,
         load: &LoadRequest,
         until: Instant,
-    ) -> Result<Option<LoadTurn>, Fault> {
+    ) -> Result<Option<LoadTurn>, CausedFault> {
         let LoadRequest { id, key, lease_ms, stale_ms, .. } = load;
         let mut has_lost = false;
         loop {

@@ -65,7 +65,7 @@ use dsync_core::cache::op::Bytes;
 use dsync_core::cache::view::Member;
 use dsync_core::config::CacheConfig;
 use dsync_core::doctor::Problem;
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -259,14 +259,14 @@ impl CacheRole {
         from: CacheSender,
         call: CacheCall,
         until: Instant,
-    ) -> Result<CacheAnswer, Fault> {
+    ) -> Result<CacheAnswer, CausedFault> {
         Box::pin(self.cache.asked(from, call, until)).await
     }
 
     /// Answers a client.
     ///
     /// # Errors
-    /// See [`Fault`]: after effect `Unknown` a change may be repeated with the same request id, as
+    /// See [`CausedFault`]: after effect `Unknown` a change may be repeated with the same request id, as
     /// long as nobody else changes the key.
     ///
     /// # Cancel safety
@@ -288,7 +288,7 @@ impl CacheRole {
             let done =
                 spawn(async move { Box::pin(role.work_on(&head, request, within)).await }).await;
             return done.unwrap_or_else(|_| {
-                self.forwarder.answer(Err(Fault::unknown("the node is shutting down")))
+                self.forwarder.answer(Err(CausedFault::unknown("the node is shutting down")))
             });
         }
         // This is large, and less frequent than a hit. The box keeps hits fast.
@@ -420,6 +420,6 @@ const fn is_bulk_removal(request: &CacheRequest) -> bool {
     )
 }
 
-fn may_ask_another(fault: Option<&Fault>) -> bool {
+fn may_ask_another(fault: Option<&CausedFault>) -> bool {
     fault.is_some_and(|fault| fault.effect == Effect::None && fault.code == Code::Unavailable)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, HomeCall};
 use dsync_core::Code;
 use dsync_core::cache::view::View;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use tokio::time::Instant;
 
 use super::backing::{BackingStore, RaftBacking};
@@ -25,11 +25,11 @@ impl Cache {
         from: CacheSender,
         call: CacheCall,
         until: Instant,
-    ) -> Result<CacheAnswer, Fault> {
+    ) -> Result<CacheAnswer, CausedFault> {
         let shared = &*self.shared;
         if shared.peers.store().is_some_and(|mine| mine != from.store) {
             let text = format!("{} uses another store than {}", from.node, shared.me.node);
-            return Err(Fault::new(Code::WrongCluster, text)
+            return Err(CausedFault::new(Code::WrongCluster, text)
                 .hint("all cache nodes must have the same STORE and the same Redis"));
         }
         if from.to != 0 && from.to != shared.me.incarnation {
@@ -37,7 +37,7 @@ impl Cache {
                 "{} was restarted: the request was meant for its previous run",
                 shared.me.node
             );
-            return Err(Fault::unavailable(text));
+            return Err(CausedFault::unavailable(text));
         }
         let node = &from.node;
         Ok(match call {
@@ -84,11 +84,11 @@ impl Cache {
         })
     }
 
-    fn own_memory(&self) -> Result<&RaftBacking, Fault> {
+    fn own_memory(&self) -> Result<&RaftBacking, CausedFault> {
         match &self.shared.backing {
             BackingStore::Raft(backing) => Ok(backing),
             BackingStore::Redis(_) => {
-                Err(Fault::new(Code::WrongRole, "the backing store of this node is Redis"))
+                Err(CausedFault::new(Code::WrongRole, "the backing store of this node is Redis"))
             }
         }
     }

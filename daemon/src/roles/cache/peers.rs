@@ -8,7 +8,7 @@ use dsync::net::Net;
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, PeerClient};
 use dsync::preamble::Plane;
 use dsync::{CallError, PeerConnection};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
 use dsync_core::vec_map::VecMap;
@@ -94,10 +94,10 @@ impl Peers {
         to: u64,
         call: CacheCall,
         until: Instant,
-    ) -> Result<CacheAnswer, Fault> {
+    ) -> Result<CacheAnswer, CausedFault> {
         let shared = &*self.shared;
         let Some(store) = self.store() else {
-            return Err(Fault::unavailable(format!(
+            return Err(CausedFault::unavailable(format!(
                 "{} has not identified its backing store yet",
                 shared.node
             )));
@@ -137,7 +137,7 @@ impl Peers {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn reach(&self, address: &str, until: Instant) -> Result<(), Fault> {
+    pub async fn reach(&self, address: &str, until: Instant) -> Result<(), CausedFault> {
         self.connection(address, &self.route(address), until).await.map(drop)
     }
 
@@ -152,7 +152,7 @@ impl Peers {
         address: &str,
         route: &Route,
         until: Instant,
-    ) -> Result<PeerConnection, Fault> {
+    ) -> Result<PeerConnection, CausedFault> {
         if let Some(open) = route.connection.usable() {
             return Ok(open);
         }
@@ -164,17 +164,17 @@ impl Peers {
         };
         let dialed = Box::pin(route.connection.dial(DIAL, until, open)).await;
         dialed.map_err(|why| {
-            Fault::unavailable(format!("{} cannot reach {address}: {why}", shared.node))
+            CausedFault::unavailable(format!("{} cannot reach {address}: {why}", shared.node))
         })
     }
 
-    fn failed(&self, address: &str, error: &CallError) -> Fault {
+    fn failed(&self, address: &str, error: &CallError) -> CausedFault {
         let why = format!("the request from {} to {address} failed: {error}", self.shared.node);
         let code = dsync_core::Code::Unavailable;
         if error.not_executed() {
-            Fault::unavailable(why)
+            CausedFault::unavailable(why)
         } else {
-            Fault { code, ..Fault::unknown(why) }
+            CausedFault { code, ..CausedFault::unknown(why) }
         }
     }
 }

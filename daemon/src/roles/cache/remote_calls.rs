@@ -19,7 +19,7 @@ use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
 use dsync_core::doctor::Problem;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::name::Name;
 use futures::future::BoxFuture;
@@ -129,8 +129,8 @@ pub(super) fn count(counter: &AtomicU64) {
 }
 
 /// The error for a reply that does not match its request.
-pub(super) fn unexpected() -> Fault {
-    Fault::unavailable("the backing store sent an unexpected reply")
+pub(super) fn unexpected() -> CausedFault {
+    CausedFault::unavailable("the backing store sent an unexpected reply")
 }
 
 impl Cache {
@@ -146,7 +146,7 @@ impl Cache {
         &'a self,
         req: &'a StoreRequest,
         until: Instant,
-    ) -> BoxFuture<'a, Result<StoreReply, Fault>> {
+    ) -> BoxFuture<'a, Result<StoreReply, CausedFault>> {
         count(&self.shared.counters.asked);
         Box::pin(self.shared.backing.ask(req, until))
     }
@@ -346,7 +346,7 @@ impl Cache {
         &self,
         key: &Key,
         until: Instant,
-    ) -> Result<(Item<Value>, Option<u64>, u64), Fault> {
+    ) -> Result<(Item<Value>, Option<u64>, u64), CausedFault> {
         let req = StoreRequest::Look(Query::Get(key.clone()));
         let mut pause = PAUSE;
         loop {

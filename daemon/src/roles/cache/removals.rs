@@ -14,7 +14,7 @@ use dsync_core::cache::removal::{REMOVALS_MAX, Removal, Scope, covers};
 use dsync_core::cache::session::with_margin;
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{HeartbeatReply, Member, News, View};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -116,7 +116,7 @@ impl Cache {
         &self,
         request: u128,
         scope: &Scope,
-    ) -> Result<Option<RunningRemoval>, Fault> {
+    ) -> Result<Option<RunningRemoval>, CausedFault> {
         let shared = &*self.shared;
         // Write-back nodes assign versions locally, so versions would not show whether a write came
         // before the removal.
@@ -146,7 +146,7 @@ impl Cache {
         key: &'a Key,
         version: u64,
         until: Instant,
-    ) -> BoxFuture<'a, Result<(), Fault>> {
+    ) -> BoxFuture<'a, Result<(), CausedFault>> {
         Box::pin(async move {
             let deleted = self.delete_if(key, Condition::Version(version), until).await;
             // Report an error without effect, because the caller's own request has not been
@@ -199,7 +199,7 @@ impl Cache {
 impl RunningRemoval {
     /// Deletes the keys that the removal covers. After an error the removal stays recorded in the
     /// store, and is resumed after the next heartbeat.
-    pub(super) async fn finish(self, deleted: &AtomicU64) -> Result<(), Fault> {
+    pub(super) async fn finish(self, deleted: &AtomicU64) -> Result<(), CausedFault> {
         for of in self.removal.scope.covering_selectors() {
             self.cache
                 .delete_matching(&of, deleted, |view, until| self.delete(view, until))
@@ -233,7 +233,7 @@ impl RunningRemoval {
         !is_known || self.cache.news().removals.iter().any(|one| one.id == self.removal.id)
     }
 
-    async fn delete(&self, view: KeyView, until: Instant) -> Result<bool, Fault> {
+    async fn delete(&self, view: KeyView, until: Instant) -> Result<bool, CausedFault> {
         let KeyView { key, version, tags, .. } = view;
         if !covers(std::slice::from_ref(&self.removal), key.as_str(), &tags, version) {
             return Ok(false);

@@ -13,7 +13,7 @@ use dsync_core::cache::line_events::LineState;
 use dsync_core::cache::op::{Key, Tag};
 use dsync_core::cache::store::Policy;
 use dsync_core::cache::view::{Member, partition_of};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use tokio::time::Instant;
 
@@ -30,7 +30,11 @@ impl CacheRole {
     ///
     /// # Errors
     /// The backing store does not answer, so it is unknown whether the key exists.
-    pub(super) async fn inspect(&self, key: &Key, until: Instant) -> Result<Inspected, Fault> {
+    pub(super) async fn inspect(
+        &self,
+        key: &Key,
+        until: Instant,
+    ) -> Result<Inspected, CausedFault> {
         let shared = &*self.cache.shared;
         let (home, epoch, members) = {
             let active = shared.active.read();

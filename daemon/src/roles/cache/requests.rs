@@ -15,7 +15,7 @@ use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
 use dsync_core::cache::removal::{Scope, covers};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -47,7 +47,7 @@ impl CacheRole {
         head: &RequestHeader,
         request: CacheRequest,
         until: Instant,
-    ) -> Result<CacheReply, Fault> {
+    ) -> Result<CacheReply, CausedFault> {
         let format = if let CacheRequest::Key(request) = &request {
             request.store_format()
         } else {
@@ -78,7 +78,7 @@ impl CacheRole {
             CacheRequest::Get { .. }
             | CacheRequest::Do { .. }
             | CacheRequest::Inspect { .. }
-            | CacheRequest::Line { .. } => Err(Fault::new(
+            | CacheRequest::Line { .. } => Err(CausedFault::new(
                 Code::Internal,
                 "the cache request was not converted to its long-key form",
             )),
@@ -90,7 +90,7 @@ impl CacheRole {
         id: u128,
         request: KeyRequest,
         until: Instant,
-    ) -> Result<CacheReply, Fault> {
+    ) -> Result<CacheReply, CausedFault> {
         let command = match request {
             KeyRequest::Get { keys, max_stale_ms } => {
                 return self.read(&keys, max_stale_ms, until).await;
@@ -141,7 +141,7 @@ impl CacheRole {
         Ok(CacheReply::Found(self.cache.run(command, until).await? == CommandResult::Is(true)))
     }
 
-    async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, Fault> {
+    async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, CausedFault> {
         self.cache.run(Command::SetPolicy { policy, if_none: false }, until).await?;
         tracing::info!(policy = policy.as_str(), "the policy of the cache was set");
         self.cache.usage(until).await.map(CacheReply::Usage)
@@ -152,7 +152,7 @@ impl CacheRole {
         keys: &[Key],
         max_stale_ms: Option<u64>,
         until: Instant,
-    ) -> Result<CacheReply, Fault> {
+    ) -> Result<CacheReply, CausedFault> {
         if let [only] = keys {
             return Ok(CacheReply::Read(vec![self.cache.get(only, max_stale_ms, until).await?]));
         }
@@ -164,7 +164,7 @@ impl CacheRole {
         keys: &[Key],
         max_stale_ms: Option<u64>,
         until: Instant,
-    ) -> Result<CacheReply, Fault> {
+    ) -> Result<CacheReply, CausedFault> {
         let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
         // Values beyond the reply's size limit are fetched for nothing: start with few, and add
         // more while they fit.
@@ -192,7 +192,7 @@ impl CacheRole {
         max_bytes: usize,
         max_stale_ms: Option<u64>,
         until: Instant,
-    ) -> Result<Vec<GetResult>, Fault> {
+    ) -> Result<Vec<GetResult>, CausedFault> {
         let mut read: Vec<Option<GetResult>> =
             keys.iter().map(|key| self.cache.hit(key.as_str())).collect();
         let missing = keys.iter().zip(&read).enumerate().filter(|(_, (_, got))| got.is_none());
@@ -222,7 +222,7 @@ impl CacheRole {
         request: u128,
         changes: Vec<(Key, Action)>,
         until: Instant,
-    ) -> Vec<Result<Changed, Fault>> {
+    ) -> Vec<Result<Changed, CausedFault>> {
         // Nodes of the first format do not derive ids, and may get a repetition with this one.
         let named = self.cache.shared.backing.format().has(Rule::DerivedWriteIds);
         let op = |request, action| {
@@ -263,7 +263,7 @@ impl CacheRole {
         mut after: Option<Key>,
         limit: u32,
         until: Instant,
-    ) -> Result<CacheReply, Fault> {
+    ) -> Result<CacheReply, CausedFault> {
         let most = limit.clamp(1, PAGE_MAX);
         let mut limit = most;
         loop {
@@ -289,7 +289,7 @@ impl CacheRole {
         mut after: Option<Key>,
         most: u32,
         until: Instant,
-    ) -> Result<(Vec<KeyView>, bool), Fault> {
+    ) -> Result<(Vec<KeyView>, bool), CausedFault> {
         let (news, mut limit) = (self.cache.news(), most);
         loop {
             let (mut page, more) =
@@ -312,7 +312,7 @@ impl Cache {
         &self,
         query: Query,
         until: Instant,
-    ) -> Result<(Vec<KeyView>, bool), Fault> {
+    ) -> Result<(Vec<KeyView>, bool), CausedFault> {
         let QueryResult::Keys { keys, more } = self.look(query, until).await? else {
             return Err(unexpected());
         };
@@ -330,7 +330,7 @@ fn size(got: &GetResult) -> usize {
 }
 
 /// Refuses invalid requests.
-pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
+pub(super) fn admit(request: &CacheRequest) -> Result<(), CausedFault> {
     let CacheRequest::Key(request) = request else { return Ok(()) };
     let count = match request {
         KeyRequest::Get { keys, .. } => keys.len(),
@@ -338,7 +338,7 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
             if prefixes.iter().map(String::len).sum::<usize>() > PREFIXES_BYTES =>
         {
             let text = format!("the prefixes to flush exceed {PREFIXES_BYTES} bytes in total");
-            return Err(Fault::new(Code::InvalidArgument, text)
+            return Err(CausedFault::new(Code::InvalidArgument, text)
                 .hint("invalidate the prefixes one at a time"));
         }
         KeyRequest::Flush { prefixes, .. } => prefixes.len().max(1),
@@ -347,7 +347,7 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
             changes.len()
         }
         KeyRequest::Load { lease_ms: 0, .. } => {
-            return Err(Fault::new(
+            return Err(CausedFault::new(
                 Code::InvalidArgument,
                 "the lease of a load must be at least 1 ms",
             ));
@@ -356,9 +356,8 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
             if *lease_ms > LOAD_LEASE_MAX_MS =>
         {
             let text = "the lease of a load must not be longer than an hour";
-            return Err(
-                Fault::new(Code::InvalidArgument, text).hint("use a shorter lease and renew it")
-            );
+            return Err(CausedFault::new(Code::InvalidArgument, text)
+                .hint("use a shorter lease and renew it"));
         }
         KeyRequest::Inspect { .. }
         | KeyRequest::Line { .. }
@@ -370,9 +369,8 @@ pub(super) fn admit(request: &CacheRequest) -> Result<(), Fault> {
     };
     if count == 0 || count > KEYS_MAX {
         let text = format!("the request has {count} keys, but must have 1 to {KEYS_MAX}");
-        return Err(
-            Fault::new(Code::InvalidArgument, text).hint("split the keys into several requests")
-        );
+        return Err(CausedFault::new(Code::InvalidArgument, text)
+            .hint("split the keys into several requests"));
     }
     Ok(())
 }

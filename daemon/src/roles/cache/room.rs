@@ -17,7 +17,7 @@ use dsync_core::cache::eviction::{
 use dsync_core::cache::op::{Key, Op, Outcome};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::work::Turnover;
 use futures::future::join_all;
@@ -37,7 +37,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 const OVERHEAD: u64 = 1_024;
 
 /// A write that waits for room for so many bytes.
-type Waiter = (u64, oneshot::Sender<Result<(), Fault>>);
+type Waiter = (u64, oneshot::Sender<Result<(), CausedFault>>);
 
 /// What a node knows of the room in the backing store.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl Cache {
     }
 
     /// How full the backing store is. It must have format 3.
-    pub(super) async fn usage(&self, until: Instant) -> Result<Usage, Fault> {
+    pub(super) async fn usage(&self, until: Instant) -> Result<Usage, CausedFault> {
         let QueryResult::Usage(usage) = self.look(Query::Usage, until).await? else {
             return Err(unexpected());
         };
@@ -95,7 +95,11 @@ impl Cache {
     ///
     /// # Errors
     /// `LimitReached`: there can be none. `Unavailable`: the time ran out.
-    pub(super) async fn wait_for_room(&self, bytes: u64, until: Instant) -> Result<(), Fault> {
+    pub(super) async fn wait_for_room(
+        &self,
+        bytes: u64,
+        until: Instant,
+    ) -> Result<(), CausedFault> {
         let (room, (sender, made)) = (&self.shared.room, oneshot::channel());
         room.waiters.lock().push((bytes, sender));
         room.wanted.notify_one();
@@ -229,13 +233,13 @@ impl Cache {
 }
 
 /// Why so many bytes do not fit, whatever is evicted.
-fn no_room(usage: &Usage, bytes: u64) -> Fault {
+fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
     let (limit, pinned) = (usage.size.limit, usage.pinned_bytes);
     if bytes > limit {
         let text = format!("the key needs {bytes} bytes, but the cache is limited to {limit}");
-        let fault = Fault::new(Code::LimitReached, text)
+        let fault = CausedFault::new(Code::LimitReached, text)
             .hint("raise CACHE_MEMORY_BYTES on all cache nodes");
-        return Fault { retryable: true, ..fault };
+        return CausedFault { retryable: true, ..fault };
     }
     pinned_keys_error(&format!(
         "the cache is full: {pinned} of {limit} bytes are used by possible locks and fences"
@@ -243,18 +247,18 @@ fn no_room(usage: &Usage, bytes: u64) -> Fault {
 }
 
 /// Returns the error for a new lock or fence that would exceed the pinned share of the cache.
-pub(super) fn pins_full_error() -> Fault {
+pub(super) fn pins_full_error() -> CausedFault {
     pinned_keys_error(
         "cannot add a lock or fence: possible locks and fences use at least half of the cache",
     )
 }
 
-fn pinned_keys_error(summary: &str) -> Fault {
+fn pinned_keys_error(summary: &str) -> CausedFault {
     let text = format!("{summary}; they are pinned and cannot be evicted until they expire");
     let hint = format!(
         "raise CACHE_MEMORY_BYTES, or use fewer locks and fences: values of at most \
          {LOCK_BYTES_MAX} bytes that were set with NX are pinned until they expire, and fences are \
          kept for an hour after their key is gone"
     );
-    Fault { retryable: true, ..Fault::new(Code::LimitReached, text).hint(hint) }
+    CausedFault { retryable: true, ..CausedFault::new(Code::LimitReached, text).hint(hint) }
 }

@@ -7,7 +7,7 @@ use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
 use dsync_core::cache::pacing::{Attempts, Next};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
 use dsync_core::{Code, Effect};
 use dsync_ops::human::millis;
@@ -22,7 +22,7 @@ const FORMING: Duration = Duration::from_secs(5);
 pub(super) enum Answered {
     Done(CommandResult),
     /// It was never sent, or it was refused: nothing was done.
-    NotDone(Fault),
+    NotDone(CausedFault),
     /// It may have been executed, or may still be.
     Unknown,
 }
@@ -44,7 +44,11 @@ impl AttemptHistory {
 
 impl Cache {
     /// Asks the backing store once.
-    pub(super) async fn look(&self, query: Query, until: Instant) -> Result<QueryResult, Fault> {
+    pub(super) async fn look(
+        &self,
+        query: Query,
+        until: Instant,
+    ) -> Result<QueryResult, CausedFault> {
         let reply = self.ask_memory(&StoreRequest::Look(query), until).await?;
         if let StoreReply::Found(found) = reply { Ok(found) } else { Err(unexpected()) }
     }
@@ -120,22 +124,25 @@ impl Cache {
         &self,
         command: Command,
         until: Instant,
-    ) -> Result<CommandResult, Fault> {
+    ) -> Result<CommandResult, CausedFault> {
         let sending = Box::pin(self.command(command, || Instant::now() < until));
         let answered = tokio::time::timeout_at(until, sending).await;
         self.answer_to_result(answered.map_or(Answered::Unknown, |(_, answered, _)| answered))
     }
 
     /// Converts the store's answer into the command's result or an error for the caller.
-    pub(super) fn answer_to_result(&self, answered: Answered) -> Result<CommandResult, Fault> {
+    pub(super) fn answer_to_result(
+        &self,
+        answered: Answered,
+    ) -> Result<CommandResult, CausedFault> {
         match answered {
             Answered::Done(done) => Ok(done),
             Answered::NotDone(why) => {
-                Err(Fault { cause: why.cause, ..self.unavailable(&why.message) })
+                Err(CausedFault { cause: why.cause, ..self.unavailable(&why.message) })
             }
             Answered::Unknown => {
                 let late = self.unavailable("the backing store did not answer in time");
-                Err(Fault { effect: Effect::Unknown, ..late })
+                Err(CausedFault { effect: Effect::Unknown, ..late })
             }
         }
     }
@@ -144,7 +151,11 @@ impl Cache {
     ///
     /// # Errors
     /// `Incompatible`: the upgrade is not finished. `Unavailable`: that is unknown.
-    pub(super) async fn require_format(&self, format: Format, until: Instant) -> Result<(), Fault> {
+    pub(super) async fn require_format(
+        &self,
+        format: Format,
+        until: Instant,
+    ) -> Result<(), CausedFault> {
         let backing = &self.shared.backing;
         let until = until.min(Instant::now() + FORMING);
         while backing.format() < format {
@@ -156,7 +167,7 @@ impl Cache {
                 let text = "this request needs the latest format: finish the upgrade of the cache \
                             nodes first";
                 return Err(
-                    Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
+                    CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
                 );
             }
             if Instant::now() >= until {

@@ -10,7 +10,7 @@ use dsync_core::cache::line_events::Grant;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::Member;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ const OLD_HOME_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub(super) const VIEW_CHANGED: &str = "the cache view has changed";
 
 /// The answer from a home node, or the error that prevented it.
-pub(super) type HomeResult = Result<CacheAnswer, Fault>;
+pub(super) type HomeResult = Result<CacheAnswer, CausedFault>;
 
 /// A request for a home node that is waiting to be batched.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl Cache {
         }
         drop(active);
         for requester in late {
-            self.deliver_answer(requester, Err(Fault::unavailable(VIEW_CHANGED)));
+            self.deliver_answer(requester, Err(CausedFault::unavailable(VIEW_CHANGED)));
         }
     }
 
@@ -131,7 +131,7 @@ impl Cache {
         let last = tokio::select! {
             biased;
             last = self.call_home(&home, epoch, calls, &mut requesters, until) => last,
-            () = view_ends => Some(Err(Fault::unknown(VIEW_CHANGED))),
+            () = view_ends => Some(Err(CausedFault::unknown(VIEW_CHANGED))),
         };
         for requester in requesters.into_iter().flatten() {
             self.deliver_answer(requester, last.clone().unwrap_or(Ok(CacheAnswer::Unknown)));
@@ -172,7 +172,7 @@ impl Cache {
                     (call, is_sent) = (CacheCall::Rest(rest?), true);
                 }
                 Err(fault) if is_sent => {
-                    return Some(Err(Fault { effect: Effect::Unknown, ..fault }));
+                    return Some(Err(CausedFault { effect: Effect::Unknown, ..fault }));
                 }
                 reply => return Some(reply),
             }

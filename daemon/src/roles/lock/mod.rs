@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest, NodeAnswer, RequestHeader};
 use dsync_core::config::NodeConfig;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::lock::{Batch, Command, Outcome, Request, RequestKey, Settings, check};
 use dsync_core::logs::NodeEvent;
@@ -75,7 +75,7 @@ impl LockRole {
     /// Answers a request here or at the leader.
     ///
     /// # Errors
-    /// See [`Fault`]: after effect `Unknown`, repeat the request only with the same request key.
+    /// See [`CausedFault`]: after effect `Unknown`, repeat the request only with the same request key.
     ///
     /// # Cancel safety
     /// A request that was proposed may still be executed. Its key finds the outcome.
@@ -94,7 +94,7 @@ impl LockRole {
         self.to_leader.call(&LockCall { role: self, head, request }, until).await
     }
 
-    async fn here(&self, request: &LockRequest, until: Instant) -> Result<LockReply, Fault> {
+    async fn here(&self, request: &LockRequest, until: Instant) -> Result<LockReply, CausedFault> {
         match request {
             LockRequest::Do(request) => self.execute_command(request, until).await,
             LockRequest::KeepAlive { session } => {
@@ -102,7 +102,7 @@ impl LockRole {
                 if kept == LockReply::Outcome(Outcome::SessionExpired) {
                     let text =
                         format!("session {} has expired: its locks were released", session.0);
-                    return Err(Fault::new(Code::SessionExpired, text).hint(
+                    return Err(CausedFault::new(Code::SessionExpired, text).hint(
                         "open a new session; the lease of the old one was not renewed in time",
                     ));
                 }
@@ -122,7 +122,11 @@ impl LockRole {
         }
     }
 
-    async fn execute_command(&self, request: &Request, until: Instant) -> Result<LockReply, Fault> {
+    async fn execute_command(
+        &self,
+        request: &Request,
+        until: Instant,
+    ) -> Result<LockReply, CausedFault> {
         let spec = request.command.spec();
         if spec.since > self.engine().format() {
             return not_yet(&request.command);
@@ -163,22 +167,22 @@ impl LockRole {
         Ok(reply)
     }
 
-    async fn propose(&self, change: Change, until: Instant) -> Result<LockReply, Fault> {
+    async fn propose(&self, change: Change, until: Instant) -> Result<LockReply, CausedFault> {
         match tokio::time::timeout_at(until, self.proposer.submit(change)).await {
             Ok(done) => Ok(done?),
-            Err(_) => Err(Fault::unknown("no quorum confirmed the request in time")),
+            Err(_) => Err(CausedFault::unknown("no quorum confirmed the request in time")),
         }
     }
 }
 
 /// The answer to a command that nodes of an earlier version could not read in the log.
-fn not_yet(command: &Command) -> Result<LockReply, Fault> {
+fn not_yet(command: &Command) -> Result<LockReply, CausedFault> {
     if let Command::Acknowledge { .. } = command {
         // Nothing is lost: the answers are only stored longer.
         return Ok(LockReply::Outcome(Outcome::Acknowledged));
     }
     let text = "this request needs the latest format: finish the upgrade of the lock nodes first";
-    Err(Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"))
+    Err(CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"))
 }
 
 /// A request in progress.
@@ -205,17 +209,21 @@ impl LeaderCall for LockCall<'_> {
         self.head.hops > 0
     }
 
-    async fn here(&self, until: Instant) -> Result<LockReply, Fault> {
+    async fn here(&self, until: Instant) -> Result<LockReply, CausedFault> {
         self.role.here(&self.request, until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<LockReply>, Fault> {
+    async fn there(
+        &self,
+        address: &str,
+        until: Instant,
+    ) -> Result<NodeAnswer<LockReply>, CausedFault> {
         let forwarder = self.role.to_leader.forwarder();
         forwarder.forward_request(address, self.head, self.request.clone(), until).await
     }
 }
 
-fn name_request(fault: Fault, key: &RequestKey) -> Fault {
+fn name_request(fault: CausedFault, key: &RequestKey) -> CausedFault {
     let name = match key {
         RequestKey::Detached(id) => format!("--request-id {id:032x}"),
         RequestKey::Session { session, seq } => format!("session {} seq {seq}", session.0),

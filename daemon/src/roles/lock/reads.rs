@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{EventPage, LockReply, LockRequest};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lock::{AdjustAge, GrantStatus, LockMachine, LockView, Lookup, RequestKey, Token};
 use dsync_core::name::Name;
 use dsync_core::tunable_limit::TunableLimit;
@@ -27,7 +27,7 @@ impl LockRole {
         &self,
         request: &LockRequest,
         until: Instant,
-    ) -> Result<LockReply, Fault> {
+    ) -> Result<LockReply, CausedFault> {
         let within = until.saturating_duration_since(Instant::now());
         // The result is as of now by the leader's clock, and not as of the last entry.
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
@@ -77,7 +77,7 @@ impl LockRole {
         key: RequestKey,
         wait_ms: u64,
         within: Duration,
-    ) -> Result<LockReply, Fault> {
+    ) -> Result<LockReply, CausedFault> {
         let slice = SLICE.min(Duration::from_millis(wait_ms)).min(within);
         self.engine().read(within, |_| ()).await.map_err(read_fault)?;
         let receiver = match self.engine().peek(|state| state.look_or_wait(key)) {
@@ -140,7 +140,7 @@ impl LockRole {
         from_index: u64,
         wait_ms: u64,
         within: Duration,
-    ) -> Result<EventPage, Fault> {
+    ) -> Result<EventPage, CausedFault> {
         let slice = SLICE.min(Duration::from_millis(wait_ms)).min(within);
         self.engine().read(within, |_| ()).await.map_err(read_fault)?;
         let mut progress = self.engine().peek(|state| state.progress());
@@ -163,7 +163,7 @@ impl LockRole {
         of: (&Name, Token),
         known: &GrantStatus,
         slice: Duration,
-    ) -> Result<GrantStatus, Fault> {
+    ) -> Result<GrantStatus, CausedFault> {
         let until = Instant::now() + slice;
         // Dropped after the receiver below, which then counts as gone.
         let _watching = StopWatching { role: self, of };
@@ -217,8 +217,8 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
     }
 }
 
-fn not_a_read() -> Fault {
-    Fault::new(dsync_core::Code::Internal, "a write was handled as a read")
+fn not_a_read() -> CausedFault {
+    CausedFault::new(dsync_core::Code::Internal, "a write was handled as a read")
 }
 
 fn page(limit: u32) -> usize {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dsync::api::{Explain, Explained, QueueReply};
 use dsync_core::Code;
 use dsync_core::doctor::is_probe;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};
@@ -53,7 +53,7 @@ pub(super) async fn answer(
     host: &impl Explains,
     request: &Explain,
     until: Instant,
-) -> Result<QueueReply, Fault> {
+) -> Result<QueueReply, CausedFault> {
     Ok(QueueReply::Explained(match request {
         Explain::Queue { queue, group } => {
             let seen = collect_activity(host, std::slice::from_ref(queue)).await.queues.pop();
@@ -87,8 +87,8 @@ fn saturating_u64(items: usize) -> u64 {
     u64::try_from(items).unwrap_or(u64::MAX)
 }
 
-fn unexpected_reply() -> Fault {
-    Fault::new(Code::Internal, "unexpected reply type for a queue query")
+fn unexpected_reply() -> CausedFault {
+    CausedFault::new(Code::Internal, "unexpected reply type for a queue query")
 }
 
 async fn collect_activity(host: &impl Explains, queues: &[Name]) -> ActivityReport {
@@ -108,7 +108,7 @@ async fn explain_queue(
     group: Option<Name>,
     activity: Activity,
     until: Instant,
-) -> Result<Option<QueueReport>, Fault> {
+) -> Result<Option<QueueReport>, CausedFault> {
     let query = Query::Facts { queue: queue.clone(), group, lately_ms: activity.span_ms };
     let QueryResult::Facts(facts) = host.query(&query, until).await? else {
         return Err(unexpected_reply());
@@ -123,7 +123,10 @@ async fn explain_queue(
 }
 
 /// Lists all queues except probe queues, starting with those most likely to be stuck.
-pub(super) async fn list_queues(host: &impl Explains, until: Instant) -> Result<Vec<Stats>, Fault> {
+pub(super) async fn list_queues(
+    host: &impl Explains,
+    until: Instant,
+) -> Result<Vec<Stats>, CausedFault> {
     let (mut all, mut has_more) = (Vec::<Stats>::new(), true);
     while has_more {
         let after = all.last().map(|stats| stats.queue.clone());
@@ -149,7 +152,7 @@ async fn build_reports(
     host: &impl Explains,
     queues: &[Stats],
     until: Instant,
-) -> Result<Vec<Option<QueueReport>>, Fault> {
+) -> Result<Vec<Option<QueueReport>>, CausedFault> {
     let (begun, mut all) = (Instant::now(), Vec::new());
     for some in queues.chunks(BATCH_SIZE).take(SURVEY_QUEUES_MAX / BATCH_SIZE) {
         let names: Vec<Name> = some.iter().map(|stats| stats.queue.clone()).collect();
@@ -170,10 +173,12 @@ async fn survey(
     host: &impl Explains,
     prefixes: Option<&[String]>,
     until: Instant,
-) -> Result<Survey, Fault> {
+) -> Result<Survey, CausedFault> {
     let turn = Arc::clone(&host.service().surveys).acquire_owned();
     let _turn = tokio::time::timeout_at(until, turn).await.map_err(|_| {
-        Fault::unavailable("timed out waiting to check all queues: too many checks are running")
+        CausedFault::unavailable(
+            "timed out waiting to check all queues: too many checks are running",
+        )
     })?;
     let is_selected = |name: &Name| {
         let name = name.as_str();

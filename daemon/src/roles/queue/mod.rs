@@ -17,7 +17,7 @@ use dsync::api::{
     ACK_WAIT, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
     ServiceRequest as _,
 };
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::queue::{Batch, Command, Outcome, check};
 use dsync_core::spec::Spec;
 use dsync_core::unknown_outcome::UnknownOutcome;
@@ -56,7 +56,7 @@ impl QueueRole {
     /// Answers a request here or at the node in charge.
     ///
     /// # Errors
-    /// See [`Fault`]: after effect `Unknown` the same command may be repeated under its id, for
+    /// See [`CausedFault`]: after effect `Unknown` the same command may be repeated under its id, for
     /// as long as it is [known](dsync_core::queue::Command::known_for).
     ///
     /// # Cancel safety
@@ -161,7 +161,7 @@ impl QueueRole {
     }
 
     /// Why its Redis, which is reachable, accepts no writes.
-    pub fn write_refusal(&self) -> Option<Fault> {
+    pub fn write_refusal(&self) -> Option<CausedFault> {
         match self {
             Self::Raft(_) => None,
             Self::Redis(queues) => queues.write_refusal(),
@@ -187,7 +187,7 @@ impl QueueRole {
 }
 
 /// Checks a request, and returns its deadline.
-fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, Fault> {
+fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, CausedFault> {
     let mut budget = BUDGET;
     if let QueueRequest::Schedule { request, .. } = request {
         request.check()?;
@@ -196,11 +196,11 @@ fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, Fault> {
         check(command)?;
         if command.is_internal() {
             let text = "only nodes may send the commands Once, SwapSchedule and SetClock";
-            return Err(Fault::new(Code::InvalidArgument, text));
+            return Err(CausedFault::new(Code::InvalidArgument, text));
         }
         if *wait_ms > POP_WAIT_MAX_MS {
             let text = format!("a pop cannot wait {wait_ms} ms: the limit is {POP_WAIT_MAX_MS} ms");
-            return Err(Fault::new(Code::InvalidArgument, text)
+            return Err(CausedFault::new(Code::InvalidArgument, text)
                 .hint("use a shorter wait, and repeat the pop"));
         }
         budget += Duration::from_millis(*wait_ms);
@@ -215,10 +215,10 @@ fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, Fault> {
 
 /// The fault for a request that is newer than the active format: nodes of the earlier version could
 /// not read it in the log, or do not keep its rules in Redis.
-fn needs_upgrade(Spec { name, .. }: Spec) -> Fault {
+fn needs_upgrade(Spec { name, .. }: Spec) -> CausedFault {
     let text =
         format!("{name} needs the latest format: finish the upgrade of the queue nodes first");
-    Fault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
+    CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
 }
 
 /// How long after its execution a node can send a command again. Before format 2, stores keep no
@@ -270,17 +270,17 @@ fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
 
 /// Returns the error for a combined request that the node should have split into commands before
 /// passing it to the queue role.
-fn unsplit_request_fault() -> Fault {
-    Fault::new(Code::Internal, "the request was not split into its commands")
+fn unsplit_request_fault() -> CausedFault {
+    CausedFault::new(Code::Internal, "the request was not split into its commands")
 }
 
 /// The fault for a step that leaves the queues as they are in any case.
-fn without_effect(fault: Fault) -> Fault {
-    Fault { effect: Effect::None, ..fault }
+fn without_effect(fault: CausedFault) -> CausedFault {
+    CausedFault { effect: Effect::None, ..fault }
 }
 
 /// The fault for an unsuccessful outcome.
-fn not_done(outcome: Outcome) -> Fault {
-    let other = || Fault::new(Code::Internal, "unexpected reply type for a queue command");
-    outcome.into_result().err().map_or_else(other, Fault::from)
+fn not_done(outcome: Outcome) -> CausedFault {
+    let other = || CausedFault::new(Code::Internal, "unexpected reply type for a queue command");
+    outcome.into_result().err().map_or_else(other, CausedFault::from)
 }

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped};
 use parking_lot::Mutex;
@@ -21,17 +21,17 @@ pub(super) trait Store: Clone + Send + Sync + 'static {
         &self,
         queue: Name,
         command: Command,
-    ) -> impl Future<Output = Result<Outcome, Fault>> + Send;
+    ) -> impl Future<Output = Result<Outcome, CausedFault>> + Send;
 
     /// Executes a pop. A pop that is past its deadline leases no jobs, and tells the caller to
     /// retry immediately.
-    fn pop(&self, pop: Pop) -> impl Future<Output = Result<Outcome, Fault>> + Send;
+    fn pop(&self, pop: Pop) -> impl Future<Output = Result<Outcome, CausedFault>> + Send;
 
     /// Returns the error to report when the store does not confirm a command in time.
-    fn timeout_fault(&self) -> Fault;
+    fn timeout_fault(&self) -> CausedFault;
 }
 
-type PopResult = Result<Popped, Fault>;
+type PopResult = Result<Popped, CausedFault>;
 
 type Asker = oneshot::Sender<Arc<PopResult>>;
 
@@ -75,9 +75,10 @@ impl Pops {
             let (pops, store) = (self.clone(), store.clone());
             spawn(async move { pops.run(store, pop).await });
         }
-        receiver
-            .await
-            .map_or_else(|_| Err(Fault::unknown("the pop was abandoned")), Arc::unwrap_or_clone)
+        receiver.await.map_or_else(
+            |_| Err(CausedFault::unknown("the pop was abandoned")),
+            Arc::unwrap_or_clone,
+        )
     }
 
     async fn run<S: Store>(&self, store: S, pop: Pop) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped, Trim};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -62,7 +62,7 @@ impl<S: Store> QueueService<S> {
         request: Option<u128>,
         wait: Duration,
         until: Instant,
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<Outcome, CausedFault> {
         let Command::Pop { request: pop, consumer, .. } = command else {
             let named = named(queue, command, request);
             let done = tokio::time::timeout_at(until, self.store.submit(queue.clone(), named));
@@ -86,7 +86,11 @@ impl<S: Store> QueueService<S> {
     }
 
     /// Executes a plan returned by [`Budget::plan_trim`](dsync_core::queue::Budget::plan_trim).
-    pub(super) async fn trim(&self, plan: Vec<(Name, Trim)>, until: Instant) -> Result<(), Fault> {
+    pub(super) async fn trim(
+        &self,
+        plan: Vec<(Name, Trim)>,
+        until: Instant,
+    ) -> Result<(), CausedFault> {
         let trim_queue = |(queue, trim): (Name, Trim)| async move {
             let mut next = Some(trim);
             while let Some(trim) = next {
@@ -100,7 +104,7 @@ impl<S: Store> QueueService<S> {
         done.unwrap_or_else(|_| Err(self.timeout_fault())).map_err(super::without_effect)
     }
 
-    async fn pop(&self, pop: &Pop, wait_until: Instant) -> Result<Popped, Fault> {
+    async fn pop(&self, pop: &Pop, wait_until: Instant) -> Result<Popped, CausedFault> {
         // Stop retrying well before the deadline. An attempt that timed out would turn an empty
         // reply into an unknown outcome.
         let last_step = wait_until + (pop.deadline - wait_until) / 2;
@@ -127,7 +131,7 @@ impl<S: Store> QueueService<S> {
         }
     }
 
-    async fn take(&self, pop: &Pop) -> Result<Popped, Fault> {
+    async fn take(&self, pop: &Pop) -> Result<Popped, CausedFault> {
         match tokio::time::timeout_at(pop.deadline, self.pops.take(&self.store, pop.clone())).await
         {
             Ok(given) => given,
@@ -136,7 +140,7 @@ impl<S: Store> QueueService<S> {
     }
 
     /// The fault if there was no answer in time.
-    pub(super) fn timeout_fault(&self) -> Fault {
+    pub(super) fn timeout_fault(&self) -> CausedFault {
         self.store.timeout_fault()
     }
 }

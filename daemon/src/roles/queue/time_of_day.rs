@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{QueueReply, QueueRequest, RequestHeader};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::schedule::{is_settled, time_of_day};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -79,16 +79,20 @@ impl TimeOfDay {
     ///
     /// # Errors
     /// `Unavailable` if no other clock answers.
-    pub(super) async fn now_ms(&self, others: &dyn OtherClocks) -> Result<u64, Fault> {
+    pub(super) async fn now_ms(&self, others: &dyn OtherClocks) -> Result<u64, CausedFault> {
         self.not_older_than(VALID, others).await
     }
 
     /// The same, but reads the clocks early, so that other callers need not wait for them.
-    pub(super) async fn refresh(&self, others: &dyn OtherClocks) -> Result<u64, Fault> {
+    pub(super) async fn refresh(&self, others: &dyn OtherClocks) -> Result<u64, CausedFault> {
         self.not_older_than(REFRESH, others).await
     }
 
-    async fn not_older_than(&self, age: Duration, others: &dyn OtherClocks) -> Result<u64, Fault> {
+    async fn not_older_than(
+        &self,
+        age: Duration,
+        others: &dyn OtherClocks,
+    ) -> Result<u64, CausedFault> {
         let known = || self.last.lock().filter(|last| last.at.elapsed() < age).map(Sample::now_ms);
         if let Some(now_ms) = known() {
             return Ok(now_ms);
@@ -99,7 +103,7 @@ impl TimeOfDay {
         }
         let now_ms = self.read(others).await.ok_or_else(|| {
             let me = self.forwarder.node();
-            Fault::unavailable(format!(
+            CausedFault::unavailable(format!(
                 "node {me} cannot verify its wall clock: no other clock is reachable"
             ))
         })?;

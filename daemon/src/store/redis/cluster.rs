@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use dsync_core::config::Redis;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 
 pub(super) use self::topology::hash_tag;
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// Describes each master that does not answer.
-    pub(super) fn outages(&self) -> Vec<Fault> {
+    pub(super) fn outages(&self) -> Vec<CausedFault> {
         let masters = self.shared.masters.lock();
         let down = masters.iter().filter_map(|(at, master)| Some((at, master.as_ref().err()?)));
         down.map(|(address, why)| outage(address, why)).collect()
@@ -315,9 +315,10 @@ fn redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
     Some((is_for_good, slot.parse().ok()?, topology::address(host, port, asked)))
 }
 
-fn outage(address: &str, why: &str) -> Fault {
+fn outage(address: &str, why: &str) -> CausedFault {
     let failure = KnownError::MasterDown.at(address);
-    Fault::unavailable(format!("{failure}, so its queues are unavailable: {why}")).because(failure)
+    CausedFault::unavailable(format!("{failure}, so its queues are unavailable: {why}"))
+        .because(failure)
 }
 
 /// The error of a command that no server has seen, like that of a refused connection.

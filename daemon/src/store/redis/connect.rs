@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync_core::config::Redis;
 use dsync_core::doctor::{Explanation, Fix};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
 use dsync_core::redis::errors::{KnownError, RedisFailure};
 use dsync_core::redis::formats;
@@ -39,9 +39,9 @@ const USER_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 pub enum CannotConnect {
     /// A temporary problem.
-    NotNow(Fault),
+    NotNow(CausedFault),
     /// The server may lose data, or contains data of another program.
-    Refused(Fault),
+    Refused(CausedFault),
 }
 
 impl CannotConnect {
@@ -71,7 +71,7 @@ impl fmt::Display for CannotConnect {
 }
 
 fn refusal_error(failure: RedisFailure, message: String) -> CannotConnect {
-    CannotConnect::Refused(Fault::new(Code::Unavailable, message).because(failure))
+    CannotConnect::Refused(CausedFault::new(Code::Unavailable, message).because(failure))
 }
 
 /// A single server or a Redis Cluster.
@@ -285,11 +285,11 @@ pub(super) async fn connect(
     }
     if let Some(said) = server.sentinel_evidence() {
         return Err(CannotConnect::NotNow(
-            Fault::outage(KnownError::Sentinel.at(address)).detail(said),
+            CausedFault::outage(KnownError::Sentinel.at(address)).detail(said),
         ));
     }
     if !server.master {
-        return Err(CannotConnect::NotNow(Fault::outage(KnownError::Replica.at(address))));
+        return Err(CannotConnect::NotNow(CausedFault::outage(KnownError::Replica.at(address))));
     }
     let (kinds, found): (Vec<_>, Vec<_>) = server.unsafe_settings().into_iter().unzip();
     if let Some(kind) = kinds.last().filter(|_| !redis.allow_unsafe) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ pub(super) struct Failovers {
     state: watch::Sender<State>,
     switched: Arc<Notify>,
     /// Why Sentinels that refuse this node cannot be followed, by address.
-    unheard: Arc<Mutex<BTreeMap<String, Fault>>>,
+    unheard: Arc<Mutex<BTreeMap<String, CausedFault>>>,
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ impl Failovers {
     }
 
     /// Describes each Sentinel that refuses this node.
-    pub(super) fn unheard(&self) -> Vec<Fault> {
+    pub(super) fn unheard(&self) -> Vec<CausedFault> {
         self.unheard.lock().values().cloned().collect()
     }
 
@@ -151,7 +151,9 @@ impl Failovers {
         };
         let failure = KnownError::SentinelRefuses.at(address);
         let text = format!("{failure}, so a failover that it leads can lose 2 s of writes: {why}");
-        if unheard.insert(address.to_owned(), Fault::unavailable(&text).because(failure)).is_none()
+        if unheard
+            .insert(address.to_owned(), CausedFault::unavailable(&text).because(failure))
+            .is_none()
         {
             tracing::warn!("{text}");
         }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use dsync::net::NameError;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::redis::errors::{KnownError, RedisFailure, effective_error_code};
 use dsync_core::released_texts::REDIS_AT;
 use dsync_core::{Code, Effect};
@@ -14,7 +14,7 @@ use redis::{ErrorKind, RedisError};
 /// The consequences of an error for the request and the connection.
 #[derive(Debug, Clone)]
 pub(super) struct ErrorClass {
-    pub(super) fault: Fault,
+    pub(super) fault: CausedFault,
     /// True if the connection must be closed.
     pub(super) broken: bool,
     /// True if the server no longer has the script.
@@ -55,42 +55,46 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
             // An operator must mend rights, passwords and commands: a retry does not help.
             let retryable = !matches!(known.check_id(), "DS-REDIS-003" | "DS-REDIS-006");
             (
-                Fault { retryable, ..outage_with_fix(known.at(server)).detail(said) },
+                CausedFault { retryable, ..outage_with_fix(known.at(server)).detail(said) },
                 BREAKING.contains(&code),
             )
         }
         None if error.kind() == ErrorKind::Parse => (
-            Fault { effect: Effect::Unknown, ..outage_with_fix(KnownError::Foreign.at(server)) },
+            CausedFault {
+                effect: Effect::Unknown,
+                ..outage_with_fix(KnownError::Foreign.at(server))
+            },
             true,
         ),
         None if error.kind() == ErrorKind::AuthenticationFailed => (denied(server, &said), true),
         None => {
             let text = format!("{} of this node: {said}", KnownError::Rejected.at(server));
-            let fault = Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) };
+            let fault =
+                CausedFault { effect: Effect::Unknown, ..CausedFault::new(Code::Internal, text) };
             (fault.because(by_words.unwrap_or(KnownError::Rejected).at(server)), false)
         }
     };
     ErrorClass { fault, broken, no_script: code == "NOSCRIPT" }
 }
 
-fn transport_fault(server: &str, error: &RedisError) -> Fault {
+fn transport_fault(server: &str, error: &RedisError) -> CausedFault {
     if error.is_connection_refusal() {
         return unreachable_fault(server, error);
     }
     // The reply is missing, so the request may have been executed.
     let fault = unavailable(classify_transport_error(error).at(server), "did not answer");
-    Fault { effect: Effect::Unknown, ..fault.detail(error_message(error)) }
+    CausedFault { effect: Effect::Unknown, ..fault.detail(error_message(error)) }
 }
 
 /// Returns the error for a request that was not sent because there is no connection.
-pub(super) fn unreachable_fault(server: &str, error: &RedisError) -> Fault {
+pub(super) fn unreachable_fault(server: &str, error: &RedisError) -> CausedFault {
     unavailable(classify_transport_error(error).at(server), "cannot be reached")
         .detail(error_message(error))
 }
 
 fn classify_transport_error(error: &RedisError) -> KnownError {
     let inner = wrapped_error(error);
-    if let Some(failure) = inner.and_then(|inner| inner.downcast_ref::<Fault>()?.redis()) {
+    if let Some(failure) = inner.and_then(|inner| inner.downcast_ref::<CausedFault>()?.redis()) {
         failure.kind
     } else if error.is_connection_refusal()
         || inner.is_some_and(<dyn Error + Send + Sync>::is::<NameError>)
@@ -108,30 +112,30 @@ fn wrapped_error(error: &RedisError) -> Option<&(dyn Error + Send + Sync + 'stat
 }
 
 /// Returns a retryable Redis error that uses `what` instead of the default description.
-pub(super) fn unavailable(failure: RedisFailure, what: &str) -> Fault {
-    Fault::unavailable(format!("{REDIS_AT}{} {what}", failure.server)).because(failure)
+pub(super) fn unavailable(failure: RedisFailure, what: &str) -> CausedFault {
+    CausedFault::unavailable(format!("{REDIS_AT}{} {what}", failure.server)).because(failure)
 }
 
-fn outage_with_fix(failure: RedisFailure) -> Fault {
+fn outage_with_fix(failure: RedisFailure) -> CausedFault {
     let fix = failure.kind.fix(&failure.server);
-    Fault::outage(failure).hint(fix)
+    CausedFault::outage(failure).hint(fix)
 }
 
 /// The memory of Redis is full.
-pub(super) fn out_of_memory(server: &str) -> Fault {
+pub(super) fn out_of_memory(server: &str) -> CausedFault {
     outage_with_fix(KnownError::OutOfMemory.at(server))
 }
 
 /// A retry does not help: an operator must fix this.
-pub(super) fn denied(server: &str, said: &str) -> Fault {
-    Fault {
+pub(super) fn denied(server: &str, said: &str) -> CausedFault {
+    CausedFault {
         retryable: false,
         ..outage_with_fix(KnownError::Unauthenticated.at(server)).detail(said)
     }
 }
 
 /// Returns the error for a server that is no longer the process that this node has checked.
-pub(super) fn server_restarted_fault(server: &str) -> Fault {
+pub(super) fn server_restarted_fault(server: &str) -> CausedFault {
     unavailable(KnownError::Silent.at(server), "was restarted, or is a different server")
 }
 
@@ -151,7 +155,8 @@ mod tests {
     fn an_error_of_ours_keeps_its_kind_through_the_client_library() {
         let kind = |error: io::Error| classify("r:1", &error.into()).fault.redis().unwrap().kind;
         let refused = io::ErrorKind::ConnectionRefused;
-        let outage = Fault::unavailable("any words").because(KnownError::MasterDown.at("r:2"));
+        let outage =
+            CausedFault::unavailable("any words").because(KnownError::MasterDown.at("r:2"));
         assert_eq!(kind(io::Error::new(refused, outage)), KnownError::MasterDown);
         assert_eq!(kind(refused.into()), KnownError::Unreachable);
         assert_eq!(kind(io::ErrorKind::TimedOut.into()), KnownError::Silent);

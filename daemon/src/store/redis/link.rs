@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync_core::Effect;
 use dsync_core::config::Redis;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, data_id};
@@ -65,7 +65,7 @@ struct Shared {
     me: Mutex<Option<Announcement>>,
     last_used: Option<LastUsed>,
     /// Runs of servers that have lost their data, with a description.
-    losses: Mutex<BTreeMap<String, Fault>>,
+    losses: Mutex<BTreeMap<String, CausedFault>>,
     stop: CancellationToken,
 }
 
@@ -161,7 +161,7 @@ impl RedisLink {
         Ok(link)
     }
 
-    fn up(&self) -> Result<Arc<Up>, Fault> {
+    fn up(&self) -> Result<Arc<Up>, CausedFault> {
         match &*self.shared.state.borrow() {
             State::Up(up) => Ok(Arc::clone(up)),
             State::Down(CannotConnect::NotNow(fault) | CannotConnect::Refused(fault)) => {
@@ -171,28 +171,28 @@ impl RedisLink {
     }
 
     /// Why Redis cannot be used, if it cannot.
-    pub fn problem(&self) -> Option<Fault> {
+    pub fn problem(&self) -> Option<CausedFault> {
         self.up().err()
     }
 
     /// Returns the server settings that can cause data loss, or an empty list while disconnected.
-    pub fn unsafe_settings(&self) -> Vec<Fault> {
+    pub fn unsafe_settings(&self) -> Vec<CausedFault> {
         let Ok(up) = self.up() else { return Vec::new() };
         let found = up.server.lock().unsafe_settings().into_iter();
         found
-            .map(|(kind, text)| Fault::unavailable(text).because(kind.at(&up.met.address)))
+            .map(|(kind, text)| CausedFault::unavailable(text).because(kind.at(&up.met.address)))
             .collect()
     }
 
     /// Sets the cause of `fault` to a failure of the given kind on this Redis server.
-    pub fn attach_cause(&self, kind: KnownError, fault: Fault) -> Fault {
+    pub fn attach_cause(&self, kind: KnownError, fault: CausedFault) -> CausedFault {
         let address = self.up().map(|up| up.met.address.clone());
         fault.because(kind.at(address.unwrap_or_else(|_| inspect::name(self.redis()))))
     }
 
     /// Builds an error for an unresponsive Redis server. `kind` constructs the error from a message
     /// that consists of the server's name followed by `what`.
-    pub fn unresponsive_fault(&self, kind: fn(String) -> Fault, what: &str) -> Fault {
+    pub fn unresponsive_fault(&self, kind: fn(String) -> CausedFault, what: &str) -> CausedFault {
         self.attach_cause(KnownError::Silent, kind(format!("{} {what}", self.name())))
     }
 
@@ -287,7 +287,7 @@ impl RedisLink {
     }
 
     /// The error if Redis is out of memory.
-    pub fn out_of_memory(&self) -> Fault {
+    pub fn out_of_memory(&self) -> CausedFault {
         let address = self.up().map(|up| up.met.address.clone()).unwrap_or_default();
         out_of_memory(&address)
     }
@@ -304,7 +304,7 @@ impl RedisLink {
     ///
     /// # Cancel safety
     /// The script may still be executed.
-    pub async fn run(&self, script: &Script, call: &Call) -> Result<Reply, Fault> {
+    pub async fn run(&self, script: &Script, call: &Call) -> Result<Reply, CausedFault> {
         let up = self.up()?;
         let mut connection = up.met.wire.clone();
         self.call((&up, &up.broken), &mut connection, script, call).await.map(reply)
@@ -324,7 +324,7 @@ impl RedisLink {
         wanted: Option<&str>,
         script: &Script,
         call: &Call,
-    ) -> Result<(Reply, String), Fault> {
+    ) -> Result<(Reply, String), CausedFault> {
         let up = self.up()?;
         let CheckedConnection { home, promotion, .. } = &up.met;
         let run = self.run_of(&up.met);
@@ -360,7 +360,7 @@ impl RedisLink {
         connection: &mut RedisConnection,
         script: &Script,
         call: &Call,
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, CausedFault> {
         let keys = if self.is_cluster() { with_absent(&call.keys) } else { call.keys.clone() };
         let mut connection = connection.toward(keys.first().map_or(&[], Vec::as_slice));
         self.execute(up, &mut connection, script, &script.call(&keys, &call.args)).await
@@ -373,7 +373,7 @@ impl RedisLink {
         connection: &mut RedisConnection,
         script: &Script,
         command: &Cmd,
-    ) -> Result<Value, Fault> {
+    ) -> Result<Value, CausedFault> {
         let (up, _) = way;
         let is_deposed = || self.shared.failovers.begun() != up.failovers;
         if is_deposed() {
@@ -388,7 +388,10 @@ impl RedisLink {
         };
         let value = answer.map_err(|(fault, _)| fault)?;
         if is_deposed() && !self.is_replicated(way, connection).await {
-            return Err(Fault { effect: Effect::Unknown, ..sentinel::replacing(&up.met.address) });
+            return Err(CausedFault {
+                effect: Effect::Unknown,
+                ..sentinel::replacing(&up.met.address)
+            });
         }
         Ok(value)
     }
@@ -411,7 +414,7 @@ impl RedisLink {
         (up, broken): CancellableConnection<'_>,
         connection: &mut RedisConnection,
         command: &Cmd,
-    ) -> Result<Value, (Fault, bool)> {
+    ) -> Result<Value, (CausedFault, bool)> {
         command.query_async::<Value>(connection).await.map_err(|error| {
             let error_class = up.classify(&error);
             if error_class.broken {

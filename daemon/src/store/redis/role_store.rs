@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::doctor::{Explanation, Problem};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::raft::formation::PeerAnswer;
@@ -183,7 +183,7 @@ impl RedisStore {
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
-    pub async fn upgrade(&self, greeter: &Greeter) -> Result<Upgrade, Fault> {
+    pub async fn upgrade(&self, greeter: &Greeter) -> Result<Upgrade, CausedFault> {
         let users = self.link.users().await?;
         let mut mine = users.waits_for(&greeter.peers());
         mine.push(greeter.node().to_owned());
@@ -199,9 +199,9 @@ impl RedisStore {
     /// # Errors
     /// Returns `Unavailable` if Redis did not confirm the change. The format may still become
     /// active.
-    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), Fault> {
+    pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), CausedFault> {
         let raised = tokio::time::timeout(within, self.link.set_format(format)).await;
-        let late = || Fault::unavailable("Redis did not accept the format in time");
+        let late = || CausedFault::unavailable("Redis did not accept the format in time");
         raised.map_err(|_| self.link.attach_cause(KnownError::Silent, late()))?
     }
 }

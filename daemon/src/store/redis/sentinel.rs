@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -91,13 +91,13 @@ impl Event {
 }
 
 /// Why the master at that address gets no writes.
-pub(super) fn replacing(address: &str) -> Fault {
-    Fault::outage(KnownError::Failover.at(address)).detail("writes wait for the new master")
+pub(super) fn replacing(address: &str) -> CausedFault {
+    CausedFault::outage(KnownError::Failover.at(address)).detail("writes wait for the new master")
 }
 
 /// The address of the master. One Sentinel is not enough: if it is cut off from the others, or has
 /// the wrong password of the servers, it still names the master of before the last failover.
-pub(super) async fn master(redis: &Redis) -> Result<(String, u16), Fault> {
+pub(super) async fn master(redis: &Redis) -> Result<(String, u16), CausedFault> {
     let answers = redis.sentinels.iter().map(|sentinel| async move {
         ask(sentinel, redis).await.map_err(|why| format!("{sentinel}: {why}"))
     });
@@ -112,7 +112,8 @@ pub(super) async fn master(redis: &Redis) -> Result<(String, u16), Fault> {
         return Err(replacing(&format!("{host}:{port}")));
     }
     latest(known).ok_or_else(|| {
-        Fault::outage(KnownError::NoMaster.at(&redis.sentinel_master)).detail(failures.join("; "))
+        CausedFault::outage(KnownError::NoMaster.at(&redis.sentinel_master))
+            .detail(failures.join("; "))
     })
 }
 

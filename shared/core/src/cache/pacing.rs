@@ -4,7 +4,7 @@
 //! if each copy gets the same time as the one before, none is ever answered in time again.
 
 use crate::Effect;
-use crate::error::Fault;
+use crate::error::CausedFault;
 
 /// Time for the first answer.
 const ANSWER_MS: u64 = 1_000;
@@ -45,7 +45,7 @@ impl Default for Attempts {
 
 impl Attempts {
     /// Notes a failure, `elapsed_ms` after the first attempt began.
-    pub fn failed(&mut self, fault: &Fault, elapsed_ms: u64) -> Next {
+    pub fn failed(&mut self, fault: &CausedFault, elapsed_ms: u64) -> Next {
         let is_unanswered = fault.effect == Effect::Unknown;
         self.is_uncertain |= is_unanswered;
         let is_over = elapsed_ms > QUICKLY_MS || !fault.retryable;
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn an_unanswered_command_gets_more_time_and_yields_to_heartbeats() {
-        let (mut attempts, lost) = (Attempts::default(), Fault::unknown("no answer"));
+        let (mut attempts, lost) = (Attempts::default(), CausedFault::unknown("no answer"));
         let seen = [1_000, 2_010, 4_000, 8_000, 16_000]
             .map(|elapsed| (attempts.failed(&lost, elapsed), attempts.patience_ms));
         let later = |patience| (RepeatAfterHeartbeat, patience);
@@ -107,10 +107,10 @@ mod tests {
 
     #[test]
     fn a_refused_command_is_given_up_only_if_no_copy_can_arrive() {
-        let (mut attempts, refused) = (Attempts::default(), Fault::unavailable("no leader"));
+        let (mut attempts, refused) = (Attempts::default(), CausedFault::unavailable("no leader"));
         assert_eq!([10, 2_010].map(|elapsed| attempts.failed(&refused, elapsed)), [Repeat, GiveUp]);
         let mut attempts = Attempts::default();
-        attempts.failed(&Fault::unknown("no answer"), 1_000);
+        attempts.failed(&CausedFault::unknown("no answer"), 1_000);
         assert_eq!((attempts.failed(&refused, 9_000), attempts.patience_ms), (Repeat, 1_000));
     }
 

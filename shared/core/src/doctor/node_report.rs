@@ -3,7 +3,7 @@
 use super::explanation::{Condition, Explanation, Fix};
 use super::network::LookUp;
 use super::problem::{About, Departure, NodeProblem, SelfReport};
-use crate::error::{Cause, Fault};
+use crate::error::{Cause, CausedFault};
 use crate::node::Role;
 use crate::record::Record;
 use crate::redis::errors::{KnownError, RedisFailure};
@@ -61,7 +61,7 @@ impl Problem {
     }
 
     /// Creates a problem from an error that the node's store requests fail with.
-    pub fn from_store_fault(fault: &Fault) -> Self {
+    pub fn from_store_fault(fault: &CausedFault) -> Self {
         let message = fault.message.as_str();
         fault.redis().map_or_else(
             || Self::waiting(message),
@@ -230,14 +230,14 @@ pub struct ProbeReport {
 
 impl ProbeReport {
     /// Creates a report from the probe's error, or from `None` if the probe succeeded.
-    pub fn new(fault: Option<Fault>) -> Self {
-        let cause = fault.as_ref().and_then(Fault::cause).cloned();
+    pub fn new(fault: Option<CausedFault>) -> Self {
+        let cause = fault.as_ref().and_then(CausedFault::cause).cloned();
         Self { fault: fault.map(Into::into), cause }
     }
 
     /// Returns the probe's error, or `None` if the probe succeeded.
-    pub fn into_fault(self) -> Option<Fault> {
-        Some(Fault { cause: self.cause.map(Box::new), ..self.fault?.into() })
+    pub fn into_fault(self) -> Option<CausedFault> {
+        Some(CausedFault { cause: self.cause.map(Box::new), ..self.fault?.into() })
     }
 }
 

@@ -8,7 +8,7 @@ use super::docker::ContainerObservation;
 use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Problem, Supervisor};
 use crate::Code;
 use crate::cache::eviction::Usage;
-use crate::error::Fault;
+use crate::error::CausedFault;
 use crate::format::Upgrade;
 use crate::name::Name;
 use crate::node::{ALL_ROLES, ClusterId, Role};
@@ -318,7 +318,7 @@ pub struct ClientProbe {
     /// The role.
     pub role: Role,
     /// Why it did not work.
-    pub fault: Option<Fault>,
+    pub fault: Option<CausedFault>,
     /// It had less time than it should have, because other checks took long.
     pub is_hurried: bool,
 }

@@ -3,7 +3,7 @@
 use super::observations::{ClientProbe, NodeObservation, Observations};
 use super::{About, Condition, Explanation, NOT_SERVING, Problem};
 use super::{Category, Check, Status, Subject, category, entry, list, merge};
-use crate::error::Fault;
+use crate::error::CausedFault;
 use crate::node::Role;
 use crate::{Code, Effect};
 
@@ -103,7 +103,7 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         // An error of Redis that only requests meet is a cause, unless the nodes know one already.
         let is_known =
             |check: &Check| category(check) == Category::Redis && check.status == Status::Fail;
-        if let Some(failure) = first.fault.as_ref().and_then(Fault::redis)
+        if let Some(failure) = first.fault.as_ref().and_then(CausedFault::redis)
             && !found.iter().any(is_known)
         {
             found.push(finding(node, &Problem::from_redis_failure(failure, message(first))));

@@ -8,7 +8,7 @@ use crate::doctor::{
     About, Condition, Departure, DialClass, ExitReport, Explanation, Fix, FixKind, LookUp,
     NOT_SERVING, NodeProblem, NodeReport, Problem, RedisObservation, SelfReport,
 };
-use crate::error::Fault;
+use crate::error::CausedFault;
 use crate::redis::errors::KnownError;
 
 /// The separator between the problem and its fix in a message.
@@ -270,10 +270,10 @@ fn trim_summary_to_redis_error(mut what: Explanation) -> Explanation {
 }
 
 /// Fills in the cause and hint of a probe error from a format 3 node by parsing its message.
-pub fn convert_probe_fault(fault: crate::Fault) -> Fault {
+pub fn convert_probe_fault(fault: crate::Fault) -> CausedFault {
     let advice = || split_cause_and_advice(&fault.message).1.map(str::to_owned);
     let (cause, hint) = (super::cause_of(&fault).map(Box::new), fault.hint.clone().or_else(advice));
-    Fault { hint, cause, ..fault.into() }
+    CausedFault { hint, cause, ..fault.into() }
 }
 
 /// Converts a problem reported by a format 3 node.

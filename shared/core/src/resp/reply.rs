@@ -248,8 +248,8 @@ pub enum Failure {
     Refused(String),
 }
 
-impl From<crate::error::Fault> for Failure {
-    fn from(fault: crate::error::Fault) -> Self {
+impl From<crate::error::CausedFault> for Failure {
+    fn from(fault: crate::error::CausedFault) -> Self {
         Fault::from(fault).into()
     }
 }

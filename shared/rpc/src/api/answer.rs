@@ -24,7 +24,7 @@ pub struct NodeAnswer<T> {
     /// See [`Answer::address`].
     pub address: String,
     /// The reply, or the error that the node returned.
-    pub result: Result<T, error::Fault>,
+    pub result: Result<T, error::CausedFault>,
     /// Optional fields, which the codec appends to the reply for peers of format 4 and later.
     #[serde(skip)]
     pub fields: ReplyFields,
@@ -43,7 +43,7 @@ pub struct ReplyFields {
 
 impl<T> NodeAnswer<T> {
     /// Creates an answer without optional fields.
-    pub fn new(served_by: String, address: String, result: Result<T, error::Fault>) -> Self {
+    pub fn new(served_by: String, address: String, result: Result<T, error::CausedFault>) -> Self {
         Self { served_by, address, result, fields: ReplyFields::default() }
     }
 }
@@ -56,6 +56,6 @@ impl<T> From<NodeAnswer<T>> for Answer<T> {
 
 impl<T> From<Answer<T>> for NodeAnswer<T> {
     fn from(Answer { served_by, address, result }: Answer<T>) -> Self {
-        Self::new(served_by, address, result.map_err(error::Fault::from))
+        Self::new(served_by, address, result.map_err(error::CausedFault::from))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::access::{Right, token_hint};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::node::Role;
 use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
@@ -71,7 +71,7 @@ pub(super) struct CallInProgress<'a> {
     /// The endpoints that reported that they cannot reach the request's role.
     pub(super) excluded: Vec<String>,
     /// The last refusal by a node that was reached.
-    refusal: Option<Fault>,
+    refusal: Option<CausedFault>,
     /// An attempt that may have been executed: the address and the error.
     in_doubt: Option<String>,
     /// Addresses at which a connection broke once. It may have been an old connection, and the node
@@ -121,7 +121,7 @@ impl<'a> CallInProgress<'a> {
 
     /// Records that the last attempt may have been executed.
     fn suspect(&mut self, why: String) {
-        self.unknown_outcome.add(self.sent, &Fault::unknown(why.as_str()));
+        self.unknown_outcome.add(self.sent, &CausedFault::unknown(why.as_str()));
         self.in_doubt = Some(why);
     }
 
@@ -162,14 +162,14 @@ impl<'a> CallInProgress<'a> {
                     && let Err(error) =
                         self.check_cluster(link, &lane, &answer.served_by, &answer.address).await
                 {
-                    let fault = Fault::new(Code::WrongCluster, error.to_string());
+                    let fault = CausedFault::new(Code::WrongCluster, error.to_string());
                     return Ok(NodeAnswer {
                         result: Err(fault.hint("check the endpoints")),
                         ..answer
                     });
                 }
                 let is_stuck =
-                    |fault: &Fault| matches!(fault.code, Code::Unavailable | Code::Timeout);
+                    |fault: &CausedFault| matches!(fault.code, Code::Unavailable | Code::Timeout);
                 if routes.may_be_balanced() && answer.result.as_ref().is_err_and(is_stuck) {
                     // This node may be cut off from the others, or need more time than it had.
                     link.retire(&lane);
@@ -204,7 +204,7 @@ impl<'a> CallInProgress<'a> {
 
     /// Records how long a write attempt took. Attempts without a reply are not recorded, because
     /// the node may be dead.
-    fn record_latency(&self, fault: Option<&Fault>) {
+    fn record_latency(&self, fault: Option<&CausedFault>) {
         let is_plain_write =
             self.affinity.is_some() && !(self.rules.is_read() || self.rules.is_slow);
         // A long poll's duration is recorded only if its commit timed out.
@@ -267,7 +267,7 @@ impl<'a> CallInProgress<'a> {
             }
             // If no other endpoint answers, report an outage rather than `WrongRole`, because an
             // unreachable endpoint may serve the role.
-            self.refusal.get_or_insert_with(|| Fault::unavailable(fault.message.clone()));
+            self.refusal.get_or_insert_with(|| CausedFault::unavailable(fault.message.clone()));
             return Verdict::TryOtherEndpoint;
         }
         if !fault.retryable || fault.effect == Effect::Done {
@@ -366,7 +366,7 @@ impl<'a> CallInProgress<'a> {
         true
     }
 
-    pub(super) fn give_up(self) -> Fault {
+    pub(super) fn give_up(self) -> CausedFault {
         if let Some(unknown_outcome) = self.in_doubt {
             let id = self.head.request_id;
             let hint = if self.unknown_outcome.may_repeat(self.begun.elapsed() + ATTEMPT_TIMEOUT) {
@@ -374,7 +374,7 @@ impl<'a> CallInProgress<'a> {
             } else {
                 "check the outcome before retrying: the cluster may not recognize the request id"
             };
-            return Fault::unknown(format!(
+            return CausedFault::unknown(format!(
                 "request {id:032x} may have taken effect ({unknown_outcome})"
             ))
             .hint(hint);
@@ -386,13 +386,13 @@ impl<'a> CallInProgress<'a> {
     }
 }
 
-pub(super) fn no_endpoints() -> Fault {
-    Fault::new(Code::InvalidArgument, "no endpoints given").hint("specify nodes as HOST:PORT")
+pub(super) fn no_endpoints() -> CausedFault {
+    CausedFault::new(Code::InvalidArgument, "no endpoints given").hint("specify nodes as HOST:PORT")
 }
 
 /// The fault for a refusal by a reachable node, with the connection errors appended: they matter
 /// less.
-fn refused_fault(mut refusal: Fault, failures: &[ConnectError]) -> Fault {
+fn refused_fault(mut refusal: CausedFault, failures: &[ConnectError]) -> CausedFault {
     for (i, failure) in failures.iter().enumerate() {
         let sep = if i == 0 { "; not reached: " } else { "; " };
         write!(refusal.message, "{sep}{failure}").unwrap_or_default();
@@ -401,7 +401,7 @@ fn refused_fault(mut refusal: Fault, failures: &[ConnectError]) -> Fault {
 }
 
 /// If a node refuses this client, that matters more than other nodes being down.
-fn shut_out(failure: &ConnectError) -> Option<Fault> {
+fn shut_out(failure: &ConnectError) -> Option<CausedFault> {
     let new_token = token_hint(Right::Writer, &[]);
     let hint = match failure.class {
         Class::Denied => new_token.as_str(),
@@ -426,11 +426,11 @@ fn shut_out(failure: &ConnectError) -> Option<Fault> {
         | Class::Busy
         | Class::Ok => return None,
     };
-    Some(Fault::new(Code::Denied, failure.to_string()).hint(hint))
+    Some(CausedFault::new(Code::Denied, failure.to_string()).hint(hint))
 }
 
 /// One fault for all endpoints, with the error of each.
-fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> Fault {
+fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> CausedFault {
     if let Some(fault) = failures.iter().find_map(shut_out) {
         return fault;
     }
@@ -448,19 +448,20 @@ fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> Fault {
     let any = |class| failures.iter().any(|failure| failure.class == class);
     let all_wrong = !failures.is_empty() && failures.iter().all(|f| f.class.is_wrong());
     if !all_wrong {
-        return Fault::unavailable(text)
+        return CausedFault::unavailable(text)
             .hint("check that dsd is running at that address, or run `dsctl doctor`");
     }
     if any(Class::WrongCluster) {
-        return Fault::new(Code::WrongCluster, text).hint("check the endpoints");
+        return CausedFault::new(Code::WrongCluster, text).hint("check the endpoints");
     }
     if any(Class::Version) {
-        return Fault::new(Code::Incompatible, text)
+        return CausedFault::new(Code::Incompatible, text)
             .hint("upgrade the client or the node, whichever is older");
     }
     if failures.iter().all(|f| f.class == Class::Parse) {
-        return Fault::new(Code::InvalidArgument, text).hint("write each endpoint as HOST:PORT");
+        return CausedFault::new(Code::InvalidArgument, text)
+            .hint("write each endpoint as HOST:PORT");
     }
-    Fault::new(Code::Incompatible, text)
+    CausedFault::new(Code::Incompatible, text)
         .hint("check the endpoints: each must be the host and port of a dsd")
 }

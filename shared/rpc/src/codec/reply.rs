@@ -1,6 +1,6 @@
 //! Gives the codec access to the error and the optional fields of a reply.
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use serde::Serialize;
 
 use crate::api::{NodeAnswer, NodeResponse, ReplyFields};
@@ -11,10 +11,10 @@ pub trait Reply: Serialize {
     /// Returns a reply of the same kind whose result is `fault`. Used to replace a reply that is
     /// too large to send.
     #[must_use]
-    fn with_fault(&self, fault: Fault) -> Self;
+    fn with_fault(&self, fault: CausedFault) -> Self;
 
     /// Returns the reply's error, or `None` if the request succeeded.
-    fn fault_mut(&mut self) -> Option<&mut Fault>;
+    fn fault_mut(&mut self) -> Option<&mut CausedFault>;
 
     /// Returns the reply's optional fields, if its service supports them.
     fn fields_mut(&mut self) -> Option<&mut ReplyFields> {
@@ -22,12 +22,12 @@ pub trait Reply: Serialize {
     }
 }
 
-fn answer_with_fault<T>(answer: &NodeAnswer<T>, fault: Fault) -> NodeAnswer<T> {
+fn answer_with_fault<T>(answer: &NodeAnswer<T>, fault: CausedFault) -> NodeAnswer<T> {
     NodeAnswer::new(answer.served_by.clone(), answer.address.clone(), Err(fault))
 }
 
 impl Reply for NodeResponse {
-    fn with_fault(&self, fault: Fault) -> Self {
+    fn with_fault(&self, fault: CausedFault) -> Self {
         match self {
             Self::Lock(answer) => Self::Lock(answer_with_fault(answer, fault)),
             Self::Admin(answer) => Self::Admin(answer_with_fault(answer, fault)),
@@ -36,7 +36,7 @@ impl Reply for NodeResponse {
         }
     }
 
-    fn fault_mut(&mut self) -> Option<&mut Fault> {
+    fn fault_mut(&mut self) -> Option<&mut CausedFault> {
         match self {
             Self::Lock(answer) => answer.result.as_mut().err(),
             Self::Admin(answer) => answer.result.as_mut().err(),
@@ -56,11 +56,11 @@ impl Reply for NodeResponse {
 }
 
 impl<R: Reply> Reply for Box<R> {
-    fn with_fault(&self, fault: Fault) -> Self {
+    fn with_fault(&self, fault: CausedFault) -> Self {
         Self::new(R::with_fault(self, fault))
     }
 
-    fn fault_mut(&mut self) -> Option<&mut Fault> {
+    fn fault_mut(&mut self) -> Option<&mut CausedFault> {
         R::fault_mut(self)
     }
 
@@ -70,7 +70,7 @@ impl<R: Reply> Reply for Box<R> {
 }
 
 impl Reply for PeerResponse {
-    fn with_fault(&self, fault: Fault) -> Self {
+    fn with_fault(&self, fault: CausedFault) -> Self {
         match self {
             Self::Hello(_) => Self::Hello(Err(fault)),
             Self::Raft(_) => Self::Raft(Err(fault)),
@@ -82,7 +82,7 @@ impl Reply for PeerResponse {
         }
     }
 
-    fn fault_mut(&mut self) -> Option<&mut Fault> {
+    fn fault_mut(&mut self) -> Option<&mut CausedFault> {
         match self {
             Self::Hello(result) => result.as_mut().err(),
             Self::Raft(result) => result.as_mut().err(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::node::Hello;
 use futures::FutureExt as _;
@@ -53,7 +53,7 @@ impl PeerConnection {
     /// Exchanges greetings with another node.
     ///
     /// # Errors
-    /// Returns a [`CallError`] if there is no reply. The inner [`Fault`] is an error that the peer
+    /// Returns a [`CallError`] if there is no reply. The inner [`CausedFault`] is an error that the peer
     /// returned.
     ///
     /// # Cancel safety
@@ -63,7 +63,7 @@ impl PeerConnection {
         &self,
         from: Hello,
         limit: Duration,
-    ) -> Result<Result<Hello, Fault>, CallError> {
+    ) -> Result<Result<Hello, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Hello { from }, limit).await?;
         if let PeerResponse::Hello(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
@@ -71,7 +71,7 @@ impl PeerConnection {
     /// Makes a Raft call.
     ///
     /// # Errors
-    /// Returns a [`CallError`] if there is no reply. The inner [`Fault`] is an error that the peer
+    /// Returns a [`CallError`] if there is no reply. The inner [`CausedFault`] is an error that the peer
     /// returned.
     ///
     /// # Cancel safety
@@ -82,7 +82,7 @@ impl PeerConnection {
         to: Destination,
         call: RaftCall,
         limit: Duration,
-    ) -> Result<Result<RaftReply, Fault>, CallError> {
+    ) -> Result<Result<RaftReply, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Raft { to, call }, limit).await?;
         if let PeerResponse::Raft(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
@@ -90,7 +90,7 @@ impl PeerConnection {
     /// Makes a call between cache nodes.
     ///
     /// # Errors
-    /// Returns a [`CallError`] if there is no reply. The inner [`Fault`] is an error that the peer
+    /// Returns a [`CallError`] if there is no reply. The inner [`CausedFault`] is an error that the peer
     /// returned.
     ///
     /// # Cancel safety
@@ -101,7 +101,7 @@ impl PeerConnection {
         from: CacheSender,
         call: CacheCall,
         limit: Duration,
-    ) -> Result<Result<CacheAnswer, Fault>, CallError> {
+    ) -> Result<Result<CacheAnswer, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Cache { from, call }, limit).await?;
         if let PeerResponse::Cache(reply) = response { Ok(reply) } else { Err(mismatch()) }
     }
@@ -119,7 +119,7 @@ impl PeerConnection {
         &self,
         exit: ExitReport,
         limit: Duration,
-    ) -> Result<Result<(), Fault>, CallError> {
+    ) -> Result<Result<(), CausedFault>, CallError> {
         if !self.format().has(Rule::ShutdownNotices) {
             return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
         }
@@ -146,7 +146,7 @@ impl PeerConnection {
         &self,
         news: TokenNews,
         limit: Duration,
-    ) -> Result<Result<TokenNews, Fault>, CallError> {
+    ) -> Result<Result<TokenNews, CausedFault>, CallError> {
         if !self.format().has(Rule::ClusterTokens) {
             return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
         }
@@ -164,7 +164,7 @@ impl PeerConnection {
         &self,
         cursor: u64,
         limit: Duration,
-    ) -> Result<Result<Option<Key>, Fault>, CallError> {
+    ) -> Result<Result<Option<Key>, CausedFault>, CallError> {
         if !self.format().has(Rule::ScanCursorLookup) {
             return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
         }

@@ -11,7 +11,7 @@ use dsync::peer::{
 use dsync::preamble::{ClientHello, Plane};
 use dsync::{CallOptions, NodeConnection, PeerConnection};
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DIRECTORY_MAX, DirectoryEntry, Hello, RaftId, Role};
 use dsync_tests::process::cluster::client_of;
@@ -43,7 +43,7 @@ async fn call(
     at: usize,
     to: Destination,
     call: RaftCall,
-) -> Result<RaftReply, Fault> {
+) -> Result<RaftReply, CausedFault> {
     let address = cluster.nodes.get(at).map(|node| node.listen.clone()).unwrap();
     dial(&address).await.raft(to, call, WITHIN).await.unwrap()
 }
@@ -316,7 +316,11 @@ async fn a_node_of_another_cluster_does_not_take_a_members_place() {
 }
 
 /// A heartbeat of no leader's: whom it is meant for is looked at before anything else.
-async fn heartbeat(cluster: &Cluster, at: usize, to: Destination) -> Result<RaftReply, Fault> {
+async fn heartbeat(
+    cluster: &Cluster,
+    at: usize,
+    to: Destination,
+) -> Result<RaftReply, CausedFault> {
     call(cluster, at, to, append(0, None, None, Vec::new(), 0)).await
 }
 

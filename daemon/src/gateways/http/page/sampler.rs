@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::queue::history::{StatsHistory, pause_ms};
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_ops::queue::service::query;
@@ -38,7 +38,7 @@ pub(crate) struct Sampler {
 pub(super) struct Found {
     pub(super) history: StatsHistory,
     /// Why the latest count has failed.
-    pub(super) fault: Option<Fault>,
+    pub(super) fault: Option<CausedFault>,
 }
 
 impl Default for Sampler {

@@ -165,8 +165,8 @@ impl From<Fault> for Error {
     }
 }
 
-impl From<dsync_core::error::Fault> for Error {
-    fn from(fault: dsync_core::error::Fault) -> Self {
+impl From<dsync_core::error::CausedFault> for Error {
+    fn from(fault: dsync_core::error::CausedFault) -> Self {
         Fault::from(fault).into()
     }
 }

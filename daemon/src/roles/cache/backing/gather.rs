@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dsync_core::Effect;
 use dsync_core::cache::pacing::CallWindow;
 use dsync_core::cache::redis::{Gathered, gathered_replies};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lanes::{Lanes, OrderKey, Priority};
 use dsync_core::redis::{Call, Reply};
 use dsync_ops::human::millis;
@@ -23,7 +23,7 @@ use crate::task::spawn;
 const WORTH_A_CALL: usize = 32;
 
 /// The reply to a write and the run of the server that gave it; `None`: it was not executed, and must be sent by itself.
-pub(super) type BatchedResult = Option<Result<(Reply, String), Fault>>;
+pub(super) type BatchedResult = Option<Result<(Reply, String), CausedFault>>;
 
 #[derive(Debug)]
 struct Write {
@@ -77,7 +77,9 @@ impl Writes {
             }
         }
         async {
-            answer.await.unwrap_or_else(|_| Some(Err(Fault::unknown("the node is shutting down"))))
+            answer
+                .await
+                .unwrap_or_else(|_| Some(Err(CausedFault::unknown("the node is shutting down"))))
         }
     }
 
@@ -91,7 +93,7 @@ impl Writes {
                     .collect(),
                 // Such as a forbidden command, which may have come after other writes.
                 Err(fault) if count > 1 && !fault.retryable => {
-                    vec![Some(Err(Fault { effect: Effect::Unknown, ..fault })); count]
+                    vec![Some(Err(CausedFault { effect: Effect::Unknown, ..fault })); count]
                 }
                 Err(fault) => vec![Some(Err(fault)); count],
             };

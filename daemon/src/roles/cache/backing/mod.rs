@@ -16,7 +16,7 @@ mod state;
 use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
 use dsync_core::config::Store as StoreKind;
 use dsync_core::doctor::Problem;
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::format::Format;
 use tokio::time::Instant;
 
@@ -45,7 +45,11 @@ impl BackingStore {
     ///
     /// # Cancel safety
     /// If the future is dropped, a `Do` may or may not take effect.
-    pub async fn ask(&self, request: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+    pub async fn ask(
+        &self,
+        request: &StoreRequest,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
         // Boxed, because these futures are large and the callers' futures contain them.
         match self {
             Self::Raft(backing) => Box::pin(backing.ask(request, until)).await,
@@ -72,12 +76,16 @@ impl BackingStore {
     ///
     /// # Cancel safety
     /// Like [`ask`](Self::ask).
-    pub async fn serve(&self, request: StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+    pub async fn serve(
+        &self,
+        request: StoreRequest,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
         match self {
             Self::Raft(backing) => Box::pin(backing.serve(request, until)).await,
-            Self::Redis(_) => {
-                Err(Fault::unavailable("cannot serve a Raft store request: this cache uses Redis"))
-            }
+            Self::Redis(_) => Err(CausedFault::unavailable(
+                "cannot serve a Raft store request: this cache uses Redis",
+            )),
         }
     }
 

@@ -14,7 +14,7 @@ use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::item::{Expiry, Operation as _};
 use dsync_core::cache::snapshot::RAFT_RUN;
 use dsync_core::cache::view::HeartbeatReply;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::node::Role;
 use parking_lot::Mutex;
@@ -74,7 +74,7 @@ impl RaftBacking {
     ///
     /// # Cancel safety
     /// Like that function.
-    pub async fn ask(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+    pub async fn ask(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
         let call = StoreCall { backing: self, ask, handed_on: false };
         self.to_leader.call(&call, until).await.result
     }
@@ -86,7 +86,11 @@ impl RaftBacking {
     ///
     /// # Cancel safety
     /// Like [`ask`](Self::ask).
-    pub async fn pass_on(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+    pub async fn pass_on(
+        &self,
+        ask: &StoreRequest,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
         let call = StoreCall { backing: self, ask, handed_on: true };
         self.to_leader.call(&call, until).await.result
     }
@@ -106,7 +110,11 @@ impl RaftBacking {
     ///
     /// # Cancel safety
     /// Like that function.
-    pub async fn serve(&self, ask: StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+    pub async fn serve(
+        &self,
+        ask: StoreRequest,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
         if self.engine().leader_time().is_none() {
             return Err(no_leader(Role::Cache));
         }
@@ -119,7 +127,7 @@ impl RaftBacking {
         &self,
         requests: &[StoreRequest],
         until: Instant,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CausedFault> {
         let engine = self.engine();
         let leader_time = || engine.leader_time().ok_or_else(|| no_leader(Role::Cache));
         let (term, _) = leader_time()?;
@@ -137,10 +145,10 @@ impl RaftBacking {
             engine.peek(|state| state.machine.clock_correction(now, wall_ms, sets_absolute_expiry));
         let Some(command) = correction else { return Ok(()) };
         let done = self.execute_command(&command, until).await;
-        done.map(drop).map_err(|fault| Fault::unavailable(fault.message))
+        done.map(drop).map_err(|fault| CausedFault::unavailable(fault.message))
     }
 
-    async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+    async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
         // Skip this for heartbeats, because a lease renewal must not wait for a log write.
         if !matches!(ask, StoreRequest::Live(_)) {
             self.sync_clock(std::slice::from_ref(ask), until).await?;
@@ -166,7 +174,7 @@ impl RaftBacking {
         &self,
         command: &Command,
         until: Instant,
-    ) -> Result<StoreReply, Fault> {
+    ) -> Result<StoreReply, CausedFault> {
         if adds(command)
             && let Some(full) = self.refusal_if_full()
         {
@@ -175,14 +183,14 @@ impl RaftBacking {
         let proposed = self.proposer.submit(command.clone());
         match tokio::time::timeout_at(until, proposed).await {
             Ok(done) => Ok(StoreReply::Done(done?)),
-            Err(_) => Err(Fault::unknown("the quorum did not answer in time")),
+            Err(_) => Err(CausedFault::unknown("the quorum did not answer in time")),
         }
     }
 
     /// Reads a key. If a value has expired by this leader's clock but not yet by the log, an entry
     /// removes it before the read is answered. Otherwise it would reappear with the next leader,
     /// whose clock starts at the end of the log.
-    async fn look(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
+    async fn look(&self, query: &Query, until: Instant) -> Result<QueryResult, CausedFault> {
         let mut query = query.clone();
         loop {
             let (found, over) = match self.look_now(&query, until).await? {
@@ -198,7 +206,9 @@ impl RaftBacking {
             let entry = noop(self.limit.bytes());
             match tokio::time::timeout_at(until, self.engine().propose(&entry)).await {
                 Ok(dropped) => drop(dropped.map_err(read_fault)?),
-                Err(_) => return Err(Fault::unavailable("the quorum did not answer in time")),
+                Err(_) => {
+                    return Err(CausedFault::unavailable("the quorum did not answer in time"));
+                }
             }
         }
     }
@@ -207,7 +217,7 @@ impl RaftBacking {
         &self,
         query: &Query,
         until: Instant,
-    ) -> Result<Result<(QueryResult, bool), Query>, Fault> {
+    ) -> Result<Result<(QueryResult, bool), Query>, CausedFault> {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         self.engine().read(within, |state| run_query(state, now, query)).await.map_err(read_fault)
@@ -217,7 +227,7 @@ impl RaftBacking {
         &self,
         heartbeat: &HeartbeatRequest,
         until: Instant,
-    ) -> Result<HeartbeatReply, Fault> {
+    ) -> Result<HeartbeatReply, CausedFault> {
         let term = || self.engine().leader_time().map(|(term, _)| term);
         let noted_in = term();
         let before = self.beats.lock().note(heartbeat, Instant::now());
@@ -290,18 +300,22 @@ impl LeaderCall for StoreCall<'_> {
         if matches!(self.ask, StoreRequest::Do(_)) { Duration::ZERO } else { Duration::MAX }
     }
 
-    async fn here(&self, until: Instant) -> Result<StoreReply, Fault> {
+    async fn here(&self, until: Instant) -> Result<StoreReply, CausedFault> {
         self.backing.here(self.ask, until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<StoreReply>, Fault> {
+    async fn there(
+        &self,
+        address: &str,
+        until: Instant,
+    ) -> Result<NodeAnswer<StoreReply>, CausedFault> {
         let ask = self.ask.clone();
         let passes_on = !self.handed_on && self.backing.passes_on(address);
         let call = if passes_on { CacheCall::PassOn(ask) } else { CacheCall::Memory(ask) };
         let Some(reply) =
             self.backing.peers.call(address, 0, call, until).await?.into_store_reply()
         else {
-            return Err(Fault::unknown(format!("{address} sent an unexpected reply")));
+            return Err(CausedFault::unknown(format!("{address} sent an unexpected reply")));
         };
         Ok(self.backing.to_leader.forwarder().answer(Ok(reply)))
     }

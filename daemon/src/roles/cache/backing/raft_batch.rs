@@ -8,7 +8,7 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{
     BatchReply, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
@@ -47,7 +47,7 @@ impl RaftBacking {
         &self,
         requests: &[StoreRequest],
         until: Instant,
-    ) -> Result<Vec<BatchReply>, Fault> {
+    ) -> Result<Vec<BatchReply>, CausedFault> {
         self.sync_clock(requests, until).await?;
         let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader(Role::Cache))?;
         if has_writes(requests) {
@@ -71,7 +71,7 @@ impl RaftBacking {
         }
         let all = async {
             for (outcome, reply) in proposed {
-                let mut outcome = outcome.await.map_err(|error| Fault::from(error).effect);
+                let mut outcome = outcome.await.map_err(|error| CausedFault::from(error).effect);
                 if let Ok(CommandResult::Written { item, .. }) = &mut outcome {
                     item.value = None;
                 }
@@ -123,13 +123,17 @@ impl LeaderCall for BatchCall<'_> {
         if has_writes(self.requests) { Duration::ZERO } else { Duration::MAX }
     }
 
-    async fn here(&self, until: Instant) -> Result<Self::Reply, Fault> {
+    async fn here(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
         self.backing.serve_batch(self.requests, until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<Self::Reply>, Fault> {
+    async fn there(
+        &self,
+        address: &str,
+        until: Instant,
+    ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
         if self.backing.passes_on(address) {
-            return Err(Fault::new(
+            return Err(CausedFault::new(
                 Code::Incompatible,
                 "a batch cannot be relayed to the leader through another node",
             ));
@@ -137,7 +141,7 @@ impl LeaderCall for BatchCall<'_> {
         let call = CacheCall::MemoryBatch(self.requests.to_vec());
         let answer = self.backing.peers.call(address, 0, call, until).await?;
         let CacheAnswer::MemoryBatch(replies) = answer else {
-            return Err(Fault::unknown(format!("{address} sent an unexpected reply")));
+            return Err(CausedFault::unknown(format!("{address} sent an unexpected reply")));
         };
         Ok(self.backing.to_leader.forwarder().answer(Ok(replies)))
     }

@@ -18,7 +18,7 @@ use dsync_core::cache::redis::{
     COMMANDS, Gathered, READS, ROLLBACK, decode, encode, gathered_replies, go_on,
 };
 use dsync_core::cache::view::View;
-use dsync_core::error::{Cause, Fault};
+use dsync_core::error::{Cause, CausedFault};
 use dsync_core::format::{Format, Rule};
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::{Call, Reply};
@@ -55,7 +55,7 @@ struct LastLive {
     /// The highest version that this run has answered.
     version: u64,
     /// Why the last `Live` failed although Redis is reachable.
-    refused: Option<Fault>,
+    refused: Option<CausedFault>,
     /// The cause of the last command's failure, if it failed.
     failed: Option<Box<Cause>>,
     /// The policy that the store had, in case it loses its data.
@@ -76,11 +76,11 @@ impl RedisBacking {
     ///
     /// # Errors
     /// `InvalidArgument`: it is a Redis Cluster, whose restarts cannot be detected.
-    pub fn new(link: RedisLink) -> Result<Self, Fault> {
+    pub fn new(link: RedisLink) -> Result<Self, CausedFault> {
         if link.is_cluster() {
             let text = "the cache cannot use REDIS_CLUSTER: a restarted node of a Redis Cluster can \
                  lose writes unnoticed";
-            return Err(Fault::new(Code::InvalidArgument, text)
+            return Err(CausedFault::new(Code::InvalidArgument, text)
                 .hint("set REDIS_HOST, or REDIS_SENTINELS for failover, or STORE=raft"));
         }
         let commands = Script::guarded(&[ROLLBACK, COMMANDS.as_str()].concat());
@@ -113,7 +113,7 @@ impl RedisBacking {
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
-    pub async fn counts_from_one(&self) -> Result<bool, Fault> {
+    pub async fn counts_from_one(&self) -> Result<bool, CausedFault> {
         let is_wanted = self.count_from == CountFrom::One;
         Ok(is_wanted && self.link.has_aof() && !self.link.was_emptied().await?)
     }
@@ -131,7 +131,11 @@ impl RedisBacking {
     ///
     /// # Cancel safety
     /// Like that function.
-    pub async fn ask(&self, request: &StoreRequest, until: Instant) -> Result<StoreReply, Fault> {
+    pub async fn ask(
+        &self,
+        request: &StoreRequest,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
         if let StoreRequest::Do(Command::Replace { epoch: 0, .. }) = request {
             Box::pin(self.begin(until)).await?;
         }
@@ -155,7 +159,7 @@ impl RedisBacking {
             StoreRequest::Do(_) => fault,
             // These change nothing important, whatever their outcome is.
             StoreRequest::Look(_) | StoreRequest::Live(_) => {
-                Fault { effect: Effect::None, ..fault }
+                CausedFault { effect: Effect::None, ..fault }
             }
         });
         if let Ok((StoreReply::Found(QueryResult::Usage(usage)), _)) = &result
@@ -218,7 +222,7 @@ impl RedisBacking {
     }
 
     /// Gives a policy to a store without a view: the one that it has lost, or that of a new cluster.
-    async fn begin(&self, until: Instant) -> Result<(), Fault> {
+    async fn begin(&self, until: Instant) -> Result<(), CausedFault> {
         let is_new = self.link.auto_upgrades() || self.link.format().has(Rule::Eviction);
         let known = self.known.lock().policy;
         let Some(policy) = known.or(is_new.then_some(Policy::Evict)) else { return Ok(()) };
@@ -226,7 +230,7 @@ impl RedisBacking {
     }
 
     /// Whether the store evicted only because it was emptied, and a node that knew no better came first.
-    async fn restore_policy(&self, found: Policy, until: Instant) -> Result<bool, Fault> {
+    async fn restore_policy(&self, found: Policy, until: Instant) -> Result<bool, CausedFault> {
         let known = self.known.lock().policy;
         match known.filter(|known| found == Policy::Evict && *known != found) {
             Some(known) => self.suggest(known, until).await,
@@ -235,10 +239,10 @@ impl RedisBacking {
     }
 
     /// Sets the policy unless somebody has chosen one; true if it did.
-    async fn suggest(&self, policy: Policy, until: Instant) -> Result<bool, Fault> {
+    async fn suggest(&self, policy: Policy, until: Instant) -> Result<bool, CausedFault> {
         let request = StoreRequest::Do(Command::SetPolicy { policy, if_none: true });
         let told = self.told(Some(&self.wanted(false)?), &request, until).await;
-        let (reply, _) = told.map_err(|fault| Fault { effect: Effect::None, ..fault })?;
+        let (reply, _) = told.map_err(|fault| CausedFault { effect: Effect::None, ..fault })?;
         Ok(reply == StoreReply::Done(CommandResult::Is(true)))
     }
 
@@ -264,17 +268,17 @@ impl RedisBacking {
     }
 
     /// The run of the server that may get requests.
-    fn wanted(&self, by_view: bool) -> Result<String, Fault> {
+    fn wanted(&self, by_view: bool) -> Result<String, CausedFault> {
         let known = self.known.lock();
         if known.run.is_empty() {
             let text = format!("this node has not connected to {} yet", self.link.name());
-            return Err(self.link.attach_cause(KnownError::Silent, Fault::unavailable(text)));
+            return Err(self.link.attach_cause(KnownError::Silent, CausedFault::unavailable(text)));
         }
         if by_view && known.view_of != known.run {
             let name = self.link.name();
             let text =
                 format!("the cache nodes have not formed a new view since {name} was restarted");
-            return Err(self.link.attach_cause(KnownError::Silent, Fault::unavailable(text)));
+            return Err(self.link.attach_cause(KnownError::Silent, CausedFault::unavailable(text)));
         }
         Ok(known.run.clone())
     }
@@ -284,24 +288,24 @@ impl RedisBacking {
         wanted: Option<&str>,
         request: &StoreRequest,
         until: Instant,
-    ) -> Result<(StoreReply, String), Fault> {
+    ) -> Result<(StoreReply, String), CausedFault> {
         let asked = tokio::time::timeout_at(until, self.send(wanted, request));
         self.decode_reply(request, asked.await.map_err(|_| self.timeout_error())??)
     }
 
-    fn timeout_error(&self) -> Fault {
-        let fault = self.link.unresponsive_fault(Fault::unknown, "did not answer in time");
-        Fault { code: Code::Unavailable, ..fault }
+    fn timeout_error(&self) -> CausedFault {
+        let fault = self.link.unresponsive_fault(CausedFault::unknown, "did not answer in time");
+        CausedFault { code: Code::Unavailable, ..fault }
     }
 
     fn decode_reply(
         &self,
         request: &StoreRequest,
         (reply, run): (Reply, String),
-    ) -> Result<(StoreReply, String), Fault> {
+    ) -> Result<(StoreReply, String), CausedFault> {
         let result = decode(request, &run, reply).map_err(|why| {
             let text = format!("{}: {why}", self.link.name());
-            Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }
+            CausedFault { effect: Effect::Unknown, ..CausedFault::new(Code::Internal, text) }
         })?;
         Ok((result, run))
     }
@@ -311,7 +315,7 @@ impl RedisBacking {
         &self,
         wanted: Option<&str>,
         request: &StoreRequest,
-    ) -> Result<(Reply, String), Fault> {
+    ) -> Result<(Reply, String), CausedFault> {
         let mut call = encode(request, self.limit);
         if let (Some(run), StoreRequest::Do(write @ Command::Write { .. })) = (wanted, request) {
             match self.writes.send(self, run, write.queue_position(), call).await {
@@ -336,7 +340,7 @@ impl RedisBacking {
         &self,
         wanted: Option<&str>,
         mut call: Call,
-    ) -> Result<(Reply, String), Fault> {
+    ) -> Result<(Reply, String), CausedFault> {
         let run = self.link.current_run();
         let version = {
             let known = self.known.lock();
@@ -346,7 +350,7 @@ impl RedisBacking {
         self.link.run_at(wanted, &self.commands, &call).await
     }
 
-    fn note(&self, request: &StoreRequest, result: &Result<(StoreReply, String), Fault>) {
+    fn note(&self, request: &StoreRequest, result: &Result<(StoreReply, String), CausedFault>) {
         let mut known = self.known.lock();
         if let StoreRequest::Do(_) = request {
             known.failed = result.as_ref().err().and_then(|fault| fault.cause.clone());
@@ -399,7 +403,7 @@ impl RedisBacking {
     }
 
     /// Returns the current connection error, or else any heartbeat error and unsafe Redis settings.
-    pub fn problems(&self) -> Vec<Fault> {
+    pub fn problems(&self) -> Vec<CausedFault> {
         if let Some(why) = self.link.problem() {
             return vec![why];
         }

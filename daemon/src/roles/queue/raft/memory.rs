@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::api::{Durability, QueueReply};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Budget, Command, Outcome, Popped, Query, QueryResult};
 use tokio::time::Instant;
@@ -49,7 +49,7 @@ impl RaftQueues {
         queue: &Name,
         size: usize,
         is_follow_up: bool,
-    ) -> Result<PendingPush<'_>, Fault> {
+    ) -> Result<PendingPush<'_>, CausedFault> {
         self.engine().check_disks()?;
         let (total, bytes) = (&self.memory.pending_bytes, u64::try_from(size).unwrap_or(0));
         let (budget, pending) = (self.budget(), total.fetch_add(bytes, Ordering::Relaxed));
@@ -61,7 +61,11 @@ impl RaftQueues {
 
     /// Returns whether a pop may proceed. If results arrive faster than they are trimmed, waits for
     /// trimming first.
-    pub(super) async fn admit_pop(&self, queue: &Name, until: Instant) -> Result<bool, Fault> {
+    pub(super) async fn admit_pop(
+        &self,
+        queue: &Name,
+        until: Instant,
+    ) -> Result<bool, CausedFault> {
         if !self.budget().is_overrun(self.engine().peek(|state| state.machine.memory())) {
             return Ok(true);
         }
@@ -98,7 +102,7 @@ impl RaftQueues {
         }
     }
 
-    async fn trim(&self, until: Instant) -> Result<(), Fault> {
+    async fn trim(&self, until: Instant) -> Result<(), CausedFault> {
         let (_turn, budget) = (self.memory.trimming.lock().await, self.budget());
         let plan = self.engine().peek(|state| {
             let (machine, used) = (&state.machine, state.machine.memory());
@@ -135,7 +139,7 @@ impl RaftQueues {
         }
     }
 
-    async fn sweep_all(&self) -> Result<(), Fault> {
+    async fn sweep_all(&self) -> Result<(), CausedFault> {
         let mut after = None;
         loop {
             let page = Query::Queues { prefix: String::new(), after, limit: 100 };
@@ -152,7 +156,7 @@ impl RaftQueues {
     }
 
     /// Triggers sweeps with no-op commands, as long as memory is low and each sweep frees some.
-    async fn sweep(&self, queue: &Name) -> Result<(), Fault> {
+    async fn sweep(&self, queue: &Name) -> Result<(), CausedFault> {
         let used = || self.engine().peek(|state| state.machine.memory());
         let mut before = u64::MAX;
         while self.is_memory_low() && used() < before {

@@ -14,7 +14,7 @@ use dsync::api::{
     ServiceRequest as _,
 };
 use dsync_core::config::Store as StoreKind;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::{
@@ -115,7 +115,7 @@ impl RaftQueues {
         request: &QueueRequest,
         id: u128,
         until: Instant,
-    ) -> Result<QueueReply, Fault> {
+    ) -> Result<QueueReply, CausedFault> {
         let spec = request.spec();
         let mut earlier = None;
         if spec.since > Format::FIRST && spec.since > self.engine().format() {
@@ -162,7 +162,7 @@ impl RaftQueues {
         &self,
         request: &QueueRequest,
         until: Instant,
-    ) -> Result<Option<QueueRequest>, Fault> {
+    ) -> Result<Option<QueueRequest>, CausedFault> {
         // Right after a start, the entry that raised the format may not be applied yet.
         if !self.has_caught_up.load(Ordering::Relaxed) {
             let within = until.saturating_duration_since(Instant::now());
@@ -186,8 +186,8 @@ impl RaftQueues {
     /// Ends a waiting pop when this node is no longer the leader, because it would wait in vain.
     async fn while_leading(
         &self,
-        done: Pin<&mut impl Future<Output = Result<Outcome, Fault>>>,
-    ) -> Result<Outcome, Fault> {
+        done: Pin<&mut impl Future<Output = Result<Outcome, CausedFault>>>,
+    ) -> Result<Outcome, CausedFault> {
         let deposed = async {
             let mut leadership = self.to_leader.leadership();
             while self.engine().leader_time().is_some() && leadership.changed().await.is_ok() {}
@@ -199,7 +199,7 @@ impl RaftQueues {
         }
     }
 
-    async fn read(&self, query: &Query, until: Instant) -> Result<QueueReply, Fault> {
+    async fn read(&self, query: &Query, until: Instant) -> Result<QueueReply, CausedFault> {
         let seen = if let Query::Audit { queue } = query {
             QueryResult::Audit(self.audit(queue, until).await?)
         } else {
@@ -210,7 +210,7 @@ impl RaftQueues {
     }
 
     /// Runs an audit in steps, between which other commands are executed.
-    async fn audit(&self, queue: &Name, until: Instant) -> Result<Vec<String>, Fault> {
+    async fn audit(&self, queue: &Name, until: Instant) -> Result<Vec<String>, CausedFault> {
         let mut audit = Audit::new(queue.clone());
         let within = until.saturating_duration_since(Instant::now());
         self.engine().read(within, |_| ()).await.map_err(read_fault)?;
@@ -220,7 +220,7 @@ impl RaftQueues {
             }
             tokio::task::yield_now().await;
         }
-        Err(Fault::unavailable("the queue audit timed out before all jobs were checked"))
+        Err(CausedFault::unavailable("the queue audit timed out before all jobs were checked"))
     }
 
     /// The ring: the leader is in charge of all queues.
@@ -287,22 +287,26 @@ impl LeaderCall for QueueCall<'_> {
         }
     }
 
-    async fn here(&self, until: Instant) -> Result<QueueReply, Fault> {
+    async fn here(&self, until: Instant) -> Result<QueueReply, CausedFault> {
         self.queues.here(&self.request, self.head.request_id, until).await
     }
 
-    async fn there(&self, address: &str, until: Instant) -> Result<NodeAnswer<QueueReply>, Fault> {
+    async fn there(
+        &self,
+        address: &str,
+        until: Instant,
+    ) -> Result<NodeAnswer<QueueReply>, CausedFault> {
         let forwarder = self.queues.to_leader.forwarder();
         forwarder.forward_request(address, self.head, self.request.clone(), until).await
     }
 }
 
 impl Store for Proposer<QueueState> {
-    async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, Fault> {
+    async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, CausedFault> {
         Ok(Self::submit(self, Request { queue, command }).await?)
     }
 
-    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, Fault> {
+    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, CausedFault> {
         match self.submit_by(Request { queue, command }, Some(deadline)).await {
             Err(NotProposed::Late) => {
                 Ok(Outcome::Popped(Popped { next_ms: Some(0), ..Popped::default() }))
@@ -311,7 +315,7 @@ impl Store for Proposer<QueueState> {
         }
     }
 
-    fn timeout_fault(&self) -> Fault {
-        Fault::unknown("the quorum did not confirm the command in time")
+    fn timeout_fault(&self) -> CausedFault {
+        CausedFault::unknown("the quorum did not confirm the command in time")
     }
 }

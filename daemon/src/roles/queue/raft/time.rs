@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Query, QueryResult};
@@ -39,7 +39,7 @@ impl RaftQueues {
     }
 
     /// Renews the offset in the log, if it is off.
-    pub(super) async fn set_clock(&self, until: Instant) -> Result<(), Fault> {
+    pub(super) async fn set_clock(&self, until: Instant) -> Result<(), CausedFault> {
         let now_ms = self.time_of_day.now_ms(self).await?;
         let deposed = || read_fault(ProposeError::NotLeader(None));
         let (_, cluster_ms) = self.engine().leader_time().ok_or_else(deposed)?;
@@ -77,7 +77,7 @@ impl ScheduleHost for RaftQueues {
         &self.time_of_day
     }
 
-    async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
+    async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, CausedFault> {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         let look = |state: &QueueState| state.machine.query(now, query);
@@ -88,7 +88,7 @@ impl ScheduleHost for RaftQueues {
         self.engine().format()
     }
 
-    fn check_capacity(&self, queue: &Name) -> Result<(), Fault> {
+    fn check_capacity(&self, queue: &Name) -> Result<(), CausedFault> {
         self.admit_push(queue, 0, false).map(drop)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Durability;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lanes::{Lanes, Priority};
 use dsync_core::name::Name;
 use dsync_core::queue::redis::Kind;
@@ -26,7 +26,7 @@ const CALL_COST_MIN: usize = 8 * 1024;
 /// Redis deduplicates retries.
 const ONCE_WAIT_MAX: Duration = Duration::from_secs(4);
 
-pub(super) type CommandResult = Result<(Outcome, Durability), Fault>;
+pub(super) type CommandResult = Result<(Outcome, Durability), CausedFault>;
 
 pub(super) struct Job {
     pub(super) command: Command,
@@ -127,7 +127,7 @@ impl Job {
     pub(super) fn reject_if_overdue(self, now: Instant) -> Option<Self> {
         let waited = now.saturating_duration_since(self.submitted);
         if waited > ONCE_WAIT_MAX && matches!(self.command, Command::Once { .. }) {
-            let fault = Fault::unavailable("the command has waited too long for Redis");
+            let fault = CausedFault::unavailable("the command has waited too long for Redis");
             drop(self.reply.send(Err(fault)));
             return None;
         }
@@ -146,11 +146,11 @@ impl Job {
     }
 }
 
-pub(super) fn backlog_full_fault(queue: &Name) -> Fault {
+pub(super) fn backlog_full_fault(queue: &Name) -> CausedFault {
     let text = format!(
         "{BACKLOG} commands for queue {queue} are already waiting for Redis; this one was refused"
     );
-    Fault::unavailable(text)
+    CausedFault::unavailable(text)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The calls of the script that carry out one batch of commands.
 
 use dsync::api::Durability;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{Call, Calls, Reply, ScriptResult};
 use dsync_core::queue::{Command, Outcome};
@@ -36,7 +36,7 @@ pub(super) async fn execute_command(
     commands: &[Command],
     deadline: Option<Instant>,
     wanted: Option<Durability>,
-) -> Result<(ScriptResult, Confirmation), Fault> {
+) -> Result<(ScriptResult, Confirmation), CausedFault> {
     let mut calls = Calls::new(inner.link.format(), queue, commands)
         .with_deadline(deadline.map(|deadline| inner.clocks.redis_time_at(queue, deadline)));
     let mut confirmation = Confirmation::default();
@@ -44,7 +44,7 @@ pub(super) async fn execute_command(
         let (reply, written) = match send(inner, &calls.call(None), wanted).await {
             Ok(sent) => sent,
             Err(fault) if calls.has_begun() => {
-                return Err(Fault { effect: Effect::Unknown, ..fault });
+                return Err(CausedFault { effect: Effect::Unknown, ..fault });
             }
             Err(fault) => return Err(fault),
         };
@@ -66,7 +66,7 @@ async fn send(
     inner: &Inner,
     call: &Call,
     wanted: Option<Durability>,
-) -> Result<(Reply, Option<Written>), Fault> {
+) -> Result<(Reply, Option<Written>), CausedFault> {
     if let Some(wanted) = wanted
         && inner.link.check_durability(wanted)?
     {
@@ -93,8 +93,8 @@ pub(super) fn average(outcomes: &[Outcome]) -> Option<usize> {
     bytes.checked_div(count)
 }
 
-fn nonsense(why: &str) -> Fault {
+fn nonsense(why: &str) -> CausedFault {
     tracing::error!("{why}");
     let text = format!("Redis sent an unexpected reply: {why}");
-    Fault { effect: Effect::Unknown, ..Fault::new(Code::Internal, text) }
+    CausedFault { effect: Effect::Unknown, ..CausedFault::new(Code::Internal, text) }
 }

@@ -2,7 +2,7 @@
 //! call moves about half a megabyte between jobs and dead letters.
 
 use dsync_core::Effect;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::SETTLED_TOGETHER;
 use dsync_core::queue::{Command, Outcome};
@@ -11,7 +11,7 @@ use super::dispatch::Dispatch;
 use crate::roles::queue::pops::{Pop, Store};
 
 impl Store for Dispatch {
-    async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, Fault> {
+    async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, CausedFault> {
         if let Some(settled) = settle(self, &queue, &command).await? {
             return Ok(settled);
         }
@@ -21,17 +21,21 @@ impl Store for Dispatch {
         self.submit_durably(&queue, command, None).await.map(|(outcome, _)| outcome)
     }
 
-    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, Fault> {
+    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, CausedFault> {
         self.submit_by(&queue, command, None, Some(deadline)).await.map(|(outcome, _)| outcome)
     }
 
-    fn timeout_fault(&self) -> Fault {
-        self.link().unresponsive_fault(Fault::unknown, "did not confirm the command in time")
+    fn timeout_fault(&self) -> CausedFault {
+        self.link().unresponsive_fault(CausedFault::unknown, "did not confirm the command in time")
     }
 }
 
 /// Gives back the jobs of a pop, as many at a time as one call settles.
-async fn give_back(dispatch: &Dispatch, queue: &Name, command: &Command) -> Result<Outcome, Fault> {
+async fn give_back(
+    dispatch: &Dispatch,
+    queue: &Name,
+    command: &Command,
+) -> Result<Outcome, CausedFault> {
     let mut moved = 0;
     loop {
         let (outcome, _) = dispatch.submit_durably(queue, command.clone(), None).await?;
@@ -51,7 +55,7 @@ async fn settle(
     dispatch: &Dispatch,
     queue: &Name,
     command: &Command,
-) -> Result<Option<Outcome>, Fault> {
+) -> Result<Option<Outcome>, CausedFault> {
     let count = command.items();
     let mut pieces = Vec::new();
     for first in (0..count).step_by(SETTLED_TOGETHER).rev() {
@@ -61,7 +65,7 @@ async fn settle(
                 Ok((Outcome::Settled(some), _)) => piece.extend(some),
                 Ok((other, _)) => return Ok(Some(other)),
                 Err(fault) if pieces.is_empty() && piece.is_empty() => return Err(fault),
-                Err(fault) => return Err(Fault { effect: Effect::Unknown, ..fault }),
+                Err(fault) => return Err(CausedFault { effect: Effect::Unknown, ..fault }),
             }
         }
         pieces.push(piece);

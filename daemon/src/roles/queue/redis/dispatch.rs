@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Durability;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::lanes::Priority;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Kind, ScriptResult, StoredAnswers};
@@ -123,7 +123,7 @@ impl Dispatch {
         let (size, submitted) = (command.size(), Instant::now());
         let job = Job { command, size, durability, submitted, deadline, reply };
         self.ask(queue, DispatchRequest::Do(job))?;
-        answer.await.unwrap_or_else(|_| Err(Fault::unknown("the command was abandoned")))
+        answer.await.unwrap_or_else(|_| Err(CausedFault::unknown("the command was abandoned")))
     }
 
     /// Checks a queue, and continues as long as it has pending leases, delays or expiring jobs.
@@ -150,7 +150,7 @@ impl Dispatch {
         &self.inner.link
     }
 
-    fn ask(&self, queue: &Name, request: DispatchRequest) -> Result<(), Fault> {
+    fn ask(&self, queue: &Name, request: DispatchRequest) -> Result<(), CausedFault> {
         let mut queues = self.inner.queues.lock();
         let request = match queues.get(queue) {
             None => request,
@@ -409,7 +409,7 @@ async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
 struct Unconfirmed {
     inner: Arc<Inner>,
     written: Confirmation,
-    outcomes: Vec<Result<Outcome, Fault>>,
+    outcomes: Vec<Result<Outcome, CausedFault>>,
     replies: Replies,
 }
 
@@ -463,7 +463,7 @@ fn answers(
     commands: &[Command],
     outcomes: Vec<Outcome>,
     full: bool,
-) -> Vec<Result<Outcome, Fault>> {
+) -> Vec<Result<Outcome, CausedFault>> {
     let answer = |(command, outcome)| {
         let refused = matches!(outcome, Outcome::LimitReached(_));
         if full && refused && Kind::of(command) == Kind::Push {
@@ -476,13 +476,13 @@ fn answers(
 }
 
 /// If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
-fn tell(replies: Replies, outcomes: Vec<Result<Outcome, Fault>>, reached: Durability) {
+fn tell(replies: Replies, outcomes: Vec<Result<Outcome, CausedFault>>, reached: Durability) {
     for (reply, outcome) in replies.into_iter().zip(outcomes) {
         drop(reply.send(outcome.map(|outcome| (outcome, reached))));
     }
 }
 
-fn refuse(replies: Replies, fault: &Fault) -> CallResult {
+fn refuse(replies: Replies, fault: &CausedFault) -> CallResult {
     for reply in replies {
         drop(reply.send(Err(fault.clone())));
     }

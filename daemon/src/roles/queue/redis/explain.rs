@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::{
     Explain, Explained, QueueReply, QueueRequest, RequestHeader, ServiceRequest as _,
 };
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::work::ActivityReport;
 use futures::future::{BoxFuture, join_all};
@@ -23,7 +23,7 @@ impl RedisQueues {
         &self,
         request: Explain,
         until: Instant,
-    ) -> Result<QueueReply, Fault> {
+    ) -> Result<QueueReply, CausedFault> {
         self.check_format(QueueRequest::Explain(request.clone()).spec())?;
         answer(self, &request, until).await
     }

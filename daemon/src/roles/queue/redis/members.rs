@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::doctor::{Explanation, Fix, Problem};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{MEMBERS, decode_beats, encode_beat};
@@ -52,7 +52,7 @@ pub(super) struct Members {
     view: watch::Sender<View>,
     name_conflict: Arc<Mutex<Option<Problem>>>,
     /// Why the last heartbeat could not be written although Redis is reachable.
-    refused: Arc<Mutex<Option<Fault>>>,
+    refused: Arc<Mutex<Option<CausedFault>>>,
     left: Arc<AtomicBool>,
 }
 
@@ -110,7 +110,7 @@ impl Members {
     }
 
     /// Logs once that Redis accepts no writes, or accepts them again.
-    fn note(&self, refused: Option<Fault>) {
+    fn note(&self, refused: Option<CausedFault>) {
         let before = std::mem::replace(&mut *self.refused.lock(), refused.clone());
         match refused {
             Some(why) if before.as_ref() != Some(&why) => {
@@ -122,11 +122,11 @@ impl Members {
     }
 
     /// Why Redis, which is reachable, accepts no writes.
-    pub(super) fn write_refusal(&self) -> Option<Fault> {
+    pub(super) fn write_refusal(&self) -> Option<CausedFault> {
         self.refused.lock().clone()
     }
 
-    async fn beat(&self) -> Result<(), Fault> {
+    async fn beat(&self) -> Result<(), CausedFault> {
         let me = &*self.me;
         let left = self.left.load(Ordering::Relaxed);
         let call = encode_beat(&me.node, me.incarnation, &me.address, left);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::memory::LargestUse;
 use dsync_core::name::Name;
@@ -32,7 +32,7 @@ pub(super) struct LastTrim {
     largest: Option<LargestUse>,
 }
 
-pub(super) fn is_out_of_memory(fault: &Fault) -> bool {
+pub(super) fn is_out_of_memory(fault: &CausedFault) -> bool {
     fault.redis().is_some_and(|failure| failure.kind == KnownError::OutOfMemory)
 }
 
@@ -56,9 +56,9 @@ impl RedisQueues {
     pub(super) async fn free_memory_for_push(
         &self,
         sent: Instant,
-        refusal: Fault,
+        refusal: CausedFault,
         is_retry: bool,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CausedFault> {
         let trimmed = timeout_at(Instant::now() + TRIM_WAIT, async {
             let mut last = self.last_trim.lock().await;
             if last.freed_at < Some(sent) && !is_retry {
@@ -66,7 +66,7 @@ impl RedisQueues {
             }
             (last.freed_at >= Some(sent) && !is_retry, last.largest.clone())
         });
-        let refusal = Fault { code: Code::LimitReached, retryable: false, ..refusal };
+        let refusal = CausedFault { code: Code::LimitReached, retryable: false, ..refusal };
         match trimmed.await.unwrap_or_default() {
             (true, _) => Ok(()),
             (false, Some(LargestUse { what, fix })) => {
@@ -93,7 +93,7 @@ impl RedisQueues {
         }
     }
 
-    async fn trim(&self, last: &mut LastTrim, until: Instant) -> Result<(), Fault> {
+    async fn trim(&self, last: &mut LastTrim, until: Instant) -> Result<(), CausedFault> {
         let queues = self.memory_by_queue(until).await?;
         self.link.check_now().await;
         let Some((used, budget)) = self.redis_memory() else { return Ok(()) };
@@ -108,7 +108,10 @@ impl RedisQueues {
         Ok(())
     }
 
-    async fn memory_by_queue(&self, until: Instant) -> Result<Vec<(Name, QueueMemory)>, Fault> {
+    async fn memory_by_queue(
+        &self,
+        until: Instant,
+    ) -> Result<Vec<(Name, QueueMemory)>, CausedFault> {
         let names: Vec<Name> =
             explain::list_queues(self, until).await?.into_iter().map(|it| it.queue).collect();
         let mut all = Vec::new();

@@ -21,7 +21,7 @@ use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, Ring
 use dsync_core::Code;
 use dsync_core::config::Store as StoreKind;
 use dsync_core::doctor::{Explanation, Problem};
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
@@ -160,7 +160,7 @@ impl RedisQueues {
         .await;
     }
 
-    async fn check_deadlines(&self) -> Result<(), Fault> {
+    async fn check_deadlines(&self) -> Result<(), CausedFault> {
         let (prefix, mut after) = (String::new(), None);
         loop {
             let page = Query::Queues { prefix: prefix.clone(), after, limit: u32::MAX };
@@ -184,7 +184,7 @@ impl RedisQueues {
     }
 
     /// Why Redis, which is reachable, accepts no writes.
-    pub(super) fn write_refusal(&self) -> Option<Fault> {
+    pub(super) fn write_refusal(&self) -> Option<CausedFault> {
         self.members.write_refusal().filter(|_| self.link.problem().is_none())
     }
 
@@ -237,7 +237,7 @@ impl RedisQueues {
                 "{node} serves no jobs until most other queue nodes confirm that they use its store, {store}"
             );
             let hint = "give all nodes the same STORE and REDIS_HOST; `dsctl doctor cluster health` shows the difference";
-            return self.forwarder.answer(Err(Fault::unavailable(text).hint(hint)));
+            return self.forwarder.answer(Err(CausedFault::unavailable(text).hint(hint)));
         }
         match request {
             QueueRequest::Do { queue, command, wait_ms, durability } => {
@@ -294,7 +294,7 @@ impl RedisQueues {
                     let handing_on = self.forward_request(&owner, &address, head, pending, until);
                     let sent = Box::pin(handing_on).await;
                     let silent =
-                        || Fault::unknown(format!("node {owner} no longer owns the queue"));
+                        || CausedFault::unknown(format!("node {owner} no longer owns the queue"));
                     // If the node in charge cannot serve it, this one may; unless the ring has changed.
                     elsewhere = sent.is_none();
                     sent.unwrap_or_else(|| self.forwarder.answer(Err(silent())))
@@ -359,7 +359,7 @@ impl RedisQueues {
         &self,
         pending: &PendingCommand,
         until: Instant,
-    ) -> Option<Result<QueueReply, Fault>> {
+    ) -> Option<Result<QueueReply, CausedFault>> {
         let earlier = match self.in_active_format(&pending.command) {
             Ok(earlier) => earlier,
             Err(fault) => return Some(Err(fault)),
@@ -392,7 +392,7 @@ impl RedisQueues {
     }
 
     /// The form of a command that the format of the store permits; `None`: the command as it is.
-    fn in_active_format(&self, command: &Command) -> Result<Option<Command>, Fault> {
+    fn in_active_format(&self, command: &Command) -> Result<Option<Command>, CausedFault> {
         let stays_new = || self.link.auto_upgrades() && self.started.elapsed() > FIRST_RAISE;
         match self.check_format(command.spec()) {
             Err(fault) if fault.code == Code::Incompatible || stays_new() => {
@@ -403,16 +403,20 @@ impl RedisQueues {
     }
 
     /// Checks that the format of the store permits a request.
-    fn check_format(&self, spec: Spec) -> Result<(), Fault> {
+    fn check_format(&self, spec: Spec) -> Result<(), CausedFault> {
         let since = spec.since;
         if since == Format::FIRST || since <= self.link.format() {
             return Ok(());
         }
         // A new store raises its format by itself, within moments.
         if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
-            let early = || self.link.unresponsive_fault(Fault::unavailable, "is not ready yet");
+            let early =
+                || self.link.unresponsive_fault(CausedFault::unavailable, "is not ready yet");
             // Always retryable, because another node may be able to reach Redis.
-            return Err(Fault { retryable: true, ..self.link.problem().unwrap_or_else(early) });
+            return Err(CausedFault {
+                retryable: true,
+                ..self.link.problem().unwrap_or_else(early)
+            });
         }
         Err(super::needs_upgrade(spec))
     }

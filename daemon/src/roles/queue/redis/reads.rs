@@ -1,7 +1,7 @@
 //! Answers queries from Redis.
 
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::redis::{Call, Calls, Reply, decode, decode_query, encode_query, go_on};
 use dsync_core::queue::{Query, QueryResult};
@@ -16,14 +16,14 @@ const READ_CONCURRENCY: usize = 8;
 
 impl RedisQueues {
     /// Processes the expired leases and delays of a queue. Returns the current Redis time.
-    pub(super) async fn sweep(&self, queue: &Name) -> Result<Option<u64>, Fault> {
+    pub(super) async fn sweep(&self, queue: &Name) -> Result<Option<u64>, CausedFault> {
         let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
         let swept = self.link.run(&self.reads.0, &sweep).await.map_err(without_effect)?;
         let done = decode(&[], swept).inspect(|done| self.service.metrics.happened(&done.happened));
         Ok(done.ok().map(|done| done.now_ms))
     }
 
-    pub(super) async fn read(&self, query: &Query) -> Result<QueryResult, Fault> {
+    pub(super) async fn read(&self, query: &Query) -> Result<QueryResult, CausedFault> {
         self.check_format(query.spec())?;
         if let Some(queue) = query.queue() {
             self.sweep(queue).await?;
@@ -36,11 +36,11 @@ impl RedisQueues {
                 replies.extend(parts.map_err(without_effect)?);
             }
         }
-        decode_query(query, replies).map_err(|why| Fault::new(Code::Internal, why))
+        decode_query(query, replies).map_err(|why| CausedFault::new(Code::Internal, why))
     }
 
     /// Executes one call and its follow-up calls.
-    async fn read_all(&self, reads: &Script, call: &Call) -> Result<Vec<Reply>, Fault> {
+    async fn read_all(&self, reads: &Script, call: &Call) -> Result<Vec<Reply>, CausedFault> {
         let (mut replies, mut next) = (Vec::new(), Some(call.clone()));
         while let Some(call) = next {
             let reply = self.link.run(reads, &call).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader};
 use dsync_core::Effect;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
 use dsync_core::name::Name;
 use dsync_core::queue::{Query, QueryResult, partition_of};
@@ -47,10 +47,10 @@ impl RedisQueues {
             self.check_format(request.spec())?;
             schedules::answer(self, &queue, &request, head.request_id, until).await
         };
-        let doubted = |fault: Fault| {
+        let doubted = |fault: CausedFault| {
             let effect =
                 if is_in_doubt && fault.retryable { Effect::Unknown } else { fault.effect };
-            Fault { effect, ..fault }
+            CausedFault { effect, ..fault }
         };
         self.forwarder.answer(here.await.map_err(doubted))
     }
@@ -94,9 +94,10 @@ impl ScheduleHost for RedisQueues {
         &self.time_of_day
     }
 
-    async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, Fault> {
+    async fn query(&self, query: &Query, until: Instant) -> Result<QueryResult, CausedFault> {
         let seen = timeout_at(until, Box::pin(self.read(query))).await;
-        let late = || self.link.unresponsive_fault(Fault::unavailable, "did not answer in time");
+        let late =
+            || self.link.unresponsive_fault(CausedFault::unavailable, "did not answer in time");
         seen.unwrap_or_else(|_| Err(late()))
     }
 
@@ -105,7 +106,7 @@ impl ScheduleHost for RedisQueues {
     }
 
     /// The script refuses jobs while Redis is full.
-    fn check_capacity(&self, _: &Name) -> Result<(), Fault> {
+    fn check_capacity(&self, _: &Name) -> Result<(), CausedFault> {
         Ok(())
     }
 

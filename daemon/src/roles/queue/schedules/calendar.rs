@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use croner::parser::{CronParser, FixedTimeRule};
 use croner::{Cron, Weekday};
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::schedule::Timing;
 use jiff::Timestamp;
@@ -35,7 +35,7 @@ impl Times {
     ///
     /// # Errors
     /// Fails if the cron expression or the time zone is invalid.
-    pub fn of(timing: &Timing) -> Result<Self, Fault> {
+    pub fn of(timing: &Timing) -> Result<Self, CausedFault> {
         match timing {
             Timing::Every { interval_ms } => Ok(Self::Every { interval_ms: *interval_ms }),
             Timing::Cron { expression, zone } => {
@@ -66,13 +66,13 @@ impl Times {
     }
 }
 
-fn unknown_zone_fault(zone: &str) -> Fault {
-    Fault::new(Code::InvalidArgument, format!("there is no time zone {zone:?}"))
+fn unknown_zone_fault(zone: &str) -> CausedFault {
+    CausedFault::new(Code::InvalidArgument, format!("there is no time zone {zone:?}"))
         .hint("use a name such as Europe/Berlin, America/New_York or UTC")
 }
 
 /// Runs the checks that apply only to new schedules. Stored schedules keep working as before.
-pub(super) fn check_new_timing(timing: &Timing, format: Format) -> Result<(), Fault> {
+pub(super) fn check_new_timing(timing: &Timing, format: Format) -> Result<(), CausedFault> {
     let Timing::Cron { expression, zone } = timing else { return Ok(()) };
     // The time zone library uses this name for unknown zones, and treats it as UTC.
     if zone.eq_ignore_ascii_case("Etc/Unknown") {
@@ -83,7 +83,7 @@ pub(super) fn check_new_timing(timing: &Timing, format: Format) -> Result<(), Fa
         && parse(expression, true).is_ok()
     {
         let text = "a step without a range, as in 0/5, needs the latest format: finish the upgrade of the queue nodes first";
-        return Err(Fault::new(Code::Incompatible, text)
+        return Err(CausedFault::new(Code::Incompatible, text)
             .hint("alternatively, use an explicit range, as in 0-59/5"));
     }
     Ok(())
@@ -131,10 +131,13 @@ fn find_invalid_field(
 
 /// Parses a cron expression. With `open_steps`, `N/step` is accepted as a range from N to the last
 /// value of the field.
-fn parse(expression: &str, open_steps: bool) -> Result<Cron, Fault> {
+fn parse(expression: &str, open_steps: bool) -> Result<Cron, CausedFault> {
     let refused = |why: &str, hint: &str| {
-        Fault::new(Code::InvalidArgument, format!("{expression:?} is not a cron expression: {why}"))
-            .hint(hint.to_owned())
+        CausedFault::new(
+            Code::InvalidArgument,
+            format!("{expression:?} is not a cron expression: {why}"),
+        )
+        .hint(hint.to_owned())
     };
     let invalid = |why: String| {
         refused(
@@ -206,7 +209,7 @@ pub(super) fn text(ms: u64) -> String {
 mod tests {
     use super::*;
 
-    fn times(expression: &str, zone: &str) -> Result<Times, Fault> {
+    fn times(expression: &str, zone: &str) -> Result<Times, CausedFault> {
         Times::of(&Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() })
     }
 

@@ -7,7 +7,7 @@ mod requests;
 mod scheduler;
 
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::{
@@ -40,13 +40,13 @@ pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
         &self,
         query: &Query,
         until: Instant,
-    ) -> impl Future<Output = Result<QueryResult, Fault>> + Send;
+    ) -> impl Future<Output = Result<QueryResult, CausedFault>> + Send;
 
     /// Returns the active format.
     fn format(&self) -> Format;
 
     /// Checks that the store has room for more data, unless it refuses that by itself.
-    fn check_capacity(&self, queue: &Name) -> Result<(), Fault>;
+    fn check_capacity(&self, queue: &Name) -> Result<(), CausedFault>;
 
     /// The first queues whose schedules this node attends to, with the time at which it has to.
     fn alarms(&self, max: usize) -> Vec<(u64, Name)>;
@@ -61,10 +61,10 @@ async fn records(
     queue: &Name,
     filter: ScheduleFilter,
     until: Instant,
-) -> Result<(Vec<(JobId, StoredSchedule)>, bool), Fault> {
+) -> Result<(Vec<(JobId, StoredSchedule)>, bool), CausedFault> {
     let query = Query::Schedules { queue: queue.clone(), filter };
     let QueryResult::Schedules { items, more } = host.query(&query, until).await? else {
-        return Err(Fault::new(Code::Internal, "unexpected reply type for a queue query"));
+        return Err(CausedFault::new(Code::Internal, "unexpected reply type for a queue query"));
     };
     Ok((items, more))
 }
@@ -74,7 +74,7 @@ pub(super) async fn findings(
     host: &impl ScheduleHost,
     queue: &Name,
     until: Instant,
-) -> Result<Vec<Finding>, Fault> {
+) -> Result<Vec<Finding>, CausedFault> {
     let now_ms = host.time_of_day().now_ms(host).await?;
     let (mut found, mut after) = (Vec::new(), None);
     loop {
@@ -99,7 +99,7 @@ async fn swap(
     swap: ScheduleSwap,
     redrive_ttl_ms: u64,
     until: Instant,
-) -> Result<bool, Fault> {
+) -> Result<bool, CausedFault> {
     let (swap, wait) = (Box::new(swap), std::time::Duration::ZERO);
     let command = if redrive_ttl_ms > 0 && host.format().has(Rule::ScheduleRedriveTtl) {
         Command::Fire(Fire { swap, redrive_ttl_ms })
@@ -111,17 +111,17 @@ async fn swap(
 }
 
 /// A new version of a record, which needs attention at its next time.
-fn encode(record: &Record) -> Result<StoredSchedule, Fault> {
+fn encode(record: &Record) -> Result<StoredSchedule, CausedFault> {
     let definition = postcard::to_extend(record, vec![RECORD_VERSION]).map_err(|error| {
-        Fault::new(Code::Internal, format!("cannot encode a schedule: {error}"))
+        CausedFault::new(Code::Internal, format!("cannot encode a schedule: {error}"))
     })?;
     Ok(StoredSchedule { stamp: rand::random(), next_ms: record.next_ms, definition })
 }
 
-fn decode(name: &JobId, stored: &StoredSchedule) -> Result<Record, Fault> {
+fn decode(name: &JobId, stored: &StoredSchedule) -> Result<Record, CausedFault> {
     let bytes = stored.definition.strip_prefix(&[RECORD_VERSION]);
     bytes.and_then(|bytes| postcard::from_bytes(bytes).ok()).ok_or_else(|| {
-        Fault::new(Code::Internal, format!("the record of schedule {name} cannot be read"))
+        CausedFault::new(Code::Internal, format!("the record of schedule {name} cannot be read"))
             .hint("delete the schedule, and add it again")
     })
 }

@@ -1,7 +1,7 @@
 //! Answers the requests of users about schedules.
 
 use dsync::api::QueueReply;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
 use dsync_core::schedule::{
@@ -23,7 +23,7 @@ pub(in crate::roles::queue) async fn answer(
     request: &ScheduleRequest,
     id: u128,
     until: Instant,
-) -> Result<QueueReply, Fault> {
+) -> Result<QueueReply, CausedFault> {
     if request.spec().needs_disk_space {
         host.check_capacity(queue)?;
     }
@@ -37,7 +37,7 @@ pub(in crate::roles::queue) async fn answer(
             let item =
                 |(name, stored): &(JobId, StoredSchedule)| Ok(view(name, decode(name, stored)?));
             ScheduleReply::Page {
-                items: page.iter().map(item).collect::<Result<_, Fault>>()?,
+                items: page.iter().map(item).collect::<Result<_, CausedFault>>()?,
                 more,
             }
         }
@@ -58,7 +58,7 @@ async fn try_change(
     asked: &ScheduleChange,
     id: u128,
     until: Instant,
-) -> Result<Option<ScheduleReply>, Fault> {
+) -> Result<Option<ScheduleReply>, CausedFault> {
     let now_ms = host.time_of_day().now_ms(host).await?;
     let (mut found, _) = records(host, queue, ScheduleFilter::Named(name.clone()), until).await?;
     let stored = found.pop().map(|(_, stored)| stored);
@@ -98,7 +98,7 @@ fn decide(
     asked: &ScheduleChange,
     id: u128,
     now_ms: u64,
-) -> Result<Changed, Fault> {
+) -> Result<Changed, CausedFault> {
     let schedule = match asked {
         ScheduleChange::Put(new) => Some(&new.schedule),
         ScheduleChange::Resume => old.map(|old| &old.schedule),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::{
     JobId, JobLookup, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
@@ -75,7 +75,7 @@ async fn attend(host: impl ScheduleHost, queue: Name, now_ms: u64, share: Share)
         let (due, _) =
             records(&host, &queue, ScheduleFilter::DueBy(now_ms), begun + ATTEMPT).await?;
         let steps = due.into_iter().map(|(name, stored)| round.step(name, stored));
-        join_all(steps).await.into_iter().collect::<Result<(), Fault>>()
+        join_all(steps).await.into_iter().collect::<Result<(), CausedFault>>()
     };
     if let Err(fault) = done.await {
         tracing::debug!(%queue, "cannot process due schedules: {}", fault.message);
@@ -105,12 +105,12 @@ fn counting_calendar<'a>(
 }
 
 /// Returns the id of the job that a schedule pushes for a time.
-fn job_id(schedule: &JobId, time_ms: u64) -> Result<JobId, Fault> {
+fn job_id(schedule: &JobId, time_ms: u64) -> Result<JobId, CausedFault> {
     Ok(JobId::parse(&format!("{schedule}@{}", text(time_ms)))?)
 }
 
 impl<H: ScheduleHost> Round<'_, H> {
-    async fn step(&self, name: JobId, stored: StoredSchedule) -> Result<(), Fault> {
+    async fn step(&self, name: JobId, stored: StoredSchedule) -> Result<(), CausedFault> {
         let record = match decode(&name, &stored) {
             Ok(record) => record,
             Err(fault) => {
@@ -133,11 +133,11 @@ impl<H: ScheduleHost> Round<'_, H> {
     }
 
     /// Pushes the jobs that are due, and keeps `current` in sync with the stored stamp and record.
-    async fn fire(&self, name: &JobId, current: &mut (u64, Record)) -> Result<(), Fault> {
+    async fn fire(&self, name: &JobId, current: &mut (u64, Record)) -> Result<(), CausedFault> {
         let first = self.share.spend(|steps| {
             let times = Times::of(&current.1.schedule.timing)?;
             let firing = current.1.fire(self.now_ms, &counting_calendar(&times, steps));
-            Ok::<_, Fault>((times, firing))
+            Ok::<_, CausedFault>((times, firing))
         });
         let (times, Some(mut firing)) = first.await? else {
             return self.swap(name, current.0, encode(&current.1)?).await.map(drop);
@@ -160,19 +160,27 @@ impl<H: ScheduleHost> Round<'_, H> {
         Ok(())
     }
 
-    async fn look_up_job(&self, schedule: &JobId, time_ms: u64) -> Result<JobLookup, Fault> {
+    async fn look_up_job(&self, schedule: &JobId, time_ms: u64) -> Result<JobLookup, CausedFault> {
         let id = job_id(schedule, time_ms)?;
         let query = Query::Lookup { queue: self.queue.clone(), id, whole: false };
         let QueryResult::Lookup(job) = self.host.query(&query, Instant::now() + ATTEMPT).await?
         else {
-            return Err(Fault::new(Code::Internal, "unexpected reply type for a queue query"));
+            return Err(CausedFault::new(
+                Code::Internal,
+                "unexpected reply type for a queue query",
+            ));
         };
         Ok(job)
     }
 
     /// Stores the updated record and pushes the firing's job, if any. Returns the new stamp, or
     /// `None` if the record was changed concurrently.
-    async fn push(&self, name: &JobId, stamp: u64, firing: &Firing) -> Result<Option<u64>, Fault> {
+    async fn push(
+        &self,
+        name: &JobId,
+        stamp: u64,
+        firing: &Firing,
+    ) -> Result<Option<u64>, CausedFault> {
         let (schedule, mut job) = (&firing.record.schedule, None);
         if let Some(time_ms) = firing.time_ms {
             self.host.check_capacity(self.queue)?;
@@ -211,7 +219,7 @@ impl<H: ScheduleHost> Round<'_, H> {
         stamp: u64,
         record: Record,
         why: &str,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CausedFault> {
         let is_known = record.problem.is_some();
         let next_ms = Some(retry_ms(record.next_ms.unwrap_or(self.now_ms), self.now_ms));
         let noted = encode(&Record { problem: Some(why.to_owned()), ..record })?;
@@ -221,7 +229,12 @@ impl<H: ScheduleHost> Round<'_, H> {
         Ok(())
     }
 
-    async fn swap(&self, name: &JobId, stamp: u64, new: StoredSchedule) -> Result<bool, Fault> {
+    async fn swap(
+        &self,
+        name: &JobId,
+        stamp: u64,
+        new: StoredSchedule,
+    ) -> Result<bool, CausedFault> {
         let wanted =
             ScheduleSwap { name: name.clone(), expected: Some(stamp), new: Some(new), job: None };
         swap(self.host, self.queue, wanted, 0, Instant::now() + ATTEMPT).await

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::redis::errors::KnownError;
 
@@ -163,7 +163,7 @@ impl RedisLink {
         for (run, at) in server.runs.iter().filter(|(run, _)| lost.contains(*run)) {
             losses.entry(run.clone()).or_insert_with(|| {
                 let address = if at.is_empty() { address } else { at };
-                let fault = Fault::outage(KnownError::DataLost.at(address)).detail(
+                let fault = CausedFault::outage(KnownError::DataLost.at(address)).detail(
                     "it was emptied, started without its files, or is a different server; \
                      \"Back up and restore\" in docs/operate/backup.md explains how to restore a backup",
                 );
@@ -174,7 +174,7 @@ impl RedisLink {
     }
 
     /// Describes which servers have lost their data, until they are restarted.
-    pub fn emptied(&self) -> Vec<Fault> {
+    pub fn emptied(&self) -> Vec<CausedFault> {
         self.shared.losses.lock().values().cloned().collect()
     }
 
@@ -182,7 +182,7 @@ impl RedisLink {
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer, or is a different store now.
-    pub async fn was_emptied(&self) -> Result<bool, Fault> {
+    pub async fn was_emptied(&self) -> Result<bool, CausedFault> {
         let up = self.up()?;
         let mut wire = up.met.wire.clone();
         let asked = async {

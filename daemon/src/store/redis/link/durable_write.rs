@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::Code;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::{Call, Reply};
 
@@ -46,7 +46,7 @@ impl RedisLink {
     /// # Errors
     /// `InvalidArgument`: not with this store or server; the text has the reason. `Unavailable`:
     /// not now.
-    pub fn check_durability(&self, wanted: Durability) -> Result<bool, Fault> {
+    pub fn check_durability(&self, wanted: Durability) -> Result<bool, CausedFault> {
         let server = self.up()?.server.lock().clone();
         let alone = self.shared.redis.cluster.is_empty();
         let why = match wanted {
@@ -65,7 +65,7 @@ impl RedisLink {
             Durability::Replica if server.replicas > 0 => return Ok(true),
             // After a failover, the replicas soon follow the new master.
             Durability::Replica if !self.shared.redis.sentinels.is_empty() => {
-                let fault = Fault::unavailable("this Redis has no connected replica now");
+                let fault = CausedFault::unavailable("this Redis has no connected replica now");
                 return Err(self.attach_cause(KnownError::TooFewReplicas, fault));
             }
             Durability::Replica => "this Redis has no replica".to_owned(),
@@ -86,7 +86,7 @@ impl RedisLink {
         script: &Script,
         call: &Call,
         wanted: Durability,
-    ) -> Result<(Reply, Written), Fault> {
+    ) -> Result<(Reply, Written), CausedFault> {
         let up = self.up()?;
         let confirmer = self.confirmer(&up, wanted).await?;
         if wanted == Durability::Fsync
@@ -99,7 +99,7 @@ impl RedisLink {
         Ok((reply(value), Written { link: self.clone(), confirmer, wanted }))
     }
 
-    async fn confirmer(&self, up: &Up, wanted: Durability) -> Result<Confirmer, Fault> {
+    async fn confirmer(&self, up: &Up, wanted: Durability) -> Result<Confirmer, CausedFault> {
         let mut durable = up.durable.lock().await;
         let Durable { disk, replica } = durable.get_or_insert_default();
         let open = if wanted == Durability::Fsync { disk } else { replica };
@@ -112,8 +112,8 @@ impl RedisLink {
     }
 }
 
-fn refusal(wanted: Durability, why: &str) -> Fault {
-    Fault::new(Code::InvalidArgument, format!("durability {}: {why}", wanted.as_str()))
+fn refusal(wanted: Durability, why: &str) -> CausedFault {
+    CausedFault::new(Code::InvalidArgument, format!("durability {}: {why}", wanted.as_str()))
 }
 
 /// The result of a script whose durability is not confirmed yet.

@@ -1,6 +1,6 @@
 //! The format of the store behind a link, and the announcements of its nodes.
 
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
 use dsync_core::redis::fence::{self, FENCE};
 use dsync_core::redis::formats::{Announcement, FORMATS, HEARTBEAT_KEYS, Users};
@@ -84,7 +84,7 @@ impl RedisLink {
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
-    pub async fn users(&self) -> Result<Users, Fault> {
+    pub async fn users(&self) -> Result<Users, CausedFault> {
         let up = self.up()?;
         let mut connection = up.met.wire.clone();
         let read = async {
@@ -113,7 +113,7 @@ impl RedisLink {
     ///
     /// # Errors
     /// `Unavailable`: it may still be activated.
-    pub async fn set_format(&self, format: Format) -> Result<(), Fault> {
+    pub async fn set_format(&self, format: Format) -> Result<(), CausedFault> {
         let up = self.up()?;
         let raised = format::raise(&mut up.met.wire.clone(), format).await;
         raised.map_err(|error| classify(&up.met.address, &error).fault)?;
@@ -122,7 +122,7 @@ impl RedisLink {
     }
 
     /// Makes the scripts of earlier formats fail, unless that was done: see [`fence`].
-    async fn fence(&self, format: Format) -> Result<(), Fault> {
+    async fn fence(&self, format: Format) -> Result<(), CausedFault> {
         if !format.has(Rule::RedisFence) {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
 use dsync_core::redis::errors::KnownError;
 use dsync_core::released_texts::REDIS_AT;
@@ -58,7 +58,7 @@ impl RedisLink {
                     () = failovers.begins_after(up.failovers) => sentinel::replacing(&up.met.address),
                     () = self.watch(&up) => {
                         let address = &up.met.address;
-                        Fault::unavailable(format!("the connection to {REDIS_AT}{address} broke"))
+                        CausedFault::unavailable(format!("the connection to {REDIS_AT}{address} broke"))
                             .because(KnownError::Silent.at(address))
                     }
                 };
@@ -156,7 +156,7 @@ impl RedisLink {
     }
 
     /// Remembers the servers of a Redis Cluster, and logs what has changed since these `outages`.
-    fn follow_cluster(&self, up: &Up, outages: &mut Vec<Fault>) {
+    fn follow_cluster(&self, up: &Up, outages: &mut Vec<CausedFault>) {
         let RedisConnection::Cluster(cluster) = &up.met.wire else { return };
         self.learn(cluster.servers());
         let now = cluster.outages();
@@ -172,7 +172,7 @@ impl RedisLink {
 
     /// Describes each master of a Redis Cluster that does not answer, while others do, and each Sentinel
     /// that refuses this node.
-    pub fn outages(&self) -> Vec<Fault> {
+    pub fn outages(&self) -> Vec<CausedFault> {
         match self.up().as_ref().map(|up| &up.met.wire) {
             Ok(RedisConnection::Cluster(cluster)) => cluster.outages(),
             Ok(RedisConnection::One(_)) | Err(_) => self.shared.failovers.unheard(),

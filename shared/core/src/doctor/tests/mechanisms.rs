@@ -3,15 +3,15 @@
 use super::redis::with;
 use super::*;
 use crate::Code;
-use crate::error::Fault;
+use crate::error::CausedFault;
 
 #[track_caller]
 fn root(observed: &Observations, id: &str, node: &str) -> RootCause {
     root_is(observed, Verdict::Failed, id, Some(node)).root_cause.unwrap()
 }
 
-fn probes(role: Role, results: &[(&str, Option<&Fault>)]) -> Vec<ClientProbe> {
-    let probe = |(by, fault): &(&str, Option<&Fault>)| ClientProbe {
+fn probes(role: Role, results: &[(&str, Option<&CausedFault>)]) -> Vec<ClientProbe> {
+    let probe = |(by, fault): &(&str, Option<&CausedFault>)| ClientProbe {
         by: (*by).to_owned(),
         role,
         fault: fault.cloned(),
@@ -32,22 +32,23 @@ fn a_problem_of_a_serving_node_is_a_finding_in_its_own_words() {
 #[test]
 fn a_failed_probe_has_the_error_of_a_client() {
     let mut observed = with(|_| {});
-    let unknown = Fault::new(Code::Internal, "out of luck").hint("toss again");
+    let unknown = CausedFault::new(Code::Internal, "out of luck").hint("toss again");
     observed.probes =
         probes(Role::Queue, &[("lock-1", Some(&unknown)), ("queue-2", Some(&unknown))]);
     let found = root(&observed, "DS-WRITE-007", "queue-2");
     assert!(found.summary.ends_with("at queue-2: out of luck") && found.fix == "toss again");
-    let redis = Fault::unavailable("Redis at redis:6379 denies this node access: NOPERM evalsha")
-        .because(KnownError::Forbidden.at("redis:6379"));
+    let redis =
+        CausedFault::unavailable("Redis at redis:6379 denies this node access: NOPERM evalsha")
+            .because(KnownError::Forbidden.at("redis:6379"));
     observed.probes = probes(Role::Queue, &[("queue-1", Some(&redis))]);
     let found = root(&observed, "DS-REDIS-006", "queue-1");
     assert!(found.summary.ends_with("NOPERM evalsha") && found.effects.len() == 1, "{found:?}");
     // The queue nodes serve.
     observed.probes = probes(Role::Queue, &[("lock-1", Some(&unknown)), ("queue-2", None)]);
     assert!(root(&observed, "DS-WRITE-006", "lock-1").fix.contains("CLUSTER_ADDRESSES of lock-1"));
-    observed.probes[0].fault = Some(Fault::unknown("it was sent, and not answered"));
+    observed.probes[0].fault = Some(CausedFault::unknown("it was sent, and not answered"));
     assert!(report(&observed).is_healthy());
-    observed.probes[0].fault = Some(Fault::new(Code::WrongRole, "it has no address"));
+    observed.probes[0].fault = Some(CausedFault::new(Code::WrongRole, "it has no address"));
     root_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-1"));
 }
 
@@ -55,7 +56,7 @@ fn a_failed_probe_has_the_error_of_a_client() {
 fn what_was_only_late_is_no_finding_and_hides_no_dead_node() {
     let mut observed = with(|_| {});
     observed.nodes[3].redis.as_mut().unwrap().class = RedisClass::Timeout;
-    observed.probes = probes(Role::Lock, &[("lock-1", Some(&Fault::unknown("no answer")))]);
+    observed.probes = probes(Role::Lock, &[("lock-1", Some(&CausedFault::unknown("no answer")))]);
     observed.probes[0].is_hurried = true;
     let report = report(&observed);
     let unknown = report.checks.iter().filter(|check| check.status == Status::Unknown);
@@ -284,7 +285,8 @@ fn a_probe_blames_redis_only_by_its_cause() {
     without(&mut observed, 2, DialClass::Refused);
     without(&mut observed, 3, DialClass::Refused);
     leaderless(&mut observed);
-    let fault = Fault::unavailable("sentinel-1 at Redis:1 has no leader: maxmemory-2 is down");
+    let fault =
+        CausedFault::unavailable("sentinel-1 at Redis:1 has no leader: maxmemory-2 is down");
     observed.probes = probes(Role::Lock, &[("lock-1", Some(&fault))]);
     root(&observed, "DS-NET-002", "lock-2");
 }

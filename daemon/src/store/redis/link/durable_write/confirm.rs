@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::config::Redis;
-use dsync_core::error::Fault;
+use dsync_core::error::CausedFault;
 use redis::{RedisResult, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -62,14 +62,14 @@ impl Confirmer {
         redis: Redis,
         server: Server,
         wanted: Durability,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, CausedFault> {
         let (mut wire, server) = open(&redis, &server).await?;
         let is_disk = wanted == Durability::Fsync;
         let has_waitaof = is_disk
             && match waitaof(&mut wire, 0).await {
                 Ok(_) => true,
                 Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => false,
-                Err(error) => return Err(Fault::unavailable(error_message(&error))),
+                Err(error) => return Err(CausedFault::unavailable(error_message(&error))),
             };
         let (writes, arrivals) = mpsc::channel(BACKLOG);
         let now = Instant::now();
@@ -104,10 +104,10 @@ impl Confirmer {
 }
 
 /// A connection to the same run of that server: another one knows nothing of its writes.
-async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server), Fault> {
+async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server), CausedFault> {
     let not_now = |why| match why {
         CannotConnect::NotNow(fault) => fault,
-        CannotConnect::Refused(fault) => Fault { retryable: true, ..fault },
+        CannotConnect::Refused(fault) => CausedFault { retryable: true, ..fault },
     };
     let (connection, address) = connect::one(redis, ANSWER + CONFIRM).await.map_err(not_now)?;
     let mut wire = RedisConnection::One(connection);
