@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dsd::raft::fs::RealFs;
-use dsd::raft::log::{LogOptions, LogStore};
+use dsd::raft::storage::fs::RealFs;
+use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::raft::types::{Entry, EntryPayload, LogId, Proposal, TypeConfig};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;

@@ -12,9 +12,9 @@ use std::time::Duration;
 use dsd::app::dev::lock_node;
 use dsd::app::run::real_host;
 use dsd::cluster::directory::{Nodes, OwnGreeting};
-use dsd::raft::identity::Identity;
-use dsd::raft::log::{LogOptions, LogStore};
-use dsd::raft::snapshot::SnapshotStore;
+use dsd::raft::storage::identity::Identity;
+use dsd::raft::storage::log::{LogOptions, LogStore};
+use dsd::raft::storage::snapshot::SnapshotStore;
 use dsd::raft::{
     Core, Encode, Engine, EngineOptions, Machine, RaftGroup, Read, Source, Transport, encode_later,
     follow,

@@ -11,8 +11,8 @@ use dsync_core::text::shell_word;
 use dsync_ops::doctor::notes;
 
 use crate::app::last_words;
-use crate::raft::fs::RealFs;
-use crate::raft::identity::Owner;
+use crate::raft::storage::fs::RealFs;
+use crate::raft::storage::identity::Owner;
 
 /// The note with the DATA_DIR that this node had at its last start.
 fn note(config: &NodeConfig) -> Option<PathBuf> {

@@ -8,8 +8,8 @@ use dsync_core::config::{Key, NodeConfig, Problem, Refused, Resolved};
 use dsync_core::node::Role;
 
 use super::data_dir;
-use crate::raft::fs::RealFs;
-use crate::raft::identity::Owner;
+use crate::raft::storage::fs::RealFs;
+use crate::raft::storage::identity::Owner;
 
 /// Returns the name of the node that owns `dir`, if that node has joined a cluster.
 fn stored_member_name(dir: &Path) -> Option<String> {

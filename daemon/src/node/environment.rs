@@ -9,7 +9,7 @@ use dsync_core::doctor::{NodeLoad, RedisObservation, Supervisor};
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
-use crate::raft::fs::space;
+use crate::raft::storage::fs::space;
 use crate::store::redis::inspect;
 use crate::telemetry::wall_ms;
 

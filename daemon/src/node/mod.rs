@@ -20,7 +20,7 @@ use self::environment::RedisProbeCache;
 use crate::cluster::directory::Nodes;
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
-use crate::raft::fs::Fs;
+use crate::raft::storage::fs::Fs;
 use crate::roles::cache::CacheRole;
 use crate::roles::lock::LockRole;
 use crate::roles::queue::QueueRole;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::NodeService;
 use crate::cluster::directory::Nodes;
-use crate::raft::fs::{Fs, read_all, replace};
+use crate::raft::storage::fs::{Fs, read_all, replace};
 use crate::task::join_few;
 
 /// Maximum number of nodes of another role that are tried for one request.

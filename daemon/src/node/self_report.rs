@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::environment::supervisor;
 use super::{NodeService, RunningRole};
-use crate::raft::fs::inode_shortage_fix;
-use crate::raft::log::holds_log;
+use crate::raft::storage::fs::inode_shortage_fix;
+use crate::raft::storage::log::holds_log;
 use crate::roles::cache::CacheRole;
 use crate::task::join_few;
 

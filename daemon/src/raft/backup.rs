@@ -20,15 +20,16 @@ use dsync_core::tunable_limit::TunableLimit;
 use dsync_ops::raft::Restored;
 use tokio::time::Instant;
 
-use self::taken::{EncodedBackup, memory_needed_for};
-pub(super) use self::taken::{with_header_and_checksum, with_memory_trailer};
+use self::encoded::{EncodedBackup, memory_needed_for};
+pub(super) use self::encoded::{with_header_and_checksum, with_memory_trailer};
 use self::transfer_slots::{TransferSlot, TransferSlots};
-use super::chunks::Chunks;
 use super::engine::{Core, ProposeError};
-use super::replica::{Piece, restore_id};
+use super::state::chunks::Chunks;
+use super::state::replica::{Piece, restore_id};
 use crate::telemetry::wall_ms;
 
-mod taken;
+mod encoded;
+pub mod offline;
 mod transfer_slots;
 
 /// Size of a piece in the log: below the maximum size of a command.
@@ -315,10 +316,10 @@ fn open(mut whole: Chunks, role: Role) -> Result<(Header, State), CausedFault> {
 mod tests {
     use xxhash_rust::xxh3::xxh3_64;
 
-    use super::taken::PIECE;
+    use super::encoded::PIECE;
     use super::transfer_slots::SLOTS;
     use super::*;
-    use crate::raft::encode;
+    use crate::raft::state::encode;
 
     fn sample() -> Vec<u8> {
         let header = Header { format: FORMAT, role: Role::Lock, index: 9, t_ms: 5 };

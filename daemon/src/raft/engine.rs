@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use dsync_core::config::Timers;
 
-use super::log::LogStore;
-use super::machine::{Machine, Shared};
-use super::options::EngineOptions;
-use super::replica::{Kind, Response, encode};
-use super::snapshot::SnapshotStore;
-use super::transport::Transport;
+use self::options::EngineOptions;
+use super::peers::transport::Transport;
+use super::state::machine::{Machine, Shared};
+use super::state::replica::{Kind, Response, encode};
+use super::storage::log::LogStore;
+use super::storage::snapshot::SnapshotStore;
 use super::types::RaftNode;
 
 mod core;
@@ -21,6 +21,7 @@ mod disk;
 mod format;
 mod hashes;
 mod memory;
+pub(super) mod options;
 mod write;
 
 pub use self::core::{Core, Metrics, Progress};

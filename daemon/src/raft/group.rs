@@ -22,14 +22,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::backup::{Transfers, Upload};
 use super::engine::{Core, Engine, ProposeError};
-use super::identity::Identity;
-use super::machine::Machine;
+use super::leadership::monitor::Leadership;
 use super::membership::{Members, Wanted};
-use super::metrics::EngineStats;
-use super::monitor::Leadership;
-use super::replica::{Kind, encode};
-use super::service::RaftService;
-use super::status;
+use super::peers::service::RaftService;
+use super::reporting::metrics::EngineStats;
+use super::reporting::status;
+use super::state::machine::Machine;
+use super::state::replica::{Kind, encode};
+use super::storage::identity::Identity;
 use super::types::RaftNode;
 use crate::cluster::greeting::Greeter;
 

@@ -18,11 +18,12 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use super::engine::{Core, ProposeError};
-use super::identity::Identity;
+use super::storage::identity::Identity;
 use super::types::RaftNode;
 use crate::task::spawn;
 
 mod changes;
+pub(super) mod removal;
 mod replace;
 
 pub use self::changes::Wanted;
@@ -137,7 +138,7 @@ impl Members {
     ///
     /// # Errors
     /// Fails if a peer's format is too old, or the cluster id cannot be stored.
-    pub(super) async fn initialize(
+    pub(crate) async fn initialize(
         &self,
         me: &Hello,
         peers: &[PeerAnswer],

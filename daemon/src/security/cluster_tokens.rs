@@ -12,7 +12,7 @@ use dsync_core::access::ClusterTokens;
 use dsync_core::error::CausedFault;
 
 use super::Security;
-use crate::raft::fs::{Fs as _, RealFs, read_all, replace};
+use crate::raft::storage::fs::{Fs as _, RealFs, read_all, replace};
 use crate::task::join_few;
 
 /// Name of the token file in DATA_DIR. Released nodes ignore it if their own files are present, but

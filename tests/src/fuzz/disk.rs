@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::raft::fs::SimFs;
-use dsd::raft::log::{LogError, LogOptions, LogStatus, LogStore, WriterKind};
-use dsd::raft::snapshot::SnapshotStore;
+use dsd::raft::storage::fs::SimFs;
+use dsd::raft::storage::log::{LogError, LogOptions, LogStatus, LogStore, WriterKind};
+use dsd::raft::storage::snapshot::SnapshotStore;
 use dsync::peer::{LogId, Membership};
 use tokio::runtime::{Builder, Runtime};
 
@@ -64,7 +64,7 @@ fn segments(mut steps: &[u8]) -> Vec<Vec<u8>> {
     files
 }
 
-/// As the documentation of `dsd::raft::log` has it.
+/// As the documentation of `dsd::raft::storage::log` has it.
 fn record(file: &mut Vec<u8>, sequence: u64, kind: u8, synced: bool, payload: &[u8]) {
     let offset = u32::try_from(file.len()).expect("a small file");
     let synced = if synced { offset } else { 0 };

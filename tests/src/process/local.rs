@@ -10,7 +10,7 @@ use dsd::app::dev::{self, Ports as DevPorts};
 use dsd::app::run::real_host;
 use dsd::app::shutdown_notice::ShutdownNotice;
 use dsd::raft::EngineOptions;
-use dsd::raft::fs::{Fs, RealFs};
+use dsd::raft::storage::fs::{Fs, RealFs};
 use dsd::telemetry::{Recent, Telemetry};
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync::net::{Net, TcpNetwork};

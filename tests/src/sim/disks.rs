@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use dsd::raft::fs::{SimFs, read_all};
+use dsd::raft::storage::fs::{SimFs, read_all};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -42,7 +42,7 @@ fn flip(disk: &SimFs, file: &Path, random: &mut SmallRng) {
 }
 
 fn remove(disk: &SimFs, file: &Path) {
-    dsd::raft::fs::Fs::remove(disk, file).expect("the file is there");
+    dsd::raft::storage::fs::Fs::remove(disk, file).expect("the file is there");
 }
 
 fn cut(disk: &SimFs, file: &Path, random: &mut SmallRng) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsd::app::bootstrap::{Host, RunningNode};
 use dsd::raft::EngineOptions;
-use dsd::raft::fs::{Crash, SimFs};
-use dsd::raft::log::{LogOptions, WriterKind};
+use dsd::raft::storage::fs::{Crash, SimFs};
+use dsd::raft::storage::log::{LogOptions, WriterKind};
 use dsd::server::Limits;
 use dsd::telemetry::{Recent, Telemetry};
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dsd::app::bootstrap::{CannotStart, Host, RunningNode};
 use dsd::raft::EngineOptions;
-use dsd::raft::fs::{Crash, Fs, SimFs};
-use dsd::raft::log::{LogOptions, LogStore};
+use dsd::raft::storage::fs::{Crash, Fs, SimFs};
+use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::server::Limits;
 use dsd::telemetry::{Recent, Telemetry};
 use dsync::net::TcpNetwork;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use dsd::raft::fs::RealFs;
-use dsd::raft::log::{LogError, LogOptions, LogStore};
+use dsd::raft::storage::fs::RealFs;
+use dsd::raft::storage::log::{LogError, LogOptions, LogStore};
 use dsd::raft::types::{Entry, EntryPayload, LogId, Proposal, TypeConfig};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;

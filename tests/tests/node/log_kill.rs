@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dsd::raft::fs::RealFs;
-use dsd::raft::log::{LogOptions, LogStore};
+use dsd::raft::storage::fs::RealFs;
+use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::raft::types::{Entry, EntryPayload, LogId, Proposal, TypeConfig, Vote};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::raft::fs::{Fs, RealFs, SimFs};
-use dsd::raft::log::{LogOptions, LogStore, WriterKind};
+use dsd::raft::storage::fs::{Fs, RealFs, SimFs};
+use dsd::raft::storage::log::{LogOptions, LogStore, WriterKind};
 use dsd::raft::types::{EntryPayload, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use futures::{Stream, TryStreamExt};
 use openraft::alias::SnapshotOf;

@@ -20,7 +20,7 @@ use crate::app::exit;
 use crate::cluster::directory::OwnGreeting;
 use crate::node::RunningRole;
 use crate::raft::explain_file_error;
-use crate::raft::fs::FsLock;
+use crate::raft::storage::fs::FsLock;
 use crate::roles::cache::{
     BackingState, BackingStore, CacheRole, Parts, Peers, RaftBacking, RedisBacking, noop,
 };

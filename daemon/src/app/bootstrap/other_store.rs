@@ -6,8 +6,8 @@ use dsync_core::config::{NodeConfig, Store};
 use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::node::Role;
 
-use crate::raft::fs::Fs;
-use crate::raft::log::holds_log;
+use crate::raft::storage::fs::Fs;
+use crate::raft::storage::log::holds_log;
 use crate::store::redis::LastUsed;
 use crate::telemetry::Recent;
 
@@ -51,7 +51,7 @@ fn used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {
 mod tests {
     use super::*;
     use crate::app::dev::lock_node;
-    use crate::raft::fs::{SimFs, replace};
+    use crate::raft::storage::fs::{SimFs, replace};
 
     #[test]
     fn data_in_the_other_store_is_noticed() {

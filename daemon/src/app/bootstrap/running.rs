@@ -23,7 +23,7 @@ use super::{CannotStart, Host, build, greet};
 use crate::app::shutdown_notice::ShutdownNotice;
 use crate::app::threads::RoleRuntime;
 use crate::node::{NodeService, Roles, RunningRole, gauges};
-use crate::raft::log::WriterKind;
+use crate::raft::storage::log::WriterKind;
 use crate::raft::{Leadership, RaftGroup};
 use crate::server::{Counters, Handlers, Identity, RoleThread, Server};
 use crate::task::{join_few, spawn};

@@ -24,15 +24,15 @@ use tokio::time::Instant;
 use super::ProposeError;
 use super::memory::Memory;
 use crate::raft::backup::with_memory_trailer;
-use crate::raft::encode::{self, Encode};
-use crate::raft::log::{LogReader, LogStore, LogWatch};
-use crate::raft::machine::{AppliedState, Shared, StateMachine};
-use crate::raft::network::PeerNetworkFactory;
-use crate::raft::options::{EngineOptions, raft_config};
-use crate::raft::replica::{Kind, Piece, Response, encode};
-use crate::raft::transport::Transport;
+use crate::raft::engine::options::{EngineOptions, raft_config};
+use crate::raft::peers::network::PeerNetworkFactory;
+use crate::raft::peers::transport::Transport;
+use crate::raft::peers::validate::OwnNumbers;
+use crate::raft::state::encode::{self, Encode};
+use crate::raft::state::machine::{AppliedState, Shared, StateMachine};
+use crate::raft::state::replica::{Kind, Piece, Response, encode};
+use crate::raft::storage::log::{LogReader, LogStore, LogWatch};
 use crate::raft::types::{LogId, RaftNode, TypeConfig};
-use crate::raft::validate::OwnNumbers;
 
 /// The metrics that openraft publishes.
 pub type Metrics = openraft::RaftMetrics<TypeConfig>;
@@ -142,7 +142,7 @@ impl Core {
     }
 
     /// openraft's handle, for the parts of the engine.
-    pub(in crate::raft) fn raft(&self) -> &Raft<TypeConfig, StateMachine> {
+    pub(crate) fn raft(&self) -> &Raft<TypeConfig, StateMachine> {
         &self.inner.raft
     }
 
@@ -185,7 +185,7 @@ impl Core {
     }
 
     /// This node's own numbers, to validate those of peers.
-    pub(in crate::raft) fn own_numbers(&self) -> OwnNumbers {
+    pub(crate) fn own_numbers(&self) -> OwnNumbers {
         let metrics = self.inner.raft.metrics();
         let seen = metrics.borrow_watched();
         OwnNumbers {
@@ -212,7 +212,7 @@ impl Core {
     }
 
     /// Returns whether this node has recently heard from a leader, or is a leader with a quorum.
-    pub(in crate::raft) fn is_in_contact_with_majority(&self) -> bool {
+    pub(crate) fn is_in_contact_with_majority(&self) -> bool {
         self.hears_leader() || self.quorum_ack_age().is_some() && self.quorum_lost_for().is_none()
     }
 
@@ -242,7 +242,7 @@ impl Core {
     ///
     /// # Cancel safety
     /// See [`Engine::propose`](super::Engine::propose).
-    pub(in crate::raft) async fn restore(&self, piece: Piece) -> Result<u64, ProposeError> {
+    pub(crate) async fn restore(&self, piece: Piece) -> Result<u64, ProposeError> {
         match self.write(encode(Kind::Restore, &piece)?).await? {
             Response::Restore(done) => done.map_err(ProposeError::Refused),
             Response::Command(_) | Response::Noted => Err(other_answer()),
@@ -257,7 +257,7 @@ impl Core {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(in crate::raft) async fn catch_up(&self, timeout: Duration) -> Result<(), ProposeError> {
+    pub(crate) async fn catch_up(&self, timeout: Duration) -> Result<(), ProposeError> {
         use openraft::errors::LinearizableReadError as E;
         let raft = &self.inner.raft;
         let ready = tokio::time::timeout(timeout, async {
@@ -285,7 +285,7 @@ impl Core {
     }
 
     /// Index and cluster time of the last applied entry, and a backup of the state as it is now.
-    pub(in crate::raft) fn backup(&self) -> (u64, u64, Encode) {
+    pub(crate) fn backup(&self) -> (u64, u64, Encode) {
         let now_ms = self.leader_time().map_or(0, |(_, t)| t);
         let replica = self.inner.shared.machine.lock();
         let machine = &replica.machine;
@@ -315,7 +315,7 @@ impl Core {
     }
 
     /// Why the engine has stopped, preferably from the failed log or machine.
-    pub(in crate::raft) fn why(&self, fatal: &impl ToString) -> Explanation {
+    pub(crate) fn why(&self, fatal: &impl ToString) -> Explanation {
         let log = self.inner.log.failure().map(|failure| failure.explanation());
         let failed = log.or_else(|| self.inner.shared.failed.get().cloned());
         failed.unwrap_or_else(|| fatal.to_string().into())

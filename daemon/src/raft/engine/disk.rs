@@ -13,38 +13,38 @@ use dsync_core::vec_map::VecMap;
 use tokio::time::Instant;
 
 use super::Core;
-use crate::raft::machine::{SnapshotOf, StateMachine};
-use crate::raft::problems::{ProblemKind, Problems};
-use crate::raft::rollback_detection::PeerReports;
-use crate::raft::snapshot::{Draft, SnapshotData, Written};
-use crate::raft::snapshot_maintenance::Frozen;
+use crate::raft::divergence::rollback_detection::PeerReports;
+use crate::raft::reporting::problems::{ProblemKind, Problems};
+use crate::raft::state::machine::{SnapshotOf, StateMachine};
+use crate::raft::storage::snapshot::{Draft, SnapshotData, Written};
+use crate::raft::storage::snapshot_maintenance::Frozen;
 use crate::raft::types::SnapshotMeta;
 
 /// Interval of checks of the free space while there is new work.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Core {
-    pub(in crate::raft) fn peer_reports(&self) -> &PeerReports {
+    pub(crate) fn peer_reports(&self) -> &PeerReports {
         self.transport().peer_reports()
     }
 
     /// Problems with which the node keeps running.
-    pub(in crate::raft) fn active_problems(&self) -> &Problems {
+    pub(crate) fn active_problems(&self) -> &Problems {
         &self.inner.shared.snapshots.active_problems
     }
 
     /// Size of the latest snapshot in bytes.
-    pub(in crate::raft) fn snapshot_bytes(&self) -> usize {
+    pub(crate) fn snapshot_bytes(&self) -> usize {
         usize::try_from(self.inner.shared.snapshots.store.size()).unwrap_or(usize::MAX)
     }
 
     /// Returns the approximate size in bytes of a snapshot of the current state.
-    pub(in crate::raft) fn state_bytes(&self) -> usize {
+    pub(crate) fn state_bytes(&self) -> usize {
         usize::try_from(self.inner.shared.machine.lock().weight()).unwrap_or(usize::MAX)
     }
 
     /// The size of the disk divided by `parts`; `usize::MAX` if it is unknown.
-    pub(in crate::raft) fn part_of_disk(&self, parts: u64) -> usize {
+    pub(crate) fn part_of_disk(&self, parts: u64) -> usize {
         let total = self.inner.shared.snapshots.store.space().map(|space| space.total / parts);
         total.and_then(|part| usize::try_from(part).ok()).unwrap_or(usize::MAX)
     }
@@ -88,7 +88,7 @@ impl Core {
     ///
     /// # Errors
     /// Same as [`check_room`](Self::check_room); nothing was done.
-    pub(in crate::raft) fn check_room_for(&self, backup: u64) -> Result<(), CausedFault> {
+    pub(crate) fn check_room_for(&self, backup: u64) -> Result<(), CausedFault> {
         self.check_disks()?;
         let needs = self.next_snapshot().saturating_add(backup.saturating_mul(2));
         match self.inner.shared.snapshots.store.space() {
@@ -113,7 +113,7 @@ impl Core {
 
     /// Checks whether this disk has space for the next snapshot, and whether those of a majority
     /// have; counts the memory too.
-    pub(in crate::raft) fn look_for_room(&self) -> VoterDiskSpace {
+    pub(crate) fn look_for_room(&self) -> VoterDiskSpace {
         let (kept, peer_reports) = (&self.inner.shared.snapshots, self.peer_reports());
         if !kept.is_backing_off() {
             // It arrived in another way, or will be sent again.
@@ -135,12 +135,12 @@ impl Core {
     }
 
     /// True if this node's disk is nearly full.
-    pub(in crate::raft) fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.peer_reports().is_short()
     }
 
     /// True if there was recently no space for a snapshot.
-    pub(in crate::raft) fn retry_at(&self) -> bool {
+    pub(crate) fn retry_at(&self) -> bool {
         self.inner.shared.snapshots.is_backing_off()
     }
 
@@ -149,7 +149,7 @@ impl Core {
     /// # Errors
     /// Fails if the disk is full or returns an error. The pieces received so far are then
     /// discarded.
-    pub(in crate::raft) async fn write_snapshot_piece(
+    pub(crate) async fn write_snapshot_piece(
         &self,
         draft: Option<Draft>,
         meta: SnapshotMeta,
@@ -163,10 +163,7 @@ impl Core {
     ///
     /// # Errors
     /// Same as [`write_snapshot_piece`](Self::write_snapshot_piece).
-    pub(in crate::raft) async fn finish_received_snapshot(
-        &self,
-        draft: Draft,
-    ) -> io::Result<SnapshotOf> {
+    pub(crate) async fn finish_received_snapshot(&self, draft: Draft) -> io::Result<SnapshotOf> {
         let check = || {
             let written = draft.close()?;
             let file = Box::new(written.open()?);
@@ -180,10 +177,7 @@ impl Core {
 
     /// Writes a backup to a temporary file, blocking the thread. If the disk lacks space, the inner
     /// `Err` holds the size of the backup.
-    pub(in crate::raft) fn write_backup_file(
-        &self,
-        backup: &Frozen,
-    ) -> io::Result<Result<Written, u64>> {
+    pub(crate) fn write_backup_file(&self, backup: &Frozen) -> io::Result<Result<Written, u64>> {
         self.inner.shared.snapshots.write(backup)
     }
 
@@ -191,7 +185,7 @@ impl Core {
     ///
     /// # Errors
     /// The work has panicked.
-    pub(in crate::raft) async fn run_blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
@@ -200,25 +194,25 @@ impl Core {
     }
 
     /// Reads the latest snapshot from disk; replaces a damaged one.
-    pub(in crate::raft) async fn verify_snapshot(&self) -> io::Result<()> {
+    pub(crate) async fn verify_snapshot(&self) -> io::Result<()> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
         self.inner.shared.snapshots.store.forget();
         machine.run_blocking(|machine| machine.current_snapshot().map(drop)).await
     }
 
-    pub(in crate::raft) fn uptime(&self) -> Duration {
+    pub(crate) fn uptime(&self) -> Duration {
         self.inner.started.elapsed()
     }
 
     /// Stops this node, with the reason.
-    pub(in crate::raft) fn end(&self, why: Explanation) {
+    pub(crate) fn end(&self, why: Explanation) {
         self.inner.shared.failed.get_or_init(|| why);
         let raft = self.inner.raft.clone();
         tokio::spawn(async move { raft.shutdown().await });
     }
 
     /// The reason, if the node stopped by itself.
-    pub(in crate::raft) fn ended(&self) -> Option<&Explanation> {
+    pub(crate) fn ended(&self) -> Option<&Explanation> {
         self.inner.shared.failed.get()
     }
 }

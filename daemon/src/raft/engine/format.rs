@@ -5,7 +5,7 @@ use openraft::storage::RaftLogReader as _;
 
 use super::core::other_answer;
 use super::{Core, ProposeError};
-use crate::raft::replica::{Kind, Response, encode};
+use crate::raft::state::replica::{Kind, Response, encode};
 use crate::raft::types::{Entry, EntryPayload};
 
 impl Core {
@@ -15,7 +15,7 @@ impl Core {
     }
 
     /// True if the log contains the active format, which stops nodes that do not support it.
-    pub(in crate::raft) fn tells_format(&self) -> bool {
+    pub(crate) fn tells_format(&self) -> bool {
         self.inner.shared.machine.lock().is_told()
     }
 
@@ -24,7 +24,7 @@ impl Core {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(in crate::raft) async fn pending_format(&self) -> Option<Format> {
+    pub(crate) async fn pending_format(&self) -> Option<Format> {
         if self.format() >= Format::LATEST {
             return None;
         }
@@ -40,7 +40,7 @@ impl Core {
     ///
     /// # Cancel safety
     /// See [`Engine::propose`](super::Engine::propose).
-    pub(in crate::raft) async fn set_format(&self, format: Format) -> Result<(), ProposeError> {
+    pub(crate) async fn set_format(&self, format: Format) -> Result<(), ProposeError> {
         match self.write(encode(Kind::Format, &format)?).await? {
             Response::Noted => Ok(()),
             Response::Command(_) | Response::Restore(_) => Err(other_answer()),

@@ -11,14 +11,14 @@ use dsync_core::raft::replicas::StateHash;
 use dsync_core::released_texts::doctor::state_differs;
 
 use super::Core;
-use crate::raft::halt::Halt;
+use crate::raft::divergence::halt::Halt;
 
 /// Timeout of a request for hashes.
 const WITHIN: Duration = Duration::from_secs(1);
 
 impl Core {
     /// Hashes the state if that is due, without waiting for it. Called every few seconds.
-    pub(in crate::raft) fn hash_state(&self) {
+    pub(crate) fn hash_state(&self) {
         let shared = &self.inner.shared;
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
@@ -32,12 +32,12 @@ impl Core {
     }
 
     /// The latest hashes of this node.
-    pub(in crate::raft) fn hashes(&self) -> Vec<StateHash> {
+    pub(crate) fn hashes(&self) -> Vec<StateHash> {
         self.inner.shared.hashes.compared.lock().own().collect()
     }
 
     /// Compares a member's state hashes with this node's, and returns this node's hashes.
-    pub(in crate::raft) fn compare(&self, id: RaftId, theirs: &[StateHash]) -> Vec<StateHash> {
+    pub(crate) fn compare(&self, id: RaftId, theirs: &[StateHash]) -> Vec<StateHash> {
         let mut compared = self.inner.shared.hashes.compared.lock();
         let (news, own) = (compared.compare(id, theirs), compared.own().collect());
         drop(compared);
@@ -52,7 +52,7 @@ impl Core {
     ///
     /// # Errors
     /// It does not tell them.
-    pub(in crate::raft) async fn compare_with(
+    pub(crate) async fn compare_with(
         &self,
         id: RaftId,
         link: &PeerConnection,
@@ -83,7 +83,7 @@ impl Core {
 
     /// Returns a problem for each member whose state differed at the last comparison, or whose log
     /// conflicts with this node's.
-    pub(in crate::raft) fn differences(&self) -> Vec<Explanation> {
+    pub(crate) fn differences(&self) -> Vec<Explanation> {
         let (membership, transport) = (self.metrics().membership_config, self.transport());
         let compared = self.inner.shared.hashes.compared.lock();
         let contradictions = self.peer_reports().contradictions.lock();
@@ -101,7 +101,7 @@ impl Core {
     }
 
     /// The last index at which a member was compared; 0 if there is none.
-    pub(in crate::raft) fn compared_index(&self) -> u64 {
+    pub(crate) fn compared_index(&self) -> u64 {
         self.inner.shared.hashes.compared.lock().compared()
     }
 }

@@ -55,7 +55,7 @@ impl Core {
     ///
     /// # Errors
     /// Fails if the member does not reply with its limit.
-    pub(in crate::raft) async fn fetch_memory_limit(
+    pub(crate) async fn fetch_memory_limit(
         &self,
         id: RaftId,
         link: &PeerConnection,
@@ -99,7 +99,7 @@ impl Core {
     }
 
     /// Returns whether the state holds pieces of an unfinished restore.
-    pub(in crate::raft) fn has_unfinished_restore(&self) -> bool {
+    pub(crate) fn has_unfinished_restore(&self) -> bool {
         self.inner.shared.machine.lock().has_unfinished_restore()
     }
 
@@ -107,7 +107,7 @@ impl Core {
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
-    pub(in crate::raft) fn check_memory_for(&self, backup: u64) -> Result<(), CausedFault> {
+    pub(crate) fn check_memory_for(&self, backup: u64) -> Result<(), CausedFault> {
         // Exclude the pieces of an earlier restore, because this restore replaces them.
         let usage =
             Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };
@@ -125,7 +125,7 @@ impl Core {
     }
 
     /// Returns the problem to report if this node is short of memory.
-    pub(in crate::raft) fn memory_problem(&self) -> Option<Problem> {
+    pub(crate) fn memory_problem(&self) -> Option<Problem> {
         const CHECK: &str = "DS-RAFT-018";
         let usage = self.memory();
         let shortage = match usage.shortage()? {

@@ -9,13 +9,13 @@ use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
 
 use super::{Core, ProposeError};
-use crate::raft::machine::Shared;
-use crate::raft::replica::Response;
+use crate::raft::state::machine::Shared;
+use crate::raft::state::replica::Response;
 use crate::raft::types::{Proposal, TypeConfig};
 
 impl Core {
     /// Writes an entry to the log, and waits until it is applied here.
-    pub(in crate::raft) async fn write(&self, data: Vec<u8>) -> Result<Response, ProposeError> {
+    pub(crate) async fn write(&self, data: Vec<u8>) -> Result<Response, ProposeError> {
         let most = self.inner.command_max;
         if data.len() > most {
             return Err(ProposeError::Refused(format!(
@@ -65,7 +65,7 @@ impl Core {
     }
 
     /// Delays all proposals until the returned guard is dropped.
-    pub(in crate::raft) async fn pause_proposals(&self) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(crate) async fn pause_proposals(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.inner.proposal_order.lock().await
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsd::raft::EngineOptions;
-use dsd::raft::fs::{Fs, SimFs};
+use dsd::raft::storage::fs::{Fs, SimFs};
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::local::Local;

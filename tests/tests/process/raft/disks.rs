@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsd::raft::EngineOptions;
-use dsd::raft::fs::{Crash, Fs, SimFs, read_all};
+use dsd::raft::storage::fs::{Crash, Fs, SimFs, read_all};
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest};
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsd::raft::EngineOptions;
-use dsd::raft::fs::RealFs;
-use dsd::raft::log::LogEnd;
-use dsd::raft::snapshot::SnapshotStore;
+use dsd::raft::storage::fs::RealFs;
+use dsd::raft::storage::log::LogEnd;
+use dsd::raft::storage::snapshot::SnapshotStore;
 use dsync_core::node::Role;
 use dsync_tests::load::holdings;
 use dsync_tests::process::cluster::ELECTION_PATIENCE;

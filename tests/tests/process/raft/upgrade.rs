@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use dsd::raft::fs::{Fs, RealFs};
-use dsd::raft::identity::Identity;
-use dsd::raft::log::{LogOptions, LogStore};
+use dsd::raft::storage::fs::{Fs, RealFs};
+use dsd::raft::storage::identity::Identity;
+use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsync_core::format::Format;
 use dsync_core::node::{ClusterId, Role};
 use dsync_tests::process::node::Node;

@@ -10,7 +10,7 @@ use dsync_core::logs::NodeEvent;
 use dsync_core::redis::errors::KnownError;
 
 use super::{RedisLink, Up};
-use crate::raft::fs::{Fs, read_all, replace};
+use crate::raft::storage::fs::{Fs, read_all, replace};
 use crate::store::redis::connect::CheckedConnection;
 use crate::store::redis::fault::{classify, unavailable};
 use crate::store::redis::losses;
@@ -205,7 +205,7 @@ impl RedisLink {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::fs::SimFs;
+    use crate::raft::storage::fs::SimFs;
 
     #[test]
     fn the_last_store_is_known_by_its_place() {

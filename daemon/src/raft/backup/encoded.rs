@@ -1,0 +1,138 @@
+//! An encoded backup that is waiting to be downloaded. All operations block.
+
+use std::io;
+
+use dsync::api::AdminReply;
+use dsync::backup::Header;
+use dsync_core::Code;
+use dsync_core::error::CausedFault;
+use dsync_core::memory::Usage;
+use xxhash_rust::xxh3::Xxh3Default;
+
+use super::failed;
+use super::transfer_slots::SLOTS;
+use crate::raft::engine::Core;
+use crate::raft::state::chunks::Chunks;
+use crate::raft::state::encode::{self, Encode, FnWriter};
+use crate::raft::storage::snapshot::Written;
+use crate::raft::storage::snapshot_maintenance::Frozen;
+use crate::raft::types::SnapshotMeta;
+
+/// Size of a piece on the network: well below the frame limit for clients.
+pub(super) const PIECE: usize = 256 * 1024;
+/// Marks the trailer that records the memory usage of a state. Earlier versions ignore any bytes
+/// after the state.
+const MEMORY_TRAILER_MAGIC: [u8; 8] = *b"DSYNCMEM";
+
+/// Appends a trailer with the memory usage of the state, because a restore cannot derive that from
+/// the encoded size.
+pub(crate) fn with_memory_trailer(state: Encode, memory: u64) -> Encode {
+    Box::new(move |to| {
+        state(to)?;
+        to.write_all([MEMORY_TRAILER_MAGIC, memory.to_le_bytes()].as_flattened())
+    })
+}
+
+/// Returns the memory needed by the state in a backup. Without a trailer, assumes four times the
+/// encoded size, because the state may consist of small records.
+pub(super) fn memory_needed_for(state: &Chunks) -> u64 {
+    let end = state.last_bytes::<16>();
+    let recorded =
+        end.as_ref().and_then(|end| end.strip_prefix(&MEMORY_TRAILER_MAGIC)?.try_into().ok());
+    recorded.map_or_else(|| to_u64(state.len()).saturating_mul(4), u64::from_le_bytes)
+}
+
+/// Adds the header and the checksum to a state.
+pub(crate) fn with_header_and_checksum(header: &Header, state: Encode) -> Encode {
+    let header = header.write();
+    Box::new(move |to| {
+        let header = header.as_ref().ok_or_else(|| io::Error::other("cannot write the header"))?;
+        let mut sum = Xxh3Default::new();
+        let mut both = |piece: &[u8]| {
+            sum.update(piece);
+            to.write_all(piece)
+        };
+        both(header)?;
+        state(&mut FnWriter(both))?;
+        to.write_all(&sum.digest().to_le_bytes())
+    })
+}
+
+fn to_u64(bytes: usize) -> u64 {
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
+
+/// Returns whether there is enough memory for one copy of this backup per transfer slot. Measures
+/// the exact size, because an estimate would omit headers, errors and schedules.
+fn fits_in_memory(memory: Usage, backup: &Encode) -> io::Result<bool> {
+    Ok(memory.fits_hard_limit(encode::length(backup)?.saturating_mul(to_u64(SLOTS))))
+}
+
+/// The bytes of a backup.
+#[derive(Debug)]
+pub(super) enum EncodedBackup {
+    OnDisk(Written),
+    /// The fallback for a full or broken disk, which is when a backup is needed most.
+    InMemory(Vec<u8>),
+}
+
+impl EncodedBackup {
+    pub(super) fn new(engine: &Core, state: Encode) -> Result<Self, CausedFault> {
+        let estimate = to_u64(engine.state_bytes());
+        let backup = Frozen { meta: SnapshotMeta::default(), state, estimate };
+        if let Ok(Ok(written)) = engine.write_backup_file(&backup) {
+            return Ok(Self::OnDisk(written));
+        }
+        if !fits_in_memory(engine.memory(), &backup.state).map_err(|error| failed(&error))? {
+            let text = "the leader has neither enough disk space nor enough memory for a backup";
+            return Err(CausedFault::new(Code::LimitReached, text).hint(
+                "free space on the disk of its DATA_DIR, or stop a node and use `--from DATA_DIR`",
+            ));
+        }
+        encode::to_vec(&backup.state).map(Self::InMemory).map_err(|error| failed(&error))
+    }
+
+    fn len(&self) -> u64 {
+        match self {
+            Self::OnDisk(file) => file.data_bytes(),
+            Self::InMemory(bytes) => to_u64(bytes.len()),
+        }
+    }
+
+    pub(super) fn is_one_piece(&self) -> bool {
+        self.len() <= to_u64(PIECE)
+    }
+
+    /// Returns the reply that carries the piece at `offset` for transfer `id`.
+    pub(super) fn read_piece(&self, id: u64, offset: u64) -> Result<AdminReply, CausedFault> {
+        let past_end =
+            || CausedFault::new(Code::InvalidArgument, format!("offset {offset} is past the end"));
+        let total = self.len();
+        let left = total.checked_sub(offset).ok_or_else(past_end)?;
+        let length = usize::try_from(left).map_or(PIECE, |left| left.min(PIECE));
+        let data = match self {
+            Self::OnDisk(file) => {
+                file.read(offset, length).map_err(|error| failed(&error.into()))?
+            }
+            Self::InMemory(bytes) => {
+                let start = usize::try_from(offset).map_err(|_| past_end())?;
+                bytes.get(start..start + length).ok_or_else(past_end)?.to_vec()
+            }
+        };
+        Ok(AdminReply::Snapshot { id, total, data })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_in_memory_leaves_room_for_one_beside_it() {
+        let memory = Usage { used: 400, own: 800, limit: 800 };
+        let of = |bytes: usize| {
+            fits_in_memory(memory, &encode::encode_later(vec![7_u8; bytes])).unwrap()
+        };
+        assert_eq!([of(290), of(400)], [true, false]);
+    }
+}

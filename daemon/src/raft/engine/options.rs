@@ -1,0 +1,107 @@
+//! Options of the Raft engine.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dsync_core::config::Timers;
+use dsync_core::tunable_limit::TunableLimit;
+use dsync_core::unique_numbers::CountFrom;
+use openraft::{Config, SnapshotPolicy};
+
+/// Maximum size of a command, unless a role needs more.
+pub const COMMAND_MAX: usize = 128 * 1024;
+/// Maximum size of the log, unless the snapshot is larger.
+const LOG_BYTES: usize = 64 << 20;
+/// Log size up to which entries are kept even if a snapshot covers them.
+const KEPT_BYTES: usize = 4 << 20;
+/// Maximum number of entries in one append. It must be high, because a slow follower takes only a
+/// few appends for each sync. The log reader limits their size.
+static ENTRIES_PER_APPEND: TunableLimit = TunableLimit::new("raft: entries sent at once", 1, 4_096);
+/// Number of entries between two snapshots.
+static SNAPSHOT_EVERY: TunableLimit =
+    TunableLimit::new("raft: entries between snapshots", 16, 20_000);
+
+/// Interval of disk checks in seconds.
+static SCRUB_EVERY: TunableLimit =
+    TunableLimit::new("raft: seconds between disk checks", 3, 6 * 3_600);
+
+/// Options of the engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EngineOptions {
+    /// Minimum number of entries between two snapshots, unless they exceed `log_bytes`. A tenth as
+    /// many are kept after a snapshot, for followers that are slightly behind.
+    pub snapshot_every: u64,
+    /// Size that the log may reach before entries covered by a snapshot are removed, so that a
+    /// follower that has received the snapshot can continue from the log. With `None`, they are
+    /// removed immediately, and the entry count alone makes a snapshot due, which small tests need.
+    pub kept_bytes: Option<usize>,
+    /// Maximum size of a command.
+    pub command_max: usize,
+    /// A snapshot is taken when the log exceeds this size, whatever the number of
+    /// entries.
+    pub log_bytes: usize,
+    /// Memory limit for the state in bytes, or `None` for no limit.
+    pub memory_bytes: Option<u64>,
+    /// Interval of disk checks.
+    pub scrub_every: Duration,
+    /// Where a new cluster begins to count, if this node is its first leader.
+    pub count_from: CountFrom,
+}
+
+impl Default for EngineOptions {
+    fn default() -> Self {
+        let snapshot_every = u64::try_from(SNAPSHOT_EVERY.get()).unwrap_or(u64::MAX);
+        let scrub_every = Duration::from_secs(u64::try_from(SCRUB_EVERY.get()).unwrap_or(u64::MAX));
+        Self {
+            snapshot_every,
+            kept_bytes: None,
+            command_max: COMMAND_MAX,
+            log_bytes: LOG_BYTES,
+            memory_bytes: None,
+            scrub_every,
+            // Fixed, so that runs are reproducible. A real node reads it from its configuration.
+            count_from: CountFrom::One,
+        }
+    }
+}
+
+impl EngineOptions {
+    /// The options of a real node.
+    pub fn of_node() -> Self {
+        Self { kept_bytes: Some(KEPT_BYTES), ..Self::default() }
+    }
+
+    /// Number of entries covered by the latest snapshot that are kept in any case.
+    pub(crate) fn kept(self) -> u64 {
+        self.snapshot_every / 10
+    }
+}
+
+/// The configuration of openraft for these timers and options.
+pub(crate) fn raft_config(timers: &Timers, options: EngineOptions) -> io::Result<Arc<Config>> {
+    let config = Config {
+        cluster_name: "dsync".to_owned(),
+        heartbeat_interval: timers.heartbeat_ms,
+        election_timeout_min: timers.election_min_ms,
+        election_timeout_max: timers.election_max_ms,
+        enable_pre_vote: Some(true),
+        enable_leader_restore: Some(false),
+        allow_log_reversion: None,
+        quorum_loss_probe_interval: Some(2 * timers.election_max_ms),
+        backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
+        install_snapshot_timeout: 30_000,
+        max_payload_entries: u64::try_from(ENTRIES_PER_APPEND.get()).unwrap_or(1),
+        // With `kept_bytes` set, `keep_short` triggers both snapshots and purges instead of
+        // openraft.
+        snapshot_policy: match options.kept_bytes {
+            Some(_) => SnapshotPolicy::Never,
+            None => SnapshotPolicy::LogsSinceLast(options.snapshot_every),
+        },
+        max_in_snapshot_log_to_keep: options.kept_bytes.map_or(options.kept(), |_| u64::MAX),
+        replication_lag_threshold: options.snapshot_every.saturating_mul(2),
+        broadcast_submitted_on_append: Some(true),
+        ..Config::default()
+    };
+    config.validate().map(Arc::new).map_err(io::Error::other)
+}

@@ -1,0 +1,175 @@
+//! Reasons and results of elections, as text.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use dsync::peer::RaftReply;
+use dsync_core::logs::NodeEvent;
+use dsync_core::vec_map::VecMap;
+use parking_lot::Mutex;
+use tokio::time::{Duration, Instant};
+
+use crate::telemetry::{ElectionReason, Metrics};
+
+/// Number of remembered elections, for the rate per minute.
+const REMEMBERED: usize = 256;
+/// A round without a majority is logged again after this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The elections that this node took part in.
+#[derive(Debug)]
+pub struct Elections {
+    inner: Mutex<Inner>,
+    node: String,
+    metrics: Arc<Metrics>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    begun: VecDeque<Instant>,
+    round: Option<Round>,
+    last: Option<String>,
+    is_stopping: bool,
+}
+
+/// One round of vote requests.
+#[derive(Debug)]
+struct Round {
+    term: u64,
+    pre: bool,
+    why: String,
+    answers: VecMap<String, String>,
+    /// Number of requests that have neither been answered nor timed out.
+    in_flight: usize,
+    said: Instant,
+}
+
+impl Round {
+    fn text(&self) -> String {
+        let answers: Vec<String> =
+            self.answers.iter().map(|(node, said)| format!("{node} {said}")).collect();
+        let kind = if self.pre { "pre-vote" } else { "election" };
+        let answers =
+            if answers.is_empty() { "no answer yet".to_owned() } else { answers.join(", ") };
+        format!("{kind} for term {} because {}: {answers}", self.term, self.why)
+    }
+}
+
+impl Elections {
+    /// No elections yet; `metrics` counts them.
+    pub(crate) fn new(node: &str, metrics: Arc<Metrics>) -> Self {
+        Self { inner: Mutex::default(), node: node.to_owned(), metrics }
+    }
+
+    /// Records that this node requests votes; `why` is computed once per round.
+    pub(crate) fn began(
+        &self,
+        term: u64,
+        pre: bool,
+        why: impl FnOnce() -> (ElectionReason, String),
+    ) {
+        let mut inner = self.inner.lock();
+        if let Some(round) = inner.round.as_mut().filter(|r| r.term == term && r.pre == pre) {
+            round.in_flight += 1;
+            self.still_asking(round);
+            return;
+        }
+        let (mut reason, why) = why();
+        if let Some(round) = inner.round.take_if(|round| round.pre == pre) {
+            reason = ElectionReason::NoWinner;
+            inner.last = Some(self.failed(&round));
+        }
+        tracing::info!(node = self.node, term, pre_vote = pre, reason = %why, "election begins");
+        let (answers, said) = (VecMap::new(), Instant::now());
+        inner.round = Some(Round { term, pre, why, answers, in_flight: 1, said });
+        if !pre {
+            self.metrics.election(reason);
+            if inner.begun.len() == REMEMBERED {
+                inner.begun.pop_front();
+            }
+            inner.begun.push_back(Instant::now());
+        }
+    }
+
+    /// Handles repeated pre-votes in the same term, while there is no majority.
+    fn still_asking(&self, round: &mut Round) {
+        if round.said.elapsed() > LOG_INTERVAL && !round.answers.is_empty() {
+            round.said = Instant::now();
+            let (term, text) = (round.term, round.text());
+            tracing::warn!(node = self.node, term, "cannot get votes from a majority: {text}");
+        }
+    }
+
+    fn failed(&self, round: &Round) -> String {
+        let text = round.text();
+        tracing::warn!(node = self.node, term = round.term, "election failed: {text}");
+        format!("{text} (failed)")
+    }
+
+    /// Records the answer of a peer, or its failure.
+    pub(crate) fn answered(
+        &self,
+        term: u64,
+        pre: bool,
+        node: &str,
+        answer: Result<&RaftReply, String>,
+    ) {
+        let said = match answer {
+            Ok(RaftReply::Voted { granted: true, .. }) => "granted".to_owned(),
+            Ok(RaftReply::Voted { vote, .. }) => {
+                format!("refused (it is in term {})", vote.term)
+            }
+            Ok(_) => "gave an unexpected reply".to_owned(),
+            Err(why) => format!("did not answer ({why})"),
+        };
+        let mut inner = self.inner.lock();
+        if let Some(round) = inner.round.as_mut()
+            && round.term == term
+            && round.pre == pre
+        {
+            round.in_flight = round.in_flight.saturating_sub(1);
+            round.answers.insert(node.to_owned(), said);
+        }
+    }
+
+    /// Returns whether this node is a candidate in `term` and still has vote requests in flight.
+    pub(crate) fn awaits_votes(&self, term: u64) -> bool {
+        let inner = self.inner.lock();
+        inner.round.as_ref().is_some_and(|it| !it.pre && it.term == term && it.in_flight > 0)
+    }
+
+    /// Records that this node is stopping. If it won an election now, the others would need another
+    /// one.
+    pub(crate) fn stop_campaigning(&self) {
+        self.inner.lock().is_stopping = true;
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.inner.lock().is_stopping
+    }
+
+    /// Ends the round, because there is a leader.
+    pub(crate) fn ended(&self, leader: &str, term: u64) {
+        let mut inner = self.inner.lock();
+        let text = match inner.round.take() {
+            Some(round) => format!("{}; {leader} leads term {term}", round.text()),
+            None => format!("{leader} leads term {term}"),
+        };
+        let event = NodeEvent::LeaderChanged;
+        tracing::info!(%event, node = self.node, term, leader, "leader elected: {text}");
+        inner.last = Some(text);
+    }
+
+    /// Number of elections that this node started in the last minute.
+    pub fn last_minute(&self) -> u32 {
+        let inner = self.inner.lock();
+        let recent = inner.begun.iter().filter(|at| at.elapsed() < Duration::from_secs(60)).count();
+        u32::try_from(recent).unwrap_or(u32::MAX)
+    }
+
+    /// Describes the current or last election.
+    pub fn last(&self) -> Option<String> {
+        let inner = self.inner.lock();
+        inner.round.as_ref().map(Round::text).or_else(|| inner.last.clone())
+    }
+}

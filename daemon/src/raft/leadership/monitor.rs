@@ -1,0 +1,130 @@
+//! Watches the state of openraft: the current leader, and the results of elections.
+
+use std::time::Duration;
+
+use dsync_core::doctor::{Condition, Explanation};
+use dsync_core::logs::NodeEvent;
+use dsync_core::node::RaftId;
+use dsync_core::vec_map::VecMap;
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use tokio::sync::watch;
+
+use super::handover::watch_own_disk;
+use super::stall::watch_stalls;
+use crate::raft::engine::Core;
+use crate::raft::types::RaftNode;
+use crate::task::spawn;
+
+/// Maximum interval of the checks.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The current leadership, as known to this node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// Term.
+    pub term: u64,
+    /// The leader.
+    pub leader: Option<(RaftId, RaftNode)>,
+    /// True if this node leads.
+    pub mine: bool,
+    /// Why the engine has stopped, if it has.
+    pub stopped: Option<Explanation>,
+}
+
+/// Watches the engine until it stops.
+pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
+    let (sender, receiver) = watch::channel(Leadership::default());
+    let stalls = watch_stalls(engine.clone());
+    let disk = watch_own_disk(engine.clone());
+    let following = async move {
+        // The other metrics change several times with each entry.
+        let mut changes = engine.raft().server_metrics();
+        let mut has_ended = false;
+        loop {
+            let now = observe(&engine);
+            let term = now.term;
+            let is_over = has_ended || now.stopped.is_some();
+            sender.send_if_modified(|known| {
+                if *known == now {
+                    return false;
+                }
+                report(&engine, known, &now);
+                *known = now;
+                true
+            });
+            if is_over {
+                tracing::debug!(term, "no longer watching the state of Raft");
+                return;
+            }
+            // A leader counts once it was heard, and openraft does not report this.
+            let pause = tokio::time::sleep(RECHECK_INTERVAL);
+            has_ended = tokio::select! {
+                changed = changes.changed() => changed.is_err(),
+                () = pause => false,
+            };
+        }
+    };
+    spawn(async move {
+        tokio::select! {
+            biased;
+            () = following => {}
+            () = stalls => {}
+            () = disk => {}
+        }
+    });
+    receiver
+}
+
+fn observe(engine: &Core) -> Leadership {
+    let metrics = engine.metrics();
+    let membership = metrics.membership_config.membership();
+    let names: VecMap<RaftId, String> =
+        membership.nodes().map(|(id, node)| (*id, node.node.clone())).collect();
+    engine.transport().set_names(names);
+    if metrics.state == ServerState::Leader {
+        engine.transport().leads();
+    }
+    // After a restart, openraft reports the leader from the stored vote, but it only counts after
+    // it was heard.
+    let heard = engine.transport().leader_heard().map(|(id, _)| id);
+    let leader = metrics
+        .current_leader
+        .filter(|id| *id == metrics.id || Some(*id) == heard)
+        .and_then(|id| membership.get_node(&id).map(|node| (id, node.clone())));
+    Leadership {
+        term: metrics.current_term,
+        mine: metrics.state == ServerState::Leader,
+        leader,
+        stopped: metrics.running_state.err().map(|fatal| {
+            let asked_for = fatal == Fatal::Stopped && engine.ended().is_none();
+            if asked_for {
+                Explanation::new("it was asked to stop").of(Condition::Stopped)
+            } else {
+                engine.why(&fatal)
+            }
+        }),
+    }
+}
+
+fn report(engine: &Core, was: &Leadership, now: &Leadership) {
+    if let Some(why) = &now.stopped {
+        if why.condition == Condition::Stopped {
+            return;
+        }
+        tracing::error!(event = %NodeEvent::RaftStopped, reason = %why, "raft has stopped");
+        return;
+    }
+    match &now.leader {
+        Some((_, node)) if (now.term, &now.leader) != (was.term, &was.leader) => {
+            engine.transport().elections().ended(&node.node, now.term);
+        }
+        None if was.leader.is_some() => {
+            let (_, why) = engine.transport().why_elect();
+            let event = NodeEvent::LeaderLost;
+            tracing::warn!(%event, term = now.term, reason = %why, "no leader");
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,427 @@
+//! Raft's connections to its peers: one per peer and class, opened on demand.
+//!
+//! After any transport error or timeout, the connection is closed and reported to openraft as
+//! `Unreachable`, which backs off. Otherwise a dead connection could keep a restarted follower out
+//! forever.
+
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use dsync::PeerConnection;
+use dsync::peer::{self, RaftCall, RaftReply};
+use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
+use dsync_core::tunable_limit::TunableLimit;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, Stream, StreamExt};
+use openraft::OptionalSend;
+use openraft::alias::{LogIdOf, VoteOf};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, sleep};
+
+use self::append_pipeline::{AppendPipeline, first_index, unless_withdrawn};
+use self::timeouts::{PIECE_TIMEOUT, append_timeout, payload_bytes, snapshot_install_timeout};
+use super::appends::worth_sending;
+use super::contact::Contact;
+use super::transport::Transport;
+use super::validate;
+use crate::raft::state::machine::SnapshotOf;
+use crate::raft::storage::log::LogWatch;
+use crate::raft::storage::snapshot::SnapshotData;
+use crate::raft::types::{
+    RaftNode, TypeConfig, Vote, entry_to_peer, log_id_to_peer, membership_to_peer, vote_from_peer,
+    vote_to_peer,
+};
+
+mod append_pipeline;
+mod timeouts;
+mod votes;
+
+/// Size of a piece of a snapshot.
+static SNAPSHOT_PIECE: TunableLimit =
+    TunableLimit::new("raft: piece of a snapshot", 1_024, 512 * 1024);
+
+/// Pause after a refused snapshot.
+const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
+/// How long the persistent connection substitutes for one that could not be opened, before another
+/// attempt.
+const BORROWED_FOR: Duration = Duration::from_secs(5);
+/// Maximum number of appends in flight per follower.
+const PIPELINE: usize = 4;
+
+/// Replies to appends, in order.
+type Appends<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
+/// The class of a connection, so that a snapshot never delays a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    Heartbeat,
+    Append,
+    Snapshot,
+}
+
+/// Creates the network clients that openraft requests.
+#[derive(Debug)]
+pub(crate) struct PeerNetworkFactory(Arc<Transport>, LogWatch);
+
+impl PeerNetworkFactory {
+    pub(crate) fn new(transport: Arc<Transport>, log: LogWatch) -> Self {
+        Self(transport, log)
+    }
+
+    fn client(&self, target: u64, node: &RaftNode, class: Class) -> PeerNetwork {
+        PeerNetwork {
+            transport: Arc::clone(&self.0),
+            log: self.1.clone(),
+            target,
+            node: node.clone(),
+            class,
+            connection: None,
+            borrowed_at: None,
+            broken: Arc::new(AtomicBool::new(false)),
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for PeerNetworkFactory {
+    type Network = PeerNetwork;
+
+    async fn new_client(&mut self, target: u64, node: &RaftNode) -> PeerNetwork {
+        self.client(target, node, Class::Append)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &RaftNode) -> PeerNetwork {
+        self.client(target, node, Class::Heartbeat)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &RaftNode) -> PeerNetwork {
+        self.client(target, node, Class::Snapshot)
+    }
+}
+
+/// The client for one peer and class.
+pub(crate) struct PeerNetwork {
+    transport: Arc<Transport>,
+    log: LogWatch,
+    target: u64,
+    node: RaftNode,
+    class: Class,
+    connection: Option<PeerConnection>,
+    /// Since when it is the kept connection, which other calls share.
+    borrowed_at: Option<Instant>,
+    /// An append on the connection failed: the next one opens a new connection.
+    broken: Arc<AtomicBool>,
+}
+
+fn unreachable(why: String) -> Unreachable<TypeConfig> {
+    Unreachable::new(&io::Error::other(why))
+}
+
+fn unexpected(reply: &RaftReply) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(unreachable(format!("unexpected reply: {reply:?}")))
+}
+
+impl PeerNetwork {
+    /// Calls the peer; after any error, the connection is closed.
+    async fn call(
+        &mut self,
+        call: RaftCall,
+        within: Duration,
+    ) -> Result<RaftReply, Unreachable<TypeConfig>> {
+        self.connect_and_call(call, within, within).await
+    }
+
+    /// Like [`call`](Self::call), with separate timeouts for the connection and the reply.
+    async fn connect_and_call(
+        &mut self,
+        call: RaftCall,
+        connect_timeout: Duration,
+        within: Duration,
+    ) -> Result<RaftReply, Unreachable<TypeConfig>> {
+        self.try_call(call, connect_timeout, within).await.map_err(|why| {
+            self.connection = None;
+            self.transport.note_failure(self.target, &self.node, &why);
+            if self.class == Class::Snapshot {
+                self.transport
+                    .update_contact(self.target, |contact| contact.stall = Some(why.clone()));
+            }
+            unreachable(why)
+        })
+    }
+
+    async fn try_call(
+        &mut self,
+        call: RaftCall,
+        connect_timeout: Duration,
+        within: Duration,
+    ) -> Result<RaftReply, String> {
+        let (asked_at, client) = (Instant::now(), self.connect(connect_timeout).await?);
+        let to = self.transport.destination(self.target)?;
+        let reply = client
+            .raft(to, call, within)
+            .await
+            .map_err(|error| error.to_string())?
+            .map_err(|fault| self.transport.refused(self.target, client.address(), &fault))?;
+        self.transport.update_contact(self.target, |contact| contact.record_success(asked_at));
+        Ok(reply)
+    }
+
+    async fn connect(&mut self, within: Duration) -> Result<PeerConnection, String> {
+        let is_due = self.borrowed_at.is_some_and(|at| at.elapsed() > BORROWED_FOR);
+        if let Some(open) = self.connection.as_ref().filter(|open| !open.is_closed() && !is_due) {
+            return Ok(open.clone());
+        }
+        let (transport, bulk) = (&self.transport, self.class != Class::Heartbeat);
+        let dialed = transport.dial(self.target, &self.node, bulk, within).await;
+        self.borrowed_at = dialed.is_err().then(Instant::now);
+        let connection = match (dialed, transport.links().get(self.target)) {
+            (Ok(connection), _) => connection,
+            // An append would wait long on a dead one; a heartbeat has no time to ask first.
+            (Err(_), Some(link)) if !bulk || transport.carries(&link, 0, within / 4).await => link,
+            (Err(why), _) => return Err(why),
+        };
+        self.connection = Some(connection.clone());
+        Ok(connection)
+    }
+
+    async fn send_snapshot(
+        &mut self,
+        vote: VoteOf<TypeConfig>,
+        snapshot: SnapshotOf,
+    ) -> Result<SnapshotResponse<TypeConfig>, Unreachable<TypeConfig>> {
+        let SnapshotOf { meta, snapshot: mut source } = snapshot;
+        let length = source.len();
+        let id = self.transport.next_transfer();
+        let mut offset = 0;
+        loop {
+            let read = source.read_piece(offset, SNAPSHOT_PIECE.get()).await;
+            let (rest, data) = read.map_err(|error| unreachable(error.to_string()))?;
+            let end = offset + data.len();
+            let done = end == length;
+            let call = RaftCall::Snapshot {
+                vote: vote_to_peer(&vote),
+                id,
+                last: meta.last_log_id.as_ref().map(log_id_to_peer),
+                membership_at: meta.last_membership.log_id().as_ref().map(log_id_to_peer),
+                membership: membership_to_peer(meta.last_membership.membership()),
+                offset: u64::try_from(offset).unwrap_or(u64::MAX),
+                data,
+                done,
+            };
+            // The last piece is answered only after the state is stored and restored.
+            let within = PIECE_TIMEOUT
+                + if done { snapshot_install_timeout(length) } else { Duration::ZERO };
+            let reply = self.call(call, within).await?;
+            self.transport.update_contact(self.target, |it| {
+                if done { it.record_progress() } else { it.record_snapshot_progress(end) }
+            });
+            let RaftReply::Received(theirs) = reply else {
+                return Err(unreachable(format!("unexpected reply: {reply:?}")));
+            };
+            let theirs = answered(&theirs, vote.leader_id().term)?;
+            if done || theirs > vote {
+                return Ok(SnapshotResponse::new(theirs));
+            }
+            (source, offset) = (rest, end);
+        }
+    }
+}
+
+/// The call for an append, unless its leader has resigned.
+fn append_call(
+    rpc: &AppendEntriesRequest<TypeConfig>,
+    transport: &Transport,
+) -> Result<RaftCall, Unreachable<TypeConfig>> {
+    if transport.has_resigned(rpc.vote.leader_id().term) {
+        return Err(unreachable("this leader has resigned".to_owned()));
+    }
+    Ok(RaftCall::Append {
+        vote: vote_to_peer(&rpc.vote),
+        prev: rpc.prev_log_id.as_ref().map(log_id_to_peer),
+        commit: rpc.leader_commit.as_ref().map(log_id_to_peer),
+        entries: rpc.entries.iter().map(entry_to_peer).collect(),
+        t_ms: transport.clock(),
+    })
+}
+
+/// The vote in an answer to a node with term `own`.
+fn answered(vote: &peer::Vote, own: u64) -> Result<Vote, Unreachable<TypeConfig>> {
+    validate::check_answered(vote, own).map_err(|error| unreachable(error.to_string()))?;
+    vote_from_peer(vote).map_err(|error| unreachable(error.to_string()))
+}
+
+/// Converts a follower's reply to openraft's append result.
+fn appended(
+    rpc: &AppendEntriesRequest<TypeConfig>,
+    reply: &RaftReply,
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    let prev = rpc.prev_log_id;
+    match reply {
+        RaftReply::Appended => Ok(Ok(rpc.entries.last().map(|entry| entry.log_id).or(prev))),
+        RaftReply::Conflict => {
+            // A conflict is about the previous entry; without one there is nothing to conflict
+            // with.
+            let log_id = prev.ok_or_else(|| unexpected(reply))?;
+            Ok(Err(AppendError::Conflict { log_id, hint: None }))
+        }
+        RaftReply::HigherVote(vote) => {
+            Ok(Err(AppendError::HigherVote(answered(vote, rpc.vote.leader_id().term)?)))
+        }
+        RaftReply::AppendedUpTo(_)
+        | RaftReply::Voted { .. }
+        | RaftReply::Received(_)
+        | RaftReply::Transferring
+        | RaftReply::Known(_)
+        | RaftReply::Roster(_)
+        | RaftReply::Committed { .. }
+        | RaftReply::Memory(_)
+        | RaftReply::Hashes(_) => Err(unexpected(reply)),
+    }
+}
+
+/// Tracks acknowledged entries, and turns a conflict on one of them into a retryable error.
+///
+/// Such a conflict means that the follower received two appends out of order, or was started from
+/// an older copy of its data. openraft would assume that the follower has lost its log, and stop
+/// the leader. Replies must be passed in the order in which their appends were sent.
+fn in_order(
+    contact: &mut Contact,
+    term: u64,
+    result: AppendResult<TypeConfig>,
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    let place = |id: &LogIdOf<TypeConfig>| (term, id.index());
+    match &result {
+        Ok(matching) => contact.acked = contact.acked.max(matching.as_ref().map(place)),
+        Err(AppendError::Conflict { log_id, .. }) if contact.acked >= Some(place(log_id)) => {
+            return Err(unreachable(
+                "the follower lacks entries that it has acknowledged".to_owned(),
+            )
+            .into());
+        }
+        Err(_) => {}
+    }
+    Ok(result)
+}
+
+impl RaftNetworkV2<TypeConfig> for PeerNetwork {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let call = append_call(&rpc, &self.transport)?;
+        let within = match self.class {
+            // A busy follower may need longer than the interval of heartbeats.
+            Class::Heartbeat => Duration::from_millis(self.transport.timers().election_min_ms),
+            Class::Append | Class::Snapshot => append_timeout(payload_bytes(&call)),
+        };
+        let result = appended(&rpc, &self.call(call, within).await?)?;
+        self.transport.update_contact(self.target, |contact| {
+            in_order(contact, rpc.vote.leader_id().term, result)
+        })
+    }
+
+    /// Keeps several appends in flight: the next entry does not wait for the answer to the previous
+    /// one. They use one connection, which preserves their order, and both ends must do the same.
+    /// If tokio ends the turn of a task, it wakes the futures of that task in reverse order; hence
+    /// [`unconstrained`], here and where appends are answered.
+    ///
+    /// This waits for the first append before it connects: openraft's back-off delays appends, but
+    /// not this call, so an unreachable peer would otherwise cause connection attempts without a
+    /// pause.
+    fn stream_append<S>(
+        &mut self,
+        mut input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, Result<Appends<'_>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        if self.class != Class::Append {
+            return openraft::network::stream_append_sequential(self, input, option);
+        }
+        Box::pin(async move {
+            let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
+            let log = self.log.clone();
+            let line =
+                unless_withdrawn(&log, first_index(&first), AppendPipeline::open(self)).await?;
+            let (transport, peer, term) =
+                (Arc::clone(&self.transport), self.target, first.vote.leader_id().term);
+            let appends = stream::iter([first]).chain(input);
+            let appends =
+                worth_sending(appends).map(move |rpc| unconstrained(line.clone().append(rpc)));
+            let replies = appends.buffered(PIPELINE).map(move |reply| {
+                transport.update_contact(peer, |contact| in_order(contact, term, reply?))
+            });
+            Ok(replies.boxed())
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.request_vote(rpc, false).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if !self.may_campaign(rpc.vote.leader_id().term) {
+            return Err(unreachable("this node is postponing its next election".to_owned()).into());
+        }
+        self.request_vote(rpc, true).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<TypeConfig>,
+        snapshot: SnapshotOf,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let covered = snapshot.meta.last_log_id.map(|id| (vote.leader_id().term, id.index()));
+        tokio::select! {
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            sent = async {
+                let sent = self.send_snapshot(vote, snapshot).await;
+                if sent.is_err() {
+                    // openraft reads the whole snapshot from disk for each attempt.
+                    sleep(SNAPSHOT_AGAIN).await;
+                } else {
+                    self.transport.update_contact(self.target, |contact| contact.acked = contact.acked.max(covered));
+                }
+                sent
+            } => Ok(sent?),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        req: TransferLeaderRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let call = RaftCall::Transfer {
+            from: vote_to_peer(req.from_leader()),
+            to: *req.to_node_id(),
+            last: req.last_log_id().map(log_id_to_peer),
+        };
+        let within = Duration::from_millis(self.transport.timers().election_min_ms);
+        // The new leader answers once it has synced the whole log.
+        let reply = self.connect_and_call(call, within, within + WRITE_TIMEOUT).await?;
+        if reply == RaftReply::Transferring { Ok(Ok(())) } else { Err(unexpected(&reply)) }
+    }
+}

@@ -1,0 +1,114 @@
+//! The connection on which a leader sends its entries to one follower.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use dsync::PeerConnection;
+use dsync::peer::{Destination, RaftReply};
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, AppendResult};
+use tokio::time::Instant;
+
+use super::timeouts::{CONNECT_TIMEOUT, append_timeout, payload_bytes};
+use super::{PeerNetwork, append_call, appended, unreachable};
+use crate::raft::peers::transport::Transport;
+use crate::raft::storage::log::LogWatch;
+use crate::raft::types::{RaftNode, TypeConfig};
+
+/// Returns the index of the first entry that the follower needs.
+pub(super) fn first_index(rpc: &AppendEntriesRequest<TypeConfig>) -> u64 {
+    rpc.prev_log_id.map_or(0, |id| id.index() + 1)
+}
+
+/// Runs a replication step, but fails it as soon as the entry at `index` has to be purged.
+///
+/// openraft postpones the purge until the step fails, however far behind the follower is, and then
+/// sends a snapshot.
+pub(super) async fn unless_withdrawn<T>(
+    log: &LogWatch,
+    index: u64,
+    step: impl Future<Output = Result<T, RPCError<TypeConfig>>>,
+) -> Result<T, RPCError<TypeConfig>> {
+    tokio::select! {
+        biased;
+        () = log.wait_until_withdrawn(index) => {
+            Err(unreachable("the follower is too far behind, and needs a snapshot".to_owned()).into())
+        }
+        result = step => result,
+    }
+}
+
+/// A connection on which appends are pipelined, without waiting for earlier replies.
+#[derive(Clone)]
+pub(super) struct AppendPipeline {
+    transport: Arc<Transport>,
+    log: LogWatch,
+    connection: PeerConnection,
+    to: Destination,
+    node: RaftNode,
+    broken: Arc<AtomicBool>,
+    /// Total size in bytes of the appends that have not been answered yet.
+    bytes_in_flight: Arc<AtomicUsize>,
+}
+
+impl AppendPipeline {
+    pub(super) async fn open(peer: &mut PeerNetwork) -> Result<Self, RPCError<TypeConfig>> {
+        if peer.broken.load(Ordering::Relaxed) {
+            peer.connection = None;
+        }
+        let connection = peer.connect(CONNECT_TIMEOUT).await.map_err(|why| {
+            peer.transport.note_failure(peer.target, &peer.node, &why);
+            unreachable(why)
+        })?;
+        let to = peer.transport.destination(peer.target).map_err(unreachable)?;
+        peer.broken = Arc::new(AtomicBool::new(false));
+        Ok(Self {
+            transport: Arc::clone(&peer.transport),
+            log: peer.log.clone(),
+            connection,
+            to,
+            node: peer.node.clone(),
+            broken: Arc::clone(&peer.broken),
+            bytes_in_flight: Arc::default(),
+        })
+    }
+
+    pub(super) async fn append(
+        self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        if rpc.entries.is_empty() && self.log.has_unreadable_from(first_index(&rpc)) {
+            // Fail the append, because until then openraft does not purge entries that are being
+            // replicated to a follower.
+            return Err(unreachable(
+                "this node cannot read the log entries that the follower needs".to_owned(),
+            )
+            .into());
+        }
+        let call = append_call(&rpc, &self.transport)?;
+        let bytes = payload_bytes(&call);
+        let within =
+            append_timeout(self.bytes_in_flight.fetch_add(bytes, Ordering::Relaxed) + bytes);
+        let asked_at = Instant::now();
+        let sending = async { Ok(self.connection.raft(self.to, call, within).await) };
+        let sent = unless_withdrawn(&self.log, first_index(&rpc), sending).await?;
+        self.bytes_in_flight.fetch_sub(bytes, Ordering::Relaxed);
+        let (transport, peer) = (&self.transport, self.to.to);
+        let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {
+            reply.map_err(|fault| transport.refused(peer, self.connection.address(), &fault))
+        });
+        let reply = reply.map_err(|why| {
+            self.broken.store(true, Ordering::Relaxed);
+            transport.note_failure(peer, &self.node, &why);
+            transport.update_contact(peer, |contact| contact.stall = Some(why.clone()));
+            unreachable(why)
+        })?;
+        transport.update_contact(peer, |contact| {
+            contact.record_success(asked_at);
+            if reply == RaftReply::Appended && !rpc.entries.is_empty() {
+                contact.record_progress();
+            }
+        });
+        appended(&rpc, &reply)
+    }
+}

@@ -1,0 +1,237 @@
+//! Validation of terms, indexes and times from other nodes.
+//!
+//! openraft adds 1 to terms and indexes without checks, and stores a vote before anything else is
+//! known about its sender. A number near the maximum would crash every node that receives it, and
+//! again after each restart. So numbers must be plausible: up to half of the range, any number is
+//! accepted, because it can only make the next ones larger; above that, only numbers close to this
+//! node's own. So a single call can never use up the range, and a cluster that reaches the half
+//! continues to work.
+
+use dsync::peer::{Entry, LogId, LogRange, Payload, RaftCall, Vote};
+
+/// Terms and indexes up to this are always accepted.
+const NUMBER: u64 = u64::MAX / 2;
+/// Cluster times up to this are always accepted: nine thousand years.
+const TIME_MS: u64 = 1 << 48;
+/// Above that, a number may exceed this node's own by this much. Using up the range in such steps
+/// would take two billion calls, each of which waits for a disk.
+const REACH: u64 = 1 << 32;
+
+/// The numbers of this node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct OwnNumbers {
+    /// The term of its vote.
+    pub(crate) term: u64,
+    /// The last entry of its log.
+    pub(crate) index: u64,
+    /// The largest known cluster time.
+    pub(crate) t_ms: u64,
+}
+
+/// Why a call contains invalid numbers.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum BadNumber {
+    /// A number is too large.
+    #[error("{what} {number} is too far ahead: this node is at {own}")]
+    Far { what: &'static str, number: u64, own: u64 },
+    /// Entries are not consecutive.
+    #[error("found entry {index}, expected entry {expected}")]
+    Gap { index: u64, expected: u64 },
+    /// Something has a later term than the leader that sends it.
+    #[error("{what} has term {term}, but its leader has term {leader}")]
+    LaterTerm { what: &'static str, term: u64, leader: u64 },
+}
+
+/// Checks all numbers of a call before it is processed. `own` is only called if a number is
+/// unusually large.
+pub(crate) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(), BadNumber> {
+    let judge = Validator { own };
+    match call {
+        RaftCall::Append { vote, prev, commit, entries, t_ms } => {
+            judge.vote(vote)?;
+            judge.place("the previous entry", *prev)?;
+            judge.place("the commit index", *commit)?;
+            judge.time(*t_ms)?;
+            judge.entries(vote, *prev, entries)
+        }
+        RaftCall::Vote { vote, last, .. } => {
+            judge.vote(vote)?;
+            judge.place("the last entry", *last)
+        }
+        RaftCall::Snapshot { vote, last, membership_at, .. } => {
+            judge.vote(vote)?;
+            judge.place("the last entry", *last)?;
+            judge.place("the membership", *membership_at)?;
+            not_later("a snapshot", *last, vote)
+        }
+        RaftCall::Transfer { from, last, .. } => {
+            judge.vote(from)?;
+            judge.place("the last entry", *last)
+        }
+        RaftCall::Standing { has, kept, .. } => {
+            let place = |of: &LogRange| Some(LogId { term: of.term, index: of.index });
+            judge.place("the end of its log", place(has))?;
+            judge.place("the start of its log", place(kept))
+        }
+        RaftCall::Committed(last) => {
+            judge.place("the last committed entry", last.map(|last| last.id))
+        }
+        RaftCall::Hashes | RaftCall::Compare(_) | RaftCall::Memory | RaftCall::Roster(_) => Ok(()),
+    }
+}
+
+/// Checks the vote in an answer to a node with term `own`.
+pub(crate) fn check_answered(vote: &Vote, own: u64) -> Result<(), BadNumber> {
+    near("term", vote.term, NUMBER, || own)
+}
+
+fn near(
+    what: &'static str,
+    number: u64,
+    limit: u64,
+    own: impl Fn() -> u64,
+) -> Result<(), BadNumber> {
+    if number <= limit {
+        return Ok(());
+    }
+    let own = own();
+    let reach = own.saturating_add(REACH).min(u64::MAX - REACH);
+    if number <= reach { Ok(()) } else { Err(BadNumber::Far { what, number, own }) }
+}
+
+fn not_later(what: &'static str, id: Option<LogId>, vote: &Vote) -> Result<(), BadNumber> {
+    match id {
+        Some(id) if id.term > vote.term => {
+            Err(BadNumber::LaterTerm { what, term: id.term, leader: vote.term })
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+struct Validator<F> {
+    own: F,
+}
+
+impl<F: Fn() -> OwnNumbers> Validator<F> {
+    fn vote(&self, vote: &Vote) -> Result<(), BadNumber> {
+        near("term", vote.term, NUMBER, || (self.own)().term)
+    }
+
+    fn place(&self, what: &'static str, id: Option<LogId>) -> Result<(), BadNumber> {
+        let Some(id) = id else { return Ok(()) };
+        near(what, id.term, NUMBER, || (self.own)().term)?;
+        near(what, id.index, NUMBER, || (self.own)().index)
+    }
+
+    fn time(&self, t_ms: u64) -> Result<(), BadNumber> {
+        near("cluster time", t_ms, TIME_MS, || (self.own)().t_ms)
+    }
+
+    /// Checks that entries follow `prev` without a gap, which openraft assumes.
+    fn entries(
+        &self,
+        vote: &Vote,
+        prev: Option<LogId>,
+        entries: &[Entry],
+    ) -> Result<(), BadNumber> {
+        let first = prev.map_or(0, |prev| prev.index.saturating_add(1));
+        for (expected, entry) in (first..).zip(entries) {
+            if entry.id.index != expected {
+                return Err(BadNumber::Gap { index: entry.id.index, expected });
+            }
+            self.place("an entry", Some(entry.id))?;
+            not_later("an entry", Some(entry.id), vote)?;
+            if let Payload::Normal { t_ms, .. } = &entry.payload {
+                self.time(*t_ms)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HALF: u64 = u64::MAX / 2;
+
+    fn vote(term: u64) -> Vote {
+        Vote { term, node: Some(1), committed: true }
+    }
+
+    fn at(term: u64, index: u64) -> LogId {
+        LogId { term, index }
+    }
+
+    fn young() -> OwnNumbers {
+        OwnNumbers { term: 3, index: 10, t_ms: 5_000 }
+    }
+
+    fn append(prev: Option<LogId>, entries: &[(u64, u64)], t_ms: u64) -> RaftCall {
+        let entry =
+            |(term, index): &(u64, u64)| Entry { id: at(*term, *index), payload: Payload::Blank };
+        let entries = entries.iter().map(entry).collect();
+        RaftCall::Append { vote: vote(3), prev, commit: None, entries, t_ms }
+    }
+
+    fn elect(term: u64, last: Option<LogId>) -> RaftCall {
+        RaftCall::Vote { vote: vote(term), last, pre: false, transfer: true }
+    }
+
+    #[test]
+    fn half_of_the_range_is_free_and_the_rest_is_not() {
+        for term in [0, 4, u64::MAX / 4, HALF] {
+            assert_eq!(check(&elect(term, Some(at(1, HALF))), young), Ok(()), "{term}");
+        }
+        for term in [HALF + 1, u64::MAX - 1, u64::MAX] {
+            assert!(check(&elect(term, None), young).is_err(), "{term}");
+            assert!(check(&elect(3, Some(at(term, 1))), young).is_err(), "{term}");
+            assert!(check(&elect(3, Some(at(1, term))), young).is_err(), "{term}");
+            let from = RaftCall::Transfer { from: vote(term), to: 1, last: None };
+            assert!(check(&from, young).is_err(), "{term}");
+        }
+    }
+
+    /// Else a single call with the largest number that is free would be the last one.
+    #[test]
+    fn a_cluster_at_the_half_goes_on_and_never_comes_to_the_end() {
+        let there = || OwnNumbers { term: HALF, index: HALF, t_ms: TIME_MS };
+        assert_eq!(check(&elect(HALF + 1, Some(at(HALF + 1, HALF + 1))), there), Ok(()));
+        assert_eq!(check(&append(None, &[], TIME_MS + 100), there), Ok(()));
+        assert!(check(&elect(HALF + REACH + 1, None), there).is_err());
+        let end = || OwnNumbers { term: u64::MAX, index: u64::MAX, t_ms: u64::MAX };
+        assert!(check(&elect(u64::MAX, None), end).is_err());
+        assert_eq!(check_answered(&vote(HALF + 1), HALF), Ok(()));
+        assert!(check_answered(&vote(u64::MAX), 3).is_err());
+    }
+
+    #[test]
+    fn entries_follow_what_is_before_them() {
+        assert_eq!(check(&append(None, &[(1, 0), (3, 1)], 0), young), Ok(()));
+        assert_eq!(check(&append(Some(at(1, 4)), &[(1, 5), (1, 6)], 0), young), Ok(()));
+        for entries in [&[(1, 1)][..], &[(1, 0), (1, 2)], &[(1, u64::MAX)], &[(4, 0)]] {
+            assert!(check(&append(None, entries, 0), young).is_err(), "{entries:?}");
+        }
+        let last = Some(at(1, u64::MAX));
+        assert!(check(&append(last, &[(1, u64::MAX)], 0), young).is_err());
+    }
+
+    #[test]
+    fn times_and_snapshots_are_looked_at() {
+        assert_eq!(check(&append(None, &[], TIME_MS), young), Ok(()));
+        assert!(check(&append(None, &[], u64::MAX), young).is_err());
+        let snapshot = |term, index| RaftCall::Snapshot {
+            vote: vote(3),
+            id: 1,
+            last: Some(at(term, index)),
+            membership_at: Some(at(1, 0)),
+            membership: dsync::peer::Membership::default(),
+            offset: 0,
+            data: bytes::Bytes::new(),
+            done: true,
+        };
+        assert_eq!(check(&snapshot(3, 100), young), Ok(()));
+        assert!(check(&snapshot(4, 100), young).is_err(), "of a later term than its leader");
+        assert!(check(&snapshot(3, u64::MAX), young).is_err());
+    }
+}

@@ -1,0 +1,103 @@
+//! The state of the engine for metrics.
+
+use std::time::Duration;
+
+use dsync_core::memory::Usage;
+use openraft::ServerState;
+
+use crate::raft::engine::Core;
+use crate::raft::types::{LogId, RaftNode};
+use crate::telemetry::RaftState;
+
+/// The state of the engine in numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EngineStats {
+    /// Term.
+    pub term: u64,
+    /// Committed index as known here; 0 if there is none.
+    pub committed: u64,
+    /// Applied index; 0 if there is none.
+    pub applied: u64,
+    /// The last index at which the state was compared with a member's; 0 if there is none.
+    pub compared: u64,
+    /// Number of members that had another state.
+    pub differing: usize,
+    /// Number of voters.
+    pub voters: usize,
+    /// This node leads, and is adding or removing members.
+    pub is_changing: bool,
+    /// How long the current write to the log has been running.
+    pub pending_write: Duration,
+    /// Memory usage and limits of the replicated state, or `None` if there is no limit.
+    pub memory: Option<Usage>,
+    /// The state of this node.
+    pub state: RaftState,
+}
+
+impl EngineStats {
+    /// The values reported by a node that does not run Raft.
+    pub const NONE: Self = Self {
+        term: 0,
+        committed: 0,
+        applied: 0,
+        compared: 0,
+        differing: 0,
+        voters: 0,
+        is_changing: false,
+        pending_write: Duration::ZERO,
+        memory: None,
+        state: RaftState::None,
+    };
+}
+
+/// A member counts as live for this long after its last answer.
+const LIVE: Duration = Duration::from_secs(3);
+
+impl Core {
+    /// The members, and whether each has answered recently. Known only to the leader.
+    pub fn members(&self) -> Vec<(RaftNode, bool)> {
+        let metrics = self.metrics();
+        let membership = metrics.membership_config.membership();
+        let live = |id| {
+            let contact = self.transport().contact(id);
+            let success = contact.and_then(|contact| contact.last_success);
+            success.is_some_and(|at| at.elapsed() < LIVE)
+        };
+        membership.nodes().map(|(id, node)| (node.clone(), live(*id))).collect()
+    }
+
+    /// The index covered by the latest snapshot, and the applied index; 0 if there is none.
+    pub(crate) fn covered(&self) -> (u64, u64) {
+        let raft = self.metrics();
+        let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
+        (index(raft.snapshot.as_ref()), index(raft.last_applied.as_ref()))
+    }
+
+    /// The current state; `initialized` if the log contains a membership.
+    pub fn figures(&self, initialized: bool) -> EngineStats {
+        let raft = self.metrics();
+        let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
+        let stopped = raft.running_state.is_err();
+        let state = match (initialized, raft.state) {
+            _ if stopped => RaftState::Stopped,
+            (false, _) => RaftState::Forming,
+            (true, ServerState::Leader) if self.quorum_lost_for().is_some() => RaftState::NoQuorum,
+            (true, ServerState::Leader) => RaftState::Leader,
+            (true, ServerState::Candidate) => RaftState::Candidate,
+            (true, ServerState::Follower) => RaftState::Follower,
+            (true, ServerState::Learner | ServerState::Shutdown) => RaftState::Learner,
+        };
+        EngineStats {
+            term: raft.current_term,
+            committed: index(raft.local_committed.as_ref()),
+            applied: index(raft.last_applied.as_ref()),
+            compared: self.compared_index(),
+            differing: self.differences().len(),
+            voters: raft.membership_config.membership().voter_ids().count(),
+            is_changing: false,
+            pending_write: self.log().busy_for(),
+            memory: Some(self.memory()).filter(|usage| usage.own < u64::MAX),
+            state,
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Problems with which a node keeps running: reported in its status, and so by the doctor.
+
+use dsync_core::doctor::{Explanation, Problem};
+use dsync_core::vec_map::VecMap;
+use parking_lot::Mutex;
+
+/// The fix for a full disk.
+pub(crate) const FREE_SPACE: &str =
+    "free space on the disk of its DATA_DIR, but delete nothing in that folder";
+
+/// The affected part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ProblemKind {
+    /// There is no space for a snapshot.
+    Room,
+    /// The latest snapshot is damaged.
+    Snapshot,
+    /// A file of the log is damaged.
+    Log,
+    /// A snapshot from the leader cannot be stored.
+    Received,
+    /// Large packets to other members are lost.
+    Packets,
+}
+
+/// One message per kind, until the problem is solved.
+#[derive(Debug, Default)]
+pub(crate) struct Problems(Mutex<VecMap<ProblemKind, Explanation>>);
+
+impl Problems {
+    /// Sets a problem; logs it once per kind.
+    pub(crate) fn set(&self, about: ProblemKind, what: Explanation) {
+        let mut all = self.0.lock();
+        if !all.contains_key(&about) {
+            tracing::warn!("{what}");
+        }
+        all.insert(about, what);
+    }
+
+    /// The problem is solved.
+    pub(crate) fn clear(&self, about: ProblemKind) {
+        if let Some(what) = self.0.lock().remove(&about) {
+            tracing::info!(was = what.message, "problem resolved");
+        }
+    }
+
+    pub(crate) fn has(&self, about: ProblemKind) -> bool {
+        self.0.lock().contains_key(&about)
+    }
+
+    /// All current problems.
+    pub(crate) fn list(&self) -> Vec<Problem> {
+        let typed = |(kind, what): (&ProblemKind, &Explanation)| match kind {
+            ProblemKind::Room | ProblemKind::Received => {
+                Problem::failure("DS-RAFT-009", what.clone()).fix(FREE_SPACE)
+            }
+            ProblemKind::Snapshot | ProblemKind::Log => {
+                Problem::warning("DS-RAFT-012", what.clone()).fix(
+                    "replace the disk of its DATA_DIR: docs/operate/recovery.md, \"Damaged disks\"",
+                )
+            }
+            ProblemKind::Packets => Problem::failure("DS-NET-009", what.clone()).fix(
+                "check the MTU of its machine and of its routes to the other nodes (ip link, \
+                 tracepath), and that no firewall drops ICMP",
+            ),
+        };
+        self.0.lock().iter().map(typed).collect()
+    }
+}

@@ -1,0 +1,196 @@
+//! What a replicated state machine must provide.
+
+use std::any::Any;
+use std::io;
+
+use dsync_core::format::Format;
+use dsync_core::memory::LargestUse;
+use dsync_core::raft::LogPosition;
+use dsync_core::unique_numbers::Origin;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::raft::state::decode::Source;
+use crate::raft::state::encode::Encode;
+
+/// Reads the state in a snapshot or a backup, without the machine that it is for. This takes seconds
+/// if the state is large.
+pub type Read<S> = Box<dyn FnOnce(&mut Source) -> io::Result<S> + Send>;
+
+/// Counts the locks, jobs or keys that a backup has brought into a state.
+pub type Count<S> = Box<dyn FnOnce(&S) -> u64 + Send>;
+
+/// A deterministic state machine that Raft replicates.
+///
+/// Machines that have applied the same entries are equal, and so are their snapshots, byte by byte.
+pub trait Machine: Send + 'static {
+    /// The command in a log entry.
+    type Command: Serialize + DeserializeOwned + Send + Sync + 'static;
+    /// The result of applying it, on the node that proposed it.
+    type Response: Send + 'static;
+    /// The replicated state, as it is read from a snapshot or a backup.
+    type State: Default + Send + 'static;
+
+    /// Applies an entry. Must not read a clock: the time is `at.t_ms`.
+    fn apply(&mut self, at: LogPosition, command: Self::Command) -> Self::Response;
+    /// Freezes the whole state, to be encoded while the machine continues. No entries are applied
+    /// until this returns, so it must be fast even for a large state.
+    fn frozen(&self) -> Encode;
+    /// Encodes the state for a backup at cluster time `now_ms`. The last entry may be old, and a
+    /// restore must not extend leases by that time.
+    fn backup(&self, _now_ms: u64) -> Encode {
+        self.frozen()
+    }
+    /// Approximate size of the encoded state in bytes.
+    fn weight(&self) -> u64;
+    /// Returns the memory used by the state, in bytes.
+    fn memory(&self) -> u64 {
+        self.weight()
+    }
+    /// Returns how many bytes of the state can be freed before new work has to be refused.
+    fn trimmable_memory(&self) -> u64 {
+        0
+    }
+    /// Describes the largest consumer of the memory that cannot be trimmed.
+    fn largest_use(&self) -> Option<LargestUse> {
+        None
+    }
+    /// Reads a snapshot.
+    ///
+    /// # Errors
+    /// The data is not a snapshot of this machine, or has an unsupported version.
+    fn read(from: &mut Source) -> io::Result<Self::State>;
+    /// Returns a function that reads a backup. This state may be newer than the backup: what must be
+    /// kept of it is copied now, which must be fast, because the machine is in use meanwhile. No
+    /// entries are applied until the state is replaced.
+    ///
+    /// Clients may have seen a later state than that of the backup. So numbers that must never be
+    /// reused continue above `floor`, which is the clock of [`dsync_core::unique_numbers`]. `at` is the log
+    /// entry of the restore.
+    fn read_backup(&self, at: LogPosition, floor: u64) -> Read<Self::State>;
+    /// Returns a function that counts what came back in the result of
+    /// [`read_backup`](Self::read_backup). It must be as fast as that.
+    fn count_restored(&self) -> Count<Self::State> {
+        Box::new(|_| 0)
+    }
+    /// Replaces the state by the one after log entry `index`, and returns the former one: it may take
+    /// long to drop.
+    fn replace(&mut self, index: u64, state: Self::State) -> Self::State;
+    /// Cluster time of the last applied entry.
+    fn now_ms(&self) -> u64;
+    /// Activates the rules of that format, and allows [`frozen`](Self::frozen) to write its
+    /// records. Called before the first entry, after each restore, and when the format is raised.
+    fn set_format(&mut self, format: Format);
+    /// Continues all numbers that must never be reused above the base of the origin. Called before
+    /// the first command of its format, and again after each snapshot, whose state must not change.
+    fn begin(&mut self, _origin: Origin) {}
+    /// Raises the counters to the base of a later origin. Implementations may only change state
+    /// that is included in snapshots.
+    fn raise_counters(&mut self, origin: Origin) {
+        Machine::begin(self, origin);
+    }
+}
+
+/// A [`Machine::State`] of any machine.
+pub(crate) type AnyState = Box<dyn Any + Send>;
+
+/// A [`Machine`] of any type, so that the engine is compiled once for all of them. What it answers is
+/// a [`Machine::Response`].
+pub(crate) trait AnyMachine: Send + 'static {
+    /// Decodes a command and applies it.
+    fn apply_bytes(
+        &mut self,
+        at: LogPosition,
+        command: &[u8],
+    ) -> postcard::Result<Box<dyn Any + Send>>;
+    fn frozen(&self) -> Encode;
+    fn backup(&self, now_ms: u64) -> Encode;
+    fn weight(&self) -> u64;
+    fn memory(&self) -> u64;
+    fn trimmable_memory(&self) -> u64;
+    fn largest_use(&self) -> Option<LargestUse>;
+    /// Replaces the state with an empty one, and returns the old state.
+    fn take_state(&mut self, index: u64) -> AnyState;
+    /// [`Machine::read`]
+    fn reader(&self) -> Read<AnyState>;
+    /// [`Machine::read_backup`] and [`Machine::count_restored`]
+    fn backup_reader(&self, at: LogPosition, floor: u64) -> Read<(AnyState, u64)>;
+    /// [`Machine::replace`]; the state must come from one of the two.
+    fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState>;
+    fn now_ms(&self) -> u64;
+    fn set_format(&mut self, format: Format);
+    fn begin(&mut self, origin: Origin);
+    fn raise_counters(&mut self, origin: Origin);
+}
+
+impl<M: Machine> AnyMachine for M {
+    fn apply_bytes(
+        &mut self,
+        at: LogPosition,
+        command: &[u8],
+    ) -> postcard::Result<Box<dyn Any + Send>> {
+        Ok(Box::new(self.apply(at, postcard::from_bytes(command)?)))
+    }
+
+    fn frozen(&self) -> Encode {
+        Machine::frozen(self)
+    }
+
+    fn backup(&self, now_ms: u64) -> Encode {
+        Machine::backup(self, now_ms)
+    }
+
+    fn weight(&self) -> u64 {
+        Machine::weight(self)
+    }
+
+    fn memory(&self) -> u64 {
+        Machine::memory(self)
+    }
+
+    fn trimmable_memory(&self) -> u64 {
+        Machine::trimmable_memory(self)
+    }
+
+    fn largest_use(&self) -> Option<LargestUse> {
+        Machine::largest_use(self)
+    }
+
+    fn take_state(&mut self, index: u64) -> AnyState {
+        Box::new(self.replace(index, M::State::default()))
+    }
+
+    fn reader(&self) -> Read<AnyState> {
+        Box::new(|from| Ok(Box::new(M::read(from)?)))
+    }
+
+    fn backup_reader(&self, at: LogPosition, floor: u64) -> Read<(AnyState, u64)> {
+        let (read, count) = (self.read_backup(at, floor), self.count_restored());
+        Box::new(|from| {
+            let state = read(from)?;
+            let count = count(&state);
+            Ok((Box::new(state), count))
+        })
+    }
+
+    fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState> {
+        let state = state.downcast().map_err(|_| io::Error::other("a state of another machine"))?;
+        Ok(Box::new(self.replace(index, *state)))
+    }
+
+    fn now_ms(&self) -> u64 {
+        Machine::now_ms(self)
+    }
+
+    fn set_format(&mut self, format: Format) {
+        Machine::set_format(self, format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        Machine::begin(self, origin);
+    }
+
+    fn raise_counters(&mut self, origin: Origin) {
+        Machine::raise_counters(self, origin);
+    }
+}

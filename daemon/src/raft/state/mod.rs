@@ -1,0 +1,9 @@
+//! The replicated state: applies log entries to the machine of a role, and encodes, decodes and
+//! hashes it.
+
+pub(super) mod chunks;
+pub(super) mod decode;
+pub(super) mod encode;
+pub(super) mod hashes;
+pub(super) mod machine;
+pub(super) mod replica;

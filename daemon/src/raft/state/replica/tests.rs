@@ -1,0 +1,214 @@
+//! Tests of the replicated state: snapshots and entries of each format.
+
+use dsync_core::cache::machine::BackingMachine;
+use dsync_core::format::Rule;
+use dsync_core::lock::LockMachine;
+use dsync_core::{cache, lock};
+
+use super::*;
+use crate::roles::lock::LockState;
+use crate::telemetry::Metrics;
+
+fn new() -> Box<Replica> {
+    Box::new(Replica::new(LockState::new(Metrics::new())))
+}
+
+fn apply(replica: &mut Replica, t_ms: u64, kind: Kind, content: &impl Serialize) -> io::Result<()> {
+    let at = LogPosition { index: 1, term: 1, t_ms };
+    replica.apply(at, &encode(kind, content).unwrap().into()).map(drop)
+}
+
+fn source(bytes: &[u8]) -> Source {
+    Bytes::copy_from_slice(bytes).into()
+}
+
+fn replica(format: Format) -> Box<Replica> {
+    let mut replica = new();
+    replica.enter(format).unwrap();
+    replica
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "each is used once")]
+fn bytes_of(state: Encode) -> Vec<u8> {
+    crate::raft::state::encode::to_vec(&state).unwrap()
+}
+
+/// A snapshot as the first version reads it: the pieces of a backup, then the machine's.
+fn read_by_the_first<S: serde::de::DeserializeOwned>(bytes: &[u8]) -> S {
+    let (_, rest): (Pieces1, _) = postcard::take_from_bytes(bytes).unwrap();
+    postcard::from_bytes(rest).unwrap()
+}
+
+/// The pieces of a backup as the first version reads them: the id of the restore, and all bytes.
+type Pieces1 = (u64, Bytes);
+
+#[test]
+fn a_snapshot_of_the_first_format_is_the_pieces_and_the_machine() {
+    let replica = replica(Format::FIRST);
+    let mut plain = postcard::to_stdvec(&Pieces1::default()).unwrap();
+    plain.extend(bytes_of(replica.machine.frozen()));
+    assert_eq!(bytes_of(replica.frozen()), plain);
+    let snapshot: lock::Snapshot = read_by_the_first(&plain);
+    assert_eq!(LockMachine::restore(snapshot), Ok(LockMachine::new()));
+}
+
+/// The words are those of the first version: its operators read them.
+#[test]
+fn the_first_version_refuses_a_later_snapshot_by_its_format() {
+    let bytes = bytes_of(replica(Format(2)).frozen());
+    // Each machine of that version reads its own version there, and knows 1 alone.
+    let (_, rest): (Pieces1, _) = postcard::take_from_bytes(&bytes).unwrap();
+    assert_eq!(rest.first(), Some(&2));
+    let snapshot = read_by_the_first::<cache::snapshot::Snapshot>(&bytes);
+    let refused = BackingMachine::restore(snapshot).unwrap_err();
+    let words = "the cache snapshot has version 2, this program supports 1";
+    assert!(refused.message.starts_with(words), "{refused}");
+}
+
+#[test]
+fn the_format_comes_back_with_a_snapshot() {
+    for format in [Format::FIRST, Format(2)] {
+        let bytes = bytes_of(replica(format).frozen());
+        let mut fresh = new();
+        fresh.restore(None, source(&bytes)).unwrap();
+        assert_eq!((fresh.format(), fresh.is_told()), (format, true));
+        assert_eq!(bytes_of(fresh.frozen()), bytes);
+    }
+}
+
+#[test]
+fn an_entry_raises_the_format_and_never_lowers_it() {
+    let mut replica = replica(Format::FIRST);
+    for (entry, after) in [(2, 2), (1, 2)] {
+        apply(&mut replica, 0, Kind::Format, &Format(entry)).unwrap();
+        assert_eq!(replica.format(), Format(after));
+    }
+    let later = Format(Format::LATEST.0 + 1);
+    let why = apply(&mut replica, 0, Kind::Format, &later).unwrap_err().to_string();
+    assert!(why.contains("run the later version"), "{why}");
+}
+
+/// A cluster that was formed at a later format says so in its log, for nodes that do not read it out
+/// of the cluster's id.
+#[test]
+fn a_format_that_only_the_clusters_id_tells_is_not_told() {
+    let mut replica = replica(Format(2));
+    assert!(!replica.is_told());
+    apply(&mut replica, 0, Kind::Format, &Format(2)).unwrap();
+    assert!(replica.is_told());
+}
+
+#[test]
+fn a_restore_that_nobody_goes_on_with_is_dropped() {
+    let piece = |offset, data: &[u8]| {
+        let data = Bytes::copy_from_slice(data);
+        Piece { id: 7 << 32, offset, data, done: None }
+    };
+    let tick = lock::Batch::default();
+    for (format, kept) in [(Format::FIRST, 3), (Format(2), 0)] {
+        let mut replica = replica(format);
+        apply(&mut replica, 5, Kind::Restore, &piece(0, b"abc")).unwrap();
+        apply(&mut replica, 5 + PIECE_REST_MS, Kind::Command, &tick).unwrap();
+        let mut again = new();
+        again.restore(None, source(&bytes_of(replica.frozen()))).unwrap();
+        assert_eq!(
+            (again.restoring.pieces.len(), again.piece_ms),
+            (3, if kept == 0 { 5 } else { 0 })
+        );
+        apply(&mut again, 6 + PIECE_REST_MS, Kind::Command, &tick).unwrap();
+        assert_eq!(again.restoring.pieces.len(), kept, "{format}");
+    }
+}
+
+#[test]
+fn an_empty_beginning_leaves_nothing_of_an_interrupted_restore() {
+    for format in [Format::FIRST, Format::LATEST] {
+        let mut replica = replica(format);
+        let before = bytes_of(replica.frozen());
+        let piece = Piece { id: 7, offset: 0, data: Bytes::from_static(b"abc"), done: None };
+        apply(&mut replica, 0, Kind::Restore, &piece).unwrap();
+        assert!(replica.has_unfinished_restore());
+        apply(&mut replica, 0, Kind::Restore, &Piece::default()).unwrap();
+        assert_eq!((replica.has_unfinished_restore(), bytes_of(replica.frozen())), (false, before));
+    }
+}
+
+/// A node that starts from a snapshot of the entry before applies the last piece again.
+#[test]
+fn a_restore_goes_on_after_a_snapshot_between_its_pieces() {
+    let backup = bytes_of(replica(Format::LATEST).machine.frozen());
+    let (begin, end) = backup.split_at(backup.len() / 2);
+    let piece = |offset: usize, data: &[u8], done| {
+        let offset = u64::try_from(offset).unwrap();
+        Piece { id: 7 << 32, offset, data: Bytes::copy_from_slice(data), done }
+    };
+    for format in [Format::FIRST, Format::LATEST] {
+        let mut replica = replica(format);
+        apply(&mut replica, 5, Kind::Restore, &piece(0, begin, None)).unwrap();
+        let before = bytes_of(replica.frozen());
+        let checksum = xxhash_rust::xxh3::xxh3_64(&backup);
+        let last = encode(Kind::Restore, &piece(begin.len(), end, Some(checksum))).unwrap().into();
+        let at = LogPosition { index: 2, term: 1, t_ms: 9 };
+        let Step::Restore(read) = replica.step(at, &last).unwrap() else { panic!("{format}") };
+        assert!(replica.is_loading, "{format}");
+
+        let mut fresh = new();
+        fresh.restore(None, source(&before)).unwrap();
+        let Response::Restore(done) = fresh.apply(at, &last).unwrap() else { panic!("{format}") };
+        replica.restored(at, read.read());
+        assert_eq!(done.is_ok(), format == Format::LATEST, "{format}: a later backup, {done:?}");
+        assert_eq!(bytes_of(replica.frozen()), bytes_of(fresh.frozen()), "{format}");
+        assert_eq!((replica.restoring.pieces.len(), replica.is_loading), (0, false));
+    }
+}
+
+/// The first bytes are enough: nothing of it is kept.
+#[test]
+fn a_snapshot_of_a_later_version_is_refused_before_it_is_taken_in() {
+    check_format(bytes_of(replica(Format::LATEST).frozen()).into()).unwrap();
+    check_format("no snapshot at all".into()).unwrap();
+    let later = preface(Format(Format::LATEST.0 + 1)).unwrap();
+    let why = check_format(later.into()).unwrap_err().to_string();
+    assert!(why.contains("run the later version"), "{why}");
+}
+
+/// As earlier versions wrote them: a number for the kind, and what follows.
+#[test]
+fn entries_begin_with_the_number_of_their_kind() {
+    assert_eq!(encode(Kind::Command, &(7_u8, "a")).unwrap(), [0, 7, 1, b'a']);
+    let piece = Piece { id: 1, offset: 2, data: Bytes::from_static(b"x"), done: Some(3) };
+    assert_eq!(encode(Kind::Restore, &piece).unwrap(), [1, 1, 2, 1, b'x', 1, 3]);
+    assert_eq!(encode(Kind::Format, &Format(2)).unwrap(), [2, 2]);
+}
+
+/// Several entries may be on their way with an origin, also of several leaders.
+#[test]
+fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
+    let cluster = dsync_core::node::ClusterId::formed_at(Rule::Origin.since(), 0x700);
+    let mut replica = replica(Rule::Origin.since());
+    apply(&mut replica, 0, Kind::Format, &Rule::Origin.since()).unwrap();
+    assert!(!replica.is_told());
+    for base in [5_000, 9_000] {
+        let tick = encode(Kind::Command, &lock::Batch::default()).unwrap();
+        let entry = with_origin(Origin { cluster, base }, tick).unwrap();
+        replica.apply(LogPosition { index: 1, term: 1, t_ms: 0 }, &entry.into()).unwrap();
+    }
+    let bytes = bytes_of(replica.frozen());
+    let mut fresh = Replica::new(LockState::new(Metrics::new()));
+    let any: &mut Replica = &mut fresh;
+    any.restore(None, source(&bytes)).unwrap();
+    assert!(any.is_told());
+    assert_eq!(bytes_of(any.frozen()), bytes);
+    assert_eq!(fresh.machine.last_token().0, 5_000);
+}
+
+/// Nodes of earlier formats take its upper half for the seconds.
+#[test]
+fn the_id_of_a_restore_has_the_clock() {
+    let (wall_ms, id) = (1_800_000_000_999, restore_id(1_800_000_000_999, u64::MAX));
+    assert_eq!(
+        (id >> 32, id >> RANDOM_BITS),
+        (wall_ms / 1_000, dsync_core::unique_numbers::of_clock(wall_ms))
+    );
+    assert_ne!(restore_id(u64::MAX, u64::MAX), preface::NO_RESTORE);
+}

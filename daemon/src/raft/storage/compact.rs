@@ -1,0 +1,213 @@
+//! Triggers snapshots and log compaction based on size in bytes. openraft only counts entries, but
+//! a thousand entries may take a megabyte or a gigabyte.
+//!
+//! The log may always be as large as the latest snapshot. Otherwise a large state would be written
+//! again after every few megabytes, and a follower that receives a snapshot would find that the log
+//! after it was already removed.
+//!
+//! A follower that still needs old entries can delay their removal until the log reaches 1.5 times
+//! its limit, and is then sent a snapshot. The snapshot is sent earlier if commits are waiting for
+//! that follower and the state is much smaller than the log. If this node's own snapshots are too
+//! slow, new entries wait once the log exceeds twice its share of the disk.
+
+use std::time::Duration;
+
+use dsync_core::raft::slow_disks::CommitStall;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::raft::engine::Core;
+use crate::raft::engine::options::EngineOptions;
+use crate::raft::reporting::problems::ProblemKind;
+
+/// Interval of the checks.
+const EVERY: Duration = Duration::from_millis(250);
+/// Maximum size of the log, as a fraction of the disk, in addition to the snapshots.
+const PART_OF_DISK: u64 = 10;
+/// Interval of snapshots on an almost full disk: the state may have become smaller.
+const EVERY_IF_SHORT: Duration = Duration::from_secs(10);
+/// Maximum ratio of snapshot size to the size of the new entries, for snapshots that are triggered
+/// by the entry count.
+const SNAPSHOT_PER_LOG: u64 = 4;
+/// A slow follower replays this many log bytes about as fast as it installs a small snapshot.
+const REPLAY_BYTES: usize = 8 << 20;
+
+/// What to do about a log that is too large.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Take a snapshot of the applied entries.
+    Snapshot,
+    /// Remove the entries covered by the latest snapshot, up to this index.
+    Purge(u64),
+}
+
+/// Decides what to do about a log of this size: first take a snapshot, then remove the covered
+/// entries. A follower that is further behind gets the snapshot.
+fn decide(bytes: usize, limit: usize, purged: u64, snapshot: u64, applied: u64) -> Option<Step> {
+    if bytes <= limit {
+        return None;
+    }
+    // The latest snapshot already covers most of the log: remove that part first.
+    if snapshot > purged && applied.saturating_sub(snapshot) <= snapshot - purged {
+        return Some(Step::Purge(snapshot));
+    }
+    (applied > snapshot).then_some(Step::Snapshot)
+}
+
+/// Decides up to where the covered entries of a log of this size are removed. The log may be as large
+/// as the snapshot, within limits: then it still has what follows the snapshot when a follower has
+/// received that.
+fn spare(
+    bytes: usize,
+    snapshot_bytes: usize,
+    options: EngineOptions,
+    purged: u64,
+    snapshot: u64,
+) -> Option<u64> {
+    let kept = snapshot_bytes.min(options.log_bytes).max(options.kept_bytes?);
+    let upto = snapshot.saturating_sub(options.kept());
+    (bytes > kept && upto > purged).then_some(upto)
+}
+
+/// Returns whether to take a snapshot although the log is within its limit, to speed up the next
+/// start.
+///
+/// All entries are assumed to be the same size. The cost of the snapshot is estimated from the last
+/// snapshot, or from the current state if that has shrunk since.
+fn is_snapshot_due(
+    bytes: usize,
+    snapshot_bytes: usize,
+    state_bytes: impl FnOnce() -> usize,
+    options: EngineOptions,
+    purged: u64,
+    snapshot: u64,
+    applied: u64,
+) -> bool {
+    let to_u64 = |size| u64::try_from(size).unwrap_or(u64::MAX);
+    let (new, all) = (applied.saturating_sub(snapshot), applied.saturating_sub(purged));
+    let new_bytes = to_u64(bytes).saturating_mul(new) / all.max(1);
+    options.kept_bytes.is_some()
+        && new >= options.snapshot_every
+        && new_bytes >= to_u64(snapshot_bytes.min(state_bytes())) / SNAPSHOT_PER_LOG
+}
+
+/// Watches the size of an engine's log and its free disk space until `stop`.
+pub async fn keep_short(engine: Core, options: EngineOptions, stop: CancellationToken) {
+    let watching = async {
+        let (started, mut stall) = (Instant::now(), CommitStall::default());
+        let mut shortened = started;
+        loop {
+            tokio::time::sleep(EVERY).await;
+            engine.look_for_room();
+            let log = engine.log().status();
+            let (snapshot, applied) = engine.covered();
+            let purged = log.purged.map_or(0, |id| id.index());
+            let limit = options.log_bytes.min(engine.part_of_disk(PART_OF_DISK));
+            let (short, snapshot_bytes) = (engine.is_short(), engine.snapshot_bytes());
+            let spare =
+                spare(log.bytes, snapshot_bytes, options, purged, snapshot).map(Step::Purge);
+            let is_postponed = !short && engine.active_problems().has(ProblemKind::Room);
+            let due = is_postponed
+                || is_snapshot_due(
+                    log.bytes,
+                    snapshot_bytes,
+                    || engine.state_bytes(),
+                    options,
+                    purged,
+                    snapshot,
+                    applied,
+                );
+            let usual = spare.or_else(|| (due && !engine.retry_at()).then_some(Step::Snapshot));
+            let last = log.last.map_or(0, |id| id.index());
+            let skips_replay = stall.is_stalled(started.elapsed(), applied, last)
+                && engine.leader_time().is_some()
+                && log.flushed == log.last
+                && log.bytes > REPLAY_BYTES.max(engine.state_bytes().saturating_mul(2))
+                && !engine.retry_at();
+            let limit = if skips_replay { 0 } else { limit.max(snapshot_bytes) };
+            // Block new entries only while compaction can succeed. If it cannot, new entries are
+            // needed to shrink the state.
+            let can_compact = applied > purged && !engine.retry_at();
+            let share = engine.part_of_disk(PART_OF_DISK).max(snapshot_bytes);
+            engine.log().set_awaits_compaction(can_compact && log.bytes / 2 > share);
+            // Snapshot all applied entries first, so that the follower needs only one snapshot.
+            let cover = (skips_replay && applied > snapshot).then_some(Step::Snapshot);
+            let step = cover
+                .or(decide(log.bytes, limit, purged, snapshot, applied))
+                .or(usual)
+                .or_else(|| {
+                    let due = short && shortened.elapsed() >= EVERY_IF_SHORT;
+                    (short && snapshot > purged)
+                        .then_some(Step::Purge(snapshot))
+                        .or_else(|| (due && applied > snapshot).then_some(Step::Snapshot))
+                });
+            let Some(step) = step else { continue };
+            if short && step == Step::Snapshot {
+                shortened = Instant::now();
+            }
+            tracing::debug!(bytes = log.bytes, ?step, "shortening the log");
+            let trigger = engine.raft().trigger();
+            let done = match step {
+                Step::Snapshot => trigger.snapshot().await,
+                Step::Purge(upto) => trigger.purge_log(upto).await,
+            };
+            // The engine has stopped, and reports the reason itself.
+            if done.is_err() {
+                return;
+            }
+            if let Step::Purge(upto) = step
+                && (short || log.bytes > limit.saturating_add(limit / 2))
+            {
+                engine.log().withdraw(upto);
+            }
+        }
+    };
+    stop.run_until_cancelled(watching).await.unwrap_or_default();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_as_long_as_the_snapshot_if_that_is_neither_tiny_nor_huge() {
+        let options = EngineOptions {
+            snapshot_every: 100,
+            kept_bytes: Some(10),
+            log_bytes: 50,
+            ..EngineOptions::default()
+        };
+        let of = |(bytes, snapshot_bytes)| spare(bytes, snapshot_bytes, options, 0, 200);
+        assert_eq!([of((10, 5)), of((11, 5))], [None, Some(190)]);
+        assert_eq!([of((30, 30)), of((31, 30))], [None, Some(190)]);
+        assert_eq!([of((50, 900)), of((51, 900))], [None, Some(190)]);
+        assert_eq!(spare(99, 5, options, 190, 200), None, "these are kept in any case");
+        assert_eq!(spare(99, 5, EngineOptions::default(), 0, 200), None);
+    }
+
+    #[test]
+    fn a_large_state_is_not_written_again_for_a_few_small_entries() {
+        let options = EngineOptions { snapshot_every: 100, ..EngineOptions::of_node() };
+        let of = |(bytes, snapshot_bytes), applied| {
+            is_snapshot_due(bytes, snapshot_bytes, || usize::MAX, options, 0, 100, applied)
+        };
+        assert_eq!([of((2_000, 0), 199), of((2_000, 0), 200)], [false, true]);
+        assert_eq!([of((2_000, 4_000), 200), of((2_000, 4_004), 200)], [true, false]);
+        assert!(!of((200_000, 1 << 30), 20_000));
+        assert!(
+            is_snapshot_due(2_000, 1 << 30, || 10, options, 0, 100, 200),
+            "the state has shrunk"
+        );
+    }
+
+    #[test]
+    fn a_long_log_is_covered_and_then_removed() {
+        assert_eq!(decide(10, 10, 0, 0, 100), None, "short enough");
+        assert_eq!(decide(11, 10, 0, 0, 100), Some(Step::Snapshot));
+        assert_eq!(decide(11, 10, 0, 100, 100), Some(Step::Purge(100)));
+        assert_eq!(decide(11, 10, 0, 100, 120), Some(Step::Purge(100)), "most is covered");
+        assert_eq!(decide(11, 10, 100, 100, 300), Some(Step::Snapshot));
+        assert_eq!(decide(11, 10, 90, 100, 300), Some(Step::Snapshot), "little is covered");
+        assert_eq!(decide(11, 10, 100, 100, 100), None, "nothing can be done");
+    }
+}

@@ -1,0 +1,148 @@
+//! Logs with a separately stored end.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use parking_lot::Mutex;
+
+use super::super::end::{LogEnd, LogEndFile};
+use super::super::error::LogError;
+use super::super::segment;
+use super::rig::{DIR, Op, Rig, Run, State};
+use crate::raft::storage::fs::{Crash, Fs, read_all};
+use crate::raft::types::{Entry, EntryPayload, LogId};
+
+/// Keeps it in memory.
+#[derive(Debug, Default)]
+struct Kept(Mutex<Option<LogEnd>>);
+
+impl LogEndFile for Kept {
+    fn known(&self) -> Option<LogEnd> {
+        *self.0.lock()
+    }
+
+    fn keep(&self, end: LogEnd) {
+        *self.0.lock() = Some(end);
+    }
+}
+
+const SCRIPT: &[Op] = &[
+    Op::Vote(1),
+    Op::Append(3, 60),
+    Op::Settle,
+    Op::Append(3, 60),
+    Op::Settle,
+    Op::Append(2, 10),
+    Op::Settle,
+];
+
+fn newest(rig: &Rig) -> PathBuf {
+    let sequences = segment::sequences(&rig.fs, Path::new(DIR)).unwrap();
+    Path::new(DIR).join(segment::name(*sequences.last().unwrap()))
+}
+
+/// A log that was written and closed.
+fn closed() -> (Rig, Arc<Kept>, Run) {
+    let (mut rig, kept) = (Rig::new(), Arc::<Kept>::default());
+    rig.keeper = Some(Arc::<Kept>::clone(&kept));
+    let run = rig.run(&State::default(), SCRIPT);
+    assert!(!run.failed);
+    (rig, kept, run)
+}
+
+/// After a clean stop the newest file comes back shorter by any number of bytes, with zeros in place of
+/// them, or not at all. Each time some entries would be missing, and nothing in the log tells.
+#[test]
+fn a_newest_file_that_comes_back_shorter_is_refused() {
+    let (rig, kept, run) = closed();
+    let (path, known) = (newest(&rig), kept.known().unwrap());
+    let good = read_all(&rig.fs, &path).unwrap();
+    assert!(known.bytes <= good.len() && known.sequence > 1, "{known:?}");
+    for length in 0..known.bytes {
+        let cut = &good[..length];
+        for bytes in [cut.to_vec(), [cut, &[0; 4_096]].concat()] {
+            if bytes.starts_with(&good[..known.bytes]) {
+                continue;
+            }
+            rig.fs.put(&path, &bytes);
+            let error = rig.open().unwrap_err();
+            let (LogError::Shorter { path: named, .. } | LogError::Damaged { path: named, .. }) =
+                &error
+            else {
+                panic!("{length}: {error}")
+            };
+            assert_eq!(*named, path, "{length}: {error}");
+            assert_eq!(read_all(&rig.fs, &path).unwrap(), bytes, "it was changed");
+        }
+    }
+    rig.fs.remove(&path).unwrap();
+    let error = rig.open().unwrap_err().to_string();
+    assert!(error.contains(" is missing"), "{error}");
+    assert!(error.contains("If the other nodes have a leader"), "{error}");
+    rig.fs.put(&path, &good);
+    rig.check(&run).unwrap();
+}
+
+/// The same file as it was some time before, and good in itself.
+#[test]
+fn an_older_copy_of_the_newest_file_is_refused() {
+    let (rig, kept, run) = closed();
+    let (path, older) = (newest(&rig), kept.known());
+    let copy = read_all(&rig.fs, &path).unwrap();
+    let again = rig.run(run.states.last().unwrap(), &[Op::Vote(1), Op::Settle]);
+    assert!(!again.failed && kept.known() != older && newest(&rig) == path);
+    rig.fs.put(&path, &copy);
+    let error = rig.open().unwrap_err();
+    assert!(matches!(error, LogError::Shorter { .. }), "{error}");
+}
+
+/// What was written after the end was kept last may be lost with the power, and is no damage.
+#[test]
+fn what_comes_behind_the_known_end_is_as_without_it() {
+    let (rig, kept, run) = closed();
+    let known = kept.known();
+    rig.fs.cut_power_after(40);
+    let cut = rig.run(run.states.last().unwrap(), &[Op::Append(2, 60), Op::Settle]);
+    rig.fs.crash(Crash::Power);
+    assert!(cut.failed && kept.known() == known, "a log that failed keeps nothing");
+    rig.check(&cut).unwrap();
+}
+
+/// No further write and no clean stop follow.
+#[test]
+fn the_end_and_what_is_committed_are_stored_in_a_pause() {
+    let (mut rig, kept) = (Rig::new(), Arc::<Kept>::default());
+    rig.keeper = Some(Arc::<Kept>::clone(&kept));
+    let pause = || rig.block_on(async { tokio::time::sleep(Duration::from_secs(5)).await });
+    let (mut store, log_id) = (rig.open().unwrap(), LogId::new_term_index(1, 0));
+    pause();
+    let (empty, short) = (kept.known(), read_all(&rig.fs, &newest(&rig)).unwrap());
+    rig.block_on(store.blocking_append([Entry { log_id, payload: EntryPayload::Blank }])).unwrap();
+    pause();
+    assert_ne!(kept.known(), empty);
+    // A follower may learn this much later.
+    rig.block_on(store.save_committed(Some(log_id))).unwrap();
+    pause();
+    let end = kept.0.lock().take();
+    pause();
+    assert_eq!(kept.known(), None, "an idle log stores nothing");
+    kept.keep(end.unwrap());
+    rig.fs.cut_power_after(0);
+    rig.close(store);
+    rig.fs.crash(Crash::Power);
+    assert_eq!(rig.read().unwrap().1, Some(log_id));
+    rig.fs.put(&newest(&rig), &short);
+    assert!(matches!(rig.open(), Err(LogError::Shorter { .. })));
+}
+
+#[test]
+fn a_damaged_complete_segment_is_found_beside_the_store() {
+    let (rig, _, _) = closed();
+    let verify = || super::super::verify(&rig.fs, Path::new(DIR));
+    verify().unwrap();
+    let first = Path::new(DIR).join(segment::name(1));
+    rig.fs.flip_bit(&first, 60, 3).unwrap();
+    assert!(matches!(verify(), Err(LogError::Damaged { path, .. }) if path == first));
+}

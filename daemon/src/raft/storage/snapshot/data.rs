@@ -1,0 +1,50 @@
+//! The state in a snapshot, as openraft passes it between the machine and the network.
+
+use std::io;
+
+use bytes::Bytes;
+
+use super::{Stored, Written};
+
+/// The bytes of a snapshot.
+pub(crate) enum SnapshotData {
+    /// A snapshot built in memory for a follower, because the disk has no space for it.
+    InMemory(Vec<u8>),
+    /// A snapshot file. It is read on a blocking thread, unless a simulation sets `in_place`.
+    OnDisk { file: Box<Stored>, in_place: bool },
+    /// Received from the leader, and not published yet.
+    Received(Box<Stored>, Written),
+}
+
+impl SnapshotData {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::InMemory(bytes) => bytes.len(),
+            Self::OnDisk { file, .. } | Self::Received(file, _) => file.remaining_bytes(),
+        }
+    }
+
+    /// Reads up to `most` bytes at `offset`. Pieces must be requested in order.
+    pub(crate) async fn read_piece(self, offset: usize, most: usize) -> io::Result<(Self, Bytes)> {
+        match self {
+            Self::InMemory(bytes) => {
+                let piece = bytes.get(offset..bytes.len().min(offset + most));
+                let piece = Bytes::copy_from_slice(piece.unwrap_or_default());
+                Ok((Self::InMemory(bytes), piece))
+            }
+            Self::Received(..) => {
+                Err(io::Error::other("cannot send a snapshot that is not published yet"))
+            }
+            Self::OnDisk { mut file, in_place } => {
+                let read = move || {
+                    let piece = file.next(most)?;
+                    Ok((Self::OnDisk { file, in_place }, piece.into()))
+                };
+                if in_place {
+                    return read();
+                }
+                tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?
+            }
+        }
+    }
+}
