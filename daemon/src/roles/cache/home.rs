@@ -23,9 +23,13 @@ use tokio::sync::oneshot;
 pub(super) use self::recent::RecentItem;
 use self::recent::RecentItems;
 pub(super) use self::work::{Executed, HomeWork, Task, WorkKind};
-use super::lost_writes::UnwrittenKey;
+use super::local::lost_writes::UnwrittenKey;
 
+pub(super) mod batches;
+pub(super) mod fences;
 mod recent;
+pub(super) mod revocation;
+pub(super) mod revocation_batches;
 mod unwritten;
 mod work;
 
@@ -47,7 +51,7 @@ enum Awaited {
 
 /// The home node's state. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct Home {
+pub(crate) struct Home {
     shards: Arc<[Mutex<Keys>]>,
     sessions: Arc<Mutex<HomeSessions<Name>>>,
     /// Locked from the end of a session until all keys know of it, so that a late write of that
@@ -116,7 +120,7 @@ impl Keys {
 
 impl Home {
     /// A home node without keys. `seed` prevents others from choosing keys whose hashes collide.
-    pub(super) fn new(me: &Member, seed: u64) -> Self {
+    pub(crate) fn new(me: &Member, seed: u64) -> Self {
         let shard = |_| Mutex::new(Keys::new(0, RecentItems::new(0, seed)));
         let lease_ms = me.lease_ms;
         let executor = Name::parse("name", &format!("home/{}", me.node));
@@ -135,7 +139,7 @@ impl Home {
     /// Starts a new epoch without sessions and entries. Waiting requests get no answer, except
     /// those for changes that were already sent to the backing store.
     /// `recent_bytes` is the capacity for [`RecentItems`].
-    pub(super) fn begin(&self, epoch: u64, recent_bytes: u64) {
+    pub(crate) fn begin(&self, epoch: u64, recent_bytes: u64) {
         *self.sessions.lock() = HomeSessions::new(epoch, self.lease_ms);
         for shard in &*self.shards {
             let mut keys = shard.lock();
@@ -165,22 +169,22 @@ impl Home {
     }
 
     /// The name under which changes are executed here.
-    pub(super) fn executor(&self) -> Name {
+    pub(crate) fn executor(&self) -> Name {
         self.executor.clone()
     }
 
     /// The session under which changes are executed here.
-    pub(super) fn executing(&self, epoch: u64) -> Session {
+    pub(crate) fn executing(&self, epoch: u64) -> Session {
         Session { epoch, generation: self.generation.load(Ordering::Relaxed) }
     }
 
     /// Uses another generation for changes from now on.
-    pub(super) fn execute_anew(&self, than: Session) {
+    pub(crate) fn execute_anew(&self, than: Session) {
         self.generation.fetch_max(than.generation + 1, Ordering::Relaxed);
     }
 
     /// Opens a session for a node.
-    pub(super) fn open(
+    pub(crate) fn open(
         &self,
         node: &Name,
         asked: (u64, u64),
@@ -203,12 +207,12 @@ impl Home {
     }
 
     /// Renews a session, if it has not ended.
-    pub(super) fn renew(&self, node: &Name, session: Session, now: u64) -> bool {
+    pub(crate) fn renew(&self, node: &Name, session: Session, now: u64) -> bool {
         self.sessions.lock().renew(node, session, now)
     }
 
     /// A node has evicted cache lines.
-    pub(super) fn evicted(&self, node: &Name, lines: &[(Key, GrantId)]) {
+    pub(crate) fn evicted(&self, node: &Name, lines: &[(Key, GrantId)]) {
         for (key, gid) in lines {
             let mut keys = self.shard(key).lock();
             if let MapEntry::Occupied(mut entry) = keys.entries.entry(key.clone()) {
@@ -222,7 +226,7 @@ impl Home {
 
     /// Ends expired sessions. For nodes with write-`back`, remembers which keys they may have
     /// changed: the next view shows whether the node had stopped after writing them.
-    pub(super) fn run_out(&self, now: u64, back: impl Fn(&Name) -> bool) -> Vec<HomeWork> {
+    pub(crate) fn run_out(&self, now: u64, back: impl Fn(&Name) -> bool) -> Vec<HomeWork> {
         let _ending = self.ending.lock();
         let gone = self.sessions.lock().run_out(now);
         for (node, session) in gone.iter().filter(|(node, _)| back(node)) {
@@ -232,19 +236,19 @@ impl Home {
     }
 
     /// When the next session expires.
-    pub(super) fn next_end(&self) -> Option<u64> {
+    pub(crate) fn next_end(&self) -> Option<u64> {
         self.sessions.lock().next_end()
     }
 
     /// A node reports that a session has ended.
-    pub(super) fn end(&self, node: &Name, session: Session) -> Vec<HomeWork> {
+    pub(crate) fn end(&self, node: &Name, session: Session) -> Vec<HomeWork> {
         let _ending = self.ending.lock();
         let ended = self.sessions.lock().end(node, session);
         if ended { self.over(node, session) } else { Vec::new() }
     }
 
     /// Whether this session of the node is valid here.
-    pub(super) fn is_live(&self, node: &Name, session: Session) -> bool {
+    pub(crate) fn is_live(&self, node: &Name, session: Session) -> bool {
         self.sessions.lock().live(node) == Some(session)
     }
 
@@ -265,7 +269,7 @@ impl Home {
     }
 
     /// A node requests a cache line.
-    pub(super) fn line(
+    pub(crate) fn line(
         &self,
         node: &Name,
         session: Session,
@@ -277,7 +281,7 @@ impl Home {
     }
 
     /// Executes a change here, in this epoch only.
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &self,
         epoch: u64,
         key: &Key,
@@ -287,7 +291,7 @@ impl Home {
     }
 
     /// Evicts a key that has this version, in this epoch only.
-    pub(super) fn evict(
+    pub(crate) fn evict(
         &self,
         epoch: u64,
         key: &Key,
@@ -335,7 +339,7 @@ impl Home {
     }
 
     /// A node acknowledged a revocation.
-    pub(super) fn acknowledged(
+    pub(crate) fn acknowledged(
         &self,
         epoch: u64,
         key: &Key,
@@ -347,13 +351,13 @@ impl Home {
     }
 
     /// The backing store now refuses the writes of this session.
-    pub(super) fn fenced(&self, key: &Key, node: &Name, session: Session) -> Vec<HomeWork> {
+    pub(crate) fn fenced(&self, key: &Key, node: &Name, session: Session) -> Vec<HomeWork> {
         self.at(session.epoch, key, |entry, _, _| entry.fenced(node, session))
     }
 
     /// The backing store returned the value of a key, its remaining time, and the latest version of
     /// all keys; or it failed.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         epoch: u64,
         key: &Key,
@@ -374,7 +378,7 @@ impl Home {
     }
 
     /// The backing store answered a change.
-    pub(super) fn executed(
+    pub(crate) fn executed(
         &self,
         epoch: u64,
         key: &Key,
@@ -464,7 +468,7 @@ impl Home {
     }
 
     /// The state of a key: as text, the nodes with a copy, and the number of waiting requests.
-    pub(super) fn look(&self, key: &Key) -> (String, Vec<Name>, u32) {
+    pub(crate) fn look(&self, key: &Key) -> (String, Vec<Name>, u32) {
         let keys = self.shard(key).lock();
         let Some(entry) = keys.entries.get(key) else {
             return ("unused".to_owned(), Vec::new(), 0);
@@ -483,7 +487,7 @@ impl Home {
     }
 
     /// Number of entries in the directory.
-    pub(super) fn entries(&self) -> usize {
+    pub(crate) fn entries(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().entries.len()).sum()
     }
 }

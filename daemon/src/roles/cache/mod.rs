@@ -18,37 +18,15 @@
 //! - `journal`, `lost_writes`: lost changes, and the file of dirty keys;
 //! - `backing`: the backing store.
 
-mod abandoned;
-mod active_view;
-mod at_home;
+mod api;
 mod backing;
-mod evictions;
-mod fences;
+mod eviction;
 mod home;
-mod invalidate;
-mod journal;
-mod keys;
-mod lines;
-mod loads;
-mod lost_writes;
-mod members;
-mod merging;
-mod outbox;
-mod peer_requests;
-mod peers;
-mod remote_calls;
-mod removals;
-mod report;
-mod requests;
-mod revocation;
-mod revocation_batches;
-mod room;
-mod session_end;
-mod sessions;
-mod store_calls;
-mod table;
-mod to_homes;
-mod to_store;
+mod invalidation;
+mod local;
+mod membership;
+mod shared;
+mod transport;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -73,16 +51,16 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::active_view::ActiveView;
+pub(crate) use self::api::requests::TOGETHER;
+use self::api::requests::admit;
 pub use self::backing::{BackingState, BackingStore, RaftBacking, RedisBacking, noop};
 use self::home::Home;
-use self::journal::Journal;
-use self::members::{Members, ViewNotifier};
-pub use self::peers::Peers;
-use self::remote_calls::{Cache, Counters, Shared};
-pub(crate) use self::requests::TOGETHER;
-use self::requests::admit;
-use self::table::Table;
+use self::local::journal::Journal;
+use self::local::table::Table;
+use self::membership::active_view::ActiveView;
+use self::membership::members::{Members, ViewNotifier};
+use self::shared::{Cache, Counters, Shared};
+pub use self::transport::peers::Peers;
 use crate::cluster::forward::Forwarder;
 use crate::roles::leader::answer_by;
 use crate::task::spawn;
@@ -161,11 +139,11 @@ impl CacheRole {
             home: Home::new(&me, seed.rotate_left(17)),
             backing,
             peers,
-            write_queues: merging::WriteQueues::default(),
-            to_homes: outbox::Outbox::default(),
-            to_store: outbox::Outbox::default(),
-            to_holders: outbox::Outbox::default(),
-            partial_batches: at_home::PartialBatches::default(),
+            write_queues: api::merging::WriteQueues::default(),
+            to_homes: transport::outbox::Outbox::default(),
+            to_store: transport::outbox::Outbox::default(),
+            to_holders: transport::outbox::Outbox::default(),
+            partial_batches: home::batches::PartialBatches::default(),
             notifier,
             stop,
             store_mismatch,
@@ -175,14 +153,14 @@ impl CacheRole {
             heartbeat_failure: Mutex::default(),
             adopted: watch::Sender::new(0),
             opening: Mutex::default(),
-            fenced: fences::Fenced::default(),
+            fenced: home::fences::Fenced::default(),
             invalidations: Mutex::default(),
             journal,
-            removals: removals::Removals::default(),
-            abandoned: abandoned::Abandoned::default(),
-            room: room::Room::default(),
-            evictions: evictions::Evictions::default(),
-            watchers: loads::Watchers::default(),
+            removals: invalidation::removals::Removals::default(),
+            abandoned: api::abandoned::Abandoned::default(),
+            room: eviction::capacity::Room::default(),
+            evictions: eviction::at_home::Evictions::default(),
+            watchers: api::loads::Watchers::default(),
             counters: Counters::default(),
             me,
             config,

@@ -43,7 +43,7 @@ impl RaftBacking {
     ///
     /// # Errors
     /// `Unavailable`: nothing was done.
-    pub(in crate::roles::cache) async fn serve_batch(
+    pub(crate) async fn serve_batch(
         &self,
         requests: &[StoreRequest],
         until: Instant,

@@ -21,13 +21,13 @@ const ROUND_TRIP_MAX_MS: u64 = 50;
 
 /// An item that the backing store had at a known time.
 #[derive(Debug)]
-pub(in crate::roles::cache) struct RecentItem {
-    pub(in crate::roles::cache) item: Item<Value>,
-    pub(in crate::roles::cache) ttl_ms: Option<u64>,
+pub(crate) struct RecentItem {
+    pub(crate) item: Item<Value>,
+    pub(crate) ttl_ms: Option<u64>,
     /// When the request was sent. The time to live counts from then, so the item cannot outlive the
     /// stored value.
-    pub(in crate::roles::cache) sent: u64,
-    pub(in crate::roles::cache) received: u64,
+    pub(crate) sent: u64,
+    pub(crate) received: u64,
 }
 
 /// The recent items of one shard of the directory.
@@ -70,12 +70,7 @@ impl RecentItems {
 impl Home {
     /// Caches an item returned by the backing store. Call this before passing the reply to the
     /// directory, which drops the item again if the key may be written.
-    pub(in crate::roles::cache) fn cache_recent_item(
-        &self,
-        epoch: u64,
-        key: &Key,
-        recent: RecentItem,
-    ) {
+    pub(crate) fn cache_recent_item(&self, epoch: u64, key: &Key, recent: RecentItem) {
         let mut keys = self.shard(key).lock();
         if keys.epoch == epoch {
             keys.recent.insert(key, recent);
@@ -83,7 +78,7 @@ impl Home {
     }
 
     /// Handles a node's acknowledgement of a downgrade, and caches the item that came with it.
-    pub(in crate::roles::cache) fn acknowledge_downgrade(
+    pub(crate) fn acknowledge_downgrade(
         &self,
         epoch: u64,
         key: &Key,
@@ -106,12 +101,7 @@ impl Home {
     }
 
     /// Answers the directory's read of `key` from the recent items. Returns `None` on a miss.
-    pub(in crate::roles::cache) fn read_recent(
-        &self,
-        epoch: u64,
-        key: &Key,
-        now: u64,
-    ) -> Option<Vec<HomeWork>> {
+    pub(crate) fn read_recent(&self, epoch: u64, key: &Key, now: u64) -> Option<Vec<HomeWork>> {
         let (item, ttl_ms) = self.shard(key).lock().recent.get(key, now)?;
         let version = item.version;
         Some(self.read(epoch, key, Some((item, ttl_ms, version))))

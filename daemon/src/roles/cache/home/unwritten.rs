@@ -5,15 +5,11 @@ use dsync_core::cache::op::Key;
 use dsync_core::name::Name;
 
 use super::{Home, KeyEntry};
-use crate::roles::cache::lost_writes::UnwrittenKey;
+use crate::roles::cache::local::lost_writes::UnwrittenKey;
 
 impl Home {
     /// The keys that a node may change by itself in this session, or in any.
-    pub(in crate::roles::cache) fn unwritten(
-        &self,
-        node: &Name,
-        session: Option<Session>,
-    ) -> Vec<UnwrittenKey> {
+    pub(crate) fn unwritten(&self, node: &Name, session: Option<Session>) -> Vec<UnwrittenKey> {
         let mut all = Vec::new();
         for shard in &*self.shards {
             let keys = shard.lock();
@@ -28,7 +24,7 @@ impl Home {
 
     /// Remembers these keys for the members when the view ends, and returns those of nodes that are
     /// gone.
-    pub(in crate::roles::cache) fn view_ends<'a>(
+    pub(crate) fn view_ends<'a>(
         &self,
         gone: impl Iterator<Item = &'a Name>,
         there: impl Iterator<Item = &'a Name>,
@@ -57,7 +53,7 @@ impl Home {
     }
 
     /// A node uses the current view: its earlier changes are written, or known to be lost.
-    pub(in crate::roles::cache) fn acts(&self, node: &Name) {
+    pub(crate) fn acts(&self, node: &Name) {
         self.before.lock().remove(node);
     }
 }

@@ -9,7 +9,7 @@ use dsync_core::name::Name;
 
 /// What a home does in the backing store once no node has a copy of the key.
 #[derive(Debug, Clone)]
-pub(in crate::roles::cache) enum Task {
+pub(crate) enum Task {
     /// A change.
     Change(Merged),
     /// Evicts the key if it has this version.
@@ -18,15 +18,15 @@ pub(in crate::roles::cache) enum Task {
 
 /// Work for a key that is valid only in one epoch.
 #[derive(Debug)]
-pub(in crate::roles::cache) struct HomeWork {
-    pub(in crate::roles::cache) epoch: u64,
-    pub(in crate::roles::cache) key: Key,
-    pub(in crate::roles::cache) what: WorkKind,
+pub(crate) struct HomeWork {
+    pub(crate) epoch: u64,
+    pub(crate) key: Key,
+    pub(crate) what: WorkKind,
 }
 
 /// The kind of work.
 #[derive(Debug)]
-pub(in crate::roles::cache) enum WorkKind {
+pub(crate) enum WorkKind {
     /// Revoke the cache line of a node.
     Revoke { from: Name, revocation: Revocation },
     /// Fence off a session: the backing store must refuse its writes.
@@ -39,7 +39,7 @@ pub(in crate::roles::cache) enum WorkKind {
 
 /// The answer of the backing store to a change.
 #[derive(Debug)]
-pub(in crate::roles::cache) enum Executed {
+pub(crate) enum Executed {
     /// It was executed, now or earlier.
     Done(Outcome, u64),
     /// It was not executed.
@@ -51,7 +51,7 @@ pub(in crate::roles::cache) enum Executed {
 impl Executed {
     /// Converts the store's result of a write. Returns `None` if the result has no outcome, as when
     /// the writer was fenced off.
-    pub(in crate::roles::cache) fn from_result(done: &CommandResult) -> Option<Self> {
+    pub(crate) fn from_result(done: &CommandResult) -> Option<Self> {
         match done {
             CommandResult::Written { item, outcome, .. } => {
                 Some(Self::Done((*outcome)?, item.version))

@@ -1,0 +1,473 @@
+//! Reads and changes of single keys, retried until there is an answer.
+//!
+//! - If this node has no write access to a key, the key's home node executes the change, with one
+//!   message and one write. So a key that many nodes write does not move between them. With
+//!   write-back, the node gets write access first, and changes the key by itself.
+//! - If that access is revoked before it arrives, the home node executes the change: it serves all in turn.
+//! - If a read gets no cache line, because the home node is down or does not serve yet, and all
+//!   members use write-through, the read is answered from the backing store. It never returns "does
+//!   not exist" then, because a value that has expired there may still be readable at a node with
+//!   another clock.
+//! - A change with an unknown outcome is not repeated at another node, because the key may have
+//!   changed since.
+
+use std::time::Duration;
+
+use dsync::api::{Changed, GetResult, Source};
+use dsync::peer::{CacheAnswer, HomeCall};
+use dsync_core::cache::edit::EditKind;
+use dsync_core::cache::item::Item;
+use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
+use dsync_core::cache::merge::{Merged, can_merge};
+use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
+use dsync_core::cache::view::News;
+use dsync_core::error::CausedFault;
+use dsync_core::format::Rule;
+use dsync_core::{Code, Effect};
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::roles::cache::eviction::capacity::pins_full_error;
+use crate::roles::cache::invalidation::removals::is_removed;
+use crate::roles::cache::local::table::{KeyLine, ReadResult, WaiterReply, Waiting};
+use crate::roles::cache::shared::{Cache, count};
+use crate::roles::cache::transport::home_batches::VIEW_CHANGED;
+use crate::roles::leader::stopping;
+
+/// Pauses between attempts: the first and the longest one.
+const PAUSE: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// How long to wait for a cache line before reading the backing store.
+const LINE_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout of a read from the backing store.
+const PAST: Duration = Duration::from_millis(500);
+const CONTENDED: &str = "the key is contended by other nodes";
+
+/// The result of an attempt.
+#[derive(Debug, Clone)]
+pub(crate) enum Attempt<T> {
+    Done(T),
+    /// Nothing was done, for this reason.
+    Again(String),
+    /// Nothing was done, because other nodes take the key away as soon as this one gets it.
+    Contended,
+    /// It may have been done.
+    Unknown(String),
+}
+
+impl Cache {
+    /// Reads a key, if this node can do so alone.
+    pub(crate) fn hit(&self, key: &str) -> Option<GetResult> {
+        let (item, state, until) = self.hit_with(key, |item, line| {
+            (item.clone(), line.state(), line.kept().and_then(|(_, _, _, until)| until))
+        })?;
+        Some(self.got(item, from(state), until))
+    }
+
+    /// The same, for a caller that needs less.
+    pub(crate) fn hit_with<T>(
+        &self,
+        key: &str,
+        take: impl FnOnce(&Item<Value>, &KeyLine) -> T,
+    ) -> Option<T> {
+        let active = self.shared.active.read();
+        self.shared.table.hit(key, &active, self.now(), take)
+    }
+
+    /// Reads a key.
+    ///
+    /// # Errors
+    /// `Unavailable`: neither the current value nor a copy that is recent enough can be read.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn get(
+        &self,
+        key: &Key,
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<GetResult, CausedFault> {
+        // Check the removals both before and after the read, because a node without a lease only
+        // learns of them while the read is waiting.
+        let before = self.news();
+        loop {
+            let got = self.get_ignoring_removals(key, max_stale_ms, until).await?;
+            let is_covered =
+                |news: &News| is_removed(news, key.as_str(), got.value.as_ref(), got.version);
+            if matches!(got.from, Source::Stale(_))
+                || !(is_covered(&before) || is_covered(&self.news()))
+            {
+                return Ok(got);
+            }
+            self.delete_covered_value(key, got.version, until).await?;
+        }
+    }
+
+    /// Reads a key without checking whether a pending removal covers its value.
+    async fn get_ignoring_removals(
+        &self,
+        key: &Key,
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<GetResult, CausedFault> {
+        let (mut pause, mut first) = (PAUSE, true);
+        loop {
+            let found = self.with(false, |ctx| self.shared.table.read(key, ctx));
+            let why = match found {
+                ReadResult::Here { item, state, until } => {
+                    return Ok(self.got(item, from(state), until));
+                }
+                ReadResult::Waits(waiting) => match self.fetched(key, waiting, until).await {
+                    Attempt::Done(got) => return Ok(got),
+                    Attempt::Again(why) | Attempt::Unknown(why) => why,
+                    Attempt::Contended => CONTENDED.to_owned(),
+                },
+            };
+            if let Some(got) = self.past_all_lines(key, first, until).await {
+                return Ok(got);
+            }
+            first = false;
+            if let Some(got) = max_stale_ms.and_then(|most| self.stale(key, most)) {
+                return Ok(got);
+            }
+            if self.is_leaving() {
+                return Err(stopping());
+            }
+            if Instant::now() + pause >= until {
+                return Err(self.unavailable(&why));
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    fn got(&self, item: Item<Value>, from: Source, until: Option<u64>) -> GetResult {
+        let ttl_ms = until.map(|until| until.saturating_sub(self.now()));
+        GetResult { value: item.value, version: item.version, from, ttl_ms }
+    }
+
+    async fn fetched(&self, key: &Key, mut waiting: Waiting, until: Instant) -> Attempt<GetResult> {
+        let early = until.min(Instant::now() + LINE_TIMEOUT);
+        let mut reply = tokio::time::timeout_at(early, waiting.told()).await;
+        if reply.is_err() {
+            // The home node waits for a lease to expire, or does not answer. The backing store has
+            // the value.
+            if let Some(got) = self.past_all_lines(key, false, until).await {
+                return Attempt::Done(got);
+            }
+            reply = tokio::time::timeout_at(until, waiting.told()).await;
+        }
+        match reply {
+            Ok(WaiterReply::Read(item, until)) => {
+                Attempt::Done(self.got(item, Source::Fetched, until))
+            }
+            Ok(WaiterReply::Failed(why)) => self.failed(key, why).await,
+            Ok(WaiterReply::Changed(..)) => {
+                Attempt::Again("the cache line sent an unexpected reply".to_owned())
+            }
+            Err(_) => Attempt::Again("the key's home node did not answer in time".to_owned()),
+        }
+    }
+
+    async fn failed<T>(&self, key: &Key, why: WaitError) -> Attempt<T> {
+        match why {
+            WaitError::NoLease => {
+                let opened = Box::pin(self.open_session(key)).await;
+                Attempt::Again(
+                    opened.err().unwrap_or_else(|| "this node has just opened a lease".to_owned()),
+                )
+            }
+            WaitError::NoGrant => {
+                Attempt::Again("the key's home node did not grant access".to_owned())
+            }
+            WaitError::Contended => Attempt::Contended,
+            WaitError::Fenced => Attempt::Again("the backing store rejected the change".to_owned()),
+            WaitError::Unknown => {
+                Attempt::Unknown("the backing store did not confirm the change".to_owned())
+            }
+        }
+    }
+
+    /// The value in the backing store, if this node knows that every change is written there before
+    /// it is acknowledged.
+    async fn past_all_lines(&self, key: &Key, first: bool, until: Instant) -> Option<GetResult> {
+        let (may, covered) = {
+            let active = self.shared.active.read();
+            let now = self.now();
+            let may = now < active.until && active.view.writes_through() && !active.closing;
+            (may, active.session(key, now).is_some())
+        };
+        // With a session, a cache line can be requested. This is skipped only after an attempt.
+        if !may || (covered && first) {
+            return None;
+        }
+        let until = until.min(Instant::now() + PAST);
+        let sent = self.now();
+        let (item, ttl_ms, _) = self.read_memory(key, until).await.ok()?;
+        // The value may have expired in the backing store while a node still has it. Only the home
+        // node knows.
+        item.value.as_ref()?;
+        // The conditions must still hold when the answer arrives.
+        let active = self.shared.active.read();
+        if self.now() >= active.until || !active.view.writes_through() {
+            return None;
+        }
+        drop(active);
+        count(&self.shared.counters.past);
+        Some(self.got(item, Source::Memory, ttl_ms.map(|ttl| sent + ttl)))
+    }
+
+    /// Reads a copy that is recent enough.
+    pub(crate) fn stale(&self, key: &Key, most: u64) -> Option<GetResult> {
+        self.recent(key, most).inspect(|_| count(&self.shared.counters.stale))
+    }
+
+    /// A copy that is recent enough, without counting a read.
+    pub(crate) fn recent(&self, key: &Key, most: u64) -> Option<GetResult> {
+        let (item, session, until) = self.shared.table.kept(key)?;
+        let now = self.now();
+        if until.is_some_and(|until| now >= until) {
+            return None;
+        }
+        let age = self.shared.active.read().age(session, now).filter(|age| *age <= most)?;
+        Some(self.got(item, Source::Stale(age), until))
+    }
+
+    /// Changes a key: here, if this node has write access, or else at its home node.
+    ///
+    /// # Errors
+    /// `Unavailable`, with effect `Unknown` if the change may have been executed. `LimitReached`: no
+    /// eviction can make room for it.
+    ///
+    /// # Cancel safety
+    /// The change may still be executed.
+    pub(crate) fn change(
+        &self,
+        key: &Key,
+        op: Op,
+        until: Instant,
+    ) -> impl Future<Output = Result<Changed, CausedFault>> {
+        self.change_while(key, op, until, &|| true)
+    }
+
+    /// Like [`Self::change`], but starts no further attempt once `is_wanted` returns false.
+    pub(crate) async fn change_while(
+        &self,
+        key: &Key,
+        op: Op,
+        until: Instant,
+        is_wanted: &(dyn Fn() -> bool + Sync),
+    ) -> Result<Changed, CausedFault> {
+        if let Action::Edit(edit) = &op.action
+            && let EditKind::Fill { ticket: 0, .. } = edit.kind
+        {
+            let full =
+                CausedFault::new(Code::LimitReached, "the cache was full when the load began");
+            return Err(CausedFault { retryable: true, ..full }.hint("see `dsctl cache policy`"));
+        }
+        count(&self.shared.counters.writes);
+        self.will_write(key, &op);
+        let (mut pause, mut is_contended) = (PAUSE, false);
+        loop {
+            if !is_wanted() {
+                return Err(self.unavailable("the change was cancelled"));
+            }
+            let attempt = if is_contended {
+                Box::pin(self.change_at_home(key, op.clone().into(), until)).await
+            } else if can_merge(&op.action) && self.is_merging_enabled() {
+                self.attempt_merged(key, &op, until).await
+            } else {
+                self.attempt(key, op.clone().into(), until).await
+            };
+            let why = match attempt {
+                Attempt::Done(Changed { outcome: Outcome::NoRoom(bytes), .. }) => {
+                    self.wait_for_room(bytes, until).await?;
+                    if Instant::now() + PAUSE_MAX < until {
+                        continue;
+                    }
+                    "the cache is full, and other writes used the space freed by eviction"
+                        .to_owned()
+                }
+                Attempt::Done(Changed { outcome: Outcome::PinsFull, .. }) => {
+                    return Err(pins_full_error());
+                }
+                Attempt::Done(Changed { outcome: Outcome::BeingRemoved, version }) => {
+                    self.delete_covered_value(key, version, until).await?;
+                    continue;
+                }
+                Attempt::Done(changed) => {
+                    self.shared.abandoned.observe_version(changed.version);
+                    self.count_if_unpinned(key, &op, changed.outcome);
+                    return Ok(changed);
+                }
+                Attempt::Contended if Instant::now() + PAUSE_MAX < until => {
+                    is_contended = true;
+                    continue;
+                }
+                Attempt::Contended => CONTENDED.to_owned(),
+                Attempt::Again(why) => why,
+                Attempt::Unknown(why) => return Err(unknown(key, &why)),
+            };
+            if self.is_leaving() {
+                return Err(stopping());
+            }
+            if Instant::now() + pause >= until {
+                return Err(self.unavailable(&why));
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Returns whether concurrent changes of a key may be merged. With write-back they are not,
+    /// because the node can apply single changes locally but must send merged ones to the store.
+    fn is_merging_enabled(&self) -> bool {
+        let shared = &*self.shared;
+        shared.config.write == WritePolicy::Through
+            && shared.backing.format().has(Rule::MergedWrites)
+    }
+
+    /// Makes one attempt at a change, either through this node's cache line or at the key's home.
+    pub(crate) fn attempt<'a>(
+        &'a self,
+        key: &'a Key,
+        change: Merged,
+        until: Instant,
+    ) -> BoxFuture<'a, Attempt<Changed>> {
+        let has = self.with(false, |ctx| (self.shared.table.right(key, ctx), Vec::new())).is_some();
+        if has || self.shared.config.write == WritePolicy::Back {
+            Box::pin(self.change_here(key, change, until))
+        } else {
+            Box::pin(self.change_at_home(key, change, until))
+        }
+    }
+
+    async fn change_here(&self, key: &Key, op: Merged, until: Instant) -> Attempt<Changed> {
+        let table = &self.shared.table;
+        let mut waiting = self.with(false, |ctx| table.change(key, op, ctx));
+        match tokio::time::timeout_at(until, waiting.told()).await {
+            Ok(WaiterReply::Changed(outcome, version)) => {
+                Attempt::Done(Changed { outcome, version })
+            }
+            Ok(WaiterReply::Failed(why)) => self.failed(key, why).await,
+            Ok(WaiterReply::Read(..)) => {
+                Attempt::Unknown("the cache line sent an unexpected reply".to_owned())
+            }
+            Err(_) => match (waiting.give_up(), waiting.told_by_now()) {
+                (_, Some(WaiterReply::Changed(outcome, version))) => {
+                    Attempt::Done(Changed { outcome, version })
+                }
+                (true, _) => {
+                    Attempt::Again("write access to the key was not granted in time".to_owned())
+                }
+                (false, _) => {
+                    Attempt::Unknown("the backing store did not answer in time".to_owned())
+                }
+            },
+        }
+    }
+
+    async fn change_at_home(&self, key: &Key, change: Merged, until: Instant) -> Attempt<Changed> {
+        let shared = &*self.shared;
+        let Some((home, epoch)) = self.home_of(key) else {
+            return Attempt::Again("this node does not know the other cache nodes yet".to_owned());
+        };
+        let answer = if home == shared.me {
+            let executing =
+                self.answer_one(&home.node, epoch, HomeCall::Execute(key.clone(), change));
+            let late = Ok(CacheAnswer::Unknown);
+            tokio::time::timeout_at(until, executing).await.map_or(late, Ok)
+        } else {
+            // Nothing is sent before there is a connection, so the change cannot have been executed
+            // yet.
+            tokio::select! {
+                biased;
+                reached = shared.peers.reach(&home.address, until) => {
+                    if let Err(fault) = reached {
+                        return Attempt::Again(fault.message);
+                    }
+                }
+                () = self.epoch_over(epoch) => {
+                    return Attempt::Again(VIEW_CHANGED.to_owned());
+                }
+            }
+            let told = self.send_change(epoch, key.clone(), change, until);
+            let Ok(Ok(answer)) = tokio::time::timeout_at(until, told).await else {
+                return Attempt::Unknown(format!(
+                    "the key's home node {} did not answer",
+                    home.node
+                ));
+            };
+            answer
+        };
+        match answer {
+            Ok(CacheAnswer::Executed { outcome, version }) => {
+                Attempt::Done(Changed { outcome, version })
+            }
+            Ok(CacheAnswer::View(view)) => {
+                shared.notifier.view(view);
+                Attempt::Again(VIEW_CHANGED.to_owned())
+            }
+            Ok(CacheAnswer::NotNow(why)) => Attempt::Again(why),
+            Ok(CacheAnswer::Unknown) => Attempt::Unknown(format!(
+                "the key's home node {} timed out waiting for {} or for a node with a copy",
+                home.node,
+                shared.backing.name()
+            )),
+            Ok(_) => Attempt::Unknown(format!("{} sent an unexpected reply", home.node)),
+            Err(fault) if fault.effect == Effect::None => Attempt::Again(fault.message),
+            Err(fault) => Attempt::Unknown(format!(
+                "the key's home node {} did not answer: {fault}",
+                home.node
+            )),
+        }
+    }
+
+    /// Whether the node stops: from then on it serves only what it still has.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.shared.active.read().leaving
+    }
+
+    /// The error if there is no answer now.
+    pub(crate) fn unavailable(&self, why: &str) -> CausedFault {
+        let mut cause = self.shared.backing.failure();
+        let text = if self.now() < self.shared.active.read().until {
+            why.to_owned()
+        } else {
+            cause = cause.or_else(|| self.shared.heartbeat_failure.lock().clone());
+            let problem = self.shared.problem.lock().clone().map(|problem| problem.what.message);
+            let name = self.shared.backing.name();
+            let problem = problem.unwrap_or_else(|| format!("{name} does not answer this node"));
+            format!("{why}; this node has no lease: {problem}")
+        };
+        CausedFault { cause, ..CausedFault::unavailable(text) }.hint(
+            "`dsctl cache view` shows the cache nodes; reads with --max-stale accept an \
+                 older copy",
+        )
+    }
+}
+
+fn unknown(key: &Key, why: &str) -> CausedFault {
+    CausedFault {
+        code: Code::Unavailable,
+        retryable: false,
+        ..CausedFault::unknown(format!("{key}: {why}; the change may have taken effect"))
+    }
+    .hint(
+        "read the key to check whether it changed; if nobody else changes it, you can also repeat \
+         the request with the same request id",
+    )
+}
+
+fn from(state: LineState) -> Source {
+    match state {
+        LineState::E => Source::Exclusive,
+        LineState::M | LineState::Mf => Source::Modified,
+        LineState::I
+        | LineState::S
+        | LineState::IsD
+        | LineState::ImD
+        | LineState::SmD
+        | LineState::Ew => Source::Shared,
+    }
+}

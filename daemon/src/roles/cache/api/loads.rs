@@ -1,0 +1,152 @@
+//! Get-or-load: waits for the loader of a key, or makes the caller the loader. The backing store knows who that is
+//! ([`dsync_core::cache::marks`]), so a load outlives any node.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dsync::api::{GetResult, LoadTurn, Source};
+use dsync_core::Code;
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
+use dsync_core::cache::op::Key;
+use dsync_core::error::CausedFault;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::roles::cache::invalidation::removals::is_removed;
+use crate::roles::cache::shared::{Cache, count, unexpected};
+use crate::roles::leader::stopping;
+
+/// Pauses between two looks at a load: the first and the longest one.
+const PAUSE: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// For each key that requests wait for at this node: which of them looks at the backing store.
+#[derive(Debug, Default)]
+pub(crate) struct Watchers(Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>);
+
+/// A place among those who wait for a key.
+struct Watcher<'a> {
+    all: &'a Watchers,
+    key: &'a Key,
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Watchers {
+    fn join<'a>(&'a self, key: &'a Key) -> Watcher<'a> {
+        let mut all = self.0.lock();
+        let turn = all.get(key).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(key.clone(), Arc::downgrade(&turn));
+        Watcher { all: self, key, turn }
+    }
+}
+
+impl Drop for Watcher<'_> {
+    fn drop(&mut self) {
+        let mut all = self.all.0.lock();
+        // Counted down under the lock, so that of two who leave together one is the last.
+        drop(std::mem::take(&mut self.turn));
+        if all.get(self.key).is_some_and(|turn| turn.strong_count() == 0) {
+            all.remove(self.key);
+        }
+    }
+}
+
+/// A request to load a key.
+#[derive(Debug)]
+pub(crate) struct LoadRequest {
+    pub(crate) id: u128,
+    pub(crate) key: Key,
+    pub(crate) lease_ms: u64,
+    pub(crate) stale_ms: u64,
+    /// Until when it waits for another loader.
+    pub(crate) waits_until: Instant,
+}
+
+impl Cache {
+    /// The value of a key, or the caller's turn to load it.
+    ///
+    /// # Errors
+    /// `Unavailable`; the request can be repeated.
+    pub(crate) async fn load(
+        &self,
+        load: &LoadRequest,
+        until: Instant,
+    ) -> Result<LoadTurn, CausedFault> {
+        if let Some(turn) = self.try_load(load, until).await? {
+            return Ok(turn);
+        }
+        let watcher = self.shared.watchers.join(&load.key);
+        let Ok(_turn) = tokio::time::timeout_at(load.waits_until, watcher.turn.lock()).await else {
+            return Ok(LoadTurn::Busy);
+        };
+        let mut pause = PAUSE;
+        while Instant::now() < load.waits_until {
+            if self.is_leaving() {
+                return Err(stopping());
+            }
+            if let Some(turn) = self.try_load(load, until).await? {
+                return Ok(turn);
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+        Ok(LoadTurn::Busy)
+    }
+
+    /// `None`: another caller loads.
+    async fn try_load(
+        &self,
+        load: &LoadRequest,
+        until: Instant,
+    ) -> Result<Option<LoadTurn>, CausedFault> {
+        let LoadRequest { id, key, lease_ms, stale_ms, .. } = load;
+        let mut has_lost = false;
+        loop {
+            let got = self.get(key, None, until).await?;
+            if got.value.is_some() {
+                return Ok(Some(LoadTurn::Value(got)));
+            }
+            let news = self.news();
+            let loading = self.look(Query::Loading(key.clone()), until).await?;
+            let QueryResult::Loading { is_claimed, expired } = loading else {
+                return Err(unexpected());
+            };
+            if is_claimed {
+                let expired = expired.filter(|(item, age)| {
+                    *stale_ms > 0
+                        && age <= stale_ms
+                        && !is_removed(&news, key.as_str(), item.value.as_ref(), item.version)
+                });
+                return Ok(expired.map(|(item, age)| {
+                    count(&self.shared.counters.stale);
+                    let (value, version, from) = (item.value, item.version, Source::Stale(age));
+                    LoadTurn::Value(GetResult { value, version, from, ttl_ms: None })
+                }));
+            }
+            if has_lost {
+                // The store still has a value that has expired by the clock of this node.
+                tokio::time::sleep(PAUSE).await;
+            }
+            let claim = Command::Claim { key: key.clone(), id: *id, lease_ms: *lease_ms };
+            match self.run(claim, until).await? {
+                CommandResult::Claimed(ticket) => return Ok(Some(LoadTurn::Yours(ticket))),
+                CommandResult::Is(_) => has_lost = true,
+                CommandResult::NoRoom(bytes) => match self.wait_for_room(bytes, until).await {
+                    Err(fault) if fault.code == Code::LimitReached => break,
+                    made => made?,
+                },
+                CommandResult::Full { .. } => break,
+                CommandResult::Fenced => return Err(self.unavailable("the cache view is changing")),
+                CommandResult::Written { .. } | CommandResult::Evicted(_) => {
+                    return Err(unexpected());
+                }
+            }
+            if Instant::now() >= until {
+                return Err(self.unavailable("the load could not be claimed in time"));
+            }
+        }
+        // A full cache must not keep its users from their data.
+        Ok(Some(LoadTurn::Yours(0)))
+    }
+}

@@ -1,0 +1,232 @@
+//! Information for people: a key at its home node and all others, statistics, the view.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dsync::api::{
+    CacheReply, CacheRequest, CacheStats, Inspected, KeyRequest, LineView, RequestHeader,
+    ViewMember, ViewReport,
+};
+use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::cache::command::{Query, QueryResult, Size, StoreReply, StoreRequest};
+use dsync_core::cache::line_events::LineState;
+use dsync_core::cache::op::{Key, Tag};
+use dsync_core::cache::store::Policy;
+use dsync_core::cache::view::{Member, partition_of};
+use dsync_core::error::CausedFault;
+use dsync_core::name::Name;
+use tokio::time::Instant;
+
+use crate::roles::cache::CacheRole;
+use crate::roles::cache::local::table::TableStats;
+use crate::task::join_few;
+use crate::telemetry::{CacheCounters as Now, CacheMetrics};
+
+/// Maximum time for one node to answer.
+const NODE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+impl CacheRole {
+    /// The state of a key at all nodes.
+    ///
+    /// # Errors
+    /// The backing store does not answer, so it is unknown whether the key exists.
+    pub(crate) async fn inspect(
+        &self,
+        key: &Key,
+        until: Instant,
+    ) -> Result<Inspected, CausedFault> {
+        let shared = &*self.cache.shared;
+        let (home, epoch, members) = {
+            let active = shared.active.read();
+            let home = active.home(key).map(|(_, member)| member.clone());
+            (home, active.view.epoch, active.view.members.clone())
+        };
+        let by = until.min(Instant::now() + NODE_TIMEOUT);
+        let lines = members.iter().map(|member| self.line_of(member, key, by));
+        let (directory, backing, lines) = tokio::join!(
+            self.directory_of(home.as_ref(), key, by),
+            self.cache.read_memory(key, by),
+            join_few(lines)
+        );
+        let (directory, holders, waiting) = directory;
+        let (item, ttl_ms, _) = backing?;
+        let held = item.value.map(|value| (item.version, value));
+        let bytes = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
+        Ok(Inspected {
+            partition: partition_of(key),
+            epoch,
+            home: home.map(|member| member.node.to_string()),
+            directory,
+            holders: holders.iter().map(Name::to_string).collect(),
+            waiting,
+            memory: held.as_ref().map(|(version, v)| (*version, bytes(v.bytes.as_slice().len()))),
+            ttl_ms,
+            tags: held.iter().flat_map(|(_, v)| v.tags.iter().map(Tag::to_string)).collect(),
+            lines,
+        })
+    }
+
+    async fn directory_of(
+        &self,
+        home: Option<&Member>,
+        key: &Key,
+        until: Instant,
+    ) -> (String, Vec<Name>, u32) {
+        let shared = &*self.cache.shared;
+        let unknown = || ("unknown".to_owned(), Vec::new(), 0);
+        let Some(home) = home else { return unknown() };
+        if *home == shared.me {
+            return shared.home.look(key);
+        }
+        let call = CacheCall::Directory { key: key.clone() };
+        match shared.peers.call(&home.address, home.incarnation, call, until).await {
+            Ok(CacheAnswer::Directory(words, holders, waiting)) => (words, holders, waiting),
+            Ok(_) | Err(_) => unknown(),
+        }
+    }
+
+    async fn line_of(
+        &self,
+        member: &Member,
+        key: &Key,
+        until: Instant,
+    ) -> (String, Result<LineView, String>) {
+        let node = member.node.to_string();
+        if *member == self.cache.shared.me {
+            return (node, Ok(self.line(key)));
+        }
+        let head =
+            RequestHeader { request_id: rand::random(), hops: 0, target: Some(node.clone()) };
+        let request = CacheRequest::Key(KeyRequest::Line { key: key.clone() });
+        let line =
+            match self.forwarder.forward_request(&member.address, &head, request, until).await {
+                Ok(answer) => match answer.result {
+                    Ok(CacheReply::Line(line)) => Ok(line),
+                    Ok(_) => Err("the node sent an unexpected reply".to_owned()),
+                    Err(fault) => Err(fault.message),
+                },
+                Err(fault) => Err(fault.message),
+            };
+        (node, line)
+    }
+
+    /// The cache line of a key at this node.
+    pub(crate) fn line(&self, key: &Key) -> LineView {
+        let shared = &*self.cache.shared;
+        let (state, version) = shared.table.look(key);
+        let lease_ms = shared.active.read().lease_left(key, self.cache.now());
+        let held = shared.table.kept(key);
+        let now = self.cache.now();
+        let session = shared.active.read().session(key, now);
+        let lapsed = held.is_some_and(|(_, of, until)| {
+            session != Some(of) || until.is_some_and(|until| now >= until)
+        });
+        let lease_ms = lease_ms.filter(|_| version.is_some() && !lapsed);
+        LineView { state: state.as_str().to_owned(), version, lease_ms, lapsed }
+    }
+
+    /// The nodes that form the cache.
+    pub(crate) fn view(&self) -> ViewReport {
+        let shared = &*self.cache.shared;
+        let now = self.cache.now();
+        // This is the order in which all tasks take these locks.
+        let standing = self.members.standing.lock();
+        let active = shared.active.read();
+        let member = |(number, member): (usize, &Member)| ViewMember {
+            node: member.node.to_string(),
+            address: member.address.clone(),
+            incarnation: member.incarnation,
+            partitions: u32::try_from(active.homes.count(number)).unwrap_or(0),
+            live: standing.is_live(&member.node, now),
+        };
+        ViewReport {
+            epoch: active.view.epoch,
+            members: active.view.members.iter().enumerate().map(member).collect(),
+            silent: active.view.excluded().map(|member| member.node.to_string()).collect(),
+            store: shared.backing.store().as_str().to_owned(),
+            serving: active.serving && now < active.until,
+            lease_ms: (now < active.until).then(|| active.until - now),
+        }
+    }
+
+    /// Statistics, including those of the backing store.
+    pub(crate) async fn stats(&self, until: Instant) -> CacheStats {
+        let mut stats = self.figures(&self.cache.shared.table.figures());
+        let by = until.min(Instant::now() + NODE_TIMEOUT);
+        let size = self.cache.ask_memory(&StoreRequest::Look(Query::Size), by).await;
+        stats.memory = match size {
+            Ok(StoreReply::Found(QueryResult::Size(size))) => Some(size),
+            Ok(_) | Err(_) => None::<Size>,
+        };
+        stats
+    }
+
+    /// Updates the metrics.
+    pub fn show(&self, metrics: &CacheMetrics) {
+        let shared = &*self.cache.shared;
+        let figures = shared.table.figures();
+        let states: Vec<_> = LineState::ALL.into_iter().zip(figures.states).collect();
+        let transitions: Vec<_> = LineState::ALL
+            .into_iter()
+            .zip(figures.transitions)
+            .flat_map(|(from, row)| {
+                LineState::ALL.into_iter().zip(row).map(move |(to, n)| (from, to, n))
+            })
+            .filter(|(_, _, count)| *count > 0)
+            .collect();
+        let (epoch, serving) = {
+            let active = shared.active.read();
+            (active.view.epoch, active.serving && self.cache.now() < active.until)
+        };
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        metrics.show(&Now {
+            stats: self.figures(&figures),
+            states,
+            transitions,
+            epoch,
+            serving,
+            past: read(&shared.counters.past),
+            asked: read(&shared.counters.asked),
+            unpinned: read(&shared.counters.unpinned),
+            calls: shared.peers.calls(),
+            usage: self.cache.last_usage(),
+        });
+    }
+
+    /// Statistics of this node only.
+    fn figures(&self, figures: &TableStats) -> CacheStats {
+        let shared = &*self.cache.shared;
+        let active = shared.active.read();
+        let me = active.view.members.iter().position(|member| *member == shared.me);
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let counters = &shared.counters;
+        let states = LineState::ALL.into_iter().zip(figures.states);
+        let partitions = me.map_or(0, |number| active.homes.count(number));
+        CacheStats {
+            node: shared.me.node.to_string(),
+            states: states.map(|(s, n)| (s.as_str().to_owned(), n)).collect(),
+            entries: figures.entries,
+            bytes: figures.bytes,
+            bytes_max: shared.config.bytes,
+            entries_max: shared.config.entries,
+            policy: match shared.config.policy {
+                Policy::Lru => "lru".to_owned(),
+                Policy::TinyLfu => "tinylfu".to_owned(),
+            },
+            hits: figures.counters.hits,
+            misses: figures.counters.misses,
+            stale: read(&counters.stale),
+            writes: read(&counters.writes),
+            executed: read(&counters.executed),
+            evictions: figures.counters.evictions,
+            rejections: figures.counters.rejections,
+            revoked: read(&counters.revoked),
+            directory: u64::try_from(shared.home.entries()).unwrap_or(0),
+            partitions: u32::try_from(partitions).unwrap_or(0),
+            dirty: figures.dirty,
+            lost: read(&counters.lost),
+            memory: None,
+            store: shared.backing.store().as_str().to_owned(),
+        }
+    }
+}

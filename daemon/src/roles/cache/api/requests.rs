@@ -1,0 +1,392 @@
+//! Answers the requests of clients at this node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dsync::api::{
+    CacheReply, CacheRequest, Changed, GetResult, KEYS_MAX, KeyRequest, RequestHeader,
+    ServiceRequest as _,
+};
+use dsync_core::Code;
+use dsync_core::cache::command::{
+    Command, CommandResult, KeyView, PAGE_MAX, Query, QueryResult, Selector,
+};
+use dsync_core::cache::eviction::Policy;
+use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
+use dsync_core::cache::op::{Action, Key, Op, check_stored};
+use dsync_core::cache::removal::{Scope, covers};
+use dsync_core::error::CausedFault;
+use dsync_core::format::{Format, Rule};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::Instant;
+
+use super::loads::LoadRequest;
+use crate::roles::cache::shared::{Cache, unexpected};
+use crate::roles::cache::{CacheRole, may_ask_another};
+use crate::roles::leader::stopping;
+
+/// Maximum size of the values in one reply, so that it fits into a frame.
+const REPLY_BYTES: usize = 900 * 1024;
+/// Size of the other data for each value.
+const VALUE_OVERHEAD: usize = 64;
+/// Maximum number of keys that are read or changed in parallel.
+pub(crate) const TOGETHER: usize = 64;
+/// The same at the beginning of a request for many keys: their values may be large.
+const TOGETHER_FIRST: usize = 4;
+/// A request stops waiting for a loader so long before its time is over.
+const LAST_LOOK: Duration = Duration::from_millis(500);
+/// Maximum total size of the prefixes in one flush. It is small because every heartbeat reply
+/// includes the prefixes of all pending removals.
+const PREFIXES_BYTES: usize = 4 * 1024;
+
+impl CacheRole {
+    /// Answers a request that was [widened](CacheRequest::widened).
+    pub(crate) async fn here(
+        &self,
+        head: &RequestHeader,
+        request: CacheRequest,
+        until: Instant,
+    ) -> Result<CacheReply, CausedFault> {
+        let format = if let CacheRequest::Key(request) = &request {
+            request.store_format()
+        } else {
+            request.spec().since
+        };
+        if format > Format::FIRST {
+            self.cache.require_format(format, until).await?;
+        }
+        match request {
+            CacheRequest::Key(request) => self.about_keys(head.request_id, request, until).await,
+            CacheRequest::Invalidate { of } => {
+                self.invalidate_once(head.request_id, of, until).await.map(CacheReply::Invalidated)
+            }
+            CacheRequest::Keys { of, after, limit } => {
+                self.short_keys(of, after.map(Into::into), limit, until).await
+            }
+            CacheRequest::Stats => {
+                Ok(CacheReply::Stats(Box::new(Box::pin(self.stats(until)).await)))
+            }
+            CacheRequest::Lost { from } => {
+                let from = usize::try_from(from).unwrap_or(usize::MAX);
+                let (items, more) = self.cache.shared.journal.page(from, REPLY_BYTES / 2);
+                Ok(CacheReply::Lost { items, more })
+            }
+            CacheRequest::View => Ok(CacheReply::View(self.view())),
+            CacheRequest::Usage => self.cache.usage(until).await.map(CacheReply::Usage),
+            CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
+            CacheRequest::Get { .. }
+            | CacheRequest::Do { .. }
+            | CacheRequest::Inspect { .. }
+            | CacheRequest::Line { .. } => Err(CausedFault::new(
+                Code::Internal,
+                "the cache request was not converted to its long-key form",
+            )),
+        }
+    }
+
+    async fn about_keys(
+        &self,
+        id: u128,
+        request: KeyRequest,
+        until: Instant,
+    ) -> Result<CacheReply, CausedFault> {
+        let command = match request {
+            KeyRequest::Get { keys, max_stale_ms } => {
+                return self.read(&keys, max_stale_ms, until).await;
+            }
+            KeyRequest::Do { changes } => {
+                let made = self.change(id, changes, until).await;
+                if self.cache.is_leaving()
+                    && made.iter().all(|one| may_ask_another(one.as_ref().err()))
+                {
+                    // As a whole, it can be repeated at another node.
+                    return Err(stopping());
+                }
+                let made = made.into_iter().map(|one| one.map_err(Into::into));
+                return Ok(CacheReply::Done(made.collect()));
+            }
+            KeyRequest::Inspect { key } => {
+                return Box::pin(self.inspect(&key, until)).await.map(CacheReply::Inspected);
+            }
+            KeyRequest::Line { key } => return Ok(CacheReply::Line(self.line(&key))),
+            KeyRequest::Keys { of, after, limit } => {
+                let (items, more) =
+                    self.visible_page(&of, after, limit.clamp(1, PAGE_MAX), until).await?;
+                return Ok(CacheReply::LongKeys { items, more });
+            }
+            KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
+                let left = until.saturating_duration_since(Instant::now());
+                let wait = Duration::from_millis(wait_ms).min(left.saturating_sub(LAST_LOOK));
+                let load =
+                    LoadRequest { id, key, lease_ms, stale_ms, waits_until: Instant::now() + wait };
+                return Box::pin(self.cache.load(&load, until)).await.map(CacheReply::Load);
+            }
+            KeyRequest::RenewLoad { key, ticket, lease_ms } => {
+                Command::RenewLoad { key, ticket, lease_ms }
+            }
+            KeyRequest::InvalidateExcept { prefix } => {
+                let flushing = self.flush(Scope::new(Vec::new(), Some(prefix)), false, until);
+                return Box::pin(flushing).await.map(CacheReply::Invalidated);
+            }
+            KeyRequest::Flush { prefixes, outside, is_async } => {
+                let scope =
+                    Scope::new(prefixes.into_iter().map(Selector::Prefix).collect(), outside);
+                return Box::pin(self.flush(scope, is_async, until))
+                    .await
+                    .map(CacheReply::Invalidated);
+            }
+            KeyRequest::ClearFence { key } => Command::ClearFence(key),
+        };
+        Ok(CacheReply::Found(self.cache.run(command, until).await? == CommandResult::Is(true)))
+    }
+
+    async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, CausedFault> {
+        self.cache.run(Command::SetPolicy { policy, if_none: false }, until).await?;
+        tracing::info!(policy = policy.as_str(), "the policy of the cache was set");
+        self.cache.usage(until).await.map(CacheReply::Usage)
+    }
+
+    async fn read(
+        &self,
+        keys: &[Key],
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<CacheReply, CausedFault> {
+        if let [only] = keys {
+            return Ok(CacheReply::Read(vec![self.cache.get(only, max_stale_ms, until).await?]));
+        }
+        Box::pin(self.read_many(keys, max_stale_ms, until)).await
+    }
+
+    async fn read_many(
+        &self,
+        keys: &[Key],
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<CacheReply, CausedFault> {
+        let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
+        // Values beyond the reply's size limit are fetched for nothing: start with few, and add
+        // more while they fit.
+        let (mut rest, mut some) = (keys, TOGETHER_FIRST);
+        while !rest.is_empty() {
+            let (now, later) = rest.split_at(some.min(rest.len()));
+            let read = self.read_some(now, room, max_stale_ms, until).await?;
+            let is_full = read.len() < now.len();
+            room -= read.iter().map(size).sum::<usize>();
+            all.extend(read);
+            // The reply always has at least one value, and the client requests the remaining keys.
+            if is_full {
+                break;
+            }
+            (rest, some) = (later, (some * 2).min(TOGETHER));
+        }
+        Ok(CacheReply::Read(all))
+    }
+
+    /// Reads `keys` concurrently, and returns the leading results that fit into `max_bytes`. The
+    /// other results are dropped as they arrive.
+    async fn read_some(
+        &self,
+        keys: &[Key],
+        max_bytes: usize,
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<Vec<GetResult>, CausedFault> {
+        let mut read: Vec<Option<GetResult>> =
+            keys.iter().map(|key| self.cache.hit(key.as_str())).collect();
+        let missing = keys.iter().zip(&read).enumerate().filter(|(_, (_, got))| got.is_none());
+        let fetches = missing.map(|(place, (key, _))| {
+            let (cache, key) = (self.cache.clone(), key.clone());
+            async move { (place, cache.get(&key, max_stale_ms, until).await) }
+        });
+        let mut fetches: FuturesUnordered<_> = fetches.collect();
+        let mut bytes: usize = read.iter().flatten().map(size).sum();
+        loop {
+            while bytes > max_bytes {
+                bytes -= read.pop().flatten().as_ref().map_or(0, size);
+            }
+            if read.iter().all(Option::is_some) {
+                return Ok(read.into_iter().flatten().collect());
+            }
+            let (place, got) = fetches.next().await.ok_or_else(unexpected)?;
+            if let Some(place) = read.get_mut(place) {
+                bytes += size(place.insert(got?));
+            }
+        }
+    }
+
+    /// Executes the changes of one key in order, and those of different keys in parallel.
+    async fn change(
+        &self,
+        request: u128,
+        changes: Vec<(Key, Action)>,
+        until: Instant,
+    ) -> Vec<Result<Changed, CausedFault>> {
+        // Nodes of the first format do not derive ids, and may get a repetition with this one.
+        let named = self.cache.shared.backing.format().has(Rule::DerivedWriteIds);
+        let op = |request, action| {
+            if named { Op::named(request, action) } else { Op { request, action } }
+        };
+        // Fast path: most requests change a single key, so there is nothing to run concurrently.
+        let changes = match <[_; 1]>::try_from(changes) {
+            Ok([(key, action)]) => {
+                return vec![self.cache.accept(key, op(request, action)).run(until).await];
+            }
+            Err(several) => several,
+        };
+        let mut of_keys: BTreeMap<Key, Vec<_>> = BTreeMap::new();
+        for ((key, action), place) in changes.into_iter().zip(0..) {
+            let accepted = self.cache.accept(key.clone(), op(request.wrapping_add(place), action));
+            of_keys.entry(key).or_default().push((place, accepted));
+        }
+        let mut made = Vec::with_capacity(of_keys.len());
+        for changes in of_keys.into_values() {
+            made.push(async move {
+                let mut made = Vec::with_capacity(changes.len());
+                for (place, accepted) in changes {
+                    made.push((place, Box::pin(accepted.run(until)).await));
+                }
+                made
+            });
+        }
+        let made = futures::stream::iter(made).buffer_unordered(TOGETHER);
+        let mut made: Vec<_> = made.collect::<Vec<_>>().await.into_iter().flatten().collect();
+        made.sort_unstable_by_key(|(place, _)| *place);
+        made.into_iter().map(|(_, changed)| changed).collect()
+    }
+
+    /// A page for clients that cannot read long keys. It is not empty if more follow: they could not go on.
+    async fn short_keys(
+        &self,
+        of: Selector,
+        mut after: Option<Key>,
+        limit: u32,
+        until: Instant,
+    ) -> Result<CacheReply, CausedFault> {
+        let most = limit.clamp(1, PAGE_MAX);
+        let mut limit = most;
+        loop {
+            let (page, more) = self.visible_page(&of, after, limit, until).await?;
+            after = page.last().map(|view| view.key.clone());
+            let short = page.into_iter().filter_map(|view| view.convert(|key| key.as_name()));
+            let mut items: Vec<_> = short.collect();
+            if !items.is_empty() || !more || after.is_none() {
+                let most = usize::try_from(most).unwrap_or(usize::MAX);
+                let more = more || items.len() > most;
+                items.truncate(most);
+                return Ok(CacheReply::Keys { items, more });
+            }
+            limit = PAGE_MAX;
+        }
+    }
+
+    /// Returns a page of keys, excluding those that are being removed, and whether more follow.
+    /// Only the last page can be empty.
+    async fn visible_page(
+        &self,
+        of: &Selector,
+        mut after: Option<Key>,
+        most: u32,
+        until: Instant,
+    ) -> Result<(Vec<KeyView>, bool), CausedFault> {
+        let (news, mut limit) = (self.cache.news(), most);
+        loop {
+            let (mut page, more) =
+                self.cache.page(Query::Keys { of: of.clone(), after, limit }, until).await?;
+            after = page.last().map(|view| view.key.clone());
+            page.retain(|it| !covers(&news.removals, it.key.as_str(), &it.tags, it.version));
+            if !page.is_empty() || !more || after.is_none() {
+                let rest =
+                    page.split_off(page.len().min(usize::try_from(most).unwrap_or(usize::MAX)));
+                return Ok((page, more || !rest.is_empty()));
+            }
+            limit = PAGE_MAX;
+        }
+    }
+}
+
+impl Cache {
+    /// A page of keys, and whether more follow.
+    pub(crate) async fn page(
+        &self,
+        query: Query,
+        until: Instant,
+    ) -> Result<(Vec<KeyView>, bool), CausedFault> {
+        let QueryResult::Keys { keys, more } = self.look(query, until).await? else {
+            return Err(unexpected());
+        };
+        Ok((keys, more))
+    }
+}
+
+/// Size of a value in a reply.
+fn size(got: &GetResult) -> usize {
+    let value = got.value.as_ref().map_or(0, |value| {
+        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
+        value.bytes.as_slice().len() + tags
+    });
+    value + VALUE_OVERHEAD
+}
+
+/// Refuses invalid requests.
+pub(crate) fn admit(request: &CacheRequest) -> Result<(), CausedFault> {
+    let CacheRequest::Key(request) = request else { return Ok(()) };
+    let count = match request {
+        KeyRequest::Get { keys, .. } => keys.len(),
+        KeyRequest::Flush { prefixes, .. }
+            if prefixes.iter().map(String::len).sum::<usize>() > PREFIXES_BYTES =>
+        {
+            let text = format!("the prefixes to flush exceed {PREFIXES_BYTES} bytes in total");
+            return Err(CausedFault::new(Code::InvalidArgument, text)
+                .hint("invalidate the prefixes one at a time"));
+        }
+        KeyRequest::Flush { prefixes, .. } => prefixes.len().max(1),
+        KeyRequest::Do { changes } => {
+            changes.iter().try_for_each(|(_, action)| check_stored(action))?;
+            changes.len()
+        }
+        KeyRequest::Load { lease_ms: 0, .. } => {
+            return Err(CausedFault::new(
+                Code::InvalidArgument,
+                "the lease of a load must be at least 1 ms",
+            ));
+        }
+        KeyRequest::Load { lease_ms, .. } | KeyRequest::RenewLoad { lease_ms, .. }
+            if *lease_ms > LOAD_LEASE_MAX_MS =>
+        {
+            let text = "the lease of a load must not be longer than an hour";
+            return Err(CausedFault::new(Code::InvalidArgument, text)
+                .hint("use a shorter lease and renew it"));
+        }
+        KeyRequest::Inspect { .. }
+        | KeyRequest::Line { .. }
+        | KeyRequest::Keys { .. }
+        | KeyRequest::Load { .. }
+        | KeyRequest::RenewLoad { .. }
+        | KeyRequest::ClearFence { .. }
+        | KeyRequest::InvalidateExcept { .. } => 1,
+    };
+    if count == 0 || count > KEYS_MAX {
+        let text = format!("the request has {count} keys, but must have 1 to {KEYS_MAX}");
+        return Err(CausedFault::new(Code::InvalidArgument, text)
+            .hint("split the keys into several requests"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_has_many_prefixes_or_long_ones_but_not_both() {
+        let refusal = |count: usize, bytes: usize| {
+            let prefixes = vec!["x".repeat(bytes); count];
+            let flush = KeyRequest::Flush { prefixes, outside: None, is_async: false };
+            admit(&CacheRequest::Key(flush)).err().map(|fault| fault.code)
+        };
+        assert_eq!([refusal(KEYS_MAX, 16), refusal(2, 1_024)], [None, None]);
+        assert_eq!(refusal(KEYS_MAX, 1_024), Some(Code::InvalidArgument));
+    }
+}

@@ -1,0 +1,264 @@
+//! Makes room in the backing store. [`dsync_core::cache::eviction`] chooses the keys.
+//!
+//! Every node does this for the writes that pass through it, so there is no evictor that could fail. It looks at the
+//! store whenever it has written a hundredth of the limit, and at once if a write finds no room.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::Code;
+use dsync_core::cache::command::{Query, QueryResult};
+use dsync_core::cache::eviction::{
+    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, is_stored_unpinned,
+    sample, victims,
+};
+use dsync_core::cache::op::{Key, Op, Outcome};
+use dsync_core::cache::store::hash_of;
+use dsync_core::cache::view::Member;
+use dsync_core::error::CausedFault;
+use dsync_core::format::Rule;
+use dsync_core::work::Turnover;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, count, unexpected};
+
+/// Time between two looks at a store that this node does not fill.
+const LOOK: Duration = Duration::from_secs(2);
+/// Maximum time for one request to the backing store.
+const ANSWER: Duration = Duration::from_secs(1);
+/// How long another node has to answer. Without it, keys are chosen a little worse, or others are.
+const NODE_TIMEOUT: Duration = Duration::from_millis(300);
+/// More than any store needs for a key besides its name and its value.
+const OVERHEAD: u64 = 1_024;
+
+/// A write that waits for room for so many bytes.
+type Waiter = (u64, oneshot::Sender<Result<(), CausedFault>>);
+
+/// What a node knows of the room in the backing store.
+#[derive(Debug, Default)]
+pub(crate) struct Room {
+    waiters: Mutex<Vec<Waiter>>,
+    wanted: Notify,
+    /// About the bytes that this node has written since it last looked.
+    written: AtomicU64,
+    usage: Mutex<Option<Usage>>,
+    pub(crate) turnover: Mutex<Turnover>,
+}
+
+impl Cache {
+    /// How full the backing store was a moment ago, if it has answered.
+    pub(crate) fn last_usage(&self) -> Option<Usage> {
+        *self.shared.room.usage.lock()
+    }
+
+    /// How full the backing store is. It must have format 3.
+    pub(crate) async fn usage(&self, until: Instant) -> Result<Usage, CausedFault> {
+        let QueryResult::Usage(usage) = self.look(Query::Usage, until).await? else {
+            return Err(unexpected());
+        };
+        *self.shared.room.usage.lock() = Some(usage);
+        if usage.policy == Policy::Evict {
+            self.shared.table.count_reads(usage.size.keys);
+        }
+        Ok(usage)
+    }
+
+    /// Takes note of a change that may take room.
+    pub(crate) fn will_write(&self, key: &Key, op: &Op) {
+        let room = &self.shared.room;
+        let value = op.action.value().map_or(0, |value| value.bytes.as_slice().len());
+        let bytes = u64::try_from(key.as_str().len() + value).unwrap_or(0) + OVERHEAD;
+        if room.written.fetch_add(bytes, Ordering::Relaxed) + bytes
+            >= self.shared.config.memory_bytes / 100
+        {
+            room.written.store(0, Ordering::Relaxed);
+            room.wanted.notify_one();
+        }
+    }
+
+    /// Increments the `unpinned` counter if this write stored a possible lock without pinning it.
+    /// The store does not report that, so it is inferred from the last known usage.
+    pub(crate) fn count_if_unpinned(&self, key: &Key, op: &Op, outcome: Outcome) {
+        if outcome == Outcome::Set
+            && self.last_usage().is_some_and(|usage| is_stored_unpinned(&usage, key, &op.action))
+        {
+            count(&self.shared.counters.unpinned);
+        }
+    }
+
+    /// Waits until there was room for so many bytes; another write may take it.
+    ///
+    /// # Errors
+    /// `LimitReached`: there can be none. `Unavailable`: the time ran out.
+    pub(crate) async fn wait_for_room(
+        &self,
+        bytes: u64,
+        until: Instant,
+    ) -> Result<(), CausedFault> {
+        let (room, (sender, made)) = (&self.shared.room, oneshot::channel());
+        room.waiters.lock().push((bytes, sender));
+        room.wanted.notify_one();
+        let late = || self.unavailable("the cache is full, and no key could be evicted in time");
+        tokio::time::timeout_at(until, made).await.map_err(|_| late())?.map_err(|_| late())?
+    }
+
+    /// Keeps the store below its limit, as long as the node runs.
+    pub(crate) async fn keep_room(self) {
+        let (shared, mut rounds) = (&*self.shared, 0_u64);
+        loop {
+            drop(tokio::time::timeout(LOOK, shared.room.wanted.notified()).await);
+            if shared.backing.format().has(Rule::Eviction) && !self.is_leaving() {
+                self.make_room(&mut rounds).await;
+            }
+        }
+    }
+
+    /// Evicts until no write waits, and down to the low mark if the store is above the high one.
+    async fn make_room(&self, rounds: &mut u64) {
+        let (mut mark, mut pause, mut evicted) = (HIGH_PERCENT, PAUSE, None);
+        loop {
+            let Ok(usage) = self.usage(Instant::now() + ANSWER).await else {
+                *self.shared.room.usage.lock() = None;
+                if self.answer_waiters(None) == 0 {
+                    return;
+                }
+                tokio::time::sleep(PAUSE_MAX).await;
+                continue;
+            };
+            let needed = self.answer_waiters(Some(&usage));
+            let is_stuck = evicted.replace(usage.evicted) == Some(usage.evicted);
+            if needed == 0 && (is_stuck || usage.above(mark) == 0) {
+                return;
+            }
+            if is_stuck {
+                // The keys have copies at a node that does not answer, or their home is down.
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+            }
+            (mark, *rounds) = (LOW_PERCENT, *rounds + 1);
+            // The other nodes may be doing the same.
+            let nodes = u64::try_from(self.shared.active.read().view.members.len()).unwrap_or(1);
+            let share = usage.above(LOW_PERCENT).div_ceil(nodes.max(1));
+            let lacking = usage.size.bytes.saturating_add(needed).saturating_sub(usage.size.limit);
+            let bytes = share.max(lacking);
+            let random = hash_of(self.shared.me.incarnation, &(&self.shared.me.node, *rounds));
+            let runs = sample(&usage, bytes, needed > 0, random);
+            let until = Instant::now() + ANSWER;
+            if let Ok(QueryResult::Sample(found)) = self.look(Query::Sample(runs), until).await {
+                let counted = self.with_reads(found).await;
+                let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
+                let victims = victims(counted, bytes);
+                let (freed, own) =
+                    (victims.iter().map(|one| one.bytes).sum(), usage.size.limit / nodes.max(1));
+                self.shared.room.turnover.lock().record_eviction(self.now(), &reads, freed, own);
+                self.evict(victims).await;
+            }
+        }
+    }
+
+    /// Answers the writes that need not wait any more, and returns the most that one of the others needs.
+    fn answer_waiters(&self, usage: Option<&Usage>) -> u64 {
+        let mut waiters = self.shared.room.waiters.lock();
+        for (bytes, to) in std::mem::take(&mut *waiters) {
+            let answer = usage.and_then(|usage| {
+                if usage.policy != Policy::Evict || usage.has_room(bytes) {
+                    return Some(Ok(()));
+                }
+                (!usage.can_have_room(bytes)).then(|| Err(no_room(usage, bytes)))
+            });
+            match answer {
+                Some(answer) => drop(to.send(answer)),
+                None if to.is_closed() => {}
+                None => waiters.push((bytes, to)),
+            }
+        }
+        waiters.iter().map(|(bytes, _)| *bytes).max().unwrap_or(0)
+    }
+
+    /// Pairs each eviction candidate with its number of recent uses, summed over all nodes.
+    async fn with_reads(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
+        let keys: Vec<Key> = found.iter().map(|one| one.key.clone()).collect();
+        let members = self.shared.active.read().view.members.clone();
+        let asked: Vec<_> = members.iter().map(|member| self.reads_at(member, &keys)).collect();
+        let mut all: Vec<_> = found.into_iter().map(|one| (one, 0)).collect();
+        for counts in join_all(asked).await {
+            for ((_, sum), count) in all.iter_mut().zip(counts) {
+                *sum += u32::from(count);
+            }
+        }
+        all
+    }
+
+    async fn reads_at(&self, member: &Member, keys: &[Key]) -> Vec<u8> {
+        if *member == self.shared.me || keys.is_empty() {
+            return self.shared.table.reads(keys);
+        }
+        let answer = self.call_with_short_timeout(member, CacheCall::Reads(keys.to_vec())).await;
+        if let Some(CacheAnswer::Reads(counts)) = answer { counts } else { Vec::new() }
+    }
+
+    /// Has the homes of these keys evict them.
+    async fn evict(&self, victims: Vec<Candidate>) {
+        let mut of_homes: BTreeMap<(Member, u64), Vec<(Key, u64)>> = BTreeMap::new();
+        for Candidate { key, version, .. } in victims {
+            if let Some(home) = self.home_of(&key) {
+                of_homes.entry(home).or_default().push((key, version));
+            }
+        }
+        let asked = of_homes.into_iter().map(|((home, epoch), keys)| async move {
+            if home == self.shared.me {
+                self.evict_here(epoch, keys).await;
+            } else {
+                self.call_with_short_timeout(&home, CacheCall::Evict { epoch, keys }).await;
+            }
+        });
+        join_all(asked).await;
+    }
+
+    pub(crate) async fn call_with_short_timeout(
+        &self,
+        member: &Member,
+        call: CacheCall,
+    ) -> Option<CacheAnswer> {
+        // A call that runs into its own deadline would close the connection that leases depend on.
+        let until = Instant::now() + Duration::from_millis(member.lease_ms) + ANSWER;
+        let asking = self.shared.peers.call(&member.address, member.incarnation, call, until);
+        tokio::time::timeout(NODE_TIMEOUT, Box::pin(asking)).await.ok()?.ok()
+    }
+}
+
+/// Why so many bytes do not fit, whatever is evicted.
+fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
+    let (limit, pinned) = (usage.size.limit, usage.pinned_bytes);
+    if bytes > limit {
+        let text = format!("the key needs {bytes} bytes, but the cache is limited to {limit}");
+        let fault = CausedFault::new(Code::LimitReached, text)
+            .hint("raise CACHE_MEMORY_BYTES on all cache nodes");
+        return CausedFault { retryable: true, ..fault };
+    }
+    pinned_keys_error(&format!(
+        "the cache is full: {pinned} of {limit} bytes are used by possible locks and fences"
+    ))
+}
+
+/// Returns the error for a new lock or fence that would exceed the pinned share of the cache.
+pub(crate) fn pins_full_error() -> CausedFault {
+    pinned_keys_error(
+        "cannot add a lock or fence: possible locks and fences use at least half of the cache",
+    )
+}
+
+fn pinned_keys_error(summary: &str) -> CausedFault {
+    let text = format!("{summary}; they are pinned and cannot be evicted until they expire");
+    let hint = format!(
+        "raise CACHE_MEMORY_BYTES, or use fewer locks and fences: values of at most \
+         {LOCK_BYTES_MAX} bytes that were set with NX are pinned until they expire, and fences are \
+         kept for an hour after their key is gone"
+    );
+    CausedFault { retryable: true, ..CausedFault::new(Code::LimitReached, text).hint(hint) }
+}

@@ -1,0 +1,284 @@
+//! The cache lines of one shard, and the effects of their state changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dsync_core::cache::cost;
+use dsync_core::cache::item::GrantId;
+use dsync_core::cache::line::Env;
+use dsync_core::cache::line_events::{Effect, LineState, Waiter};
+use dsync_core::cache::merge::Merged;
+use dsync_core::cache::op::{Key, Value};
+use dsync_core::cache::store::{Config, Proposed, Shard, Verdict};
+use dsync_core::tunable_limit::TunableLimit;
+use tokio::sync::{Notify, oneshot};
+
+use super::journal::{Journal, KeyJournal};
+use super::table::{Ctx, KeyLine, WaiterReply, Work};
+
+/// Maximum number of cache lines that may refuse to be evicted. Otherwise as many are evicted as
+/// needed: one large value may replace thousands of small ones.
+const REFUSALS: usize = 16;
+/// Maximum number of evicted cache lines in a shard that were not reported to their home nodes yet.
+static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines kept", 1, 16_384);
+/// With this many, the home nodes are notified immediately.
+const EVICTED_MANY: usize = 256;
+/// Number of cache lines that are checked for expiry for each new one. This limits the expired ones
+/// to about a third of the valid ones.
+const INSPECTED: usize = 4;
+/// The same if the shard is full.
+const INSPECTED_IF_FULL: usize = 64;
+/// Memory of an entry in a directory besides its key, with the free places of its hash table.
+const DIRECTORY_ENTRY: u64 = 512;
+/// Number of states of a cache line.
+pub(crate) const STATES: usize = LineState::ALL.len();
+
+/// The cache lines of a shard. Its maps are ordered, so that a simulation run can be repeated.
+#[derive(Debug)]
+pub(crate) struct Lines {
+    pub(crate) store: Shard<Key, KeyLine>,
+    pub(crate) waiters: BTreeMap<Waiter, oneshot::Sender<WaiterReply>>,
+    pub(crate) acks: BTreeMap<(Key, u64), (u64, oneshot::Sender<bool>)>,
+    pub(crate) dirty: BTreeMap<Key, u64>,
+    journal: Arc<Journal>,
+    pub(crate) evicted: Vec<(Key, GrantId)>,
+    /// Notified when many cache lines were evicted.
+    evictions_pending: Arc<Notify>,
+    pub(crate) ids: u64,
+    pub(crate) transitions: Transitions,
+    /// Number of cache lines in each state.
+    pub(crate) states: States,
+}
+
+/// A count for each state, in the order of [`LineState::ALL`].
+pub(crate) type States = [u64; STATES];
+/// A count for each pair of states.
+pub(crate) type Transitions = [States; STATES];
+
+pub(crate) fn number_of(state: LineState) -> usize {
+    LineState::ALL.iter().position(|one| *one == state).unwrap_or(0)
+}
+
+/// Memory used by a cache line on the heap, and by its entry in the directory of its home. Homes are spread evenly, so
+/// each node has as many entries as an average one has lines.
+fn weight(key: &Key, line: &KeyLine) -> u64 {
+    let value = line.kept().and_then(|(item, ..)| item.value.as_ref());
+    2 * cost::of_key(key) + value.map_or(0, cost::of_value) + DIRECTORY_ENTRY
+}
+
+impl Lines {
+    /// An empty shard; `first` is the first number of waiters, requests and writes.
+    pub(crate) fn new(
+        config: Config,
+        first: u64,
+        journal: Arc<Journal>,
+        evictions_pending: Arc<Notify>,
+    ) -> Self {
+        Self {
+            store: Shard::new(config),
+            waiters: BTreeMap::new(),
+            acks: BTreeMap::new(),
+            dirty: BTreeMap::new(),
+            journal,
+            evicted: Vec::new(),
+            evictions_pending,
+            ids: first,
+            transitions: Default::default(),
+            states: Default::default(),
+        }
+    }
+
+    /// Changes the state of a cache line, and handles the effects.
+    pub(crate) fn step(
+        &mut self,
+        key: &Key,
+        ctx: Ctx<'_>,
+        step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<Value, Merged>>,
+    ) -> Vec<Work> {
+        let known = self.store.peek(key).is_some();
+        if !known {
+            let line = KeyLine::default();
+            let bytes = weight(key, &line);
+            if self.store.insert(key.clone(), line, bytes).is_err() {
+                tracing::error!(%key, "the cache has no room for a key: raise CACHE_BYTES");
+            }
+        }
+        let Some(line) = self.store.get_mut(key) else { return Vec::new() };
+        let session = ctx.session(key);
+        let (now, policy, ids) = (ctx.now, ctx.policy, &mut self.ids);
+        let noting = &mut KeyJournal(&self.journal, key);
+        let mut env = Env { now, session, ids, policy, noting };
+        let (before, owed) = (number_of(line.state()), line.owes());
+        let mut effects = step(line, &mut env);
+        let (bytes, mut empty, mut given_up) = (weight(key, line), line.is_empty(), None);
+        if !empty && self.store.reweigh(key, bytes).is_err() {
+            // The value is larger than the whole shard: it is returned, but not stored.
+            if let Some(line) = self.store.get_mut(key) {
+                given_up = line.kept().map(|(_, gid, ..)| gid);
+                let (ids, noting) = (&mut self.ids, &mut KeyJournal(&self.journal, key));
+                let mut env = Env { now, session, ids, policy, noting };
+                let (gone, more) = line.evict(&mut env);
+                effects.extend(more);
+                empty = gone;
+            }
+        }
+        let line = self.store.peek(key);
+        let (dirty, after) =
+            line.map_or((false, 0), |line| (line.is_dirty(), number_of(line.state())));
+        let lost = |effect: &Effect<Value, Merged>| matches!(effect, Effect::Lost { .. });
+        if owed && !line.is_some_and(KeyLine::owes) && !effects.iter().any(lost) {
+            self.journal.clean(key);
+        }
+        self.moved(known.then_some(before), (!empty).then_some(after));
+        if let Some(count) = self.transitions.get_mut(before).and_then(|row| row.get_mut(after)) {
+            *count += 1;
+        }
+        if dirty && !empty {
+            self.dirty.entry(key.clone()).or_insert(ctx.now);
+        } else if !self.dirty.is_empty() {
+            self.dirty.remove(key);
+        }
+        if empty {
+            self.store.remove(key);
+            self.give_up(key.clone(), given_up);
+        }
+        let mut work = Vec::new();
+        self.settle(key, effects, &mut work);
+        if self.store.is_over() {
+            self.drop_expired(ctx, INSPECTED_IF_FULL, &mut work);
+            self.make_room(ctx, &mut work);
+        } else if !known {
+            self.drop_expired(ctx, INSPECTED, &mut work);
+        }
+        work
+    }
+
+    /// Notes that the home node must be told that this node has no copy any more.
+    fn give_up(&mut self, key: Key, gid: Option<GrantId>) {
+        if let Some(gid) = gid
+            && self.evicted.len() < EVICTED_MAX.get()
+        {
+            self.evicted.push((key, gid));
+            if self.evicted.len() == EVICTED_MANY {
+                self.evictions_pending.notify_one();
+            }
+        }
+    }
+
+    /// Removes expired copies before useful ones.
+    fn drop_expired(&mut self, ctx: Ctx<'_>, most: usize, work: &mut Vec<Work>) {
+        let (mut effects, mut given_up) = (Vec::new(), Vec::new());
+        let (ids, journal) = (&mut self.ids, &self.journal);
+        let gone = self.store.inspect(most, |key, line| {
+            let until = line.kept().map(|(_, gid, _, until)| (gid, until.unwrap_or(u64::MAX)));
+            let state = line.state();
+            // Cache lines with waiting requests, or with changes that are not written yet, are
+            // handled elsewhere.
+            let (Some((gid, until)), LineState::S | LineState::E) = (until, state) else {
+                return Verdict::Decline;
+            };
+            if until > ctx.now {
+                return Verdict::Decline;
+            }
+            let (now, session, policy) = (ctx.now, ctx.session(key), ctx.policy);
+            let mut env = Env { now, session, ids, policy, noting: &mut KeyJournal(journal, key) };
+            let (gone, todo) = line.evict(&mut env);
+            effects.push((key.clone(), todo));
+            if !gone {
+                return Verdict::Decline;
+            }
+            given_up.push((number_of(state), gid));
+            Verdict::Evict
+        });
+        for ((key, _), (state, gid)) in gone.into_iter().zip(given_up) {
+            self.moved(Some(state), None);
+            self.give_up(key, Some(gid));
+        }
+        for (key, todo) in effects {
+            self.settle(&key, todo, work);
+        }
+    }
+
+    /// Updates the counts for a state change; `None`: the cache line is new, or was removed.
+    fn moved(&mut self, from: Option<usize>, to: Option<usize>) {
+        if let Some(count) = from.and_then(|from| self.states.get_mut(from)) {
+            *count = count.saturating_sub(1);
+        }
+        if let Some(count) = to.and_then(|to| self.states.get_mut(to)) {
+            *count += 1;
+        }
+    }
+
+    fn settle(&mut self, key: &Key, effects: Vec<Effect<Value, Merged>>, work: &mut Vec<Work>) {
+        for effect in effects {
+            match effect {
+                Effect::Ask { request, right, session } => {
+                    work.push(Work::Ask { key: key.clone(), request, right, session });
+                }
+                Effect::Write { id, change, session } => {
+                    work.push(Work::Write { key: key.clone(), id, change, session });
+                }
+                Effect::Read { waiter, item, until } => {
+                    self.tell(waiter, WaiterReply::Read(item, until));
+                }
+                Effect::Changed { waiter, outcome, version } => {
+                    self.tell(waiter, WaiterReply::Changed(outcome, version));
+                }
+                Effect::Fail { waiter, why } => self.tell(waiter, WaiterReply::Failed(why)),
+                Effect::Acknowledge { id, kept } => {
+                    // If the requester is gone, it will ask again.
+                    if let Some((_, ack)) = self.acks.remove(&(key.clone(), id)) {
+                        ack.send(kept).unwrap_or_default();
+                    }
+                }
+                Effect::Lost { version, certain } => {
+                    work.push(Work::Lost { key: key.clone(), version, certain });
+                }
+            }
+        }
+    }
+
+    pub(crate) fn tell(&mut self, waiter: Waiter, reply: WaiterReply) {
+        if let Some(sender) = self.waiters.remove(&waiter) {
+            drop(sender.send(reply));
+        }
+    }
+
+    fn make_room(&mut self, ctx: Ctx<'_>, work: &mut Vec<Work>) {
+        let mut refusals = 0;
+        while refusals < REFUSALS {
+            let (mut effects, mut gid, mut states) = (Vec::new(), None, (0, 0));
+            let (ids, journal) = (&mut self.ids, &self.journal);
+            let proposed = self.store.propose(|key, line| {
+                let session = ctx.session(key);
+                states = (number_of(line.state()), number_of(line.state()));
+                if line.is_dirty() && session.is_none() {
+                    // The lease may be renewed, and then the value can still be written.
+                    return Verdict::Decline;
+                }
+                let (now, policy, noting) = (ctx.now, ctx.policy, &mut KeyJournal(journal, key));
+                let mut env = Env { now, session, ids, policy, noting };
+                gid = line.kept().map(|(_, gid, ..)| gid);
+                let (gone, todo) = line.evict(&mut env);
+                states.1 = number_of(line.state());
+                effects.push((key.clone(), todo));
+                if gone { Verdict::Evict } else { Verdict::Decline }
+            });
+            match proposed {
+                Some(Proposed::Gone { key, .. }) => {
+                    self.moved(Some(states.0), None);
+                    self.dirty.remove(&key);
+                    self.give_up(key, gid);
+                }
+                Some(Proposed::Declined) => {
+                    refusals += 1;
+                    self.moved(Some(states.0), Some(states.1));
+                }
+                None => return,
+            }
+            for (key, todo) in effects {
+                self.settle(&key, todo, work);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Reports changes that are lost or may be lost.
+
+use std::sync::Arc;
+
+use dsync_core::cache::losses::LostKey;
+use dsync_core::cache::op::Key;
+use dsync_core::cache::view::View;
+use dsync_core::doctor::is_probe;
+use dsync_core::logs::NodeEvent;
+use dsync_core::name::Name;
+
+use crate::roles::cache::shared::{Cache, count};
+use crate::telemetry::wall_ms;
+
+/// A key that a node could change by itself, and the version that the node got.
+#[derive(Debug)]
+pub(crate) struct UnwrittenKey {
+    pub(crate) node: Name,
+    pub(crate) key: Key,
+    pub(crate) version: u64,
+}
+
+impl Cache {
+    /// An acknowledged change did not reach the backing store and never will, or, if not `certain`,
+    /// it is unknown whether it did.
+    pub(crate) fn lose(&self, key: &Key, version: u64, certain: bool) {
+        let shared = &*self.shared;
+        if is_probe(key.as_str()) {
+            return;
+        }
+        if certain {
+            tracing::error!(
+                %key,
+                version,
+                "an acknowledged change is lost: it did not reach the backing store"
+            );
+        } else {
+            tracing::error!(
+                %key,
+                version,
+                "an acknowledged change may be lost: the backing store did not confirm it"
+            );
+        }
+        count(&shared.counters.lost);
+        let (key, node) = (key.shortened(), shared.me.node.to_string());
+        shared.journal.list(vec![LostKey { key, version, at_ms: wall_ms(), node, certain }]);
+    }
+
+    /// Ends expired sessions of other nodes.
+    pub(crate) fn run_out(&self) {
+        let (view, me) = (Arc::clone(&self.shared.active.read().view), &self.shared.me);
+        // A node knows its own unwritten changes.
+        let back = |node: &Name| *node != me.node && view.skip_of(node) > 0;
+        let work = self.shared.home.run_out(self.now(), back);
+        self.perform_at_home(work);
+    }
+
+    /// Before the next view is used: reports what nodes that are gone may have changed.
+    pub(crate) fn report_departed(&self, next: &View) {
+        let me = &self.shared.me;
+        let (view, until) = {
+            let active = self.shared.active.read();
+            (Arc::clone(&active.view), active.until)
+        };
+        // The lease counts from when the view was last confirmed in the backing store.
+        let unseen_ms = self.now().saturating_sub(until.saturating_sub(me.lease_ms));
+        let gone = view.lost_with(next, me, unseen_ms).map(|member| &member.node);
+        // A node that is down may still be a member of the next view, and only be missing in the
+        // one after it.
+        let back = next.members.iter().filter(|member| member.writes_back && *member != me);
+        let all = self.shared.home.view_ends(gone, back.map(|member| &member.node));
+        self.may_be_lost(all);
+    }
+
+    fn may_be_lost(&self, mut unwritten: Vec<UnwrittenKey>) {
+        unwritten.retain(|one| !is_probe(one.key.as_str()) && !one.key.is_long());
+        if unwritten.is_empty() {
+            return;
+        }
+        tracing::warn!(
+            event = %NodeEvent::ChangesLost,
+            keys = unwritten.len(),
+            "a node with write-back has failed: its latest acknowledged changes may be lost"
+        );
+        let at_ms = wall_ms();
+        let lost = unwritten.into_iter().map(|UnwrittenKey { node, key, version }| {
+            let (key, node) = (key.shortened(), node.to_string());
+            LostKey { key, version, at_ms, node, certain: false }
+        });
+        self.shared.journal.list(lost.collect());
+    }
+}

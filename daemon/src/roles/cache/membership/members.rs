@@ -1,0 +1,449 @@
+//! Membership of a cache node: heartbeats, changes of the view, and leases with home nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::cache::backing::skip_to;
+use dsync_core::cache::command::{
+    Command, CommandResult, HeartbeatRequest, StoreReply, StoreRequest,
+};
+use dsync_core::cache::line_events::WritePolicy;
+use dsync_core::cache::membership::{Membership, MembershipAction};
+use dsync_core::cache::view::{Member, View, partition_of};
+use dsync_core::doctor::{Explanation, Fix, Problem};
+use dsync_core::format::Rule;
+use dsync_core::logs::NodeEvent;
+use dsync_core::name::Name;
+use dsync_core::released_texts::doctor::OTHER_STORE;
+use dsync_core::tunable_limit::TunableLimit;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::roles::cache::backing::BackingStore;
+use crate::roles::cache::local::table::recent_items_capacity;
+use crate::roles::cache::shared::Cache;
+use crate::task::spawn;
+use crate::telemetry::wall_ms;
+
+mod leave;
+
+/// The part of a node's lease that is left when it stops writing dirty keys. The others wait until
+/// the lease ends.
+const LAST_OF_LEASE: u64 = 50;
+/// Minimum time between two heartbeats that an event triggers.
+const SOON: Duration = Duration::from_millis(20);
+/// Maximum number of waiting events.
+const EVENTS: usize = 1_024;
+/// Maximum number of evicted cache lines that one renewal reports.
+static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines told", 1, 1_000);
+
+/// Events for the membership task.
+#[derive(Debug)]
+enum Event {
+    /// Another node uses this view.
+    View(View),
+    /// A member uses the view of this epoch.
+    Ready(Name, u64),
+    /// The backing store refuses writes of older epochs.
+    TookOver(u64),
+    /// Send another heartbeat now.
+    Beat,
+}
+
+/// Sends events to the membership task. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct ViewNotifier {
+    events: mpsc::Sender<Event>,
+}
+
+/// Receives the events.
+#[derive(Debug)]
+pub(crate) struct ViewEvents {
+    events: mpsc::Receiver<Event>,
+}
+
+impl ViewNotifier {
+    /// Creates a sender and its receiver.
+    pub(crate) fn new() -> (Self, ViewEvents) {
+        let (sender, events) = mpsc::channel(EVENTS);
+        (Self { events: sender }, ViewEvents { events })
+    }
+
+    /// Another node uses this view.
+    pub(crate) fn view(&self, view: View) {
+        self.ring(Event::View(view));
+    }
+
+    /// Check the backing store now.
+    pub(crate) fn look(&self) {
+        self.ring(Event::Beat);
+    }
+
+    fn ring(&self, event: Event) {
+        // This fails if the node has stopped. If the queue is full, the next heartbeat gets the
+        // same information.
+        drop(self.events.try_send(event));
+    }
+}
+
+/// The membership state, for other tasks to read.
+pub(crate) type MembershipState = Arc<Mutex<Membership>>;
+
+/// Manages membership and leases. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Members {
+    pub(crate) cache: Cache,
+    pub(crate) standing: MembershipState,
+}
+
+impl Members {
+    /// Joins the cache.
+    pub(crate) fn start(&self, rung: ViewEvents) {
+        let (members, renewing) = (self.clone(), self.clone());
+        let stop = self.cache.shared.stop.clone();
+        spawn(async move { stop.run_until_cancelled(members.run(rung)).await });
+        let stop = self.cache.shared.stop.clone();
+        let renewals = async move { stop.run_until_cancelled(renewing.keep_renewing()).await };
+        spawn(renewals);
+    }
+
+    fn third(&self) -> Duration {
+        Duration::from_millis(self.cache.shared.config.lease_ms / 3)
+    }
+
+    async fn run(self, mut rung: ViewEvents) {
+        let (mut count, mut next, mut last) = (0, Instant::now(), Instant::now());
+        loop {
+            let now = self.cache.now();
+            let tick = self.standing.lock().next_tick().map(|at| at.saturating_sub(now).max(1));
+            let tick = tick.map(|left| Instant::now() + Duration::from_millis(left));
+            // Heartbeats have priority over events, because the lease depends on them.
+            let actions = tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(next) => {
+                    count += 1;
+                    last = Instant::now();
+                    let actions = self.beat(count).await;
+                    next = last + self.third();
+                    actions
+                }
+                event = rung.events.recv() => match event {
+                    None => return,
+                    Some(Event::Beat) => {
+                        next = next.min((last + SOON).max(Instant::now()));
+                        Vec::new()
+                    }
+                    Some(Event::View(view)) => {
+                        let newer = view.epoch > self.standing.lock().view().epoch;
+                        if newer {
+                            next = Instant::now();
+                        }
+                        self.standing.lock().on_peer_view(self.cache.now(), &view)
+                    }
+                    Some(Event::Ready(node, epoch)) => {
+                        let mut standing = self.standing.lock();
+                        if standing.view().epoch == epoch {
+                            self.cache.shared.home.acts(&node);
+                        }
+                        standing.ready(self.cache.now(), &node, epoch)
+                    }
+                    Some(Event::TookOver(epoch)) => {
+                        self.standing.lock().took_over(epoch);
+                        Vec::new()
+                    }
+                },
+                () = until(tick), if tick.is_some() => {
+                    self.standing.lock().tick(self.cache.now())
+                }
+            };
+            self.perform(actions).await;
+            self.install();
+            self.cache.resume_removals();
+        }
+    }
+
+    /// Sends a heartbeat, and reads the view.
+    async fn beat(&self, count: u64) -> Vec<MembershipAction> {
+        let shared = &*self.cache.shared;
+        if shared.active.read().leaving {
+            // This node has already removed its heartbeat.
+            return Vec::new();
+        }
+        if shared.store_mismatch.load(Ordering::Relaxed) {
+            let store = shared.backing.name();
+            let what = Explanation::new(format!(
+                "most other cache nodes use {OTHER_STORE} than {store}: this node serves no keys"
+            ));
+            let fix = Fix::restart("set the same REDIS_HOST and REDIS_PORT on all of them");
+            self.note(Some(Problem::other_store(what.advise(fix))));
+            return Vec::new();
+        }
+        let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
+        let (sent, begun) = (self.cache.now(), Instant::now());
+        let patience = Duration::from_millis(shared.config.lease_ms / 2);
+        let request = StoreRequest::Live(heartbeat);
+        let reply = self.cache.ask_memory(&request, Instant::now() + patience).await;
+        shared.is_store_silent.store(reply.is_err(), Ordering::Relaxed);
+        *shared.heartbeat_failure.lock() =
+            reply.as_ref().err().and_then(|fault| fault.cause.clone());
+        match reply {
+            Ok(StoreReply::Seen(seen)) => {
+                self.cache.record_heartbeat_reply(begun, &seen);
+                let now = self.cache.now();
+                let mut standing = self.standing.lock();
+                let actions = standing.on_store_read(sent, now, &seen);
+                let other = standing
+                    .duplicate_node(now)
+                    .map(|address| Problem::name_taken(shared.me.node.as_str(), address));
+                self.note(other);
+                actions
+            }
+            Ok(_) => Vec::new(),
+            Err(fault) => {
+                let mut problem = Problem::from_store_fault(&fault);
+                problem.what.message = format!("cannot write a heartbeat: {fault}");
+                self.note(Some(problem));
+                Vec::new()
+            }
+        }
+    }
+
+    fn note(&self, problem: Option<Problem>) {
+        let before = std::mem::replace(&mut *self.cache.shared.problem.lock(), problem.clone());
+        match problem {
+            Some(why) if before.as_ref() != Some(&why) => tracing::warn!("{}", why.what),
+            None if before.is_some() => tracing::info!("can write heartbeats again"),
+            Some(_) | None => {}
+        }
+    }
+
+    /// Makes requests use the current state.
+    fn install(&self) {
+        let standing = self.standing.lock();
+        let (until, now) = (standing.until(), self.cache.now());
+        let serving = standing.serves(now).is_some();
+        let mut active = self.cache.shared.active.write();
+        if active.view.epoch == standing.view().epoch {
+            active.renew(until, serving, now);
+        }
+    }
+
+    async fn perform(&self, actions: Vec<MembershipAction>) {
+        for one in actions {
+            match one {
+                MembershipAction::Adopt(view) => self.adopt(view).await,
+                MembershipAction::Prepare(others) => self.prepare(others),
+                MembershipAction::TakeOver(epoch) => self.take_over(epoch),
+                MembershipAction::Replace(epoch, view) => self.replace(epoch, view),
+            }
+        }
+    }
+
+    /// Switches to another view, and gives up what earlier ones granted.
+    async fn adopt(&self, view: View) {
+        let cache = &self.cache;
+        let names: Vec<&str> = view.members.iter().map(|member| member.node.as_str()).collect();
+        let silent: Vec<&str> = view.excluded().map(|member| member.node.as_str()).collect();
+        tracing::info!(
+            event = %NodeEvent::ViewChanged,
+            epoch = view.epoch,
+            members = names.join(", "),
+            silent = silent.join(", "),
+            "the cache view changed"
+        );
+        self.give_up().await;
+        cache.report_departed(&view);
+        // Write-back nodes need the store's latest version with each grant. Only a read of the
+        // store returns that, so recent items are disabled if there is such a node.
+        let writes_back = view.members.iter().any(|member| member.writes_back);
+        let recent_bytes =
+            if writes_back { 0 } else { recent_items_capacity(&cache.shared.config) };
+        cache.shared.home.begin(view.epoch, recent_bytes);
+        let epoch = view.epoch;
+        cache.shared.active.write().adopt(view, cache.now());
+        cache.shared.adopted.send_replace(epoch);
+        // Changes that could not be written in time are lost, and reported.
+        cache.with(false, |ctx| ((), cache.shared.table.lapse(ctx)));
+    }
+
+    /// Writes dirty keys as long as the node's lease allows, and starts nothing new.
+    async fn give_up(&self) {
+        let cache = &self.cache;
+        let until = {
+            let mut active = cache.shared.active.write();
+            active.closing = true;
+            active.until.saturating_sub(LAST_OF_LEASE)
+        };
+        if cache.shared.config.write == WritePolicy::Through {
+            return;
+        }
+        while cache.shared.table.dirty() > 0 && cache.now() < until {
+            cache.with(true, |ctx| ((), cache.shared.table.flush(ctx.now, ctx)));
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Asks the other members whether they use the view.
+    fn prepare(&self, others: Vec<Member>) {
+        let view = self.standing.lock().view().clone();
+        for member in others {
+            let (cache, view) = (self.cache.clone(), view.clone());
+            let asking = async move {
+                let shared = &*cache.shared;
+                let mut pause = Duration::from_millis(10);
+                while cache.shared.active.read().view.epoch <= view.epoch {
+                    let call = CacheCall::Prepare(view.clone());
+                    let until = Instant::now() + Duration::from_millis(shared.config.lease_ms / 2);
+                    let to = member.incarnation;
+                    match shared.peers.call(&member.address, to, call, until).await {
+                        Ok(CacheAnswer::View(theirs)) if theirs == view => {
+                            return shared.notifier.ring(Event::Ready(member.node, view.epoch));
+                        }
+                        Ok(CacheAnswer::View(theirs)) if theirs.epoch > view.epoch => {
+                            return shared.notifier.view(theirs);
+                        }
+                        Ok(_) | Err(_) => {}
+                    }
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(Duration::from_millis(200));
+                }
+            };
+            let stop = self.cache.shared.stop.clone();
+            let asking = Box::pin(asking);
+            spawn(async move { stop.run_until_cancelled(asking).await });
+        }
+    }
+
+    fn take_over(&self, epoch: u64) {
+        let members = self.clone();
+        let taking = async move {
+            // If the backing store does not report its latest version, nothing is taken over; this
+            // is retried.
+            let Some(skip) = members.skip().await else { return };
+            if members.done(Command::TakeOver { epoch, skip }).await == Some(true) {
+                members.cache.shared.notifier.ring(Event::TookOver(epoch));
+                tracing::info!(epoch, "this node serves as a home");
+            }
+        };
+        spawn(taking);
+    }
+
+    /// Number of versions that the current view skips: none if there was no earlier view. A Redis may
+    /// have lost versions, and a backup that is restored twice loses the same ones twice; so there
+    /// they increase with time, from the beginning.
+    async fn skip(&self) -> Option<u64> {
+        let view = self.standing.lock().view().clone();
+        let until = Instant::now() + self.third();
+        let key = self.cache.shared.me.node.clone().into();
+        let (_, _, found) = self.cache.read_memory(&key, until).await.ok()?;
+        let first = view.is_first() && found == 0;
+        if view.is_anew()
+            && let BackingStore::Redis(redis) = &self.cache.shared.backing
+        {
+            let from_one = first && redis.counts_from_one().await.ok()?;
+            return Some(if from_one { 0 } else { skip_to(wall_ms(), found) });
+        }
+        if first {
+            return Some(0);
+        }
+        // In Raft, the origin and restores have set them by the clock, and they must not outrun it.
+        let is_set = self.cache.shared.backing.format().has(Rule::Origin);
+        Some(if is_set { view.skip_unwritten() } else { view.skip() })
+    }
+
+    fn replace(&self, epoch: u64, view: View) {
+        let members = self.clone();
+        let replacing = async move {
+            members.done(Command::Replace { epoch, view }).await;
+            members.cache.shared.notifier.look();
+        };
+        spawn(replacing);
+    }
+
+    /// The answer to a command that can be repeated safely.
+    async fn done(&self, command: Command) -> Option<bool> {
+        let shared = &*self.cache.shared;
+        let until = Instant::now()
+            + Duration::from_millis(shared.config.lease_ms / 2)
+            + shared.backing.commit_allowance();
+        match self.cache.ask_memory(&StoreRequest::Do(command), until).await {
+            Ok(StoreReply::Done(CommandResult::Is(done))) => Some(done),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// Renews sessions, ends expired sessions of others, and writes dirty keys.
+    async fn keep_renewing(self) {
+        let shared = &*self.cache.shared;
+        let back = shared.config.write == WritePolicy::Back;
+        let flush = Duration::from_millis((shared.config.max_dirty_ms / 4).max(1));
+        let (mut renew_at, mut flush_at) = (Instant::now(), Instant::now());
+        loop {
+            let now = self.cache.now();
+            self.cache.run_out();
+            if back && Instant::now() >= flush_at {
+                flush_at = Instant::now() + flush;
+                let before = now.saturating_sub(shared.config.max_dirty_ms / 4);
+                self.cache.with(true, |ctx| ((), shared.table.flush(before, ctx)));
+            }
+            if Instant::now() >= renew_at {
+                renew_at = Instant::now() + self.third();
+                self.renew_all();
+            }
+            // No session expires before that.
+            let end = shared.home.next_end().map(|at| at.saturating_sub(now).max(1));
+            let end =
+                Duration::from_millis(end.unwrap_or(u64::MAX).min(shared.config.lease_ms / 3));
+            let mut wake = renew_at.min(Instant::now() + end);
+            if back {
+                wake = wake.min(flush_at);
+            }
+            tokio::select! {
+                () = tokio::time::sleep_until(wake) => {}
+                () = shared.table.evictions_pending.notified() => renew_at = Instant::now(),
+            }
+        }
+    }
+
+    fn renew_all(&self) {
+        let shared = &*self.cache.shared;
+        let now = self.cache.now();
+        let evicted = shared.table.take_evicted();
+        let active = shared.active.read();
+        let (mut of_home, members) = (Vec::new(), active.view.members.clone());
+        of_home.resize_with(members.len(), Vec::new);
+        for (key, gid) in evicted {
+            if let Some(home) = active.homes.get(partition_of(&key))
+                && let Some(lines) = of_home.get_mut(home)
+            {
+                lines.push((key, gid));
+            }
+        }
+        for (number, (member, evicted)) in members.into_iter().zip(of_home).enumerate() {
+            if let Some(session) = active.with(number, now) {
+                let cache = self.cache.clone();
+                let renewing = async move {
+                    let mut rest = evicted;
+                    loop {
+                        let later = rest.split_off(rest.len().min(EVICTED_MAX.get()));
+                        cache.clone().renew(number, member.clone(), session, rest).await;
+                        if later.is_empty() {
+                            return;
+                        }
+                        rest = later;
+                    }
+                };
+                spawn(renewing);
+            }
+        }
+    }
+}
+
+async fn until(at: Option<Instant>) {
+    if let Some(at) = at {
+        tokio::time::sleep_until(at).await;
+    }
+}

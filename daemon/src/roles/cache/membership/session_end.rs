@@ -1,0 +1,31 @@
+//! Lets this node end its own session with a home node.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dsync::peer::CacheAnswer;
+use dsync_core::cache::item::Session;
+use dsync_core::cache::op::Key;
+use tokio::time::{Instant, sleep};
+
+use crate::roles::cache::shared::Cache;
+
+impl Cache {
+    /// Ends the session with the home of `key`. Dirty keys would be lost with the session, so they
+    /// are written first. `is_dirty` means that the caller's own write is for a dirty key; that
+    /// write stays unanswered meanwhile, so it is not waited for.
+    pub(crate) async fn end_session(&self, key: &Key, session: Session, is_dirty: bool) {
+        let shared = &*self.shared;
+        let until = Instant::now() + Duration::from_millis(shared.config.lease_ms);
+        shared.active.write().flushing_sessions += 1;
+        shared.ending.fetch_add(usize::from(is_dirty), Ordering::Relaxed);
+        while shared.table.dirty() > shared.ending.load(Ordering::Relaxed) && Instant::now() < until
+        {
+            self.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
+            sleep(Duration::from_millis(2)).await;
+        }
+        self.apply_hints(key, session, CacheAnswer::Over);
+        shared.ending.fetch_sub(usize::from(is_dirty), Ordering::Relaxed);
+        shared.active.write().flushing_sessions -= 1;
+    }
+}

@@ -1,0 +1,109 @@
+//! Answers requests of other cache nodes.
+
+use std::time::Duration;
+
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender, HomeCall};
+use dsync_core::Code;
+use dsync_core::cache::view::View;
+use dsync_core::error::CausedFault;
+use tokio::time::Instant;
+
+use crate::roles::cache::backing::{BackingStore, RaftBacking};
+use crate::roles::cache::shared::Cache;
+
+/// Maximum time for switching to another view.
+const ADOPT: Duration = Duration::from_secs(1);
+
+impl Cache {
+    /// Answers another node.
+    ///
+    /// # Errors
+    /// `WrongCluster`: it uses another store. `Unavailable`: the request was meant for another run
+    /// of this node.
+    pub(crate) async fn asked(
+        &self,
+        from: CacheSender,
+        call: CacheCall,
+        until: Instant,
+    ) -> Result<CacheAnswer, CausedFault> {
+        let shared = &*self.shared;
+        if shared.peers.store().is_some_and(|mine| mine != from.store) {
+            let text = format!("{} uses another store than {}", from.node, shared.me.node);
+            return Err(CausedFault::new(Code::WrongCluster, text)
+                .hint("all cache nodes must have the same STORE and the same Redis"));
+        }
+        if from.to != 0 && from.to != shared.me.incarnation {
+            let text = format!(
+                "{} was restarted: the request was meant for its previous run",
+                shared.me.node
+            );
+            return Err(CausedFault::unavailable(text));
+        }
+        let node = &from.node;
+        Ok(match call {
+            CacheCall::Memory(ask) => self.own_memory()?.serve(ask, until).await?.into(),
+            CacheCall::PassOn(ask) => self.own_memory()?.pass_on(&ask, until).await?.into(),
+            CacheCall::MemoryBatch(requests) => {
+                CacheAnswer::MemoryBatch(self.own_memory()?.serve_batch(&requests, until).await?)
+            }
+            CacheCall::Refresh => {
+                let refreshed = tokio::time::timeout_at(until, self.refresh()).await;
+                refreshed.map_err(|_| {
+                    self.unavailable("the backing store did not answer a heartbeat in time")
+                })?;
+                CacheAnswer::Renewed
+            }
+            CacheCall::Prepare(view) => CacheAnswer::View(self.prepared(view).await),
+            CacheCall::Open { epoch, number } => {
+                self.open_here(node, (from.incarnation, number), epoch)
+            }
+            CacheCall::Renew { session, evicted } => self.renew_here(node, session, &evicted),
+            CacheCall::Line { session, key, right } => {
+                self.answer_one(node, session.epoch, HomeCall::Line(key, session, right)).await
+            }
+            CacheCall::Execute { epoch, key, op } => {
+                self.answer_one(node, epoch, HomeCall::Execute(key, op.into())).await
+            }
+            CacheCall::Batch { epoch, calls } => match self.begin_batch(node, epoch, calls) {
+                Ok(pending) => shared.partial_batches.reply(pending).await,
+                Err(refusal) => *refusal,
+            },
+            CacheCall::Rest(number) => {
+                shared.partial_batches.reply(shared.partial_batches.take(number)?).await
+            }
+            CacheCall::Revoke { key, revocation } => self.give_back(&key, revocation).await,
+            CacheCall::RevokeBatch(all) => {
+                CacheAnswer::RevokeBatch(self.handle_revocation_batch(all))
+            }
+            CacheCall::Reads(keys) => CacheAnswer::Reads(shared.table.reads(&keys)),
+            CacheCall::Evict { epoch, keys } => self.evict_here(epoch, keys).await,
+            CacheCall::Directory { key } => {
+                let (words, holders, waiting) = shared.home.look(&key);
+                CacheAnswer::Directory(words, holders, waiting)
+            }
+        })
+    }
+
+    fn own_memory(&self) -> Result<&RaftBacking, CausedFault> {
+        match &self.shared.backing {
+            BackingStore::Raft(backing) => Ok(backing),
+            BackingStore::Redis(_) => {
+                Err(CausedFault::new(Code::WrongRole, "the backing store of this node is Redis"))
+            }
+        }
+    }
+
+    /// Switches to a view or a newer one, and returns the current one.
+    async fn prepared(&self, view: View) -> View {
+        let shared = &*self.shared;
+        let mut adopted = shared.adopted.subscribe();
+        let epoch = view.epoch;
+        if *adopted.borrow_and_update() < epoch {
+            shared.notifier.view(view);
+            let adopting = adopted.wait_for(|now| *now >= epoch);
+            // If it takes too long, the other node asks again.
+            drop(tokio::time::timeout(ADOPT, adopting).await);
+        }
+        View::clone(&shared.active.read().view)
+    }
+}
