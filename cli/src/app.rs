@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
 
-use crate::args::{Cli, habits, policy, usage};
+use crate::args::{Cli, aliases, policy, usage};
 use crate::child;
 use crate::ctx::Ctx;
 use crate::error::Failure;
@@ -19,7 +19,7 @@ use crate::settings::{Settings, format_of_raw, process_vars, style_of_raw};
 /// Runs the program.
 pub(crate) fn main() -> ExitCode {
     let raw: Vec<_> = std::env::args_os().collect();
-    let (line, matches) = habits::parse(&raw);
+    let (line, matches) = aliases::parse(&raw);
     let parsed = matches.and_then(|matches| {
         Ok((Cli::from_arg_matches(&matches)?, policy::subject_and_empty_args(&matches)))
     });

@@ -2,8 +2,8 @@
 //! command has its own process group, gets the terminal when it needs it, and is killed with its
 //! descendants when dsctl dies.
 
-mod ending;
 mod guardian;
+mod leftovers;
 mod orphans;
 mod process_tree;
 mod start_errors;
@@ -213,7 +213,8 @@ impl Child {
         };
         let ended =
             ended.map_err(|error| run_failed(format!("cannot wait for the command: {error}")))?;
-        if self.terminal.take().is_some() && ending::termination_signal(ended) == Some(Signal::INT)
+        if self.terminal.take().is_some()
+            && leftovers::termination_signal(ended) == Some(Signal::INT)
         {
             // Ctrl-C reached only the group of the command.
             self.stop_signal.get_or_insert(Signal::INT);

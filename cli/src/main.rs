@@ -22,14 +22,14 @@ mod connect;
 mod context;
 mod ctx;
 mod debug;
+mod did_you_mean;
 mod doctor;
-mod doubts;
 mod error;
 mod exit;
+mod hints;
 mod input;
 mod lock;
 mod logs;
-mod near;
 mod node;
 mod output;
 #[cfg(test)]

@@ -7,9 +7,9 @@ use crate::access::{ca, init, token};
 use crate::args::Command;
 use crate::args::policy::Subject;
 use crate::ctx::Ctx;
-use crate::doubts::run_with_hints;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
+use crate::hints::run_with_hints;
 use crate::{backup, bench, context, debug, doctor, logs, top};
 
 /// Runs a command.

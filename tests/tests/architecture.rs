@@ -125,8 +125,8 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/app/dev.rs",
             // Notes on this machine: where a node had its data, and why it has ended.
             "daemon/src/app/data_dir.rs",
-            "daemon/src/app/last_words.rs",
-            "daemon/src/app/starts.rs",
+            "daemon/src/app/exit_reason.rs",
+            "daemon/src/app/start_history.rs",
             "daemon/src/app/stored_name.rs",
             "cli/src/output",
             "cli/src/settings/files.rs",

@@ -1,8 +1,8 @@
 //! The command line: global flags and subcommands. The arguments of each subcommand are in its own
 //! module.
 
+pub(crate) mod aliases;
 pub(crate) mod global;
-pub(crate) mod habits;
 pub(crate) mod policy;
 pub(crate) mod settings_scope;
 #[cfg(test)]

@@ -2,7 +2,7 @@ use clap::{Arg, Command, CommandFactory as _, Parser as _};
 
 use dsync_ops::policy::Effect;
 
-use super::{Cli, habits, policy, usage};
+use super::{Cli, aliases, policy, usage};
 
 /// Every command with its words, parents first.
 fn all(command: &Command, words: &str, found: &mut Vec<(String, Command)>) {
@@ -113,7 +113,7 @@ fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
                 let with = |value: &str| {
                     let mut line: Vec<_> = example.iter().map(Into::into).collect();
                     line[at] = value.into();
-                    habits::parse(&line).1
+                    aliases::parse(&line).1
                 };
                 assert!(
                     with("")
@@ -132,7 +132,7 @@ fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
 #[test]
 fn only_the_help_of_the_program_has_the_global_options() {
     let help = |line: &str| {
-        let (line, parsed) = habits::parse(&line.split(' ').map(Into::into).collect::<Vec<_>>());
+        let (line, parsed) = aliases::parse(&line.split(' ').map(Into::into).collect::<Vec<_>>());
         usage::render_help_or_version(&parsed.unwrap_err(), &line).to_string()
     };
     assert!(help("dsctl --help").contains("--request-id"));
@@ -275,7 +275,7 @@ fn bad_arguments_end_with_64_and_say_what_is_good() {
     for bad in BAD {
         let words: Vec<_> =
             std::iter::once("dsctl").chain(bad.iter().copied()).map(Into::into).collect();
-        let (line, parsed) = habits::parse(&words);
+        let (line, parsed) = aliases::parse(&words);
         let failure = usage::from_clap_error(&parsed.unwrap_err(), &line);
         assert_eq!(failure.exit.number(), 64, "{bad:?}");
         texts.push(format!(

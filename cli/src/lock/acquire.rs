@@ -15,7 +15,7 @@ use crate::verbs::Execute;
 use super::args::Acquire;
 use super::lease::renewer::{LeaseRenewer, MAX_HOLD_IS_OVER};
 use super::lease::take::{AcquireOptions, Acquired, give_back, take};
-use super::{BY_KEEPALIVE, Ctx, caller, owner};
+use super::{BY_KEEPALIVE, Ctx, calling_script, owner};
 
 /// Maximum time for the release at the end.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     let meta = if args.keepalive {
         BY_KEEPALIVE.to_owned()
     } else {
-        caller::session_description(args.common.id.is_some())
+        calling_script::session_description(args.common.id.is_some())
     };
     let mut ask = args.verb.options.request(ctx, vec![args.verb.name], meta)?;
     ctx.extend(ask.wait);

@@ -2,7 +2,7 @@
 
 mod acquire;
 mod args;
-mod caller;
+mod calling_script;
 mod convert;
 mod hold;
 pub(crate) mod lease;

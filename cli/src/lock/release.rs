@@ -9,7 +9,7 @@ use dsync_ops::lock::{self, refusal};
 use dsync_ops::parse;
 
 use super::BY_HOLD;
-use super::caller::{self, OtherHolder};
+use super::calling_script::{self, OtherHolder};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -70,8 +70,9 @@ impl Release {
         }
         if !entered
             && self.owner.is_none()
-            && let Some(other) =
-                session(ctx, grant.session).await?.and_then(|it| caller::other_holder(&it.meta))
+            && let Some(other) = session(ctx, grant.session)
+                .await?
+                .and_then(|it| calling_script::other_holder(&it.meta))
         {
             return Err(held_by_other_error(name, grant, other));
         }

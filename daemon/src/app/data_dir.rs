@@ -10,7 +10,7 @@ use dsync_core::node::{ALL_ROLES, Role};
 use dsync_core::text::shell_word;
 use dsync_ops::doctor::notes;
 
-use crate::app::last_words;
+use crate::app::exit_reason;
 use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::identity::Owner;
 
@@ -23,7 +23,7 @@ fn note(config: &NodeConfig) -> Option<PathBuf> {
 
 /// Notes the DATA_DIR of a node that has started.
 pub(super) fn remember(config: &NodeConfig) {
-    last_words::make_folder();
+    exit_reason::make_folder();
     if let Some(note) = note(config) {
         drop(fs::write(note, &config.data_dir));
     }

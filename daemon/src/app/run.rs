@@ -14,7 +14,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::bootstrap::{CannotStart, Host, RunningNode};
 use crate::app::config::Loaded;
-use crate::app::{data_dir, exit, fd_limit, last_words, memory_limit};
+use crate::app::{data_dir, exit, exit_reason, fd_limit, memory_limit};
 use crate::inbound::OWN_DESCRIPTORS;
 use crate::raft::EngineOptions;
 use crate::raft::storage::fs::RealFs;
@@ -39,10 +39,10 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
         .map_err(|error| CannotStart::internal(format!("cannot listen for signals: {error}")))?;
     let config = loaded.config.clone();
     let (node, http) = start(loaded, recent, 1).await?;
-    last_words::forget(config.port);
+    exit_reason::forget(config.port);
     data_dir::remember(&config);
     super::stored_name::record_address(&config);
-    recent.starts.get_or_init(|| super::starts::record(&config));
+    recent.starts.get_or_init(|| super::start_history::record(&config));
     let code = until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;
@@ -176,7 +176,7 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
                 signal,
                 "stopping; signal again to stop immediately"
             );
-            super::starts::clear(node.config());
+            super::start_history::clear(node.config());
             Ok(stop(node, signals).await)
         }
         StopReason::Failed(why) => {

@@ -14,7 +14,7 @@ use crate::app::args::{Args, BackupArgs, Command, NodeArgs};
 use crate::app::bootstrap::CannotStart;
 use crate::app::config::{self, Loaded};
 use crate::app::threads::runtime_builder;
-use crate::app::{data_dir, demo, dev, exit, last_words, report, run};
+use crate::app::{data_dir, demo, dev, exit, exit_reason, report, run};
 use crate::raft::backup::offline::{self, EmptyMachine};
 use crate::raft::storage::fs::{RealFs, write_new};
 use crate::raft::storage::identity::Owner;
@@ -90,7 +90,7 @@ fn node(args: &NodeArgs) -> ExitCode {
             }
         }
     };
-    last_words::leave(config, why);
+    exit_reason::leave(config, why);
     code
 }
 

@@ -2,12 +2,12 @@
 //! the caller and the node. They are separate so that the gateways need not depend on the server.
 
 mod access;
-mod arriving;
 mod counters;
 pub(crate) mod handshake_slots;
 mod identity;
 mod limits;
 pub(crate) mod memory;
+mod message_budget;
 pub(crate) mod movable;
 pub(crate) mod origin;
 pub(crate) mod refusals;
@@ -17,8 +17,8 @@ pub(crate) mod web_token;
 pub(crate) use self::limits::OWN_DESCRIPTORS;
 pub use access::Caller;
 pub(crate) use access::{Authenticator, NodeAccess};
-pub(crate) use arriving::MessageBudget;
 pub use counters::{CounterSnapshot, Counters};
 pub(crate) use counters::{Gauge, count};
 pub use identity::Identity;
 pub use limits::Limits;
+pub(crate) use message_budget::MessageBudget;

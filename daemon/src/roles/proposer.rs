@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
-use dsync_core::lanes::{Lanes, OrderKey, Priority};
+use dsync_core::priority_queue::{Lanes, OrderKey, Priority};
 use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
 use dsync_core::tunable_limit::TunableLimit;
 use dsync_ops::human::millis;

@@ -27,8 +27,8 @@ use super::greeting::{self, Hail, HandshakeResult};
 use super::handler::{NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
 use super::placement::Placement;
+use super::rejected_connections;
 use super::serve::{NodeService, PeerService, Scope};
-use super::turned_away;
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
 use crate::inbound::handshake_slots::Slot;
@@ -232,7 +232,9 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         Ok((_, HandshakeResult::Foreign(protocol))) => {
             let (has_secret, has_resp) = (shared.lock.is_some(), shared.limits.resp);
             let counters = &shared.counters;
-            turned_away::record_wrong_protocol(counters, from, protocol, has_secret, has_resp);
+            rejected_connections::record_wrong_protocol(
+                counters, from, protocol, has_secret, has_resp,
+            );
             Refusal::new("foreign", format!("it uses {protocol:?}"))
         }
         Ok((None, _) | (_, HandshakeResult::Gone)) => return None,
@@ -242,7 +244,7 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
     };
     note_refusal(&shared.counters, &shared.log_throttle, from, &refused);
-    turned_away::record_refused_greeting(&shared.counters, from, &refused);
+    rejected_connections::record_refused_greeting(&shared.counters, from, &refused);
     None
 }
 
@@ -434,7 +436,11 @@ pub(super) fn note_refusal(
 fn note_end(counters: &Counters, caller: &Caller, ended: io::Result<()>) {
     let Err(error) = ended else { return };
     let of = if error.kind() == io::ErrorKind::InvalidData {
-        turned_away::record_unreadable_message(counters, caller.address, &error.to_string());
+        rejected_connections::record_unreadable_message(
+            counters,
+            caller.address,
+            &error.to_string(),
+        );
         &counters.bad_frames
     } else if error.kind() == io::ErrorKind::TimedOut {
         &counters.stalled

@@ -36,8 +36,8 @@ mod greeting;
 mod handler;
 mod log_throttle;
 mod placement;
+mod rejected_connections;
 mod serve;
-mod turned_away;
 mod turns;
 mod visitors;
 

@@ -124,7 +124,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
             count(&shared.counters.stalled);
         } else if error.kind() == io::ErrorKind::InvalidData {
             count(&shared.counters.bad_frames);
-            super::turned_away::record_unreadable_message(
+            super::rejected_connections::record_unreadable_message(
                 &shared.counters,
                 from,
                 &error.to_string(),

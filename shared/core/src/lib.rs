@@ -25,8 +25,6 @@ pub mod fault;
 #[cfg_attr(promised, doc(hidden))]
 pub mod format;
 #[cfg_attr(promised, doc(hidden))]
-pub mod lanes;
-#[cfg_attr(promised, doc(hidden))]
 pub mod lock;
 #[cfg_attr(promised, doc(hidden))]
 pub mod logs;
@@ -36,6 +34,8 @@ pub mod memory;
 pub mod name;
 #[cfg_attr(promised, doc(hidden))]
 pub mod node;
+#[cfg_attr(promised, doc(hidden))]
+pub mod priority_queue;
 pub mod public_api;
 #[cfg_attr(promised, doc(hidden))]
 pub mod queue;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::access::Right;
 use crate::format::Format;
-use crate::lanes::Priority;
+use crate::priority_queue::Priority;
 
 /// The description of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

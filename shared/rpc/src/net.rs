@@ -19,8 +19,8 @@ use crate::secure::Token;
 pub(crate) mod absolute;
 #[doc(hidden)]
 pub mod local;
-pub(crate) mod of_role;
 pub(crate) mod resolver;
+pub(crate) mod role_network;
 mod tcp;
 
 pub use tcp::{TcpNetwork, split_address};

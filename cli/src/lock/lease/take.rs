@@ -15,7 +15,7 @@ use futures::FutureExt as _;
 use dsync_ops::Reason;
 use dsync_ops::lock::Holders;
 use dsync_ops::lock::refusal::id_reused;
-use dsync_ops::lock::repetition;
+use dsync_ops::lock::request_id_reuse;
 use dsync_ops::lock::service::{find, query};
 
 use crate::ctx::{Ctx, random_id};
@@ -181,7 +181,7 @@ async fn acquire(
     waiter.served_by.replace(pending.served_by);
     let has_waited = pending.grants.is_err();
     if let (true, Ok(grants)) = (repeated, &pending.grants) {
-        repetition::check(ctx, ask, grants).await?;
+        request_id_reuse::check(ctx, ask, grants).await?;
     }
     if let (Policy::WoundWait, Err(waiting)) = (ask.policy, &pending.grants) {
         // Limit the time for the report, because the queued request is not renewed during it.
@@ -205,7 +205,7 @@ async fn acquire(
     match end {
         End::Held { grants, lease } => {
             if repeated && has_waited {
-                repetition::check(ctx, ask, &grants).await?;
+                request_id_reuse::check(ctx, ask, &grants).await?;
             }
             let hold_ends = end_of_hold(ctx, ask, &grants).await;
             let (session, served_by) = (pending.session, waiter.served_by.take());

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::signals::{Signals, exit_of};
-use crate::{connect, doubts};
+use crate::{connect, hints};
 
 use self::args::Work;
 use crate::ctx::Ctx;
@@ -116,7 +116,7 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         return Err(Failure::new(Code::Incompatible, why).hint("see `dsctl cluster upgrade`"));
     }
     for queue in &args.queues {
-        doubts::warn_if_queue_mistyped(ctx, queue, Unknown::Remark).await;
+        hints::warn_if_queue_mistyped(ctx, queue, Unknown::Remark).await;
     }
     let mut worker = Worker {
         args: &args,

@@ -15,7 +15,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::overwrites::Overwrites;
+use super::write_coalescing::Overwrites;
 
 /// Memory for what waits at all connections: pipelines that are read ahead, and transactions.
 const BACKLOG_BYTES: usize = 128 * 1024 * 1024;

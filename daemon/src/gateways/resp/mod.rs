@@ -16,13 +16,13 @@ mod common;
 mod connection;
 mod flush;
 mod listing;
-mod overwrites;
 mod refusals;
 mod sentinel;
 mod session;
 mod store;
 mod transaction;
 mod wire;
+mod write_coalescing;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

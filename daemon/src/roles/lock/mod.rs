@@ -1,8 +1,8 @@
 //! The lock role: turns requests into log entries, and returns the answers, at any node.
 
+mod blocked_requests;
 mod proposer;
 mod reads;
-mod skipped;
 mod state;
 #[cfg(test)]
 mod state_tests;

@@ -3,10 +3,10 @@
 
 use dsync::api::LockReply;
 use dsync_core::format::Format;
-use dsync_core::lanes::{OrderKey, Priority};
 use dsync_core::lock::{
     Applied, Batch, Command, Outcome, Request, RequestKey, SessionId, Settings,
 };
+use dsync_core::priority_queue::{OrderKey, Priority};
 use tokio::sync::watch;
 
 use super::state::LockState;

@@ -11,8 +11,8 @@ use super::op::{Key, Op, Outcome, Tag, Value};
 use super::removal::Scope;
 use super::view::{HeartbeatReply, Member, View};
 use crate::Effect;
-use crate::lanes::{OrderKey, Priority};
 use crate::name::Name;
+use crate::priority_queue::{OrderKey, Priority};
 
 /// Identifies a write, unique among all writes.
 pub type WriteId = u128;

@@ -9,7 +9,7 @@ use super::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
 };
 use crate::format::{Format, Rule};
-use crate::lanes::Priority;
+use crate::priority_queue::Priority;
 use crate::{Code, Fault};
 
 /// A change of a key in its most general form. Every [`Action`] can be expressed as an `Edit`.

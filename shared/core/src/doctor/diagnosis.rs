@@ -3,7 +3,7 @@
 use super::observations::Observations;
 use super::{
     Category, Check, Report, Status, all_roles, category, fixes, host, merge, network, queues,
-    raft, redis, reported, root, security, settings, stores, upgrade, write,
+    raft, redis, reported, root_cause, security, settings, stores, upgrade, write,
 };
 
 /// The group of checks to run.
@@ -65,7 +65,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
     }
     security::explain_certificates(observed, &mut checks);
     fixes::complete(observed, &mut checks);
-    root::inherit_fixes(observed, &mut checks);
+    root_cause::inherit_fixes(observed, &mut checks);
     checks
 }
 
@@ -79,7 +79,8 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     let (mut shown, mut others): (Vec<Check>, Vec<Check>) =
         checks.into_iter().partition(|check| scope.shows(check));
     // Causes in another group are reported too: without a leader, no write succeeds.
-    others.retain(|cause| shown.iter().any(|symptom| root::explains(observed, cause, symptom)));
+    others
+        .retain(|cause| shown.iter().any(|symptom| root_cause::explains(observed, cause, symptom)));
     shown.extend(others);
     if matches!(scope, Scope::Raft | Scope::Write) {
         shown.extend(without_any_log(observed, &shown));

@@ -27,19 +27,19 @@ mod docker;
 mod explanation;
 mod fixes;
 mod host;
+mod legacy_report;
 mod members;
 #[expect(clippy::wildcard_enum_match_arm, reason = "most ways to fail are told alike")]
 mod network;
 mod node_report;
 mod observations;
-mod problem;
 mod queues;
 mod raft;
 mod redis;
 mod replicas;
 mod reported;
 pub mod restarts;
-mod root;
+mod root_cause;
 mod security;
 mod settings;
 mod stores;
@@ -63,6 +63,7 @@ pub use docker::{
 };
 pub use explanation::{Condition, Explanation, Fix, FixKind};
 pub use host::{HostObservation, Occupied, check_host};
+pub use legacy_report::{About, Departure, NodeProblem, SelfReport};
 pub use network::LookUp;
 pub use network::is_loopback;
 pub use node_report::{
@@ -74,8 +75,7 @@ pub use observations::{
     QueuesObservation, RaftObservation, RedisClass, RedisObservation, WorkObservation,
     WriteObservation, is_missed,
 };
-pub use problem::{About, Departure, NodeProblem, SelfReport};
-pub use root::Subject;
+pub use root_cause::Subject;
 
 /// The name of the lock, its owner and the queue that probes use. Their keys add `/NODE_ID`.
 pub const PROBE_NAME: &str = "dsync:doctor";
@@ -279,8 +279,9 @@ impl Report {
             Status::Warn => Verdict::Degraded,
             Status::Pass | Status::Skip | Status::Unknown => Verdict::Healthy,
         };
-        let root_cause =
-            (verdict != Verdict::Healthy).then(|| root::find(observed, &checks, worst)).flatten();
+        let root_cause = (verdict != Verdict::Healthy)
+            .then(|| root_cause::find(observed, &checks, worst))
+            .flatten();
         Self { verdict, root_cause, checks }
     }
 

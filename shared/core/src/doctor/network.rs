@@ -2,12 +2,12 @@
 
 mod absence;
 mod dns;
-mod last_words;
+mod duplicate_ids;
+mod exit_reason;
 mod links;
 mod other_roles;
 mod passed;
 mod peer_lists;
-mod twins;
 mod unanswered;
 
 use self::absence::{absent, anybody, is_any_mute};
@@ -30,7 +30,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         found.extend(links::misadvertised(observed, node));
         found.extend(of_its_peers(observed, node));
     }
-    found.extend(twins::checks(observed));
+    found.extend(duplicate_ids::checks(observed));
     found.extend(clusters::checks(observed));
     found.extend(other_roles::checks(observed));
     found.extend(unanswered::checks(observed));
@@ -248,7 +248,7 @@ fn from_here(observed: &Observations) -> Vec<Check> {
     // If no node answers at all, report this once instead of once per address.
     if observed.nodes.is_empty() && !is_any_mute(observed) {
         let ended = |one: &DialResult| {
-            last_words::finding(observed, &label(observed, &one.address), &one.address)
+            exit_reason::finding(observed, &label(observed, &one.address), &one.address)
         };
         return observed
             .reach

@@ -1,8 +1,8 @@
 //! The reports in which nodes describe their problems, their peers, and why other nodes exited.
 
 use super::explanation::{Condition, Explanation, Fix};
+use super::legacy_report::{About, Departure, NodeProblem, SelfReport};
 use super::network::LookUp;
-use super::problem::{About, Departure, NodeProblem, SelfReport};
 use crate::error::{Cause, CausedFault};
 use crate::node::Role;
 use crate::record::Record;

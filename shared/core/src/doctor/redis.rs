@@ -1,8 +1,8 @@
 //! Redis, as each node sees it.
 
+use super::legacy_report::About;
 use super::network::{is_contained, is_loopback, with_container};
 use super::observations::{NodeObservation, Observations, RedisClass, RedisObservation};
-use super::problem::About;
 use super::settings::Settings;
 use super::{Check, Status, Subject, list, merge, off, reported};
 use super::{Fix, FixKind};

@@ -107,6 +107,7 @@
 //! letters with cause: `RabbitMQ`. Fencing of consumers: M. Burrows, "The Chubby lock service"
 //! (OSDI 2006).
 
+mod acked_ids;
 mod audit;
 mod budget;
 mod by_id;
@@ -115,13 +116,12 @@ mod census;
 mod check;
 mod command;
 mod dead;
-mod done;
+mod diagnostics;
 mod due;
 mod ends;
 mod execute;
 pub mod export;
 mod extra;
-mod facts;
 mod groups;
 pub mod history;
 mod id;
@@ -153,7 +153,7 @@ pub use budget::Budget;
 pub use census::CENSUS_PAGE;
 pub use check::check;
 pub use command::*;
-pub use facts::QueueFacts;
+pub use diagnostics::QueueFacts;
 pub use id::{ID_MAX, JobId, Receipt};
 pub use limits::{DEDUP_MS, Limits, Overflow};
 pub use machine::{Applied, Batch, Dropped, QueueMachine, Request};

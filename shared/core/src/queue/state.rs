@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use super::done::AckedId;
-use super::done::DoneId;
+pub(super) use super::acked_ids::AckedId;
+use super::acked_ids::DoneId;
 use super::due::Clock;
 use super::extra::{Extra, QueueExtra, StoredEnd};
 use super::groups::{Groups, PurgedLease};

@@ -15,10 +15,10 @@ mod locks;
 mod queues;
 pub mod refusals;
 mod skipped;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod turnover;
-mod wording;
 
 use serde::{Deserialize, Serialize};
 

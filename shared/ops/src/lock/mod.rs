@@ -14,7 +14,7 @@ mod raise_token;
 pub mod refusal;
 mod release;
 mod renew;
-pub mod repetition;
+pub mod request_id_reuse;
 pub mod service;
 mod show;
 mod ticket;

@@ -8,7 +8,7 @@ use dsync_core::lock::SessionId;
 use dsync_core::lock::wait::{End, Wait, Withdrawal};
 use dsync_core::name::Name;
 use dsync_ops::human::millis;
-use dsync_ops::lock::repetition;
+use dsync_ops::lock::request_id_reuse;
 use dsync_ops::lock::service::{self, Locks};
 use dsync_ops::lock::{Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, LockTicket};
 use dsync_ops::{Answer, Long, Result, Route};
@@ -112,7 +112,7 @@ async fn acquire(
     let pending = request.start(locks, waiter, backend.id, backend.has_key, wait).await?;
     let id = pending.session;
     if let (true, Ok(grants)) = (backend.has_key, &pending.grants) {
-        repetition::check(backend, request, grants).await?;
+        request_id_reuse::check(backend, request, grants).await?;
     } else if backend.has_key {
         repeated::check_place(backend, request, &pending).await?;
         // If this request is a retry, the lease has not been renewed since the first attempt ended.
@@ -123,7 +123,7 @@ async fn acquire(
     }
     let end = drive(waiter, wait).await?;
     if let (true, End::Held { grants, .. }) = (backend.has_key && pending.grants.is_err(), &end) {
-        repetition::check(backend, request, grants).await?;
+        request_id_reuse::check(backend, request, grants).await?;
     }
     if let End::Decided(outcome) = &end {
         return Err(locks.not_granted(outcome, request).await);

@@ -9,7 +9,7 @@ use dsync_core::Effect;
 use dsync_core::cache::pacing::CallWindow;
 use dsync_core::cache::redis::{Gathered, gathered_replies};
 use dsync_core::error::CausedFault;
-use dsync_core::lanes::{Lanes, OrderKey, Priority};
+use dsync_core::priority_queue::{Lanes, OrderKey, Priority};
 use dsync_core::redis::{Call, Reply};
 use dsync_ops::human::millis;
 use parking_lot::Mutex;

@@ -3,8 +3,8 @@
 use std::io;
 
 use dsync_core::format::{Format, Rule};
-use dsync_core::lanes::{OrderKey, Priority};
 use dsync_core::memory::LargestUse;
+use dsync_core::priority_queue::{OrderKey, Priority};
 use dsync_core::queue::{
     Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot, largest_use,
 };

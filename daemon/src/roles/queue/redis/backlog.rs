@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::error::CausedFault;
-use dsync_core::lanes::{Lanes, Priority};
 use dsync_core::name::Name;
+use dsync_core::priority_queue::{Lanes, Priority};
 use dsync_core::queue::redis::Kind;
 use dsync_core::queue::{BATCH_MAX, Command, Outcome};
 use futures::FutureExt as _;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::error::CausedFault;
-use dsync_core::lanes::Priority;
 use dsync_core::name::Name;
+use dsync_core::priority_queue::Priority;
 use dsync_core::queue::redis::{COMMANDS, Kind, ScriptResult, StoredAnswers};
 use dsync_core::queue::{Command, Outcome};
 use futures::future::BoxFuture;

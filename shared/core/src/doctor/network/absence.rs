@@ -5,7 +5,7 @@ use super::super::dial::{Dial, DialClass};
 use super::super::docker::ContainerObservation;
 use super::super::observations::Observations;
 use super::super::security::shut;
-use super::{is_loopback, last_words, links, unanswered};
+use super::{exit_reason, is_loopback, links, unanswered};
 use crate::access::{Right, token_hint};
 
 /// Checks that a node answers. `None`: none does, but other checks report why.
@@ -91,7 +91,7 @@ pub(super) fn is_any_mute(observed: &Observations) -> bool {
 pub(super) fn absent(observed: &Observations, name: &str, address: &str, dial: &Dial) -> Check {
     // The proxy of Docker accepts connections also for a container that has ended.
     let may_have_ended = dial.class.is_nobody() || dial.class.is_mute();
-    let ended = last_words::finding(observed, name, address).filter(|_| may_have_ended);
+    let ended = exit_reason::finding(observed, name, address).filter(|_| may_have_ended);
     ended
         .unwrap_or_else(|| with_container(observed, address, of_dial(name, address, dial).at(name)))
 }

@@ -3,7 +3,7 @@
 use super::super::dial::{AddressSource, DialClass};
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, list};
-use super::{absent, last_words, who, with_container};
+use super::{absent, exit_reason, who, with_container};
 use crate::vec_map::VecMap;
 
 /// Nodes that were reachable before have failed. If nobody has heard of a node, it may not exist
@@ -25,7 +25,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
             }
             let said = format!("{} connected to {address}: {}", node.node, dial.detail);
             let Some(name) = name else {
-                if let Some(ended) = last_words::finding(observed, &address, &address) {
+                if let Some(ended) = exit_reason::finding(observed, &address, &address) {
                     found.push(ended.because(said));
                     continue;
                 }

@@ -5,7 +5,7 @@ use super::super::config::agreement::{Difference, Members, differences};
 use super::super::dial::{Dial, DialClass};
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, list};
-use super::{absent, label, last_words, who};
+use super::{absent, exit_reason, label, who};
 use crate::config::spelt;
 use crate::node::Role;
 
@@ -39,7 +39,7 @@ pub(super) fn elsewhere(
     let has_no_list =
         node.uses_join() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
     let key = if node.uses_join() { "JOIN" } else { "PEER_ADDRESSES" };
-    if has_no_list || !dial.class.is_nobody() || last_words::of(observed, peer, peer).is_some() {
+    if has_no_list || !dial.class.is_nobody() || exit_reason::of(observed, peer, peer).is_some() {
         return None;
     }
     if let Some(moved) = moved(observed, node, peer) {

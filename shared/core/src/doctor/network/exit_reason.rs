@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, Condition, ExitReport, Fix, UNNAMED, list, replicas};
-use super::{twins, who};
+use super::{duplicate_ids, who};
 use crate::config::spelt;
 use crate::released_texts::doctor::exit_in_log;
 
@@ -81,7 +81,7 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
     if let Some(told) =
         told.filter(is_twin).filter(|_| reason.condition.is_address_or_data_dir_unavailable())
     {
-        return Some(twins::finding(told, address).because(said));
+        return Some(duplicate_ids::finding(told, address).because(said));
     }
     let name = told.filter(|told| name == address && !is_twin(told)).unwrap_or(name);
 

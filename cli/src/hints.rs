@@ -12,9 +12,9 @@ use dsync_ops::{lock, queue};
 
 use crate::args::policy::Subject;
 use crate::ctx::Ctx;
+use crate::did_you_mean::closest_name;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::near::closest_name;
 use crate::settings::local_endpoints;
 
 /// Timeout for the lookups that produce a hint.
