@@ -10,6 +10,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
 use super::escape::Escaping;
+use super::moved_modules::with_current_paths;
 use super::recent::Recent;
 
 /// Libraries that are not logged unless `LOG_LEVEL` lists them.
@@ -100,7 +101,7 @@ where
         let why = format!("{error}");
         CannotLog::Filter { level: config.log_level.clone(), why }
     })?;
-    let filter = filter.with_target(ADMIN, LevelFilter::INFO);
+    let filter = with_current_paths(&filter).with_target(ADMIN, LevelFilter::INFO);
     let kept = Targets::new().with_default(LevelFilter::WARN);
     let kept = kept.with_targets(LIBRARIES.map(|library| (library, LevelFilter::OFF)));
     let format = config.log_format;
@@ -210,6 +211,17 @@ mod tests {
             tracing::info!(target: "openraft", "theirs");
         });
         assert!(text.contains("ours") && !text.contains("theirs"), "{text}");
+    }
+
+    #[test]
+    fn a_filter_may_name_the_released_path_of_a_moved_module() {
+        let (text, _) =
+            logged(&[("LOG_LEVEL", "info,dsd::raft::log=debug,dsd::raft::election=off")], || {
+                tracing::debug!(target: "dsd::raft::storage::log::writer", "selected");
+                tracing::debug!(target: "dsd::raft::storage::scrub", "another module");
+                tracing::warn!(target: "dsd::raft::leadership::election", "switched off");
+            });
+        assert!(text.contains("selected") && text.lines().count() == 1, "{text}");
     }
 
     #[test]

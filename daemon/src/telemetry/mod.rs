@@ -10,6 +10,7 @@ mod labels;
 mod lines;
 mod logging;
 mod metrics;
+mod moved_modules;
 mod readiness;
 mod recent;
 mod work;

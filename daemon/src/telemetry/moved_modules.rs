@@ -1,0 +1,65 @@
+//! Keeps a `LOG_LEVEL` filter working after the module that it names has moved.
+
+use tracing_subscriber::filter::Targets;
+
+/// The released path and the current path of each moved module that logs, without `dsd::`.
+const MOVED: &[(&str, &str)] = &[
+    ("node::rounds", "node::greeting_rounds"),
+    ("raft::compact", "raft::storage::compact"),
+    ("raft::election", "raft::leadership::election"),
+    ("raft::fs", "raft::storage::fs"),
+    ("raft::halt", "raft::divergence::halt"),
+    ("raft::hashes", "raft::state::hashes"),
+    ("raft::identity", "raft::storage::identity"),
+    ("raft::log::recover", "raft::storage::log::recover"),
+    ("raft::log::writer", "raft::storage::log::writer"),
+    ("raft::machine", "raft::state::machine"),
+    ("raft::monitor", "raft::leadership::monitor"),
+    ("raft::problems", "raft::reporting::problems"),
+    ("raft::rollback_detection", "raft::divergence::rollback_detection"),
+    ("raft::scrub", "raft::storage::scrub"),
+    ("raft::service", "raft::peers::service"),
+    ("raft::transport", "raft::peers::transport"),
+    ("roles::cache::journal", "roles::cache::local::journal"),
+    ("roles::cache::journal::file", "roles::cache::local::journal::file"),
+    ("roles::cache::lines", "roles::cache::local::lines"),
+    ("roles::cache::lost_writes", "roles::cache::local::lost_writes"),
+    ("roles::cache::members", "roles::cache::membership::members"),
+    ("roles::cache::removals", "roles::cache::invalidation::removals"),
+    ("roles::cache::requests", "roles::cache::api::requests"),
+    ("roles::cache::to_homes", "roles::cache::transport::home_batches"),
+];
+
+/// Adds a directive for each moved module that `filter` selects by its released path, unless the
+/// filter also selects it by its current path.
+pub(super) fn with_current_paths(filter: &Targets) -> Targets {
+    // A directive that matches both paths, such as `dsd::raft`, needs no translation.
+    let level_for = |path: &str, other: &str| {
+        let directives = filter
+            .iter()
+            .filter(|(target, _)| path.starts_with(target) && !other.starts_with(target));
+        directives.max_by_key(|(target, _)| target.len()).map(|(_, level)| level)
+    };
+    let translated = MOVED.iter().filter_map(|(released, current)| {
+        let (released, current) = (format!("dsd::{released}"), format!("dsd::{current}"));
+        let level = level_for(&released, &current)?;
+        level_for(&current, &released).is_none().then_some((current, level))
+    });
+    filter.clone().with_targets(translated)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn all_current_paths_exist() {
+        for (_, current) in MOVED {
+            let path =
+                Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(current.replace("::", "/"));
+            assert!(path.is_dir() || path.with_extension("rs").is_file(), "{current}");
+        }
+    }
+}
