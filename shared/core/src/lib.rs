@@ -11,64 +11,47 @@ extern crate self as dsync_core;
 #[cfg_attr(promised, doc(hidden))]
 pub mod access;
 #[cfg_attr(promised, doc(hidden))]
-pub mod budget;
-#[cfg_attr(promised, doc(hidden))]
 pub mod cache;
+mod collections;
+mod compat;
 #[cfg_attr(promised, doc(hidden))]
 pub mod config;
 #[cfg_attr(promised, doc(hidden))]
 pub mod doctor;
-#[cfg_attr(promised, doc(hidden))]
-pub mod error;
-#[cfg_attr(promised, doc(hidden))]
-pub mod fault;
-#[cfg_attr(promised, doc(hidden))]
-pub mod format;
+mod limits;
 #[cfg_attr(promised, doc(hidden))]
 pub mod lock;
 #[cfg_attr(promised, doc(hidden))]
 pub mod logs;
 #[cfg_attr(promised, doc(hidden))]
-pub mod memory;
-#[cfg_attr(promised, doc(hidden))]
-pub mod name;
-#[cfg_attr(promised, doc(hidden))]
 pub mod node;
-#[cfg_attr(promised, doc(hidden))]
-pub mod priority_queue;
+mod protocol;
 pub mod public_api;
 #[cfg_attr(promised, doc(hidden))]
 pub mod queue;
 #[cfg_attr(promised, doc(hidden))]
 pub mod raft;
-mod rank_map;
-#[cfg_attr(promised, doc(hidden))]
-pub mod record;
 #[cfg_attr(promised, doc(hidden))]
 pub mod redis;
-#[cfg_attr(promised, doc(hidden))]
-pub mod released_texts;
 #[cfg_attr(promised, doc(hidden))]
 pub mod resp;
 #[cfg_attr(promised, doc(hidden))]
 pub mod schedule;
 #[cfg_attr(promised, doc(hidden))]
-pub mod spec;
-#[cfg_attr(promised, doc(hidden))]
 pub mod text;
-mod tree;
-#[cfg_attr(promised, doc(hidden))]
-pub mod tunable_limit;
-#[cfg_attr(promised, doc(hidden))]
-pub mod unique_numbers;
-#[cfg_attr(promised, doc(hidden))]
-pub mod unknown_outcome;
-#[cfg_attr(promised, doc(hidden))]
-pub mod vec_map;
 #[doc(hidden)]
 pub mod work;
 
+#[cfg_attr(promised, doc(hidden))]
+pub use collections::{priority_queue, vec_map};
+use collections::{rank_map, tree};
+#[cfg_attr(promised, doc(hidden))]
+pub use compat::{format, record, released_texts};
 pub use fault::{Code, Effect, Fault};
+#[cfg_attr(promised, doc(hidden))]
+pub use limits::{budget, memory, tunable_limit};
+#[cfg_attr(promised, doc(hidden))]
+pub use protocol::{error, fault, name, spec, unique_numbers, unknown_outcome};
 /// The name of [`public_api`] in releases up to 0.1.0.
 pub use public_api as promised;
 

@@ -6,7 +6,8 @@ use std::path::Path;
 use dsync_tests::source::{Source, blank_test_items, blank_texts, root, sources};
 
 /// The modules that read the texts of released nodes, and those of Redis.
-const READERS: [&str; 2] = ["shared/core/src/released_texts", "shared/core/src/redis/errors"];
+const READERS: [&str; 2] =
+    ["shared/core/src/compat/released_texts", "shared/core/src/redis/errors"];
 
 /// The exceptions: the number of such lines, and what they read.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[

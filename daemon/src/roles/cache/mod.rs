@@ -2,21 +2,13 @@
 //!
 //! Requests arrive at [`CacheRole::call`]. The state machines in `dsync_core::cache` decide; the
 //! modules here add messages and time:
-//! - `table`, `lines`: the cache lines of this node, and the requests that wait for them;
-//! - `home`: the directory of the keys that this node is the home of, and the sessions of other
-//!   nodes;
-//! - `to_homes`, `at_home`, `to_store`: batches of reads and changes, collected in an `outbox`;
-//! - `merging`: combines concurrent changes of one key;
-//! - `remote_calls`, `store_calls`, `revocation`: single requests to other nodes and to the backing
-//!   store;
-//! - `members`: heartbeats and the view; `sessions`: leases of nodes with home nodes;
-//! - `requests`: what clients ask; `keys`: reads and changes, with retries; `loads`: get-or-load;
-//! - `room`: when keys are evicted; `evictions`: how their home does it;
-//! - `invalidate`: many keys at once; `removals`, `abandoned`: how changes outlive their callers;
-//! - `peer_requests`: requests of other nodes;
-//! - `report`: information for people;
-//! - `journal`, `lost_writes`: lost changes, and the file of dirty keys;
-//! - `backing`: the backing store.
+//! - `api`: the requests of clients; `invalidation`: those that delete many keys;
+//! - `local`: the cache lines of this node, and the requests that wait for them;
+//! - `home`: the directory of the keys that this node is the home of, and revocations;
+//! - `backing`: the backing store; `eviction`: keeps it below its size limit;
+//! - `membership`: heartbeats, the view, and the leases between nodes;
+//! - `transport`: batched requests to other nodes and to the backing store;
+//! - `shared`: the state that these modules share.
 
 mod api;
 mod backing;

@@ -1,7 +1,7 @@
 //! An ordered map and set in one sorted `Vec`, for what is counted in nodes, partitions or settings.
 //!
-//! They behave and serialise as `BTreeMap` and `BTreeSet` do, and take no more memory than their entries. Each
-//! type of B-tree takes the compiler a quarter of a second; these take a fraction of that.
+//! They behave and serialise as `BTreeMap` and `BTreeSet` do, but take no more memory than their
+//! entries. A B-tree allocates room for eleven, and the cache keeps such a map for every key.
 //!
 //! An insertion moves the entries behind it: never use them for what grows with locks, jobs or keys, or with the
 //! size of a request.
