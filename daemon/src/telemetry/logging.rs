@@ -218,7 +218,6 @@ mod tests {
         let (text, _) =
             logged(&[("LOG_LEVEL", "info,dsd::raft::log=debug,dsd::raft::election=off")], || {
                 tracing::debug!(target: "dsd::raft::storage::log::writer", "selected");
-                tracing::debug!(target: "dsd::raft::storage::scrub", "another module");
                 tracing::warn!(target: "dsd::raft::leadership::election", "switched off");
             });
         assert!(text.contains("selected") && text.lines().count() == 1, "{text}");

@@ -24,10 +24,10 @@ use crate::cluster::greeting::Greeter;
 use crate::node::environment::RedisProbeCache;
 use crate::node::self_report::ProblemAges;
 use crate::node::{LocalNode, NodeService, Parts, RunningRole, ServedFile, Storage};
+use crate::raft::scrub;
 use crate::raft::storage::fs::Fs;
 use crate::raft::storage::identity::Identity;
 use crate::raft::storage::log::{LogEndFile, LogOptions, LogStore};
-use crate::raft::storage::scrub;
 use crate::raft::storage::snapshot::SnapshotStore;
 use crate::raft::{
     COMMAND_MAX, Core, Engine, EngineOptions, Leadership, Machine, RaftGroup, Transport, follow,

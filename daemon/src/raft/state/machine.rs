@@ -33,7 +33,7 @@ use crate::raft::types::{Entry, LogId, Proposal, SnapshotMeta, StoredMembership,
 mod contract;
 mod origin;
 
-pub(super) use self::contract::{AnyMachine, AnyState};
+pub(crate) use self::contract::{AnyMachine, AnyState};
 pub use self::contract::{Count, Machine, Read};
 
 /// Information about the applied entries.

@@ -28,11 +28,11 @@ use crate::raft::types::{LogId, Membership};
 mod preface;
 mod restore;
 
-pub(super) use self::preface::check_format;
+pub(crate) use self::preface::check_format;
 use self::preface::{preface, read_preface};
 pub use self::restore::Piece;
 use self::restore::{Backup, PieceRef, RANDOM_BITS, Restoring, is_piece};
-pub(super) use self::restore::{ends_restore, restore_id};
+pub(crate) use self::restore::{ends_restore, restore_id};
 
 /// What a log entry has, followed by it. Append only: the variant's number is stored on disk.
 #[derive(Serialize, Deserialize)]

@@ -33,9 +33,9 @@ mod data;
 mod draft;
 mod reader;
 
-pub(super) use self::data::SnapshotData;
+pub(crate) use self::data::SnapshotData;
 pub use self::draft::{Draft, Written};
-pub(super) use self::reader::Stored;
+pub(crate) use self::reader::Stored;
 
 const MAGIC: &[u8; 8] = b"DSYNCSNP";
 pub(crate) const FORMAT: u8 = 1;

@@ -50,7 +50,7 @@ impl Activities {
     ) {
         if !is_probe(queue.as_str()) {
             self.log.lock().record_command(self.now(), queue, command, outcome, &mut |time| {
-                metrics.work.observe_job_timing(time)
+                metrics.work.observe_job_timing(time);
             });
         }
     }

@@ -294,7 +294,7 @@ fn a_first_job_may_take_long_and_so_may_the_first_worker_after_a_delay() {
 fn no_cut_of_a_long_error_uncovers_a_password() {
     for before in 0..300 {
         let error = format!("{} postgres://app:QQQQ@db {}", "x".repeat(before), "y".repeat(300));
-        assert!(!failure::masked(&error).contains('Q'), "after {before}");
+        assert!(!failure::masked_summary(&error).contains('Q'), "after {before}");
     }
 }
 

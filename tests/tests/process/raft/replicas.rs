@@ -24,7 +24,7 @@ use serde_json::Value;
 /// What is written to a state, and what it turns into on one node.
 const WRITTEN: &str = "as-it-was-written";
 const CHANGED: &str = "as-it-was-changed";
-const OUTVOTED: &str = "a different state than the majority";
+const OUTVOTED: &str = "state differs from the majority";
 const DIFFERING: &str = "dsync_raft_differing_members";
 const COMPARED: &str = "dsync_raft_compared_index";
 

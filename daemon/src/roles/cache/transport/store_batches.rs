@@ -2,7 +2,7 @@
 //! deadline.
 //!
 //! A batch is sent only once. Requests that it does not complete are retried individually, in
-//! `remote_calls`.
+//! `shared`.
 
 use dsync_core::Effect;
 use dsync_core::cache::command::{

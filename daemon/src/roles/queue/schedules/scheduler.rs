@@ -202,9 +202,8 @@ impl<H: ScheduleHost> Round<'_, H> {
             tracing::warn!(%queue, schedule = %name, missed, since, "a schedule missed some of its runs");
             metrics.schedule_times(ScheduleEvent::Missed, missed);
         }
-        if let Some(time) = firing.skipped_ms.map(text) {
-            tracing::info!(%queue, schedule = %name, time, "skipped a scheduled run: the previous job is unfinished");
-            metrics.schedule_times(ScheduleEvent::Skipped, 1);
+        if let Some(time_ms) = firing.skipped_ms {
+            self.report_skip(name, time_ms);
         }
         if let Some(time) = firing.time_ms.map(text) {
             tracing::info!(%queue, schedule = %name, time, "a schedule has pushed its job");
@@ -238,6 +237,12 @@ impl<H: ScheduleHost> Round<'_, H> {
         let wanted =
             ScheduleSwap { name: name.clone(), expected: Some(stamp), new: Some(new), job: None };
         swap(self.host, self.queue, wanted, 0, Instant::now() + ATTEMPT).await
+    }
+
+    fn report_skip(&self, name: &JobId, time_ms: u64) {
+        let (queue, time) = (self.queue, text(time_ms));
+        tracing::info!(%queue, schedule = %name, time, "skipped a scheduled run: the previous job is unfinished");
+        self.host.service().metrics.schedule_times(ScheduleEvent::Skipped, 1);
     }
 
     fn report_failure(&self, name: &JobId, why: &str) {
