@@ -317,8 +317,8 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         matches!(serving.request.want, HomeRequest::Execute(_)).then_some(serving.request.id)
     }
 
-    /// Returns whether the key may currently be written in the backing store. Once this is true
-    /// after a step, the home must drop any cached item with which it answers [`HomeEffect::Read`].
+    /// Returns whether a write of the key may currently reach the backing store. If so, the home
+    /// must drop its cached copy of the item and stop answering [`HomeEffect::Read`] from it.
     pub fn may_be_written(&self) -> bool {
         matches!(self.holders, Holders::Exclusive(..))
             || !self.unfenced.is_empty()

@@ -45,8 +45,8 @@ pub enum EditKind {
         /// How long the value is kept after it has expired, for readers who wait for the next load.
         stale_ms: u64,
     },
-    /// Sets the value. Unlike `Set`, this does not pin the key as a possible lock when the
-    /// condition is `Absent`, because the condition only validates an earlier read.
+    /// Sets the value. Unlike `Set`, the condition `Absent` does not pin the key (protect it from
+    /// eviction as a lock), because here the condition only validates an earlier read.
     Store(Value),
     /// Deletes the key unless it was created or overwritten after version `up_to`, which makes the
     /// edit safe to delay or repeat. Since format 4.
@@ -82,7 +82,7 @@ impl Edit {
             && self.condition == Condition::Always
     }
 
-    /// Returns whether this edit deletes the key.
+    /// Returns whether this edit is a `Delete` or a `Remove`.
     #[doc(hidden)]
     pub const fn deletes(&self) -> bool {
         matches!(self.kind, EditKind::Delete | EditKind::Remove { .. })

@@ -1,5 +1,5 @@
-//! Which keys leave a full backing store. The policy is written once, here; the stores only offer samples, and
-//! remove what they are told to.
+//! Chooses the keys to evict from a full backing store. The stores only provide samples and delete
+//! the chosen keys.
 //!
 //! A store keeps the keys that may be evicted in the order of their last change. From [`HIGH_PERCENT`] of the limit on,
 //! a node looks at some of them, asks all nodes how often each was used, and evicts those that are
@@ -88,7 +88,8 @@ pub struct Usage {
     pub size: Size,
     /// The memory used by keys, fences and loads. Differs from `size` only with [`Policy::Legacy`].
     pub counted_bytes: u64,
-    /// The part of `counted_bytes` that cannot be evicted: possible locks, fences and loads.
+    /// The part of `counted_bytes` that cannot be evicted: keys that clients may be using as locks,
+    /// fencing tokens, and loads in progress.
     pub pinned_bytes: u64,
     /// Number of keys that can be evicted.
     pub evictable: u64,
@@ -127,7 +128,8 @@ impl Usage {
     }
 }
 
-/// Returns whether `action` sets a possible lock that a store with this usage would not pin.
+/// Returns whether `action` looks like the acquisition of a long-lived lock that the store will
+/// leave evictable, because pinned data has reached [`PINNED_PERCENT`] of the limit.
 pub fn is_stored_unpinned(usage: &Usage, key: &Key, action: &Action) -> bool {
     let Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) } = action else {
         return false;

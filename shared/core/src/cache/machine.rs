@@ -146,7 +146,7 @@ impl BackingMachine {
     }
 
     /// Builds the store's status for a heartbeat reply, including the leader's `stamps`.
-    pub fn news(&self, stamps: Vec<(Name, u64)>) -> News {
+    pub fn heartbeat_status(&self, stamps: Vec<(Name, u64)>) -> News {
         News {
             versions: self.gate.versions(),
             removals: self.removals.clone(),
@@ -158,8 +158,8 @@ impl BackingMachine {
 
     /// Returns a `SetClock` command if the store's clock has drifted from Unix time `wall_ms` at
     /// cluster time `now`. Cluster time stops while there is no leader, but absolute expiry times
-    /// must not move. The clock only matters if a key has such a time, or if a write is about to
-    /// set one (`sets_absolute_expiry`).
+    /// must not move. Returns `None` unless a key has an absolute expiry time or a write is about
+    /// to set one (`sets_absolute_expiry`).
     pub fn clock_correction(
         &self,
         now: u64,

@@ -38,7 +38,7 @@ impl Operation for Merged {
         self.op.apply(item)
     }
 
-    /// A merged change is always written through, because only the store can skip versions.
+    /// A merge of several changes is written through, because only the store can skip versions.
     fn may_wait(&self, item: &Item<Value>) -> bool {
         self.earlier == 0 && self.op.may_wait(item)
     }
@@ -68,15 +68,15 @@ fn merge_kind(action: &Action) -> Option<Kind> {
     }
 }
 
-/// Returns whether `action` only sets a missing key. Rate limiters send one before each increment.
-pub const fn only_creates(action: &Action) -> bool {
+/// Returns whether `action` is a set-if-absent, which some rate limiters send before an increment.
+pub const fn is_set_if_absent(action: &Action) -> bool {
     matches!(action, Action::Set { condition: Condition::Absent, .. })
 }
 
 /// Returns the outcome of a set-if-absent change that was queued when another write of the key was
 /// sent. If that write stored a value, the change is ordered right after it and fails. Otherwise
 /// returns `None`, and the change must be sent separately.
-pub const fn outcome_of_creation(write: Outcome, version: u64) -> Option<Outcome> {
+pub const fn outcome_of_set_if_absent(write: Outcome, version: u64) -> Option<Outcome> {
     if matches!(write, Outcome::Set | Outcome::Number(_)) {
         Some(Outcome::Unmet(Some(version)))
     } else {
@@ -84,14 +84,14 @@ pub const fn outcome_of_creation(write: Outcome, version: u64) -> Option<Outcome
     }
 }
 
-/// Returns whether `action` is an unconditional, unfenced set of both the value and the TTL.
+/// Returns whether `action` is an unconditional, unfenced `Set` with a relative TTL or no expiry.
 pub fn overwrites(action: &Action) -> bool {
     merge_kind(action) == Some(Kind::Overwrite)
 }
 
 /// Returns whether `action` can share a write with other changes.
 pub fn can_merge(action: &Action) -> bool {
-    merge_kind(action).is_some() || only_creates(action)
+    merge_kind(action).is_some() || is_set_if_absent(action)
 }
 
 /// Returns whether `write` is the id of a merged write whose last change has the id `change`. If

@@ -38,7 +38,8 @@ pub(super) struct Record {
     /// When the key expires, in Unix time if `is_moment` is set and in cluster time otherwise.
     pub(super) until: Option<u64>,
     pub(super) last: LastWrite,
-    /// The version at which the key was last created or overwritten, or 0 if that is `version`.
+    /// The version at which the key was last created or unconditionally overwritten, or 0 if that
+    /// is `version`. Always 0 before format 4.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) set_at: u64,
@@ -115,8 +116,8 @@ impl Record {
         u64::try_from(bytes).unwrap_or(u64::MAX).saturating_add(OVERHEAD)
     }
 
-    /// Returns the version at which the key was last created or overwritten.
-    pub(super) fn first_version(&self) -> u64 {
+    /// Returns the version at which the key was last created or unconditionally overwritten.
+    pub(super) fn last_overwrite_version(&self) -> u64 {
         if self.set_at == 0 { self.version } else { self.set_at }
     }
 }
@@ -224,10 +225,10 @@ impl Records {
 
     /// When the next record is removed.
     pub(super) fn next_due(&self) -> Option<u64> {
-        self.first_due().map(|(until, _)| until)
+        self.next_expiring_key().map(|(until, _)| until)
     }
 
-    fn first_due(&self) -> Option<(u64, &Key)> {
+    fn next_expiring_key(&self) -> Option<(u64, &Key)> {
         let firsts = [(&self.due, 0), (&self.due_absolute, self.clock)].map(|(due, ahead)| {
             due.first().map(|((until, key), ())| (until.saturating_sub(ahead), key))
         });
@@ -351,7 +352,9 @@ impl Records {
     /// Removes expired keys and old records of deleted keys, at most this many of each.
     pub(super) fn sweep(&mut self, now: u64, most: usize) {
         for _ in 0..most {
-            let Some((_, key)) = self.first_due().filter(|(until, _)| *until <= now) else { break };
+            let Some((_, key)) = self.next_expiring_key().filter(|(until, _)| *until <= now) else {
+                break;
+            };
             self.drop_if_over(now, &key.clone());
         }
         for _ in 0..most {

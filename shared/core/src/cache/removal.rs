@@ -66,7 +66,7 @@ pub struct Removal {
 impl Removal {
     /// Returns the node that executes the removal: the one that started it if it is still a member,
     /// and otherwise the first member of the view.
-    pub fn worker<'a>(&self, view: &'a View) -> Option<&'a Name> {
+    pub fn responsible_node<'a>(&self, view: &'a View) -> Option<&'a Name> {
         view.member(&self.by).or(view.members.first()).map(|member| &member.node)
     }
 }

@@ -23,7 +23,8 @@ use crate::tree::Tree;
 use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
 
-/// The latest snapshot version, which adds the optional fields of key records.
+/// The latest snapshot version. It adds pending removals, the clock offset, the count of expired
+/// keys, and the optional fields of key records.
 pub const SNAPSHOT_VERSION: u32 = 4;
 /// The first snapshot version with a [`Tail`]. Version 2 is unused: format 1 nodes read that number
 /// from a format 2 snapshot, and therefore refuse it.

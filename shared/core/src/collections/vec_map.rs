@@ -1,4 +1,5 @@
-//! An ordered map and set in one sorted `Vec`, for what is counted in nodes, partitions or settings.
+//! An ordered map and set backed by a sorted `Vec`, for small collections such as nodes, partitions
+//! or settings.
 //!
 //! They behave and serialise as `BTreeMap` and `BTreeSet` do, but take no more memory than their
 //! entries. A B-tree allocates room for eleven, and the cache keeps such a map for every key.

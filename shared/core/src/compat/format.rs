@@ -285,16 +285,17 @@ rules! {
         SupersededJobs,
         /// A remembered job id records whether the job was cancelled or had a result.
         MarkStoredEnds,
-        /// When the limit on stored job outcomes is reached, the newest outcome is never dropped.
+        /// When the limit on stored job outcomes is reached, the outcome being added is not the one
+        /// evicted.
         KeepNewestEnd,
-        /// The admitted and waiting jobs of a group share one order, and the first jobs in that
-        /// order get the group's concurrency slots.
+        /// A group's concurrency slots go to its first jobs in delivery order, whether or not those
+        /// jobs already have a slot.
         OneOrderPerGroup,
         /// When a leased job returns to its group, a waiting job that comes before it is admitted.
         AdmitAfterReturn,
         /// A job that is rescheduled for later frees its concurrency slot in its group.
         RescheduleLeavesGroup,
-        /// A purged job keeps its concurrency slot in its group until its lease ends.
+        /// A leased job that is purged keeps its group's concurrency slot until the lease ends.
         PurgeKeepsPlaces,
         /// A full queue can drop jobs that are waiting for a concurrency slot in their group.
         DropWaitingJobs,
@@ -347,13 +348,14 @@ rules! {
     Format(5) => {
         /// A node tells other nodes the position of a `SCAN` cursor that it has issued.
         ScanCursorLookup,
-        /// Each new leader advances the token, session, receipt and version counters according to
-        /// the wall clock.
+        /// If a cluster's counters (tokens, sessions, receipts and versions) started from the wall
+        /// clock, each new leader advances them according to the current time.
         TermFollowsClock,
         /// Queues report their memory usage, and job results and errors are trimmed when memory is
         /// low.
         TrimHistory,
-        /// A full Redis still accepts follow-up jobs, and jobs pushed to small queues.
+        /// Redis may exceed `maxmemory` by a limited amount to accept follow-up jobs and pushes to
+        /// small queues.
         PushReserve,
         /// A queue counts the dead letters that its limits have deleted.
         CountDroppedDeadLetters,
@@ -365,8 +367,8 @@ rules! {
         SkippedLocks,
         /// A value that a failed write has made outdated is evicted even if it is pinned.
         EvictOutdatedPins,
-        /// When pinned keys use half of the cache, long-lived keys are stored unpinned, and other
-        /// keys that need a pin use reserved capacity.
+        /// Once pinned keys use half of the cache, new long-lived lock keys are stored unpinned.
+        /// Short-lived ones are still pinned, up to three quarters of the cache.
         PinReserve,
         /// A home node sends revocations in batches, and a node that keeps its copy returns the
         /// item.

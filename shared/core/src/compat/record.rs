@@ -55,9 +55,10 @@ impl<R: Record> Record for Option<R> {
     }
 }
 
-/// Returns the format that an optional field requires: `since` if it is set, otherwise the first.
+/// Returns the format that an optional field requires: [`Format::FIRST`] if the field has its
+/// default value, and `since` otherwise.
 #[doc(hidden)]
-pub fn since_if_set<T: Default + PartialEq>(value: &T, since: u16) -> Format {
+pub fn format_required_by_field<T: Default + PartialEq>(value: &T, since: u16) -> Format {
     if *value == T::default() { Format::FIRST } else { Format(since) }
 }
 

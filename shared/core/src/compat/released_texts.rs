@@ -1,5 +1,4 @@
-//! Message texts that earlier releases parse, and the only code that parses messages from nodes of
-//! those releases.
+//! Message texts that earlier versions parse, and parsers for the messages of those versions.
 //!
 //! Up to format 3, errors had no [`Cause`], and programs recognised them by their text. These texts
 //! must therefore not change. An error from such a node is assigned its cause here when it arrives.
@@ -110,7 +109,7 @@ pub fn redis_failure(message: &str) -> Option<RedisFailure> {
     let kind = match_redis_phrase(message)?;
     let kind = if message.contains(LATER_FORMAT) { KnownError::LaterFormat } else { kind };
     let server = message.split_once(REDIS_AT).and_then(|(_, rest)| rest.split(' ').next());
-    // Take the lower variant: they are declared in the order in which earlier releases match them.
+    // If two kinds match, use the one declared first, as earlier versions do.
     let kind = KnownError::find(message).map_or(kind, |quoted| quoted.min(kind));
     Some(kind.at(server.unwrap_or_default().trim_end_matches([':', ','])))
 }
@@ -123,47 +122,47 @@ fn match_redis_phrase(message: &str) -> Option<KnownError> {
     phrases.map(|(kind, ..)| *kind).chain(others.map(|(kind, _)| *kind)).min()
 }
 
-/// Returns whether this RESP error came from a dsync node of any version, rather than from Redis.
-pub fn is_refusal_by_node(message: &str) -> bool {
+/// Returns whether this RESP error contains a phrase that identifies the server as a dsync node.
+pub fn is_error_from_dsync_node(message: &str) -> bool {
     message.contains(NOT_REDIS) || message.contains(CLOSED)
 }
 
 /// Returns the problem that a node reports while the upgrade to `format` is in its log but not
 /// committed.
-pub fn format_pending(format: Format) -> String {
+pub fn pending_upgrade_message(format: Format) -> String {
     format!("format {format}{PENDING}")
 }
 
-/// Extracts the format from a message built by [`format_pending`].
-pub fn format_pending_in(problem: &str) -> Option<Format> {
+/// Extracts the format from a message built by [`pending_upgrade_message`].
+pub fn parse_pending_upgrade(problem: &str) -> Option<Format> {
     problem.strip_prefix("format ")?.strip_suffix(PENDING)?.parse().ok().map(Format)
 }
 
 /// Returns the caller identity for the token called `name`. Nodes of all versions derive request
 /// ids and session owners from this text.
-pub fn listed_token(name: impl fmt::Display) -> String {
+pub fn named_token_identity(name: impl fmt::Display) -> String {
     format!("token {name}")
 }
 
 /// Returns the caller identity for a token that is derived from the cluster's secret.
-pub fn derived_token(right: Right) -> String {
+pub fn derived_token_identity(right: Right) -> String {
     format!("the cluster's {right} token")
 }
 
 /// Returns the error stored with a job that exceeded its time limit. The Django backend recognises
 /// this text.
-pub fn time_limit_exceeded(limit_ms: u64) -> String {
+pub fn time_limit_message(limit_ms: u64) -> String {
     format!("the time limit of {limit_ms} ms was exceeded")
 }
 
 /// Formats the reply to a restore of log index `index`. `what` names the unit of `count`, such as
 /// "jobs".
-pub fn restore_reply(index: u64, count: u64, what: &str) -> String {
+pub fn format_restore_reply(index: u64, count: u64, what: &str) -> String {
     format!("restored the state of log index {index}: {count} {what} came back")
 }
 
-/// Extracts the count from a reply built by [`restore_reply`]. Returns `None` if the reply is from
-/// a release that reports no count.
+/// Extracts the count from a reply built by [`format_restore_reply`]. Returns `None` if the reply
+/// is from a version that reports no count.
 pub fn restored_count(reply: &str) -> Option<u64> {
     reply.split_once(": ")?.1.split_once(' ')?.0.parse().ok()
 }
@@ -228,8 +227,8 @@ mod tests {
             let failure = redis_failure(&kind.at("r:1").to_string());
             assert_eq!(failure.map(|failure| failure.kind), Some(kind));
         }
-        assert_eq!(format_pending_in(&format_pending(Format(3))), Some(Format(3)));
-        assert_eq!(restored_count(&restore_reply(7, 12, "jobs")), Some(12));
+        assert_eq!(parse_pending_upgrade(&pending_upgrade_message(Format(3))), Some(Format(3)));
+        assert_eq!(restored_count(&format_restore_reply(7, 12, "jobs")), Some(12));
         assert_eq!(restored_count("restored the state of log index 7"), None);
     }
 

@@ -22,8 +22,9 @@ fn join_addresses(values: &Values) -> Vec<Address> {
     values.get(Key::Join).and_then(|given| parse_list(&given.value).ok()).unwrap_or_default()
 }
 
-/// Returns the IP addresses for which the caller must look up [`Inputs::routes`].
-pub fn addresses_to_route(inputs: &Inputs) -> Vec<IpAddr> {
+/// Returns the IP addresses in `JOIN` if the node has all roles. The caller looks up the local
+/// source address for each of them, and stores the results in [`Inputs::routes`].
+pub fn ips_needing_route_lookup(inputs: &Inputs) -> Vec<IpAddr> {
     let values = Values::collect(inputs.clone());
     let listed = if is_all_roles(&values) { join_addresses(&values) } else { Vec::new() };
     listed.iter().filter_map(|address| address.host.parse().ok()).collect()
@@ -64,8 +65,8 @@ pub(super) fn default_advertise_address(
     Some(Address { host, port })
 }
 
-/// Rejects settings that only single-role nodes support, and loopback addresses in a cluster that
-/// spans several machines.
+/// Rejects PEER_ADDRESSES and CLUSTER_ADDRESSES, which only single-role nodes support. If `JOIN`
+/// lists another machine, also rejects a loopback address in `JOIN` or as the advertised address.
 pub(super) fn check_addresses(values: &mut Values, host: &str, advertise: Option<&Address>) {
     for key in [Key::PeerAddresses, Key::ClusterAddresses] {
         if let Some(given) = values.get(key) {
@@ -116,7 +117,8 @@ mod tests {
         let files = vec![EnvFile { name: "node.env".to_owned(), lines }];
         let mut inputs = Inputs { files, host_name: "m2".to_owned(), ..Inputs::default() };
         let from = |to: IpAddr| if to.is_loopback() { to } else { [10, 0, 0, 2].into() };
-        inputs.routes = addresses_to_route(&inputs).into_iter().map(|to| (to, from(to))).collect();
+        inputs.routes =
+            ips_needing_route_lookup(&inputs).into_iter().map(|to| (to, from(to))).collect();
         resolve(inputs).map(|resolved| resolved.config).map_err(|refused| refused.to_string())
     }
 

@@ -13,7 +13,7 @@ pub const PREVIOUS_SECRET_FILE: &str = "/etc/dsync/previous.secret";
 
 /// Adds the `CLUSTER_SECRET_FILE` that the systemd unit would set to a node file from [`FOLDER`],
 /// unless the file already sets a secret or `DSYNC_INSECURE`. Returns whether it was added.
-pub fn add_unit_secret(file: &mut EnvFile) -> bool {
+pub fn add_default_secret_file(file: &mut EnvFile) -> bool {
     let keys = [Key::ClusterSecret, Key::ClusterSecretFile, Key::DsyncInsecure].map(Key::name);
     let is_missing = file.lines.iter().all(|line| !keys.contains(&line.key.as_str()));
     if is_missing {

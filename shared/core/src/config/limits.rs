@@ -24,7 +24,8 @@ pub struct LimitsConfig {
     pub in_flight: usize,
     /// `MAX_ARRIVING_BYTES`: maximum memory for long messages of all clients.
     pub arriving_bytes: usize,
-    /// `MAX_MEMORY_BYTES`: the memory budget of the process, or `None` if it is unset or `auto`.
+    /// `MAX_MEMORY_BYTES`: the node's memory budget. `None` means unset or `auto`, which the daemon
+    /// replaces with a computed budget at startup.
     pub memory_bytes: Option<u64>,
     /// `GREET_TIMEOUT_MS`: timeout of the TLS handshake and the greeting.
     pub greet_ms: u64,

@@ -35,7 +35,7 @@ mod tests;
 
 pub use address::{ADDRESSES_MAX, Address};
 pub use agreement::Agreement;
-pub use all_roles::{DEFAULT_PORT, addresses_to_route};
+pub use all_roles::{DEFAULT_PORT, ips_needing_route_lookup};
 pub use build::{AUTO, Resolved, resolve, salvage};
 pub use cache::CacheConfig;
 pub use key::Key;

@@ -133,7 +133,8 @@ pub struct NodeConfig {
     /// NODE_ID: 1 to 64 letters, digits, `.`, `_` and `-`; safe as a directory name and in log
     /// lines.
     pub node_id: String,
-    /// The role of the node. For a node with all roles, this is initially the first role.
+    /// The role of the node. With `NODE_TYPE=all`, this is `Lock` until [`Self::roles`] splits the
+    /// configuration by role.
     pub role: Role,
     /// True for `NODE_TYPE=all`. Each role then gets its own configuration from [`Self::roles`].
     pub has_all_roles: bool,
@@ -205,8 +206,9 @@ impl NodeConfig {
         if self.has_all_roles { ALL_ROLES } else { self.role.as_str() }
     }
 
-    /// Returns whether this role is responsible for the work that all roles in the process share.
-    pub fn is_first_role(&self) -> bool {
+    /// Returns whether this role runs the tasks that are needed only once per process. With
+    /// `NODE_TYPE=all`, the lock role runs them.
+    pub fn runs_process_wide_tasks(&self) -> bool {
         !self.has_all_roles || self.role == Role::Lock
     }
 
@@ -228,7 +230,7 @@ impl NodeConfig {
     }
 
     /// Returns whether `JOIN` is set.
-    pub const fn joins(&self) -> bool {
+    pub const fn has_join_addresses(&self) -> bool {
         !self.join.is_empty()
     }
 
@@ -242,7 +244,7 @@ impl NodeConfig {
     /// `localhost` is replaced by `127.0.0.1`, so that nodes compute the same list even if their
     /// files spell it differently.
     pub fn members(&self) -> Vec<String> {
-        if self.joins() {
+        if self.has_join_addresses() {
             return self.join.clone();
         }
         let mut all: Vec<String> = std::iter::once(&self.advertise)

@@ -50,8 +50,8 @@ pub struct Inputs {
     pub problems: Vec<Problem>,
     /// Host name of this machine, which is advertised if the node listens on all addresses.
     pub host_name: String,
-    /// Each address from [`super::addresses_to_route`], paired with the local source address that
-    /// is used to reach it.
+    /// Each address from [`super::ips_needing_route_lookup`], paired with the local source address
+    /// that is used to reach it.
     pub routes: Vec<(IpAddr, IpAddr)>,
     /// The contents of the files from [`files_to_read`], or why they cannot be read.
     pub texts: Vec<(String, Result<String, String>)>,

@@ -33,14 +33,14 @@ fn dedup_key(check: &Check) -> (&str, Status, Option<&str>) {
     (check.id, check.status, check.node.as_deref())
 }
 
-/// Returns whether two texts differ only in numbers and role names.
-pub fn is_same_for_roles(one: &str, other: &str) -> bool {
+/// Returns whether two texts are equal after removing the words that are numbers or role names.
+pub fn eq_ignoring_roles_and_numbers(one: &str, other: &str) -> bool {
     let is_fixed = |word: &&str| Role::parse(word).is_none() && word.parse::<f64>().is_err();
     one.split(' ').filter(is_fixed).eq(other.split(' ').filter(is_fixed))
 }
 
 /// Merges a finding that all three Raft groups share, such as a missing majority, into one.
-pub(super) fn merge_groups(checks: &mut Vec<Check>) {
+pub(super) fn merge_findings_across_roles(checks: &mut Vec<Check>) {
     let of_locks =
         checks.iter().filter(|it| it.is_finding() && it.subject == Subject::Group(Role::Lock));
     for first in of_locks.cloned().collect::<Vec<_>>() {
@@ -49,7 +49,8 @@ pub(super) fn merge_groups(checks: &mut Vec<Check>) {
         let is_twin = |it: &Check| {
             matches!(it.subject, Subject::Group(Role::Queue | Role::Cache))
                 && dedup_key(it) == dedup_key(&first)
-                && (it.id == "DS-WRITE-007" || is_same_for_roles(&it.summary, &first.summary))
+                && (it.id == "DS-WRITE-007"
+                    || eq_ignoring_roles_and_numbers(&it.summary, &first.summary))
         };
         if checks.iter().filter(|it| is_twin(it)).count() == 2 {
             let twins: Vec<String> =
@@ -76,7 +77,7 @@ pub(super) fn checks(
                 let is_measured_again = matches!(check.subject, Subject::Node(_))
                     && check.is_finding()
                     && !roles.contains(&role.to_string())
-                    && is_same_for_roles(&old.summary, &check.summary);
+                    && eq_ignoring_roles_and_numbers(&old.summary, &check.summary);
                 dedup_key(old) == dedup_key(&check)
                     && (old.summary == check.summary || is_measured_again)
             };

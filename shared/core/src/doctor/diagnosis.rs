@@ -89,17 +89,18 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     Report::of_cluster(observed, shown)
 }
 
-/// Like [`diagnose`], but reports a finding only once if all three Raft groups share it.
+/// Like [`diagnose`], but with `NODE_TYPE=all` reports a finding only once if all three roles share
+/// it.
 pub fn diagnose_for_terminal(observed: &Observations, scope: Scope) -> Report {
     let mut checks = diagnose(observed, scope).checks;
     if observed.has_all_roles() {
-        all_roles::merge_groups(&mut checks);
+        all_roles::merge_findings_across_roles(&mut checks);
     }
     Report::of_cluster(observed, checks)
 }
 
 impl Report {
-    /// Returns the report without the checks whose ids begin with one of `prefixes`.
+    /// Removes the checks whose ids begin with one of `prefixes`, unless no node answered.
     #[must_use]
     pub fn without_checks(mut self, observed: &Observations, prefixes: &[String]) -> Self {
         // If no node answers, keep every check. Otherwise no failure might remain to report.

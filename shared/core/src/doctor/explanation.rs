@@ -1,6 +1,6 @@
 //! Structured descriptions of problems and their fixes.
 //!
-//! The doctor's rules match on [`Condition`] and [`FixKind`], never on message text.
+//! The doctor's rules match on [`Condition`] and [`FixKind`], so that messages can be reworded.
 
 use std::fmt;
 
@@ -156,7 +156,7 @@ impl fmt::Display for Fix {
 #[record(reply)]
 #[error("{message}")]
 pub struct Explanation {
-    /// The full message, as it is logged and sent to earlier releases.
+    /// The full message, as it is logged and sent to nodes and clients of earlier versions.
     pub message: String,
     /// A short description of the problem, without details or advice.
     pub summary: String,

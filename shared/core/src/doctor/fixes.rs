@@ -49,7 +49,8 @@ fn supervisor_of(observed: &Observations, name: &str) -> Option<Supervisor> {
         .filter(|_| !name.contains(':') && nodes.all(|node| node.supervisor == pod(&node.node)))
 }
 
-/// Returns the check's fix adapted to systemd or Kubernetes, or `None` if it needs no change.
+/// Returns the check's fix adapted to systemd or Kubernetes. Returns `None` if the node's
+/// supervisor is unknown or the fix needs no change.
 fn fix_for_supervisor(observed: &Observations, check: &Check) -> Option<Fix> {
     let (Subject::Node(name), Some(fix)) = (&check.subject, &check.fix) else { return None };
     let (apply, commands) = match supervisor_of(observed, name)? {

@@ -28,7 +28,7 @@ pub struct NodeProblem {
     pub is_failure: bool,
     /// The message from the component that detected the problem.
     pub cause: String,
-    /// The suggested fix. Empty if `cause` already includes it, or if the fault is elsewhere.
+    /// The suggested fix, or an empty string if there is no separate one.
     pub fix: String,
     /// How long the node has had the problem.
     pub since_ms: u64,

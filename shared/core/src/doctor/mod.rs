@@ -10,7 +10,7 @@
 //! Four general mechanisms find problems that have no specific rule: nodes report their problems
 //! and exit reasons (`node_report`), probes send the same requests as clients (`reported`),
 //! settings are compared to find outliers (`settings`), and the subject that explains the most
-//! findings becomes the root cause (`root`). The other modules add specific rules.
+//! findings becomes the root cause (`root_cause`). The other modules add specific rules.
 //!
 //! # Source
 //! The staged checks of `linkerd check` and of `rabbitmq-diagnostics`.
@@ -52,7 +52,7 @@ mod tests;
 
 use serde::Serialize;
 
-pub use all_roles::is_same_for_roles;
+pub use all_roles::eq_ignoring_roles_and_numbers;
 pub use catalog::{Category, Entry, catalog, entry};
 pub use config::{NodeFile, check_files};
 pub use diagnosis::{Scope, diagnose, diagnose_for_terminal};

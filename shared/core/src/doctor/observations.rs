@@ -131,7 +131,7 @@ impl RedisClass {
 /// Redis as seen by one node. Values that are not known are `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RedisObservation {
-    /// The server's `host:port`, as configured on the node.
+    /// The address of the Redis server.
     pub address: String,
     /// The result of the check.
     pub class: RedisClass,

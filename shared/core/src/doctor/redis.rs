@@ -7,7 +7,9 @@ use super::settings::Settings;
 use super::{Check, Status, Subject, list, merge, off, reported};
 use super::{Fix, FixKind};
 use crate::redis::errors::{KnownError, redis_cli};
-use crate::released_texts::doctor::{examination_error, is_unsynced, valkey_version};
+use crate::released_texts::doctor::{
+    classify_redis_check_error, is_aof_fsync_disabled, valkey_version,
+};
 
 /// Clock differences above this are reported.
 const SKEW_MS: u64 = 1_000;
@@ -136,7 +138,9 @@ fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
         RedisClass::Protected => KnownError::ProtectedMode,
         RedisClass::Denied => KnownError::Forbidden,
         RedisClass::Loading => KnownError::Loading,
-        RedisClass::Timeout | RedisClass::Other | RedisClass::Ok => examination_error(redis),
+        RedisClass::Timeout | RedisClass::Other | RedisClass::Ok => {
+            classify_redis_check_error(redis)
+        }
     };
     refused(at, known, detail).because(said)
 }
@@ -247,7 +251,7 @@ fn keeping(redis: &RedisObservation) -> RedisFinding {
         .fix(fix_for_error(KnownError::Evicts, at));
         return Some((check, format!("maxmemory_policy:{policy}")));
     }
-    if is_unsynced(redis) {
+    if is_aof_fsync_disabled(redis) {
         let text = format!("the Redis at {at} does not flush its append-only file");
         let check =
             Check::warn("DS-REDIS-010", text).fix(config_set_fix(at, "appendfsync", "everysec"));

@@ -7,13 +7,13 @@ use crate::text::duration;
 /// resets the count.
 const RESTARTS_MIN: usize = 3;
 const RUN_MAX_MS: u64 = 3_600_000;
-/// Minimum uptime before the warning clears.
+/// Minimum uptime before the crash loop warning clears.
 const WARN_MIN_MS: u64 = 60_000;
 
 /// Returns a warning if the node is in a crash loop.
 ///
 /// `starts` holds the node's start times since its last clean shutdown, including this run.
-pub fn crash_loop(starts: &[u64], uptime_ms: u64) -> Option<Problem> {
+pub fn detect_crash_loop(starts: &[u64], uptime_ms: u64) -> Option<Problem> {
     // Skip the first start: it did not follow a crash, and that run may have been long.
     let restarts = starts.get(1..)?;
     let runs = restarts.iter().zip(restarts.iter().skip(1)).map(|(a, b)| b.abs_diff(*a));
@@ -35,7 +35,7 @@ mod tests {
     fn three_close_restarts_warn_until_the_node_stays_up() {
         let warns = |minutes: &[u64], uptime: u64| {
             let starts: Vec<_> = minutes.iter().map(|at| at * 60_000).collect();
-            crash_loop(&starts, uptime * 60_000).is_some()
+            detect_crash_loop(&starts, uptime * 60_000).is_some()
         };
         assert!(warns(&[0, 900, 910, 920], 19));
         assert!(!warns(&[0, 900, 910, 920], 20));

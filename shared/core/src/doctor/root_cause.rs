@@ -159,7 +159,7 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
         check.id == root.id && check.status == root.status && check.node != root.node
     };
     let mut other_nodes = Vec::new();
-    // List each node once: a node that runs all roles has the same finding for each role.
+    // List each node once: a node that runs all roles can have the same finding for each role.
     for node in checks.iter().filter(is_alike).filter_map(|one| one.node.as_deref()) {
         if !other_nodes.contains(&node) {
             other_nodes.push(node);
@@ -179,8 +179,8 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
         }
     }
     let fails = |id: &str| checks.iter().any(|it| it.id == id && it.status == Status::Fail);
-    // Omit the recovery advice if the cluster never formed (DS-RAFT-004), or if the fix already
-    // links to that page (DS-RAFT-013).
+    // Omit the recovery advice if the cluster never formed (DS-RAFT-004), or if the root cause is
+    // lost data (DS-RAFT-013), which has its own recovery advice.
     if fails("DS-RAFT-002") && !fails("DS-RAFT-004") && root.id != "DS-RAFT-013" {
         fixes.push(RECOVERY_FIX.to_owned());
     }

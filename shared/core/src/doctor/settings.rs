@@ -213,7 +213,7 @@ fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
     for node in &nodes {
         let marks = || node.setting(TOKENS_LISTED).split_whitespace();
         marks().for_each(|mark| accepted.entry(mark).or_default().push(*node));
-        // Earlier versions do not report token names.
+        // Nodes of earlier versions do not report token names, so some tokens may have no name.
         named.extend(marks().zip(node.setting(TOKENS_NAMED).split_whitespace()));
     }
     accepted.retain(|_, by| by.len() < nodes.len());

@@ -12,16 +12,16 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         .work
         .queues
         .iter()
-        .map(|all| survey_checks(all, "queue", "DS-WORK-001", Subject::Queue));
+        .map(|all| stuck_work_checks(all, "queue", "DS-WORK-001", Subject::Queue));
     let locks = observed
         .work
         .locks
         .iter()
-        .map(|all| survey_checks(all, "lock", "DS-WORK-006", Subject::Lock));
+        .map(|all| stuck_work_checks(all, "lock", "DS-WORK-006", Subject::Lock));
     queues.chain(locks).flatten().collect()
 }
 
-fn survey_checks(
+fn stuck_work_checks(
     survey: &Result<Survey, String>,
     noun: &str,
     id: &'static str,

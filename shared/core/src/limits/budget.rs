@@ -1,6 +1,6 @@
 //! Accounting for the memory that the connections of a node share.
 //!
-//! - **B1** All connections together reserve at most [`Sizes::shared`].
+//! - **B1** All connections together reserve at most [`Sizes::shared`], except as B2 and B3 allow.
 //! - **B2** One connection at a time may overdraw the budget, up to [`Sizes::largest`]. Its memory
 //!   then no longer counts toward the shared limit. Otherwise several connections that each hold
 //!   part of what they need would deadlock.
@@ -17,7 +17,7 @@ pub const MESSAGE: usize = 1024 * 1024;
 pub struct Sizes {
     /// The memory that all connections share.
     pub shared: usize,
-    /// The maximum that a single connection can reserve.
+    /// The maximum that a single connection can reserve while it exceeds the shared limit.
     pub largest: usize,
 }
 

@@ -12,7 +12,8 @@ use crate::node::Role;
 pub(crate) const RESERVE: u64 = 128 << 20;
 /// Size of the reference counts that precede the data in an `Arc` allocation.
 pub(crate) const SHARED: usize = 16;
-/// The percentage of the memory limit at which a cache evicts. This is below the warning threshold.
+/// The maximum size of the cache's keys, as a percentage of the state's memory limit. This is below
+/// the warning threshold, so that a cache evicts before it causes a memory warning.
 const EVICTION_PERCENT: u64 = 85;
 
 /// Returns the size of the allocation for `bytes` bytes, assuming four size classes per power of
@@ -64,23 +65,23 @@ impl Share {
             Role::Queue | Role::Cache => percent(all, 40),
         };
         if config.role == Role::Cache {
-            Self::fit_cache(own, config.cache, config.store)
+            Self::scale_cache_to_budget(own, config.cache, config.store)
         } else {
             Self { state: Some(own), cache: config.cache }
         }
     }
 
-    fn fit_cache(own: u64, asked: CacheConfig, store: Store) -> Self {
-        let keys = if store == Store::Raft { asked.memory_bytes } else { 0 };
+    fn scale_cache_to_budget(budget: u64, configured: CacheConfig, store: Store) -> Self {
+        let keys = if store == Store::Raft { configured.memory_bytes } else { 0 };
         let wanted =
-            u128::from(asked.bytes) + u128::from(keys) * 100 / u128::from(EVICTION_PERCENT);
+            u128::from(configured.bytes) + u128::from(keys) * 100 / u128::from(EVICTION_PERCENT);
         let fitted = |bytes: u64| {
-            let part = u128::from(bytes) * u128::from(own) / wanted.max(1);
+            let part = u128::from(bytes) * u128::from(budget) / wanted.max(1);
             u64::try_from(part).map_or(bytes, |part| part.min(bytes)).max(1)
         };
-        let memory_bytes = if keys > 0 { fitted(keys) } else { asked.memory_bytes };
-        let cache = CacheConfig { bytes: fitted(asked.bytes), memory_bytes, ..asked };
-        Self { state: Some(own.saturating_sub(cache.bytes)), cache }
+        let memory_bytes = if keys > 0 { fitted(keys) } else { configured.memory_bytes };
+        let cache = CacheConfig { bytes: fitted(configured.bytes), memory_bytes, ..configured };
+        Self { state: Some(budget.saturating_sub(cache.bytes)), cache }
     }
 }
 
@@ -117,9 +118,11 @@ pub enum Shortage {
     NearlyFull,
     /// New work is refused.
     Full,
-    /// This member's limit is lower than the majority's, and the state has reached half of it.
+    /// This member's limit is below 90% of the majority's, and the state uses at least half of this
+    /// member's limit.
     Smaller,
-    /// This member's limit is lower than the majority's, and the state has reached or exceeded it.
+    /// This member's limit is below 90% of the majority's, and the state has reached this member's
+    /// limit.
     Outgrown,
 }
 
@@ -148,8 +151,8 @@ impl Usage {
         self.used.saturating_add(more) <= self.limit.saturating_add(self.margin())
     }
 
-    /// Returns whether `more` additional bytes fit within the limit plus twice the margin. That is
-    /// the maximum size of a state, and therefore of a backup.
+    /// Returns whether `more` additional bytes fit within the limit plus twice the margin. This
+    /// bounds the memory for restoring a backup or holding one in memory.
     pub const fn fits_hard_limit(self, more: u64) -> bool {
         self.used.saturating_add(more) <= self.limit.saturating_add(2 * self.margin())
     }
@@ -196,12 +199,12 @@ mod tests {
     #[test]
     fn a_cache_is_lowered_only_if_it_does_not_fit_and_evicts_before_a_warning() {
         let asked = CacheConfig::default();
-        assert_eq!(Share::fit_cache(4_096 * MIB, asked, Store::Raft).cache, asked);
-        let Share { state, cache } = Share::fit_cache(266 * MIB, asked, Store::Raft);
+        assert_eq!(Share::scale_cache_to_budget(4_096 * MIB, asked, Store::Raft).cache, asked);
+        let Share { state, cache } = Share::scale_cache_to_budget(266 * MIB, asked, Store::Raft);
         assert_eq!((cache.bytes / MIB, cache.memory_bytes / MIB), (122, 122));
         let full = Usage::new(cache.memory_bytes, state.unwrap(), std::iter::empty());
         assert_eq!(full.shortage(), None);
-        let on_redis = Share::fit_cache(100 * MIB, asked, Store::Redis).cache;
+        let on_redis = Share::scale_cache_to_budget(100 * MIB, asked, Store::Redis).cache;
         assert_eq!(on_redis, CacheConfig { bytes: 100 * MIB, ..asked });
     }
 

@@ -45,17 +45,18 @@ pub enum Requester {
         /// selects the session's age.
         age: u64,
     },
-    /// A request with a dedicated session (a "take"). The session ends with its last grant.
+    /// A request that has a session of its own, which ends with its last grant.
     Take {
-        /// The session to open, which requires a detached key. `None` uses the ephemeral session in
-        /// the request key, so that the request can be looked up by its session.
+        /// The session to open; the request key must then not name a session. With `None`, the
+        /// request uses the existing ephemeral session that its key names.
         session: Option<NewSession>,
-        /// The ids of the enclosing commands, outermost first, followed by this command's id; at
-        /// most [`LINE_MAX`](super::LINE_MAX). The request can re-enter the locks of the enclosing
+        /// For nested commands, such as one `dsctl lock run` inside another: the ids of the
+        /// enclosing commands, outermost first, then this command's id; at most
+        /// [`LINE_MAX`](super::LINE_MAX). The request can re-enter the locks of the enclosing
         /// commands, and they count as waiting while it waits.
         line: Vec<u128>,
-        /// Whether the client renews and closes the session itself. If so, and the grant is shared
-        /// with other commands, a request with only the token cannot release or renew this level.
+        /// Whether the client renews and closes the session itself. If so, and nested commands
+        /// share the grant, the fencing token alone cannot release or renew this session's hold.
         self_renewing: bool,
     },
 }

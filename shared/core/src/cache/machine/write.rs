@@ -93,7 +93,8 @@ impl BackingMachine {
         let is_evictable = self.policy == Some(Policy::Evict)
             && (self.format.has(Rule::EvictOutdatedPins) || !self.records.traits(key).is_lock)
             && self.marks.get(self.now_ms, key).fence.is_none();
-        let is_beyond = |it: &Record| it.first_version() > up_to || (if_evictable && !is_evictable);
+        let is_beyond =
+            |it: &Record| it.last_overwrite_version() > up_to || (if_evictable && !is_evictable);
         self.records.get(self.now_ms, key).is_some_and(is_beyond)
     }
 
@@ -119,7 +120,7 @@ impl BackingMachine {
                 if edit.fence.is_some() {
                     mark.outlive(before.map_or(Some(now), |record| self.records.until(record)));
                 }
-                if is_new_fence && self.pins_reach_percent(PINNED_PERCENT) {
+                if is_new_fence && self.pinned_usage_reaches(PINNED_PERCENT) {
                     self.cancel_load(key, edit, &mark);
                     return Ok(Some(Outcome::PinsFull));
                 }
@@ -143,11 +144,11 @@ impl BackingMachine {
                 let mut traits = self.traits(key, edit, &record);
                 mark.outlive(self.records.until(&record));
                 let is_new_lock = traits.is_lock && before.is_none();
-                if (is_new_lock || is_new_fence) && self.pins_reach_percent(PINNED_PERCENT) {
+                if (is_new_lock || is_new_fence) && self.pinned_usage_reaches(PINNED_PERCENT) {
                     traits.is_lock = self.records.ttl_ms(now, &record) <= Some(SHORT_TTL_MAX_MS);
                     if is_new_fence
                         || !self.format.has(Rule::PinReserve)
-                        || (traits.is_lock && self.pins_reach_percent(PINNED_PERCENT_MAX))
+                        || (traits.is_lock && self.pinned_usage_reaches(PINNED_PERCENT_MAX))
                     {
                         self.cancel_load(key, edit, &mark);
                         return Ok(Some(Outcome::PinsFull));
@@ -163,8 +164,8 @@ impl BackingMachine {
         Ok(last.1)
     }
 
-    /// Cancels the key's load when an edit is refused for lack of space, because the source data
-    /// has changed even though the edit was not stored.
+    /// Cancels the key's load when a write is refused for lack of space, because the source data
+    /// has changed even though the write was not stored. A `Fill` or a `Touch` cancels nothing.
     fn cancel_load(&mut self, key: &Key, edit: &Edit, passed: &Mark) {
         if !matches!(edit.kind, EditKind::Fill { .. }) {
             let known = self.marks.get(self.now_ms, key);
@@ -183,12 +184,17 @@ impl BackingMachine {
         let until = edit.expiry.until(now, before.and_then(|record| record.until));
         let continued =
             before.filter(|_| self.format.has(Rule::DurableRemovals) && !edit.replaces());
-        Record { until, is_moment, set_at: continued.map_or(0, Record::first_version), ..new }
+        Record {
+            until,
+            is_moment,
+            set_at: continued.map_or(0, Record::last_overwrite_version),
+            ..new
+        }
     }
 
     /// Returns whether unexpired locks, fences and loads use at least `percent` of an evicting
     /// cache. Removes expired entries as needed to decide that.
-    fn pins_reach_percent(&mut self, percent: u64) -> bool {
+    fn pinned_usage_reaches(&mut self, percent: u64) -> bool {
         let has_share = self.format.has(Rule::PinnedShare)
             && self.policy == Some(Policy::Evict)
             && self.limit > 0;
@@ -200,8 +206,8 @@ impl BackingMachine {
         false
     }
 
-    /// Removes one expired key or mark, and returns false if there is none. Before format 2, keys
-    /// are not removed here.
+    /// Removes an expired key, fence or load, and returns false if there is none. Before format 2,
+    /// keys are not removed here.
     fn sweep_one(&mut self) -> bool {
         let now = self.now_ms;
         if self.format.has(Rule::SweepWhenFull)
@@ -213,8 +219,8 @@ impl BackingMachine {
         self.marks.sweep_one(now)
     }
 
-    /// Returns the traits of a key after an edit. A lock stays pinned when it is renewed, but an
-    /// unconditional write is not a renewal.
+    /// Returns whether the key is pinned after `edit`, and how long it is kept after it expires. A
+    /// renewed lock stays pinned. Since format 4, an unconditional write unpins the key.
     fn traits(&self, key: &Key, edit: &Edit, record: &Record) -> Traits {
         if !self.format.has(Rule::Eviction) {
             return Traits::unknown(record);

@@ -193,7 +193,8 @@ fn seen(run: &str, reply: Reply) -> Read<HeartbeatReply> {
     // Redis does not sort them.
     beats.sort();
     let view = view(&view_is.bytes()?)?;
-    let news = if matches!(more, Reply::List(_)) { Some(decode_news(run, more)?) } else { None };
+    let news =
+        if matches!(more, Reply::List(_)) { Some(decode_store_status(run, more)?) } else { None };
     Ok(HeartbeatReply { view, serving: serving.count()?, run: run.to_owned(), beats, news })
 }
 
@@ -202,7 +203,7 @@ fn decode_pairs(list: Reply) -> Read<impl Iterator<Item = (Reply, Reply)>> {
     Ok(std::iter::from_fn(move || all.next().zip(all.next())))
 }
 
-fn decode_news(run: &str, reply: Reply) -> Read<News> {
+fn decode_store_status(run_id: &str, reply: Reply) -> Read<News> {
     let [versions, removals, beats, expiring, expired] = reply.array()?;
     let mut news = News {
         versions: versions.count()?,
@@ -222,7 +223,7 @@ fn decode_news(run: &str, reply: Reply) -> Read<News> {
     // repeat within one run of the server and can serve as a stamp.
     for (node, beat) in decode_pairs(beats)? {
         let node = Name::parse("NODE_ID", &node.text()?).map_err(|fault| fault.message)?;
-        news.stamps.push((node, hash_of(0, &(run, beat.bytes()?))));
+        news.stamps.push((node, hash_of(0, &(run_id, beat.bytes()?))));
     }
     Ok(news)
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 const WIDTH: usize = 32;
 /// A node with fewer entries is merged with a neighbour if both fit in one.
 const NARROW: usize = WIDTH / 4;
-/// Maximum number of slots by which a leaf grows at a time. If its capacity doubled, as that of a
-/// `Vec` does, most of its memory would be unused.
+/// Maximum number of slots by which a leaf grows at a time. Doubling the capacity, as `Vec` does,
+/// would leave many slots unused.
 const GROWTH: usize = 8;
 /// Keys that a search passes in one step.
 const STRIDE: usize = 5;

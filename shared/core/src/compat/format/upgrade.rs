@@ -17,7 +17,7 @@ pub struct Member {
     pub address: String,
     /// The version of dsd that the member runs.
     pub version: Option<String>,
-    /// The format level that the member last announced, or `None` if it was never reached.
+    /// The format level that the member last announced, or `None` if it is unknown.
     pub format: Option<Format>,
     /// True if the member is currently reachable.
     pub up: bool,
@@ -60,7 +60,7 @@ impl Upgrade {
             .collect()
     }
 
-    /// Returns one message for each running member that does not support the active format level.
+    /// Returns one message for each reachable member that announced a level below the active one.
     #[doc(hidden)]
     pub fn left_behind(&self) -> Vec<String> {
         let known = self.members.iter().filter(|member| member.up && member.format.is_some());
@@ -85,8 +85,8 @@ impl Upgrade {
             .hint("start this version on each of them, then finish the upgrade"))
     }
 
-    /// Returns the target format level of the upgrade. It is higher than `latest` if the reporting
-    /// node has not been upgraded yet.
+    /// Returns the target of the upgrade: the highest format level that any member is known to
+    /// support. This can exceed `latest` if the reporting node has not been upgraded yet.
     #[doc(hidden)]
     pub fn goal(&self) -> Format {
         self.members.iter().filter_map(|member| member.format).fold(self.latest, Format::max)

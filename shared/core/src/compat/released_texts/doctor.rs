@@ -1,7 +1,7 @@
 //! Parses the problems and exit reasons of nodes from earlier releases, which send only text.
 //!
 //! The doctor of those releases looks for the same phrases in the messages of current nodes. The
-//! public constants here and the phrases in [`dial_class`] must therefore not change.
+//! public constants here and the phrases in [`classify_dial_error`] must therefore not change.
 
 use crate::config::Key;
 use crate::doctor::{
@@ -54,23 +54,23 @@ const LOOK_UP_RUNNING: &str = "the look-up of the name has no answer after ";
 const LOOK_UP_FAILED: &str = "the look-up of the name failed after ";
 
 /// Formats the message for [`Condition::StateDiffers`].
-pub fn state_differs(member: &str, index: u64) -> String {
+pub fn format_state_mismatch(member: &str, index: u64) -> String {
     format!("{}{member}{}{index}", DIFFERS.0, DIFFERS.1)
 }
 
 /// Formats the text appended to a connection error when the peer has reported why it exited.
-pub fn format_exit(seconds_ago: u64, reason: &str) -> String {
+pub fn format_exit_notice(seconds_ago: u64, reason: &str) -> String {
     format!("{}{seconds_ago}{}{reason}", ENDED.0, ENDED.1)
 }
 
-/// Parses the output of [`format_exit`] into the milliseconds since the exit and the reason.
-pub fn parse_exit(error: &str) -> Option<(u64, Explanation)> {
+/// Parses the output of [`format_exit_notice`] into the milliseconds since the exit and the reason.
+pub fn parse_exit_notice(error: &str) -> Option<(u64, Explanation)> {
     let (ago, why) = error.split_once(ENDED.0)?.1.split_once(ENDED.1)?;
     Some((ago.parse::<u64>().ok()?.saturating_mul(1_000), exit_reason(why)))
 }
 
 /// Formats a DNS lookup result, to be appended to the detail of a connection attempt.
-pub fn format_look_up(look_up: &LookUp) -> String {
+pub fn format_dns_lookup(look_up: &LookUp) -> String {
     match look_up {
         LookUp::Took(ms) => format!("{LOOK_UP_TOOK}{ms} ms"),
         LookUp::Running(ms) => format!("{LOOK_UP_RUNNING}{ms} ms"),
@@ -78,8 +78,8 @@ pub fn format_look_up(look_up: &LookUp) -> String {
     }
 }
 
-/// Parses the output of [`format_look_up`].
-pub fn parse_look_up(detail: &str) -> Option<LookUp> {
+/// Parses the output of [`format_dns_lookup`].
+pub fn parse_dns_lookup(detail: &str) -> Option<LookUp> {
     let after = |words: &str| {
         let (ms, rest) = detail.split_once(words)?.1.split_once(" ms")?;
         Some((ms.parse().ok()?, rest))
@@ -92,7 +92,7 @@ pub fn parse_look_up(detail: &str) -> Option<LookUp> {
 }
 
 /// Classifies a failed connection by its error text. Returns `None` if no known phrase matches.
-pub fn dial_class(detail: &str) -> Option<DialClass> {
+pub fn classify_dial_error(detail: &str) -> Option<DialClass> {
     const PHRASES: [(&str, DialClass); 15] = [
         ("does not resolve", DialClass::Dns),
         ("connection refused", DialClass::Refused),
@@ -114,13 +114,13 @@ pub fn dial_class(detail: &str) -> Option<DialClass> {
 }
 
 /// Returns whether the Redis server is configured not to sync its append-only file.
-pub fn is_unsynced(redis: &RedisObservation) -> bool {
+pub fn is_aof_fsync_disabled(redis: &RedisObservation) -> bool {
     redis.detail.ends_with(UNSYNCED)
 }
 
 /// Classifies a failed Redis check by its detail, which quotes Redis or the operating system. Used
 /// when the observation's class is not specific enough.
-pub fn examination_error(redis: &RedisObservation) -> KnownError {
+pub fn classify_redis_check_error(redis: &RedisObservation) -> KnownError {
     let in_our_words = super::redis_failure(&redis.detail).map(|failure| failure.kind);
     in_our_words.unwrap_or_else(|| KnownError::classify(&redis.detail))
 }
@@ -210,7 +210,7 @@ fn parse_condition(message: &str) -> Condition {
         Condition::DataDirInUse
     } else if let Some((node, _)) = owner() {
         Condition::DataDirOfNode { node: node.to_owned() }
-    } else if let Some(member) = differing_member(message) {
+    } else if let Some(member) = parse_mismatched_member(message) {
         Condition::StateDiffers { member: member.to_owned() }
     } else {
         Condition::Other
@@ -241,12 +241,14 @@ pub fn exit_reason(why: &str) -> Explanation {
 }
 
 /// Converts the text-only [`Departure`] of an earlier release into an [`ExitReport`].
-pub fn convert_departure(Departure { node, role, address, why, ms_ago }: Departure) -> ExitReport {
+pub fn convert_legacy_exit_report(
+    Departure { node, role, address, why, ms_ago }: Departure,
+) -> ExitReport {
     ExitReport { node, role, address, ms_ago, reason: exit_reason(&why) }
 }
 
-/// Returns the exit reason at the end of a node's log, if there is one. Works for all versions.
-pub fn exit_in_log(log: &str) -> Option<Explanation> {
+/// Returns the exit reason at the end of a node's log output, if there is one.
+pub fn parse_exit_reason_from_log(log: &str) -> Option<Explanation> {
     let is_part = |line: &&str| ["dsd: ", " ", "warning: "].iter().any(|it| line.starts_with(it));
     let lines = log.lines().rev().take_while(is_part);
     let mut lines: Vec<&str> = lines.filter(|line| !line.contains(NO_ENV_FILE)).collect();
@@ -302,13 +304,13 @@ pub fn convert_report(report: SelfReport) -> NodeReport {
     NodeReport {
         supervisor: None,
         problems: report.problems.into_iter().map(convert_problem).collect(),
-        exits: report.departures.into_iter().map(convert_departure).collect(),
+        exits: report.departures.into_iter().map(convert_legacy_exit_report).collect(),
         ..NodeReport::default()
     }
 }
 
-/// Extracts the other member's name from a message built by [`state_differs`].
-pub fn differing_member(message: &str) -> Option<&str> {
+/// Extracts the other member's name from a message built by [`format_state_mismatch`].
+pub fn parse_mismatched_member(message: &str) -> Option<&str> {
     message.strip_prefix(DIFFERS.0)?.rsplit_once(DIFFERS.1).map(|(member, _)| member)
 }
 
@@ -380,18 +382,24 @@ mod tests {
 
     #[test]
     fn what_released_doctors_read_stays_word_for_word() {
-        assert_eq!(state_differs("a", 9), "its state differs from that of a after entry 9");
+        assert_eq!(format_state_mismatch("a", 9), "its state differs from that of a after entry 9");
         let member = "a".to_owned();
-        assert_eq!(parse_condition(&state_differs("a", 9)), Condition::StateDiffers { member });
-        assert_eq!(format_exit(4, "why"), "it ended 4 s ago: why");
-        assert_eq!(parse_exit("refused; it ended 4 s ago: why"), Some((4_000, "why".into())));
+        assert_eq!(
+            parse_condition(&format_state_mismatch("a", 9)),
+            Condition::StateDiffers { member }
+        );
+        assert_eq!(format_exit_notice(4, "why"), "it ended 4 s ago: why");
+        assert_eq!(
+            parse_exit_notice("refused; it ended 4 s ago: why"),
+            Some((4_000, "why".into()))
+        );
         for (one, text) in [
             (LookUp::Took(3), "the look-up of the name took 3 ms"),
             (LookUp::Running(3), "the look-up of the name has no answer after 3 ms"),
             (LookUp::Failed(3, "x".into()), "the look-up of the name failed after 3 ms (x)"),
         ] {
-            assert_eq!(format_look_up(&one), text);
-            assert_eq!(parse_look_up(&format!("lock node a; {text}")), Some(one));
+            assert_eq!(format_dns_lookup(&one), text);
+            assert_eq!(parse_dns_lookup(&format!("lock node a; {text}")), Some(one));
         }
     }
 

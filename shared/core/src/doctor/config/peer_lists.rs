@@ -88,8 +88,9 @@ pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         // Skip nodes that discover their peers through Redis or, with JOIN, through their cluster.
         let group = nodes.iter().filter(|node| node.config.role == role);
-        let group: Vec<&Node> =
-            group.filter(|node| node.config.store == Store::Raft && !node.config.joins()).collect();
+        let group: Vec<&Node> = group
+            .filter(|node| node.config.store == Store::Raft && !node.config.has_join_addresses())
+            .collect();
         let lists: Vec<Members> = group.iter().map(|node| members(nodes, node)).collect();
         let different = differences(&lists).into_iter();
         found.extend(different.filter_map(|one| Some(differs(&group, group.get(one.at)?, &one))));

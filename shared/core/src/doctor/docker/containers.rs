@@ -1,6 +1,6 @@
 //! The state of containers, and the container behind the address of a node.
 
-use crate::released_texts::doctor::exit_in_log;
+use crate::released_texts::doctor::parse_exit_reason_from_log;
 use std::collections::BTreeMap;
 
 use super::super::network::is_loopback;
@@ -65,7 +65,7 @@ impl ContainerObservation {
     fn exit_reason(&self) -> Option<Explanation> {
         let has_failed = ![0, KILLED].contains(&self.exit_code);
         let last = self.log.lines().rfind(|line| has_failed && !line.trim().is_empty());
-        exit_in_log(&self.log).or_else(|| last.map(Explanation::new))
+        parse_exit_reason_from_log(&self.log).or_else(|| last.map(Explanation::new))
     }
 
     /// True if it is an `init` that has failed, so that Compose has not started the others.

@@ -135,8 +135,9 @@ fn lists(compose: &Compose, nodes: &[Node<'_>]) -> Vec<Check> {
     let mut found: Vec<Check> =
         nodes.iter().flat_map(|node| of_other_types(compose, nodes, node)).collect();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
-        let is_one =
-            |node: &NodeConfig| node.role == role && node.store == Store::Raft && !node.joins();
+        let is_one = |node: &NodeConfig| {
+            node.role == role && node.store == Store::Raft && !node.has_join_addresses()
+        };
         let group: Vec<&Node<'_>> = nodes.iter().filter(|(_, node)| is_one(node)).collect();
         let members = |(service, node): &&Node<'_>| {
             let peers = node.peers.iter().flat_map(|peer| compose.all_at(service, peer));

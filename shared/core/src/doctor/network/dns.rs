@@ -58,7 +58,7 @@ pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
             let said = format!(
                 "{} connected to {address}: {}",
                 node.node,
-                released::format_look_up(look_up)
+                released::format_dns_lookup(look_up)
             );
             let check = Check::warn("DS-NET-013", text).at(&node.node);
             checks.push(check.because(said).fix(fix(node, address)));

@@ -6,7 +6,7 @@ use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, Condition, ExitReport, Fix, UNNAMED, list, replicas};
 use super::{duplicate_ids, who};
 use crate::config::spelt;
-use crate::released_texts::doctor::exit_in_log;
+use crate::released_texts::doctor::parse_exit_reason_from_log;
 
 /// The time between two questions to a node, by which the ages in its answers may differ.
 const SKEW_MS: u64 = 3_000;
@@ -31,7 +31,8 @@ pub(super) fn of<'a>(
             && ![address, &one.node].contains(&name)
     };
     // Another node may have reused the address of a removed member.
-    let is_former = |one: &ExitReport| is_removal(one) && ![address, &one.node].contains(&name);
+    let is_former =
+        |one: &ExitReport| is_from_removed_member(one) && ![address, &one.node].contains(&name);
     latest(&|one| spelt(&one.address) == spelt(address) && !is_intruder(one) && !is_former(one))
         .or_else(|| latest(&|one| one.node == name))
         .or_else(|| stray(observed, missing?, name, address))
@@ -52,7 +53,7 @@ fn stray<'a>(
             node.heard_ms_ago.get(address).is_some_and(|ago| ago + SKEW_MS < one.ms_ago);
         observed.nodes.iter().all(|node| node.node != one.node)
             && (is_taken || !is_listed)
-            && !is_removal(one)
+            && !is_from_removed_member(one)
             && (one.role == node.role && !was_heard)
             && (name == address || one.node == UNNAMED)
     };
@@ -68,9 +69,9 @@ fn stray<'a>(
 /// The finding for the node that is missed at an address, if it has said why.
 pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Option<Check> {
     let container = observed.containers.iter().find(|one| one.is_at(address));
-    let logged = container.and_then(|one| exit_in_log(&one.log));
+    let logged = container.and_then(|one| parse_exit_reason_from_log(&one.log));
     let words = of(observed, name, address);
-    if let Some(words) = words.filter(|words| is_removal(words)) {
+    if let Some(words) = words.filter(|words| is_from_removed_member(words)) {
         return Some(removed_member_finding(observed, &words.node, address));
     }
     let reason = words.map(|words| &words.reason).or(logged.as_ref())?;
@@ -108,7 +109,7 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
     Some(check.at(name).because(said).fix(fix))
 }
 
-fn is_removal(words: &ExitReport) -> bool {
+fn is_from_removed_member(words: &ExitReport) -> bool {
     words.reason.condition == Condition::Removed
 }
 
