@@ -197,8 +197,8 @@ fn check_count(what: &str, count: usize, limit: usize) -> Result<(), Fault> {
     Err(Fault::new(Code::InvalidArgument, text))
 }
 
-/// The information that other nodes have about a node. It is only a routing hint, and does not
-/// affect safety.
+/// The information that nodes exchange about a node, in order to find each other. It may be out of
+/// date.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryEntry {
     /// The NODE_ID of the node.

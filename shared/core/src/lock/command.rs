@@ -157,9 +157,9 @@ pub enum Command {
         target: RequestKey,
     },
     /// Releases a grant, or one level of a re-entrant grant unless `all` is set. Needs the token,
-    /// or a session key and the owner label. If several commands hold levels, a detached key
-    /// releases the level whose lease ends first; if that level has expired, the outcome is
-    /// `NotHolder`.
+    /// or a session key and the owner label. If several sessions share the grant, a detached key
+    /// gives up the lease that ends first, excluding leases that their own client renews. If that
+    /// lease has already expired, the outcome is `NotHolder`.
     Release {
         /// The lock.
         lock: Name,
@@ -233,14 +233,14 @@ pub enum Command {
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Ids of the enclosing commands, outermost first, followed by this command's id; at most
-        /// [`LINE_MAX`]. The request can re-enter the locks of the enclosing commands, and they
-        /// count as waiting while it waits.
+        /// Ids of the enclosing client commands (such as `dsctl lock run`), outermost first,
+        /// followed by the caller's own id; at most [`LINE_MAX`]. The request can re-enter their
+        /// locks, and deadlock detection counts them as waiting while it waits.
         line: Vec<u128>,
     },
-    /// A `Take` whose client renews the session with keep-alives and closes it. If the grant is
-    /// shared with other commands, a request with only the token cannot release or renew this
-    /// level. Since [`Rule::SelfRenewingTake`].
+    /// A `Take` whose client renews the session with keep-alives and closes it. If other sessions
+    /// share the grant, a request with only the token cannot release this session's hold on it.
+    /// Since [`Rule::SelfRenewingTake`].
     TakeAndKeep {
         /// The locks.
         wants: Vec<LockSpec>,
@@ -256,10 +256,11 @@ pub enum Command {
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Ids of the enclosing commands, followed by this command's id.
+        /// Ids of the enclosing client commands, followed by the caller's own id, as in `Take`.
         line: Vec<u128>,
     },
-    /// Releases one session's level of a re-entered grant. Since [`Rule::Levels`].
+    /// Releases one session's hold on a grant, which other sessions may have re-entered. Since
+    /// [`Rule::Levels`].
     ReleaseLevel {
         /// The lock.
         lock: Name,
@@ -268,7 +269,8 @@ pub enum Command {
         /// The session that was granted the lock, or has entered it.
         session: SessionId,
     },
-    /// Renews one session's level of a re-entered grant. Since [`Rule::Levels`].
+    /// Renews one session's lease on a grant, which other sessions may have re-entered. Since
+    /// [`Rule::Levels`].
     RenewLevel {
         /// The lock.
         lock: Name,
@@ -322,7 +324,7 @@ pub enum Command {
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
-        /// Ids of the enclosing commands, followed by this command's id.
+        /// Ids of the enclosing client commands, followed by the caller's own id, as in `Take`.
         line: Vec<u128>,
         /// Whether the client renews and closes the session itself, as with `TakeAndKeep`.
         self_renewing: bool,
@@ -376,9 +378,10 @@ pub struct Applied {
     pub settled: Vec<(RequestKey, Outcome)>,
     /// Events for watchers.
     pub events: Vec<Event>,
-    /// The notes of the grants announced in `events`, sorted by token.
+    /// The non-empty notes of the grants announced in `events`, sorted by token.
     pub notes: Vec<(Token, String)>,
-    /// How long each grant that ended in this entry was held, for the metrics.
+    /// How long each grant that ended in this entry was held, for the metrics. Grants from an
+    /// earlier format have no start time, and are omitted.
     pub held_ms: Vec<u64>,
     /// How long each queued request that was decided in this entry had waited, for the metrics.
     pub waited_ms: Vec<u64>,

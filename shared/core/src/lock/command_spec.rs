@@ -23,12 +23,11 @@ impl Command {
             Self::OpenSession { .. } => {
                 spec("lock open-session", Writer, Kind::OpenSession, FIRST).adds_data()
             }
-            Self::CloseSession => {
-                spec("lock close-session", Writer, Kind::CloseSession, FIRST).releases()
-            }
+            Self::CloseSession => spec("lock close-session", Writer, Kind::CloseSession, FIRST)
+                .with_release_priority(),
             Self::CloseLater { .. } => {
                 spec("lock close-session", Writer, Kind::CloseSession, Rule::CloseLater.since())
-                    .releases()
+                    .with_release_priority()
             }
             Self::Lock(request) => acquire(request.first_format()),
             Self::Acquire { .. } => acquire(FIRST),
@@ -36,10 +35,15 @@ impl Command {
             Self::TakeAndKeep { .. } | Self::AcquireWith { .. } | Self::TakeInSession { .. } => {
                 acquire(Rule::AcquireOptions.since())
             }
-            Self::Cancel { .. } => spec("lock cancel", Writer, Kind::Cancel, FIRST).releases(),
-            Self::Release { .. } => spec("lock release", Writer, Kind::Release, FIRST).releases(),
+            Self::Cancel { .. } => {
+                spec("lock cancel", Writer, Kind::Cancel, FIRST).with_release_priority()
+            }
+            Self::Release { .. } => {
+                spec("lock release", Writer, Kind::Release, FIRST).with_release_priority()
+            }
             Self::ReleaseLevel { .. } => {
-                spec("lock release", Writer, Kind::Release, Rule::Levels.since()).releases()
+                spec("lock release", Writer, Kind::Release, Rule::Levels.since())
+                    .with_release_priority()
             }
             Self::Renew { .. } => spec("lock renew", Writer, Kind::Renew, FIRST).renews(),
             Self::RenewLevel { .. } => {

@@ -7,8 +7,8 @@ use super::{HOLDERS_SHOWN_MAX, Holder, Lookup, Outcome, Request, RequestKey};
 use crate::format::Rule;
 use crate::name::Name;
 
-/// Once this many outcomes are stored, refusals are stored without their list of holders. Otherwise
-/// a client that polls a semaphore would fill the memory with these lists.
+/// Once this many outcomes without a live session are stored, further refusals of that kind omit
+/// their list of holders. Otherwise a client that polls a semaphore would fill the memory.
 const WHOLE_REFUSALS_MAX: usize = 1_000;
 
 const fn refusal_holders_mut(outcome: &mut Outcome) -> Option<&mut Vec<Holder>> {
@@ -86,14 +86,14 @@ impl LockMachine {
         }
     }
 
-    fn compacts_refusals(&self) -> bool {
+    fn omits_holders_from_stored_refusals(&self) -> bool {
         self.format.has(Rule::CompactRefusals) && self.state.remembered.len() >= WHOLE_REFUSALS_MAX
     }
 
-    /// Stores the outcome of a request that has no live session, so that a retry gets the same
-    /// reply.
+    /// Stores the outcome of a request that has no live session, so that a retry is not executed
+    /// again. A refusal may lose its list of holders; see [`WHOLE_REFUSALS_MAX`].
     pub(super) fn remember(&mut self, now_ms: u64, key: RequestKey, mut outcome: Outcome) {
-        if self.compacts_refusals()
+        if self.omits_holders_from_stored_refusals()
             && let Some(holders) = refusal_holders_mut(&mut outcome)
         {
             *holders = Vec::new();
@@ -101,16 +101,18 @@ impl LockMachine {
         self.state.remembered.keep(now_ms, key, outcome);
     }
 
-    /// Fills in the current holders if a refusal may have been stored without its list of holders.
+    /// Fills in the current holders of a refusal that lists none, as long as new refusals are being
+    /// stored without their holders.
     fn with_current_holders(&self, request: &Request, mut outcome: Outcome) -> Outcome {
-        if self.compacts_refusals()
+        if self.omits_holders_from_stored_refusals()
             && let Some(holders) =
                 refusal_holders_mut(&mut outcome).filter(|holders| holders.is_empty())
         {
             let names = request.command.locks().unwrap_or_default().into_iter();
             let names = names.filter_map(|name| Name::parse("lock", name).ok());
-            holders
-                .extend(names.flat_map(|name| self.first_holders(&name)).take(HOLDERS_SHOWN_MAX));
+            holders.extend(
+                names.flat_map(|name| self.truncated_holder_list(&name)).take(HOLDERS_SHOWN_MAX),
+            );
         }
         outcome
     }

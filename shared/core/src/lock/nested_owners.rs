@@ -1,10 +1,13 @@
-//! Owners that span several sessions: commands that run inside others.
+//! Lock owners that span several sessions, as when one `dsctl lock run` runs inside another.
 //!
-//! Every [take](super::Requester::Take) carries its own id and the ids of its enclosing commands.
-//! - It can enter a lock that one of those holds: under the same token, one level deeper. Commands
-//!   beside each other exclude each other as always.
-//! - While it waits, those around it cannot continue. So a cycle over several commands is found.
-//! - Each of them has a level of the grant, with its own lease (`levels.rs`).
+//! Each [`Take`](super::Requester::Take) request carries the id of its client command and the ids
+//! of the enclosing commands.
+//! - A command can re-enter a lock that an enclosing command holds, and gets the same token.
+//!   Sibling commands still compete for all other locks.
+//! - While a command waits, its enclosing commands count as waiting too, so that a deadlock across
+//!   several commands is detected.
+//! - Each command that shares a grant has a separate hold on it (a "level") with its own lease. See
+//!   `levels.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +37,7 @@ pub(super) struct Nesting {
     #[serde(skip)]
     #[record(tag = 1, since = 3)]
     pub(super) renewer: Renewer,
-    /// Whether the session's grants have a maximum hold time.
+    /// Whether the session's request set a maximum hold time.
     #[serde(skip)]
     #[record(tag = 2, since = 3)]
     pub(super) has_max_hold: bool,

@@ -104,8 +104,9 @@ impl Weight for EventDetails {
 }
 
 impl LockMachine {
-    /// Returns a closure that computes the age of the oldest grant in milliseconds. The computation
-    /// scans every lock, so the caller runs it later, on a copy of the current state.
+    /// Returns a closure that computes the age of the oldest grant in milliseconds, skipping locks
+    /// whose first grant has no start time. The closure scans a copy of all locks, so the caller
+    /// can run it without blocking the state machine.
     pub fn deferred_oldest_grant_age(&self, now_ms: u64) -> impl FnOnce() -> Option<u64> + use<> {
         let locks = self.state.locks.clone();
         move || {

@@ -37,15 +37,15 @@ pub struct Holder {
     pub token: Token,
     /// How many times the holder has entered the lock.
     pub count: u32,
-    /// Time until the holder's lease expires without a keep-alive. With several levels, this is the
-    /// latest expiry.
+    /// Time until the grant expires without a keep-alive, capped by its maximum hold time. If
+    /// several sessions share the grant, the lease that ends last counts.
     pub expires_in_ms: u64,
 }
 
 impl Holder {
     /// Returns the lease duration to assume when renewing this holder's session while a conversion
-    /// waits. With several levels only the latest expiry is known, so the others are assumed to
-    /// have the minimum lease.
+    /// waits. For a re-entered grant only the latest expiry is known, so the result is capped at
+    /// the minimum lease.
     #[doc(hidden)]
     pub fn shortest_lease_ms(&self) -> u64 {
         if self.count > 1 { self.expires_in_ms.min(MIN_TTL_MS) } else { self.expires_in_ms }
@@ -115,7 +115,7 @@ pub enum Outcome {
     Queued {
         /// Position in the first queue where it is not at the head, from 1.
         position: u32,
-        /// The holders that block the request.
+        /// The holders that block the request. A long list is truncated.
         blockers: Vec<Holder>,
     },
     /// The lock is not available, and the request does not allow waiting.
@@ -175,7 +175,7 @@ pub enum Outcome {
         last: Token,
     },
     /// The locks of a `Take` were granted, in the requested order. Also returned for an
-    /// `AcquireWith` that waited under a short lease and now needs a keep-alive.
+    /// `AcquireWith` that was queued with a `waiting_ttl_ms`, and now needs a keep-alive.
     Taken {
         /// The session of the holder.
         session: SessionId,
@@ -193,7 +193,7 @@ pub enum Outcome {
         ttl_ms: u64,
         /// Position in the first queue where it is not at the head, from 1.
         position: u32,
-        /// The holders that block the request.
+        /// The holders that block the request. A long list is truncated.
         blockers: Vec<Holder>,
     },
 }
@@ -268,7 +268,7 @@ pub struct LockView {
     pub holders: Vec<Holder>,
     /// The waiters, in order.
     pub waiters: Vec<Waiter>,
-    /// Why the lock is not granted although it is free.
+    /// The lock delay that is running because a holder lost its grant, if any.
     pub delay: Option<Delay>,
     /// Number of holders that are not listed.
     pub more_holders: u32,

@@ -63,8 +63,9 @@ impl Serialize for Snapshot {
         if self.version == 4 {
             parts.serialize_element(&Format3::of(&self.state))?;
         } else if self.version > 4 {
-            parts
-                .serialize_element(&collect_appendices(&self.state).map_err(ser::Error::custom)?)?;
+            parts.serialize_element(
+                &encode_optional_fields(&self.state).map_err(ser::Error::custom)?,
+            )?;
         }
         parts.end()
     }
@@ -102,7 +103,7 @@ impl<'de> Visitor<'de> for Parts {
             additions.add_to(&mut state);
         } else if version == 5 {
             let appendices = parts.next_element()?.ok_or_else(|| missing(5))?;
-            add_appendices(&mut state, appendices).map_err(de::Error::custom)?;
+            restore_optional_fields(&mut state, appendices).map_err(de::Error::custom)?;
         } else {
             state.read_renewers();
         }
@@ -110,7 +111,7 @@ impl<'de> Visitor<'de> for Parts {
     }
 }
 
-fn collect_appendices(state: &State) -> record::Result<[Appendix; 5]> {
+fn encode_optional_fields(state: &State) -> record::Result<[Appendix; 5]> {
     Ok([
         Appendix::of([state])?,
         Appendix::of(state.sessions.values())?,
@@ -120,7 +121,7 @@ fn collect_appendices(state: &State) -> record::Result<[Appendix; 5]> {
     ])
 }
 
-fn add_appendices(state: &mut State, appendices: [Appendix; 5]) -> record::Result<()> {
+fn restore_optional_fields(state: &mut State, appendices: [Appendix; 5]) -> record::Result<()> {
     let [own, sessions, nesting, grants, tickets] = appendices;
     own.add_to([&mut *state])?;
     sessions.add_to(state.sessions.values_mut())?;

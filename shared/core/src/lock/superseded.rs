@@ -100,14 +100,14 @@ impl Command {
             Self::Lock(request)
                 if !format.has(Rule::Records) && request.first_format() < Rule::Records.since() =>
             {
-                to_superseded_command(*request)
+                to_legacy_acquire_command(*request)
             }
             other => other,
         }
     }
 }
 
-fn to_superseded_command(request: Acquire) -> Command {
+fn to_legacy_acquire_command(request: Acquire) -> Command {
     let Acquire { wants, requester, wait_ms, policy, max_hold_ms, waiting_ttl_ms, .. } = request;
     let note = request.note;
     match requester {

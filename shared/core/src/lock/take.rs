@@ -33,7 +33,8 @@ impl LockMachine {
             nesting.renewer = Renewer::Client;
         }
         let age = self.nest(session, nesting);
-        // A ticket with a detached key already counts as a take, so it needs no `Take` marker.
+        // `Ticket::is_take` recognizes a request that opened its own session by its detached key,
+        // so only a request in an existing session needs `TicketLease::Take`.
         let lease =
             if ask.new_session().is_some() { TicketLease::Session } else { TicketLease::Take };
         let outcome =

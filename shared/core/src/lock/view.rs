@@ -264,10 +264,10 @@ impl LockMachine {
 
     /// The outcome of a request for a grant that is not the caller's, with the first holders.
     pub(super) fn not_holder(&self, name: &Name) -> Outcome {
-        Outcome::NotHolder { current: self.first_holders(name) }
+        Outcome::NotHolder { current: self.truncated_holder_list(name) }
     }
 
-    pub(super) fn first_holders(&self, name: &Name) -> Vec<Holder> {
+    pub(super) fn truncated_holder_list(&self, name: &Name) -> Vec<Holder> {
         let holders = self.state.locks.get(name).into_iter().flat_map(|lock| &lock.holders);
         let first = holders.take(HOLDERS_SHOWN_MAX);
         first.map(|(token, held)| self.holder_view(name, *token, held)).collect()

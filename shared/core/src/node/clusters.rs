@@ -17,10 +17,10 @@ use crate::fault::{Code, Fault};
 use crate::raft::admission::VOTERS_MAX;
 use crate::vec_map::VecMap;
 
-/// A node counts as running if its last greeting is more recent than this, and none has failed
-/// since.
+/// A node counts as running if its last greeting is more recent than this, and no attempt to greet
+/// it has failed since.
 const RUNNING_MS: u64 = 10_000;
-/// The header line of the file that stores the served clusters.
+/// The header line of the file that stores the cluster chosen for each role.
 const FILE_HEADER: &str = "dsync clusters 1";
 
 /// The membership status of a node in its cluster.
@@ -28,7 +28,7 @@ const FILE_HEADER: &str = "dsync clusters 1";
 pub enum Standing {
     /// The node is a voter, according to its own log.
     Voter,
-    /// The node has a Raft log, but is not a voter.
+    /// The node uses Raft, but is not a voter.
     Waiting,
     /// The node stores its state in Redis.
     OnRedis,
@@ -43,7 +43,7 @@ pub struct Greeted {
     pub role: Role,
     /// The address that the node advertises.
     pub address: String,
-    /// The Raft id of the node.
+    /// The Raft id of the node. See [`Hello::raft_id`] for nodes that use Redis.
     pub raft_id: RaftId,
     /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterId>,
@@ -69,14 +69,16 @@ struct Served {
 /// The nodes to which requests for a role are forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Route {
-    /// Forward to these voters. The addresses that are most likely to respond come first.
+    /// Forward to these voters, of which those that responded most recently come first. The list is
+    /// empty if several clusters are running and none has been chosen.
     Voters(Vec<String>),
-    /// Forward to any node of the role, because the role uses Redis or no voter is known.
+    /// Forward to any node of the role, because no cluster has been chosen and no voter is known to
+    /// be running. This is the normal case for a role that uses Redis.
     Anyone,
 }
 
-/// The greetings that this node has received, and the clusters that it serves. All times are from
-/// this node's clock.
+/// The greetings that this node has received, and the clusters to which it forwards requests. All
+/// times are from this node's clock.
 #[derive(Debug, Default)]
 pub struct Clusters {
     heard: VecMap<String, Greeted>,
@@ -138,8 +140,8 @@ impl Clusters {
         self.heard.values().filter(move |one| one.role == role).filter(runs)
     }
 
-    /// Groups the running voters of a role by cluster. If this node already serves a cluster of
-    /// that role, nodes that use Redis are included too, since their store counts as another
+    /// Groups the running voters of a role by cluster. If this node has already chosen a cluster
+    /// for that role, nodes that use Redis are included too, since their store counts as another
     /// cluster.
     fn voters_by_cluster(&self, now_ms: u64, role: Role) -> VecMap<ClusterId, Vec<&Greeted>> {
         let counts = |one: &&Greeted| {
@@ -171,7 +173,8 @@ impl Clusters {
     }
 
     /// Returns whether `role` is reachable, so that no discovery is needed. That requires a running
-    /// voter of the served cluster or, if no cluster is served, a running node that uses Redis.
+    /// voter of the cluster chosen for the role or, if none is chosen, a running node that uses
+    /// Redis.
     pub fn is_reachable(&self, now_ms: u64, role: Role) -> bool {
         self.running(now_ms, role).any(|one| match self.served(role) {
             Some(served) => one.standing == Standing::Voter && one.cluster == Some(served),
@@ -191,14 +194,14 @@ impl Clusters {
         voter.map_or(&entry.address, |one| &one.address).clone()
     }
 
-    /// Returns the last known voter addresses of the served cluster.
+    /// Returns the last known voter addresses of the cluster chosen for `role`.
     pub fn served_voters(&self, role: Role) -> impl Iterator<Item = &String> {
         self.served.get(&role).into_iter().flat_map(|served| &served.voters)
     }
 
-    /// Updates the voter addresses of the served cluster, and forgets nodes that have been silent
-    /// for too long. If no cluster is served yet and exactly one is running, `may_choose` allows
-    /// choosing it.
+    /// Updates the voter addresses of the cluster chosen for `role`, and forgets nodes that have
+    /// been silent for too long. If no cluster is chosen yet and exactly one is running,
+    /// `may_choose` allows choosing it.
     pub fn refresh(&mut self, now_ms: u64, role: Role, may_choose: bool) {
         self.heard.retain(|_, one| now_ms.saturating_sub(one.at_ms) <= FORGET_MS);
         let met: Vec<ClusterId> = self.voters_by_cluster(now_ms, role).keys().copied().collect();
@@ -230,8 +233,8 @@ impl Clusters {
         Route::Voters(voters.iter().map(|one| &one.address).chain(unheard).cloned().collect())
     }
 
-    /// Accepts the only running cluster of a role in place of the one served so far. Returns its
-    /// id, and whether it replaces a different cluster.
+    /// Accepts the only running cluster of a role, by forgetting any different cluster that was
+    /// chosen before. Returns the id of the running cluster, and whether a choice was forgotten.
     ///
     /// # Errors
     /// Returns `Unavailable` if no cluster is running, and `Conflict` if several are.
@@ -306,8 +309,8 @@ impl Clusters {
         )
     }
 
-    /// Serializes the served clusters as text. The checksum keeps a corrupted digit from being read
-    /// as the id of another cluster.
+    /// Serializes the cluster chosen for each role as text. The checksum keeps a corrupted digit
+    /// from being read as the id of another cluster.
     pub fn encode(&self) -> String {
         let line = |(role, Served { cluster, voters }): (&Role, &Served)| {
             format!("{role} {cluster} {}\n", voters.iter().cloned().collect::<Vec<_>>().join(","))

@@ -46,7 +46,7 @@ impl Directory {
             return;
         }
         let heard = moment(now_ms).saturating_sub(entry.heard_ms_ago);
-        if self.is_replaced(&entry, heard) {
+        if self.is_address_taken_over(&entry, heard) {
             return;
         }
         let full = self.entries.len() >= DIRECTORY_MAX;
@@ -78,7 +78,7 @@ impl Directory {
             moment(now_ms).saturating_sub(*heard) <= FORGET_MS || is_among(kept, entry)
         });
         let entries = self.entries.values();
-        let replaced = entries.filter(|(entry, heard)| self.is_replaced(entry, *heard));
+        let replaced = entries.filter(|(entry, heard)| self.is_address_taken_over(entry, *heard));
         let replaced: Vec<Name> = replaced.map(|(entry, _)| entry.node.clone()).collect();
         self.entries.retain(|name, _| !replaced.contains(name));
         // By then they have also expired at nodes that missed the notice.
@@ -104,7 +104,7 @@ impl Directory {
 
     /// Returns whether `entry` is a silent node that is retained only because its address is
     /// configured, although a different node now responds at that address.
-    fn is_replaced(&self, entry: &DirectoryEntry, heard: u64) -> bool {
+    fn is_address_taken_over(&self, entry: &DirectoryEntry, heard: u64) -> bool {
         let has_taken_over = |(other, at): &(DirectoryEntry, u64)| {
             other.address == entry.address
                 && other.node != entry.node

@@ -1,7 +1,7 @@
 //! The internal error type, [`CausedFault`], which carries a machine-readable [`Cause`].
 //!
 //! Code must branch on the cause, never on the message. No field can be added to the exported
-//! [`crate::Fault`], so library users and released peers receive errors without their cause. A
+//! [`crate::Fault`], so library users and peers that predate causes receive errors without them. A
 //! condition needs a cause only if our code or an HTTP client must distinguish it from others with
 //! the same [`Code`].
 
@@ -109,7 +109,7 @@ impl CausedFault {
         crate::Fault::unavailable(message).into()
     }
 
-    /// Creates an error for a request whose reply was lost, and which may have been executed.
+    /// Creates a retryable `Timeout` error for a request that may have been executed.
     pub fn unknown(message: impl Into<String>) -> Self {
         crate::Fault::unknown(message).into()
     }

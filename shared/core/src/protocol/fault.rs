@@ -103,7 +103,7 @@ pub enum Effect {
 pub struct Fault {
     /// Kind of the error.
     pub code: Code,
-    /// A one-sentence description, which includes the invalid value if there is one.
+    /// A human-readable description of the error.
     pub message: String,
     /// A suggestion for how the user can fix the error.
     pub hint: Option<String>,
@@ -124,7 +124,7 @@ impl Fault {
         Self { retryable: true, ..Self::new(Code::Unavailable, message) }
     }
 
-    /// Creates an error for a request whose reply was lost, and which may have been executed.
+    /// Creates a retryable `Timeout` error for a request that may have been executed.
     pub fn unknown(message: impl Into<String>) -> Self {
         Self { effect: Effect::Unknown, retryable: true, ..Self::new(Code::Timeout, message) }
     }

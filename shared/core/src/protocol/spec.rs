@@ -90,10 +90,10 @@ impl Spec {
         Self { priority: Priority::Renewal, ..self }
     }
 
-    /// Sets the priority for a request that ends a lease.
+    /// Sets the priority for a request that frees resources, for example by ending a lease.
     #[inline]
     #[must_use]
-    pub const fn releases(self) -> Self {
+    pub const fn with_release_priority(self) -> Self {
         Self { priority: Priority::Release, ..self }
     }
 
@@ -105,7 +105,7 @@ impl Spec {
         if bytes > 4_096 {
             Self { priority: Priority::LargeRelease, ..self }
         } else {
-            self.releases()
+            self.with_release_priority()
         }
     }
 }

@@ -97,7 +97,7 @@ impl Origin {
     }
 
     /// Returns whether the cluster's counters were initialized from the wall clock. If they were
-    /// not, they must stay small.
+    /// not, a new leader does not advance them to the clock either.
     pub fn counts_from_clock(self) -> bool {
         self.base > 0
     }

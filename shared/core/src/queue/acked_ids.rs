@@ -9,7 +9,7 @@ use super::id::JobId;
 use crate::memory::{SHARED, allocated};
 use crate::tree::Slot;
 
-/// Bytes that one id uses in the tree and in the expiry index.
+/// Estimated bytes that one id uses in the tree and in the expiry index.
 const BASE_BYTES: u64 = 100;
 
 /// The data that is stored with the id of an acknowledged job.

@@ -1,8 +1,11 @@
 //! Decides which history is trimmed and which pushes are accepted when memory is low.
 //!
+//! History is stored results and long error texts, and work is all other data. A follow-up is a
+//! push sent by a running job.
+//!
 //! | memory, as a share of the limit | what happens |
 //! |---|---|
-//! | work and history pass 85 % | history is trimmed, down to a sixteenth of the limit |
+//! | work and history pass 85 % | history is trimmed, unless it is below a sixteenth of the limit |
 //! | work reaches 100 % | pushes are refused, except those below |
 //! | work reaches 106 % | pushes to small queues are refused |
 //! | jobs reach 112 % | follow-ups of running jobs are refused |
@@ -18,8 +21,8 @@ use crate::format::Rule;
 use crate::memory::{RESERVE, percent};
 use crate::name::Name;
 
-/// How many ready jobs are searched for a retry while first deliveries are held back. New jobs
-/// ahead of that retry are delivered in order to reach it.
+/// How many ready jobs are searched for a job to retry, while low memory suspends first deliveries.
+/// New jobs ahead of that job are still delivered, in order to reach it.
 const RETRY_LOOKAHEAD: usize = 10_000;
 
 /// The memory limit of the queues, in bytes.
@@ -28,19 +31,18 @@ const RETRY_LOOKAHEAD: usize = 10_000;
 pub struct Budget(pub u64);
 
 impl Budget {
-    /// Returns whether usage is high enough to trim history. The doctor warns only above this
-    /// threshold.
+    /// Returns whether `used` is above 85 % of the limit, where trimming of job history starts.
     pub fn is_short(self, used: u64) -> bool {
         used > percent(self.0, 85)
     }
 
-    /// Returns whether `used` is so far above the limit that it must not grow further.
+    /// Returns whether `used` exceeds the limit by more than a quarter.
     pub const fn is_overrun(self, used: u64) -> bool {
         used.saturating_sub(self.0) > self.0 / 4
     }
 
-    /// Returns whether history should be trimmed now. Some history is always kept, so that recent
-    /// results can be read while a backlog fills the memory.
+    /// Returns whether job history (results and error texts) should be trimmed now. A small history
+    /// is left alone, so that recent results can be read while a backlog fills the memory.
     pub fn needs_trim(self, used: u64, history: u64) -> bool {
         self.is_short(used) && history > self.0 / 16
     }
@@ -56,7 +58,7 @@ impl Budget {
         }
         let share = history.saturating_sub(used - percent(self.0, 85)).max(self.0 / 16);
         // Trim a little more than necessary, so that the next result does not need another round.
-        let cap = fair_cap(&mut sizes, share - self.0 / 64);
+        let cap = largest_cap_within_total(&mut sizes, share - self.0 / 64);
         let kept = |items: u64, bytes: u64| items.saturating_mul(cap) / bytes;
         let mut plan = Vec::new();
         for (name, QueueMemory { bytes, result_count, long_error_count, .. }) in queues {
@@ -86,9 +88,10 @@ impl Budget {
         let Some(excess) = work.checked_sub(self.0) else { return true };
         let of_jobs = |bytes: Footprint| bytes.jobs + bytes.dead_letters;
         if is_follow_up {
-            // Exclude the memory added by failed deliveries. Otherwise each refusal would cause
-            // more refusals. `holds_back` limits that memory instead.
-            let failures = machine.queues.values().map(Queue::failure_memory).sum();
+            // Exclude the memory added by failed deliveries, because a refused push can fail the
+            // job that sent it, which would cause more refusals. `pop_limit` bounds that memory
+            // instead.
+            let failures = machine.queues.values().map(Queue::delivery_overhead_bytes).sum();
             let jobs_excess =
                 (of_jobs(all) + pending).saturating_sub(self.0).saturating_sub(failures);
             // Allow extra for the ids of finished jobs, which are kept for the dedup window. Their
@@ -110,13 +113,14 @@ impl Budget {
         self.pop_limit(machine, queue) == Some(0)
     }
 
-    /// Returns how many jobs a pop may take to reach the next retries, or `None` if first
-    /// deliveries are not being held back.
+    /// Limits pops while memory is too low to deliver new jobs. Returns how many jobs a pop may
+    /// take to reach the next retries (0 if none is found), or `None` if no limit applies.
     pub fn pop_limit(self, machine: &QueueMachine, queue: &Name) -> Option<u32> {
         let own = machine.queue(queue).filter(|_| self.is_overrun(machine.memory()))?;
         let can_trim = machine.format().has(Rule::TrimHistory);
         let growth = |queue: &Queue| {
-            queue.failure_memory() + if can_trim { 0 } else { queue.memory().bytes.history() }
+            queue.delivery_overhead_bytes()
+                + if can_trim { 0 } else { queue.memory().bytes.history() }
         };
         if own.order.ready.is_empty()
             || growth(own) <= self.0 / 8 / count(machine.queues.len())
@@ -135,7 +139,7 @@ impl Budget {
 impl Queue {
     /// Returns the memory that deliveries have added to the queue's jobs, excluding the part that
     /// can be trimmed.
-    fn failure_memory(&self) -> u64 {
+    fn delivery_overhead_bytes(&self) -> u64 {
         self.order.live.added_memory() + self.order.letters.added_memory()
             - self.memory().bytes.errors
     }
@@ -149,7 +153,7 @@ impl QueueMachine {
 }
 
 /// Returns the largest cap under which the sizes add up to at most `total`.
-fn fair_cap(sizes: &mut [u64], mut total: u64) -> u64 {
+fn largest_cap_within_total(sizes: &mut [u64], mut total: u64) -> u64 {
     sizes.sort_unstable();
     for (smaller, size) in sizes.iter().enumerate() {
         let cap = total / count(sizes.len() - smaller);

@@ -59,7 +59,8 @@ impl Queue {
         let supersedes = step.format.has(Rule::SupersededJobs);
         self.change(no, |job| {
             let extra = job.extra_mut();
-            // Cancelling the successor makes the id cancelled, even if this job succeeds.
+            // If a successor is cancelled too, the id's final state must be "cancelled", even if
+            // the current job is later acknowledged.
             extra.is_superseded |= supersedes && extra.successor.is_some();
             (extra.is_cancelled, extra.successor) = (true, None);
         });

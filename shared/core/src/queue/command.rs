@@ -41,8 +41,8 @@ use crate::name::Name;
 /// A command that changes a queue.
 ///
 /// If a reply is lost, the command can be retried for a limited time. Pushes are deduplicated by
-/// job id, pops by request id, and commands on a delivery by receipt. Replies to all other commands
-/// are cached by request id for 8 s.
+/// job id, pops by request id, and commands on a delivery by receipt. For commands that are not
+/// idempotent, nodes cache the reply by request id for at least 8 s (see `Once`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Adds jobs, in order.
@@ -52,7 +52,7 @@ pub enum Command {
     },
     /// Delivers jobs on a lease.
     Pop {
-        /// Identifies the pop: a retry returns the same jobs while their leases last.
+        /// Identifies the pop, so that a prompt retry returns the same jobs instead of new ones.
         request: u128,
         /// Maximum number of jobs.
         max: u32,
@@ -205,8 +205,8 @@ pub enum Command {
     /// Like `GiveBack`, but requeues the jobs even if the pop was retried.
     #[doc(hidden)]
     Abandon(Abandon),
-    /// Like `SwapSchedule`, for a job whose TTL was shortened because it is late. Only nodes send
-    /// this command.
+    /// Like `SwapSchedule`, for a scheduled job that is pushed late and therefore has a shortened
+    /// TTL. Only nodes send this command.
     #[doc(hidden)]
     Fire(Fire),
     /// Like `Pause`, but also records who paused the queue.

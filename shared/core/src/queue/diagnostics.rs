@@ -9,8 +9,8 @@ use crate::name::Name;
 use crate::record::Record;
 use crate::work::WARN_AFTER_MS;
 
-/// Maximum number of leases to inspect. Those that expire last are chosen, because the others will
-/// not block the queue for long.
+/// Maximum number of leases to inspect. Those that expire last are chosen, because they can block
+/// the queue the longest.
 const LEASES_INSPECTED_MAX: usize = 1_000;
 /// Maximum number of jobs in each list of [`QueueFacts`].
 const SAMPLE_JOBS_MAX: usize = 3;
@@ -35,12 +35,12 @@ pub struct QueueFacts {
     /// The requested group. Defaults to a group that is blocked by an old lease, and otherwise to
     /// the group of `first_waiting`.
     pub group: Option<Name>,
-    /// Jobs that occupy the slots of `group`, leased jobs first.
+    /// A sample of the jobs that occupy the slots of `group`, leased jobs first.
     pub in_group: Vec<JobDetails>,
     /// The delayed job that is due first.
     pub next_due: Option<JobDetails>,
     pub last_dead: Option<JobDetails>,
-    /// Number of dead letters that died within the requested period.
+    /// Number of current dead letters that were added within the requested period.
     pub died_lately: u64,
     #[record(tag = 1, since = 5)]
     pub memory: QueueMemory,

@@ -82,11 +82,11 @@ impl Queue {
         {
             done.token |= HAD_END;
         }
-        self.store_end(step, job.id.bits(), retention_ms, is_cancelled, result, generation);
+        self.store_final_state(step, job.id.bits(), retention_ms, is_cancelled, result, generation);
     }
 
     /// Stores a job's final state and result for its retention period.
-    fn store_end(
+    fn store_final_state(
         &mut self,
         step: &Step<'_>,
         key: u128,
@@ -105,15 +105,15 @@ impl Queue {
             self.forget_end(key);
             // Evict before inserting, so that the new entry is never the one evicted.
             if step.format.has(Rule::KeepNewestEnd) {
-                self.evict_end_over_limit(ENDS_MAX - 1);
+                self.evict_final_state_if_over_limit(ENDS_MAX - 1);
             }
             self.keep_end(key, StoredEnd { is_cancelled, result, at_ms, until_ms, generation });
-            self.evict_end_over_limit(ENDS_MAX);
+            self.evict_final_state_if_over_limit(ENDS_MAX);
         }
     }
 
-    /// Records the job's generation as cancelled, so that its waiters do not wait for its
-    /// successor.
+    /// Stores "cancelled" as the final state of an awaited job, so that the callers waiting for it
+    /// do not go on to wait for the next job with the same id.
     pub(super) fn end_generation(&mut self, step: &Step<'_>, no: JobNo) {
         let Some(job) = self.jobs.get(no).filter(|job| job.generation() > 0) else { return };
         let (generation, mut retention_ms) = (job.generation(), None);
@@ -122,7 +122,7 @@ impl Queue {
             let extra = job.extra_mut();
             (retention_ms, extra.generation) = (extra.retention_ms, 0);
         });
-        self.store_end(step, key, retention_ms, true, None, generation);
+        self.store_final_state(step, key, retention_ms, true, None, generation);
     }
 
     /// A job has become a dead letter. Two jobs cannot have one id, so a successor takes its place.
@@ -150,8 +150,8 @@ impl Queue {
         };
         let generation = self.jobs.get(no).map(Job::generation).filter(|own| *own > 0);
         generation.unwrap_or_else(|| {
-            // The request id may have been used before, so remove any old result of this
-            // generation.
+            // The generation is derived from the request id, which may have been used before, so
+            // remove any old result that is stored under it.
             self.forget_end(generation_key(id.bits(), wanted));
             self.change(no, |job| job.extra_mut().generation = wanted);
             wanted
@@ -175,7 +175,7 @@ impl Queue {
     }
 
     /// Evicts the final state that expires first, if more than `most` are stored.
-    fn evict_end_over_limit(&mut self, most: usize) {
+    fn evict_final_state_if_over_limit(&mut self, most: usize) {
         if let Some((_, first)) = self.order.ends.first().filter(|_| self.order.ends.len() > most) {
             self.forget_end(*first);
         }

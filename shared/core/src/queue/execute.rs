@@ -92,7 +92,7 @@ impl Queue {
             Command::ClearFence { name } => {
                 Outcome::Moved(self.extra.fences.remove(name).is_some().into())
             }
-            Command::Adjust(change) => self.adjust(step, change),
+            Command::Adjust(change) => self.apply_settings_change(step, change),
             Command::SwapSchedule(swap) => {
                 self.swap_schedule(step, swap, swap.job.clone().map(Into::into))
             }
@@ -126,7 +126,7 @@ impl Queue {
         Outcome::Set
     }
 
-    fn adjust(&mut self, step: &mut Step<'_>, change: &SettingsChange) -> Outcome {
+    fn apply_settings_change(&mut self, step: &mut Step<'_>, change: &SettingsChange) -> Outcome {
         if change.only_if_new && self.extra.settings.is_some() {
             return Outcome::Set;
         }

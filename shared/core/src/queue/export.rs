@@ -70,7 +70,8 @@ pub struct Exported {
     pub details: JobDetails,
     /// The job's membership status in its group.
     pub standing: Standing,
-    /// Whether the job is leased and a later push has taken over its id.
+    /// Whether the job is leased and must not be requeued, because a later push replaced it or its
+    /// successor was cancelled.
     pub is_superseded: bool,
 }
 
@@ -194,8 +195,9 @@ pub fn submission_from_details(details: JobDetails) -> Submission {
 }
 
 impl Exported {
-    /// Returns whether the job will be removed when its lease ends. In that case only its successor
-    /// is exported, after all other jobs, because the successor has no position yet.
+    /// Returns whether the job will be removed when its lease ends. In that case only its
+    /// successor, if any, is exported. The successor has no position yet, so it comes after all
+    /// other jobs.
     pub fn is_leaving(&self) -> bool {
         let JobDetails { is_cancelled, has_successor, .. } = self.details;
         is_cancelled || self.is_superseded || has_successor && self.has_expired()

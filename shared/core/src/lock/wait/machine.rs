@@ -8,9 +8,9 @@ use crate::lock::{
     Command, Grant, Lease, LockSpec, Lookup, Outcome, Request, RequestKey, SessionId,
 };
 
-/// Maximum duration of one long poll. A frozen node is only detected after this time.
+/// Maximum duration of one long poll. It is short so that an unresponsive node is noticed soon.
 const POLL_MAX: Duration = Duration::from_secs(3);
-/// The delay after a failed poll, and the minimum interval between the starts of two polls.
+/// The delay after a failed poll. It also paces the polls if a node replies without waiting.
 const POLL_DELAY: Duration = Duration::from_millis(100);
 
 /// The client-side state of one lock request, from the first attempt to the final outcome.
@@ -31,9 +31,9 @@ pub struct Wait {
     /// The lease to renew; `None` if there is none, or it has ended.
     lease: Option<Lease>,
     renewal: Renewal,
-    /// See [`Take::wants`].
+    /// The requested locks, or empty if the caller does not know them.
     wants: Vec<LockSpec>,
-    /// See [`Take::ttl`].
+    /// The lease duration to renew the grants with, or `None` if the cluster already knows it.
     ttl: Option<Duration>,
     withdrawal: Option<Withdrawal>,
 }
@@ -108,7 +108,7 @@ impl Wait {
     /// is nothing to cancel.
     pub fn on_request_failed(&mut self, effect: Effect) {
         if effect == Effect::None {
-            self.clear_cancellation();
+            self.mark_cancel_unnecessary();
         }
     }
 
@@ -228,7 +228,7 @@ impl Wait {
         match &mut self.stage {
             Stage::Poll => {
                 // The first failure never exceeds `patience`, however long it took, because the
-                // machine may have been suspended during the poll.
+                // computer may have been suspended during the poll.
                 let silence = self.failing_since.map(|since| now.saturating_sub(since));
                 self.failing_since.get_or_insert(sent);
                 self.not_before = now + POLL_DELAY;
@@ -331,7 +331,7 @@ impl Wait {
             Outcome::Granted(grants) if has_own_session => self.on_granted(grants, None),
             Outcome::Taken { grants, .. } => self.on_granted(grants, None),
             outcome => {
-                self.clear_cancellation();
+                self.mark_cancel_unnecessary();
                 self.end(End::Decided(outcome));
             }
         }
@@ -365,13 +365,13 @@ impl Wait {
         if lease.left(now).is_zero() {
             return self.end(End::Lapsed);
         }
-        self.clear_cancellation();
+        self.mark_cancel_unnecessary();
         self.end(End::Held { grants, lease });
     }
 
     /// Records that the request no longer needs to be cancelled. A session that was opened for it
     /// may still need to be closed.
-    fn clear_cancellation(&mut self) {
+    fn mark_cancel_unnecessary(&mut self) {
         self.withdrawal.take_if(|withdrawal| matches!(withdrawal, Withdrawal::Cancel(_)));
     }
 

@@ -1,6 +1,6 @@
 //! The client side of a lock request that may have to wait. This is a pure state machine, driven by
 //! the library, `dsctl` and the HTTP gateway. [`Wait::next`] returns what to send, and the driver
-//! reports each reply. All times come from one clock, which should keep running while the machine
+//! reports each reply. All times come from one clock, which should keep running while the computer
 //! is suspended.
 //!
 //! # Rules
@@ -10,8 +10,8 @@
 //! - **W2 Renew.** The lease is renewed concurrently with the polls, so that a frozen node does not
 //!   block renewals. A renewal never ends a wait: when a session ends, its requests are decided,
 //!   and the next poll returns the outcome.
-//! - **W3 Unknown.** Polls are linearizable, so a request that the cluster does not know will not
-//!   appear later. A request created with [`Wait::ask`] is resent, because a live session keeps
+//! - **W3 Unknown.** Polls are linearizable, so an unknown request is not the result of a stale
+//!   read. A request created with [`Wait::ask`] is resent, because a live session keeps
 //!   every reply that its client still awaits. Any other request may have been executed and
 //!   forgotten, and ends as [`End::Forgotten`].
 //! - **W4 Confirm.** A reply may be stale, because it was delayed or replayed. A grant with its own
@@ -20,8 +20,8 @@
 //!   expired is never reported.
 //! - **W5 Park.** If the caller will resume the wait later with a ticket, the wait ends with a
 //!   fresh lease.
-//! - **W6 Withdraw.** At any moment [`Wait::withdrawal`] undoes whatever the request may have done, or may
-//!   still do.
+//! - **W6 Withdraw.** Until the wait ends, [`Wait::withdrawal`] returns the action that undoes
+//!   whatever the request may have done, or may still do.
 //!
 //! `tests/lock/wait` checks these rules with transcripts, and against the
 //! [`LockMachine`](super::LockMachine) over a network that drops, delays and duplicates messages.

@@ -28,7 +28,7 @@ pub struct JobDetails {
     pub leased_for_ms: Option<u64>,
     /// The delays between retries.
     pub backoff: Backoff,
-    /// The TTL that the job was pushed with, or 0 if it has none.
+    /// The job's full TTL, or 0 if it has none.
     pub ttl_ms: u64,
     /// The remaining TTL, or `None` if the job has no TTL.
     pub ttl_left_ms: Option<u64>,

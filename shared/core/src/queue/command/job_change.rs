@@ -8,7 +8,8 @@ pub enum JobChange {
     /// Removes a ready or delayed job. If the job is leased, its lease can no longer be extended,
     /// and the job is removed when the lease ends, unless it is acknowledged first.
     Cancel,
-    /// Sets when a ready or delayed job is due. Once due, it is queued last within its priority.
+    /// Sets when a ready or delayed job is due. Once due, it is queued last within its priority,
+    /// unless it has to wait for its group.
     Reschedule {
         /// The delay from now, or 0 for no delay.
         delay_ms: u64,

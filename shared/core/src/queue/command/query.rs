@@ -59,9 +59,8 @@ pub enum Query {
         /// Whether to return the full payload instead of a prefix.
         whole: bool,
     },
-    /// Returns one page of details for the jobs in a state, in the same order as `Peek`. The cost
-    /// of a page does not depend on its position. If the queue changes between pages, jobs may be
-    /// missed or returned twice.
+    /// Returns one page of details for the jobs in a state, in the same order as `Peek`. If the
+    /// queue changes between pages, jobs may be missed or returned twice.
     Scan {
         /// The queue.
         queue: Name,
@@ -91,7 +90,8 @@ pub enum Query {
         /// Selects the schedules to return.
         filter: ScheduleFilter,
     },
-    /// Like `Lookup`, but matches only the given generation of the job.
+    /// Like `Lookup`, but matches only the job with this `generation`, a number that distinguishes
+    /// jobs that reuse an id.
     #[doc(hidden)]
     Awaited { queue: Name, id: JobId, generation: u64 },
     /// Returns one page of the job list for an export. The list includes every job that stays in
@@ -101,8 +101,8 @@ pub enum Query {
     /// Returns the jobs for `keys` with full payloads, stopping when the reply is full.
     #[doc(hidden)]
     Fetch { queue: Name, keys: Vec<JobKey> },
-    /// Returns the data needed to diagnose a queue, including the admitted jobs of `group` and the
-    /// number of jobs that became dead letters in the last `lately_ms`.
+    /// Returns the data needed to diagnose a queue, including a sample of the jobs that occupy the
+    /// slots of `group`, and the number of dead letters that are at most `lately_ms` old.
     #[doc(hidden)]
     Facts {
         queue: Name,
@@ -165,7 +165,8 @@ impl Query {
         }
     }
 
-    /// Builds the query that polls an awaited job. Generation 0 matches any job with the id.
+    /// Builds the query with which a caller polls for a job to finish. `generation` distinguishes
+    /// jobs that reuse an id, and 0 matches any of them.
     #[doc(hidden)]
     pub fn awaited(queue: Name, id: JobId, generation: u64) -> Self {
         if generation == 0 {

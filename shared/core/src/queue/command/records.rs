@@ -16,7 +16,8 @@ pub struct Push {
     #[record(nested)]
     pub jobs: Vec<PushItem>,
     /// Whether the rules of format 1 apply: jobs have no options, and delays and TTLs are limited
-    /// to 30 days. Such clients understand only the outcomes created, duplicate and refused.
+    /// to 30 days. Clients of that format understand only the outcomes created, duplicate and
+    /// refused.
     pub is_basic: bool,
     /// Whether a running job sent this push. If so, the push may use the memory that is reserved
     /// for accepted work.
@@ -30,15 +31,17 @@ pub struct Push {
 pub struct PushItem {
     /// The job, with the options that format 3 supports.
     pub submission: Submission,
-    /// Nonzero if the caller will wait for this job to finish, in which case it must be the only
-    /// job in the push and the outcome is `Awaited`. The job gets this generation, unless it
-    /// inherits one from another job with the same id.
+    /// A number that distinguishes this job from others that reuse its id. It is nonzero if the
+    /// caller will wait for the job to finish; the job must then be the only one in the push, and
+    /// the outcome is `Awaited`. The generation of an existing job with the same id may take
+    /// precedence.
     #[record(tag = 1, since = 4)]
     pub generation: u64,
-    /// The full TTL to use after a redrive, if the job's own TTL is only a remainder. Otherwise 0.
+    /// The full TTL to use after a redrive, if the job is pushed with only the remaining part of
+    /// its TTL. Otherwise 0.
     #[record(tag = 2, since = 4)]
     pub redrive_ttl_ms: u64,
-    /// The job's status in its group when it was exported. `None` uses [`Standing::usual`].
+    /// The job's status in its group when it was exported. If `None`, the status is inferred.
     #[record(tag = 3, since = 4)]
     pub standing: Option<Standing>,
 }
@@ -51,7 +54,7 @@ pub enum Standing {
     Outside,
     /// The job has joined its group.
     Joined,
-    /// The job was delivered while a group limit was set, so it precedes jobs that were not.
+    /// The job was delivered while a group limit was set, so it gets a slot before new jobs.
     Begun,
 }
 
@@ -145,7 +148,8 @@ impl Push {
         self.since().max(if self.is_basic { Format::FIRST } else { Rule::JobOptions.since() })
     }
 
-    /// Returns the generation that the caller will wait for, if any.
+    /// Returns the [`PushItem::generation`] of the pushed job, if the caller will wait for that
+    /// job.
     pub(in crate::queue) fn generation(&self) -> Option<u64> {
         self.jobs.first().map(|item| item.generation).filter(|generation| *generation > 0)
     }

@@ -21,8 +21,9 @@ const fn management_spec(rule: Rule, name: &'static str, right: Right, known: Id
     Spec::new(name, right, RequestKind::Manage, known, rule.since())
 }
 
-/// Returns the [`Spec`] of a push. A push is deduplicated by its job ids, unless the queue has a
-/// shorter dedup window, or a job replaces or follows another one.
+/// Returns the [`Spec`] of a push. If all jobs use `IfExists::Keep`, their ids make a retry safe
+/// for the dedup window, which is assumed to have its default length. Otherwise a retry is safe
+/// only while the reply is cached.
 fn push_spec<'a>(jobs: impl IntoIterator<Item = &'a Submission>, since: Format) -> Spec {
     let by_id = jobs.into_iter().all(|one| one.options.if_exists == IfExists::Keep);
     let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
@@ -80,12 +81,13 @@ impl Command {
             Self::Finish(ack) => {
                 settle("queue ack", ack.since()).with_release_priority_for_size(ack.optional_size())
             }
-            Self::Ack { .. } => settle("queue ack", FIRST).releases(),
-            Self::Nack { .. } => settle("queue nack", FIRST).releases(),
-            Self::Reject { .. } => settle("queue reject", FIRST).releases(),
-            Self::Release { .. } => settle("queue release", FIRST).releases(),
+            Self::Ack { .. } => settle("queue ack", FIRST).with_release_priority(),
+            Self::Nack { .. } => settle("queue nack", FIRST).with_release_priority(),
+            Self::Reject { .. } => settle("queue reject", FIRST).with_release_priority(),
+            Self::Release { .. } => settle("queue release", FIRST).with_release_priority(),
             Self::Extend { .. } => settle("queue extend", FIRST).renews(),
-            // No raised priority, so that a give-back cannot overtake its pop.
+            // `GiveBack` keeps the normal priority, so that it cannot overtake the pop that it
+            // undoes.
             Self::GiveBack { .. } => settle("queue give-back", FIRST),
             Self::Pause { .. } => Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
             Self::Resume => Spec::new("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
@@ -116,7 +118,7 @@ impl Command {
             // Refused if a client sends them.
             Self::SwapSchedule(_) => internal(Rule::Schedules, "queue swap"),
             Self::SetClock { .. } => internal(Rule::QueueClock, "queue clock"),
-            Self::Trim(_) => internal(Rule::TrimHistory, "queue trim").releases(),
+            Self::Trim(_) => internal(Rule::TrimHistory, "queue trim").with_release_priority(),
             Self::Fire(_) => internal(Rule::ScheduleRedriveTtl, "queue swap"),
             // In the audit log, `Adjust` appears under the name of the command that it replaces.
             Self::Adjust(change) => {
@@ -124,7 +126,9 @@ impl Command {
                 let name = if is_limit { "queue limit" } else { "queue configure" };
                 Spec::new(name, Admin, Manage, WITHIN_ONCE, Rule::AdjustSettings.since())
             }
-            Self::Postpone(_) => settle("queue release", Rule::DelayedRelease.since()).releases(),
+            Self::Postpone(_) => {
+                settle("queue release", Rule::DelayedRelease.since()).with_release_priority()
+            }
             Self::Abandon(_) => settle("queue give-back", Rule::AbandonPop.since()),
             Self::Suspend(_) => {
                 Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, Rule::PauseDetails.since())
@@ -132,7 +136,7 @@ impl Command {
         }
     }
 
-    /// Returns the key that keeps commands for the same delivery in order. A command with several
+    /// Returns the key that keeps commands for the same job in order. A command with several
     /// receipts is keyed by the first. Renewals are unordered, because they must keep the lease
     /// alive while an ack with a large result is queued.
     #[doc(hidden)]
@@ -345,7 +349,7 @@ impl Command {
         !matches!(self, Self::Purge | Self::Delete | Self::Redrive { .. } | Self::PurgeDead { .. })
     }
 
-    /// Returns the number of jobs or receipts in the command, or 1 if it has no list.
+    /// Returns the number of new jobs or receipts in the command, or 1 for other kinds of command.
     pub const fn items(&self) -> usize {
         match self.contents().0 {
             Items::Jobs(count) => count,
@@ -354,7 +358,8 @@ impl Command {
         }
     }
 
-    /// Returns the maximum number of jobs that the command can affect.
+    /// Estimates how many jobs the command affects: its `max` if it has one, and otherwise
+    /// [`Self::items`]. Commands on a whole queue, such as `Purge`, count as 1.
     pub fn touches(&self) -> usize {
         let Items::UpTo(max, _) = self.contents().0 else {
             return self.items();
@@ -375,7 +380,8 @@ impl Command {
         listed + text.len() + self.plain().current().other_bytes() + 64
     }
 
-    /// Returns the size of the command's data, excluding receipts, ids and message text.
+    /// Returns the approximate size of the command's data that `contents` does not cover, such as
+    /// new jobs and results.
     fn other_bytes(&self) -> usize {
         if let Self::Pop { consumer, .. } = self {
             consumer.as_str().len()

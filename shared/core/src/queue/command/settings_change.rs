@@ -17,7 +17,8 @@ pub struct SettingsChange {
     pub max_in_flight: Option<u32>,
     /// The rate in whole jobs per second, and the exact rate if it differs.
     pub rate: Option<(u32, Option<Rate>)>,
-    /// If `None`, the burst is derived from the rate, unless a user has set it before.
+    /// The burst size. If `None`, a change of the rate also updates the burst, unless the burst has
+    /// a custom value.
     pub burst: Option<u32>,
     pub dedup_ms: Option<u64>,
     pub lease_ms: Option<Option<u64>>,

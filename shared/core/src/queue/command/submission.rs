@@ -30,7 +30,7 @@ pub struct JobOptions {
     /// What to do if a job with the same id exists.
     pub if_exists: IfExists,
     /// An absolute due time in milliseconds since 1970. It overrides the job's delay, which is then
-    /// used only by nodes on an older format.
+    /// only a fallback for clusters on an older format.
     pub at_ms: Option<u64>,
     /// The group that the job belongs to.
     pub group: Option<Name>,

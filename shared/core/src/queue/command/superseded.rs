@@ -71,8 +71,10 @@ impl Command {
     pub fn encoded_for(self, format: Format) -> Self {
         match self {
             current if format.has(Rule::Records) => current,
-            Self::Enqueue(push) if push.since() < Rule::Records.since() => superseded_push(push),
-            Self::Finish(ack) if ack.since() < Rule::Records.since() => superseded_ack(ack),
+            Self::Enqueue(push) if push.since() < Rule::Records.since() => {
+                to_legacy_push_command(push)
+            }
+            Self::Finish(ack) if ack.since() < Rule::Records.since() => to_legacy_ack_command(ack),
             Self::Once { key, command } => {
                 Self::Once { key, command: Box::new(command.encoded_for(format)) }
             }
@@ -81,7 +83,7 @@ impl Command {
     }
 }
 
-fn superseded_push(push: Push) -> Command {
+fn to_legacy_push_command(push: Push) -> Command {
     let jobs = push.jobs.into_iter().map(|item| item.submission);
     if push.is_basic {
         Command::Push { jobs: jobs.map(|one| one.job).collect() }
@@ -90,7 +92,7 @@ fn superseded_push(push: Push) -> Command {
     }
 }
 
-fn superseded_ack(ack: Ack) -> Command {
+fn to_legacy_ack_command(ack: Ack) -> Command {
     match (ack.result, ack.receipts.first()) {
         (Some(result), Some(receipt)) => Command::Complete { receipt: receipt.clone(), result },
         _ => Command::Ack { receipts: ack.receipts },
