@@ -26,12 +26,12 @@ pub(super) struct Extra {
     /// It is added when this job has ended.
     pub(super) successor: Option<Arc<Submission>>,
     /// Identifies the job to callers that wait for it, or 0 if it was never awaited. A job that
-    /// replaces or follows this one inherits the generation.
+    /// replaces or follows this one inherits the generation, unless this one was cancelled.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
     pub(super) generation: u64,
-    /// Whether a later push took over the id while this job was leased. If so, the job is not
-    /// delivered again, and its result is discarded.
+    /// Whether the job was replaced while it was leased, or was cancelled together with its
+    /// successor. If so, the job is not delivered again, and its result is discarded.
     #[serde(skip)]
     #[record(tag = 2, since = 4)]
     pub(super) is_superseded: bool,

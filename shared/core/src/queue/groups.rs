@@ -35,7 +35,8 @@ pub(super) const READMITTED_MAX: usize = 20;
 /// Offset added to the rank of a job that was already delivered under a group limit.
 pub(super) const BEGUN: u8 = 10;
 
-/// A job's rank and sequence number, which determine its order within the group.
+/// A job's rank (derived from its priority) and sequence number, which determine its order within
+/// the group.
 type Ticket = (u8, JobNo);
 
 /// Returns the sort key for a group's unleased jobs. Smaller keys get a slot first.
@@ -171,12 +172,12 @@ impl Groups {
     }
 
     /// Returns the expiry time and token of the purged lease that expires first.
-    pub(super) fn first_purged(&self) -> Option<(u64, u64)> {
+    pub(super) fn earliest_purged_lease(&self) -> Option<(u64, u64)> {
         self.purged.first().copied()
     }
 
     /// Returns the priority and number of the oldest waiting job with the lowest priority.
-    pub(super) fn first_droppable(&self) -> Option<(u8, JobNo)> {
+    pub(super) fn next_waiting_job_to_drop(&self) -> Option<(u8, JobNo)> {
         self.droppable.first().copied()
     }
 
@@ -197,7 +198,7 @@ trait Admission {
     fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket;
 
     /// Returns the next waiting job of `group`, if a slot is available for it.
-    fn next_with_place(&self, queue: &Queue, group: &Name) -> Option<JobNo>;
+    fn next_job_to_admit(&self, queue: &Queue, group: &Name) -> Option<JobNo>;
 
     /// Returns whether a job that has become due is admitted without waiting.
     fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool;
@@ -215,7 +216,7 @@ struct ByOrder;
 
 impl ByOrder {
     /// Returns whether the unleased job with `ticket` is entitled to a slot.
-    fn has_place(queue: &Queue, group: &Name, ticket: Ticket) -> bool {
+    fn is_entitled_to_slot(queue: &Queue, group: &Name, ticket: Ticket) -> bool {
         let (groups, limit) = (&queue.order.groups, queue.group_limit());
         queue.is_within_limit(|| {
             groups.lease_count(group)
@@ -230,9 +231,9 @@ impl Admission for ByOrder {
         job.ticket(no)
     }
 
-    fn next_with_place(&self, queue: &Queue, group: &Name) -> Option<JobNo> {
+    fn next_job_to_admit(&self, queue: &Queue, group: &Name) -> Option<JobNo> {
         let next = queue.order.groups.waiting.first(group, queue.group_limit())?;
-        Self::has_place(queue, group, next).then_some(next.1)
+        Self::is_entitled_to_slot(queue, group, next).then_some(next.1)
     }
 
     fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool {
@@ -240,11 +241,11 @@ impl Admission for ByOrder {
         // After a limit change, jobs entitled to a slot may still be waiting. Do not overtake them.
         let next = queue.order.groups.waiting.first(group, limit);
         next.is_none_or(|next| sort_key(limit, ticket) <= sort_key(limit, next))
-            && Self::has_place(queue, group, ticket)
+            && Self::is_entitled_to_slot(queue, group, ticket)
     }
 
     fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, _: &Job) -> bool {
-        Self::has_place(queue, group, ticket)
+        Self::is_entitled_to_slot(queue, group, ticket)
     }
 }
 
@@ -303,10 +304,10 @@ impl Queue {
         }
     }
 
-    /// Makes waiting jobs of `group` ready while slots are available for them.
+    /// Makes up to [`ADMITTED_MAX`] waiting jobs of `group` ready, while slots are available.
     pub(super) fn admit(&mut self, step: &mut Step<'_>, group: &Name) {
         for _ in 0..ADMITTED_MAX {
-            let Some(no) = admission_policy(step.format).next_with_place(self, group) else {
+            let Some(no) = admission_policy(step.format).next_job_to_admit(self, group) else {
                 return;
             };
             let state = self.ready_at(End::Tail);
@@ -325,7 +326,7 @@ impl Queue {
                 return;
             };
             self.admit(step, &group);
-            if admission_policy(step.format).next_with_place(self, &group).is_none() {
+            if admission_policy(step.format).next_job_to_admit(self, &group).is_none() {
                 self.extra.readmission = Some(Readmission { after: Some(group) });
             }
         }
@@ -358,19 +359,20 @@ impl Queue {
     }
 
     /// Frees the group slot held by a stale receipt, if the receipt's job was purged.
-    pub(super) fn settle_purged(&mut self, step: &mut Step<'_>, receipt: &Receipt) {
+    pub(super) fn free_slot_if_job_was_purged(&mut self, step: &mut Step<'_>, receipt: &Receipt) {
         if self.purged_leases.get(&receipt.token).is_some_and(|lease| lease.id == receipt.id) {
-            self.free_place(step, receipt.token);
+            self.free_slot_of_purged_lease(step, receipt.token);
         }
     }
 
     /// Frees the slot of the earliest purged lease if it has expired. Returns whether it had.
     pub(super) fn end_purged_lease(&mut self, step: &mut Step<'_>) -> bool {
-        let first = self.order.groups.first_purged().filter(|(until, _)| *until <= step.now_ms);
-        first.map(|(_, token)| self.free_place(step, token)).is_some()
+        let first =
+            self.order.groups.earliest_purged_lease().filter(|(until, _)| *until <= step.now_ms);
+        first.map(|(_, token)| self.free_slot_of_purged_lease(step, token)).is_some()
     }
 
-    fn free_place(&mut self, step: &mut Step<'_>, token: u64) {
+    fn free_slot_of_purged_lease(&mut self, step: &mut Step<'_>, token: u64) {
         let Some(lease) = self.purged_leases.remove(&token) else { return };
         self.order.groups.purged.remove(&(lease.until_ms, token));
         self.order.groups.end_lease(&lease.group);

@@ -51,8 +51,8 @@ pub(super) struct RareFields {
     pub(super) errors: Vec<String>,
     /// The current or last consumer.
     pub(super) consumer: Option<Name>,
-    /// The token of the last settled lease and how it was settled, used to recognise retries. Since
-    /// format 4, this holds the first expired lease until a command settles one.
+    /// The token of the last lease that was nacked, rejected or released, used to recognise a retry
+    /// of that command. Until there is one, format 4 and later store the first expired lease here.
     pub(super) ended: Option<(u64, SettleKind)>,
     /// When the job's last lease began. Since format 3.
     pub(super) leased_ms: Option<u64>,
@@ -166,7 +166,7 @@ impl Job {
     }
 }
 
-/// The snapshot encoding of a job, which must stay compatible with released versions.
+/// The snapshot encoding of a job, which must stay compatible with earlier versions.
 #[derive(Serialize, Deserialize)]
 struct Stored<'a> {
     id: Cow<'a, JobId>,

@@ -35,8 +35,8 @@ impl JobState {
     }
 }
 
-/// The snapshot encoding of [`JobState`], compatible with released versions. `Waiting` is encoded
-/// as a delay that never ends.
+/// The snapshot encoding of [`JobState`], compatible with earlier versions. `Waiting` is encoded as
+/// a delay that never ends.
 #[derive(Serialize, Deserialize)]
 enum Stored {
     Ready(i64),

@@ -78,8 +78,8 @@ impl Footprint {
     }
 }
 
-/// Finds the queue and category that use the most memory. History is considered only if it cannot
-/// be trimmed.
+/// Finds the queue and category that use the most memory. Results and errors are considered only if
+/// `can_trim` is false.
 #[doc(hidden)]
 pub fn largest_use<'a>(
     queues: impl IntoIterator<Item = (&'a Name, &'a Footprint)>,
@@ -150,8 +150,8 @@ impl Queue {
             2_048 + records_size(self.pops.len(), 240) + records_size(self.extra.fences.len(), 160);
         QueueMemory {
             bytes: Footprint {
-                jobs: live.memory_without_history(),
-                dead_letters: letters.memory_without_history(),
+                jobs: live.untrimmable_memory(),
+                dead_letters: letters.untrimmable_memory(),
                 // The allocator rounds the size of a result up by at most 25%.
                 results: records_size(self.extra.ends.len(), 320) + result_bytes + result_bytes / 4,
                 errors: live.long_error_bytes + letters.long_error_bytes,

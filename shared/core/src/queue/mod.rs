@@ -1,4 +1,4 @@
-//! The job queue: leases, fencing tokens, at-least-once delivery. Pure.
+//! The job queue, with leases, fencing tokens and at-least-once delivery. This module does no I/O.
 //!
 //! [`QueueMachine`] is the queue that the Raft store replicates. The Redis store does the same in
 //! Lua, one queue at a time. One test suite runs against both, and random histories are compared.

@@ -38,7 +38,8 @@ pub enum Outcome {
     #[doc(hidden)]
     Awaited {
         pushed: Pushed,
-        /// The generation to wait for, or 0 if the queue has neither such a job nor its result.
+        /// The generation to wait for. This is 0 if the push was refused, or if the job has already
+        /// ended and no final state with a generation is stored.
         #[doc(hidden)]
         generation: u64,
     },

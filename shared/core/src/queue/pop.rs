@@ -105,9 +105,9 @@ impl Queue {
         })
     }
 
-    /// Deletes up to `most` expired pop replies. A reply whose jobs are still leased is kept,
-    /// because it may have been lost while its caller is disconnected.
-    pub(super) fn forget_pops(&mut self, step: &Step<'_>, most: usize) {
+    /// Deletes up to `most` expired pop replies. Since format 4, a reply is kept while any of its
+    /// jobs is leased, because a disconnected caller may not have received it yet.
+    pub(super) fn remove_expired_pop_replies(&mut self, step: &Step<'_>, most: usize) {
         for _ in 0..most {
             let first = self.order.pops.first().filter(|(until, _)| *until <= step.now_ms);
             let Some((_, request)) = first.copied() else { return };

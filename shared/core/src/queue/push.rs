@@ -12,7 +12,7 @@ use super::{
 };
 use crate::format::Rule;
 
-/// State that a new job carries over in addition to its options. See [`PushItem`].
+/// State that a new job inherits from its [`PushItem`] or from an earlier job with the same id.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Carried {
     /// The generation inherited from the previous job with the same id.
@@ -39,9 +39,9 @@ impl Queue {
         Outcome::Pushed(push.jobs.iter().map(|one| self.submit(step, one, push.is_basic)).collect())
     }
 
-    /// Pushes one job. If a leased job with the same id is being cancelled, the new job becomes its
-    /// successor instead of a duplicate. Basic pushes are exempt, because their clients do not
-    /// understand the outcome `Follows`.
+    /// Pushes one job. If a leased job with the same id is being cancelled and has no successor,
+    /// the new job becomes its successor instead of a duplicate. This does not apply if `is_basic`
+    /// is set, because clients of the original `Push` command cannot decode the outcome `Follows`.
     pub(super) fn submit(
         &mut self,
         step: &mut Step<'_>,
@@ -196,7 +196,8 @@ impl Queue {
         }
     }
 
-    /// Adds a new job to its group according to `standing`.
+    /// Adds a new job to its group, unless it is delayed and `standing` says that it has not joined
+    /// the group yet.
     fn place_in_group(&mut self, step: &Step<'_>, no: JobNo, standing: Standing) {
         let is_due =
             self.jobs.get(no).is_some_and(|job| matches!(job.state, JobState::Ready { .. }));
@@ -237,8 +238,11 @@ impl Queue {
             let (_, no) = ready.ranks_past(|(rank, _)| rank < lowest).next()?;
             Some((self.jobs.get(*no)?.priority, *no))
         });
-        let waiting =
-            self.order.groups.first_droppable().filter(|_| step.format.has(Rule::DropWaitingJobs));
+        let waiting = self
+            .order
+            .groups
+            .next_waiting_job_to_drop()
+            .filter(|_| step.format.has(Rule::DropWaitingJobs));
         let Some((_, no)) = first.into_iter().chain(waiting).min() else {
             return false;
         };

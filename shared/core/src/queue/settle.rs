@@ -41,7 +41,7 @@ impl Queue {
         receipt: &Receipt,
         wanted: SettleKind,
     ) -> Settled {
-        self.settle_purged(step, receipt);
+        self.free_slot_if_job_was_purged(step, receipt);
         match self.job(&receipt.id).filter(|job| job.rare.ended == Some((receipt.token, wanted))) {
             Some(job) if job.is_dead() => Settled::Dead,
             Some(_) => Settled::Done,
@@ -56,7 +56,7 @@ impl Queue {
         result: Option<&JobResult>,
     ) -> Settled {
         let Some(no) = self.leased(receipt) else {
-            self.settle_purged(step, receipt);
+            self.free_slot_if_job_was_purged(step, receipt);
             return if self.was_acked(receipt) { Settled::Done } else { Settled::Stale };
         };
         self.remember_receipt(step, receipt);
@@ -281,8 +281,8 @@ impl Queue {
             }
             self.in_order(step);
         }
-        self.forget_ids(step.now_ms, most);
-        self.forget_pops(step, most);
+        self.remove_expired_acked_ids(step.now_ms, most);
+        self.remove_expired_pop_replies(step, most);
         count
     }
 

@@ -56,7 +56,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(&(clock.offset_ms, Additions::of(queues)))?;
         } else if *version > 3 {
             let extras: Vec<_> = queues.values().map(|queue| &queue.extra).collect();
-            let appendices = build_appendices(queues).map_err(ser::Error::custom)?;
+            let appendices = collect_optional_fields(queues).map_err(ser::Error::custom)?;
             parts.serialize_element(&(clock.offset_ms, extras, appendices))?;
         }
         parts.end()
@@ -99,13 +99,13 @@ impl<'de> Visitor<'de> for Parts {
             (clock.offset_ms, extras, appendices) =
                 parts.next_element()?.ok_or_else(|| missing(4))?;
             queues.values_mut().zip(extras).for_each(|(queue, extra)| queue.extra = extra);
-            add_appendices(&mut queues, appendices).map_err(de::Error::custom)?;
+            restore_optional_fields(&mut queues, appendices).map_err(de::Error::custom)?;
         }
         Ok(Snapshot { version, index, now_ms, token, queues, answers, clock })
     }
 }
 
-fn build_appendices(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 5]> {
+fn collect_optional_fields(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 5]> {
     let jobs = || queues.values().flat_map(|queue| queue.jobs.values());
     Ok([
         Appendix::of(queues.values())?,
@@ -116,7 +116,7 @@ fn build_appendices(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix;
     ])
 }
 
-fn add_appendices(
+fn restore_optional_fields(
     queues: &mut BTreeMap<Name, Queue>,
     [own, jobs, extras, ends, pops]: [Appendix; 5],
 ) -> record::Result<()> {

@@ -145,7 +145,7 @@ fn length(bytes: &[u8]) -> u64 {
 }
 
 impl JobsById {
-    pub(super) const fn memory_without_history(&self) -> u64 {
+    pub(super) const fn untrimmable_memory(&self) -> u64 {
         self.memory.0 + self.memory.1 - self.long_error_bytes
     }
 
@@ -154,7 +154,7 @@ impl JobsById {
         self.memory.1
     }
 
-    fn add_memory(&mut self, no: JobNo, job: &Job) {
+    fn add_to_memory_usage(&mut self, no: JobNo, job: &Job) {
         let (pushed, added) = job.memory();
         self.memory = (self.memory.0 + pushed, self.memory.1 + added);
         if let bytes @ 1.. = job.long_error_bytes() {
@@ -163,7 +163,7 @@ impl JobsById {
         }
     }
 
-    fn subtract_memory(&mut self, no: JobNo, job: &Job) {
+    fn subtract_from_memory_usage(&mut self, no: JobNo, job: &Job) {
         let (pushed, added) = job.memory();
         self.memory = (self.memory.0.saturating_sub(pushed), self.memory.1.saturating_sub(added));
         if self.long_errors.remove(&no) {
@@ -223,7 +223,7 @@ impl Indexes {
             self.expiries.insert((job.rare.expires_ms, no));
         }
         self.groups.enter(no, job);
-        self.of(job).add_memory(no, job);
+        self.of(job).add_to_memory_usage(no, job);
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
@@ -248,7 +248,7 @@ impl Indexes {
             self.expiries.remove(&(job.rare.expires_ms, no));
         }
         self.groups.leave(no, job);
-        self.of(job).subtract_memory(no, job);
+        self.of(job).subtract_from_memory_usage(no, job);
     }
 }
 
@@ -392,7 +392,7 @@ impl Queue {
     }
 
     /// Deletes up to `most` remembered ids that have expired.
-    pub(super) fn forget_ids(&mut self, now: u64, most: usize) {
+    pub(super) fn remove_expired_acked_ids(&mut self, now: u64, most: usize) {
         for _ in 0..most {
             let first = self.order.done.first().filter(|((until, _), ())| *until <= now);
             let Some(((_, id), ())) = first else { break };
@@ -411,7 +411,7 @@ impl Queue {
         let lease = order.leases.first().map(|((at, ..), ())| *at);
         let delayed = self.first_delayed(clock).map(|(at, _)| at);
         let life = order.expiries.first().map(|(at, _)| *at);
-        let purged = order.groups.first_purged().map(|(at, _)| at);
+        let purged = order.groups.earliest_purged_lease().map(|(at, _)| at);
         [lease, delayed, life, purged].into_iter().flatten().min()
     }
 }

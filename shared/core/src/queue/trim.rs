@@ -15,8 +15,8 @@ pub(super) const AWAITED_MS: u64 = 600_000;
 /// How long a result counts as recent. Its producer may be polling for it.
 pub(super) const RECENT_MS: u64 = 10_000;
 
-/// The history to remove from a queue. Amounts are item counts rather than bytes, because different
-/// versions may measure memory differently.
+/// The results or errors to remove from a queue. Amounts are item counts rather than bytes, because
+/// different versions may measure memory differently.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trim {
@@ -24,7 +24,7 @@ pub enum Trim {
     /// `keep` results remain, so that nodes trimming the same Redis concurrently do not remove too
     /// many.
     Results { count: u64, keep: u64 },
-    /// Shortens the errors of `count` jobs, keeping only the start and end of each job's last
+    /// Shortens the errors of up to `count` jobs, keeping only the start and end of each job's last
     /// error.
     Errors { count: u64 },
 }

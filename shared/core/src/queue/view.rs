@@ -68,7 +68,7 @@ impl JobEventCounts {
 pub(super) fn fitting(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (Vec<JobView>, bool) {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for job in jobs {
-        // Add an overhead per header: in memory, a short header uses ten times its length.
+        // Add an overhead per header: in memory, a short header can use ten times its length.
         bytes += job.size() + job.headers.len() * 64;
         if bytes > BATCH_BYTES_MAX && !items.is_empty() {
             more = true;

@@ -1,4 +1,4 @@
-//! Decides the next step by which a leader makes its members those of the [`Roster`].
+//! Decides the leader's next step toward the membership that is requested in the [`Roster`].
 //!
 //! - M1 The voters change only to a set of which a majority has caught up
 //!   ([`Seats::voter_change_blocker`]): a change that has begun cannot be undone.
@@ -215,8 +215,8 @@ impl Seats {
         })
     }
 
-    /// Returns why the responsive learners have not caught up. This includes learners that replace
-    /// a voter, which no operator has requested.
+    /// Returns why the responsive learners have not caught up, or `None` if they have. This also
+    /// covers learners that were added automatically to replace a voter.
     pub fn learner_lag_blocker(&self) -> Option<Blocker> {
         self.lag_blocker(self.all.iter().filter(|seat| !seat.votes && seat.is_live))
     }

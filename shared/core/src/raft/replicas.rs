@@ -119,8 +119,8 @@ impl Comparisons {
         other.map(|(id, (theirs, _))| (*id, theirs.index))
     }
 
-    /// Returns the index at which a majority of `voters` agrees on a state that differs from this
-    /// node's. This can never be true for a majority of the nodes.
+    /// Returns the log index at which a majority of `voters` agrees on a state hash that differs
+    /// from this node's, if any. At a given index, only a minority of the voters can be outvoted.
     pub fn outvoted_at(&self, voters: &[RaftId]) -> Option<u64> {
         let differing =
             self.members.iter().filter(|(id, (_, equal))| !equal && voters.contains(id));

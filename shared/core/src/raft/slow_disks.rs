@@ -16,7 +16,8 @@ const DOUBLINGS_MAX: u64 = 3;
 /// An election in which this node has voted, and whose winner has not committed an entry yet.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenElection {
-    /// Timeout multiplier, which doubles with each consecutive earlier term that committed nothing.
+    /// Timeout multiplier, which doubles with each consecutive earlier term that committed nothing,
+    /// at most `DOUBLINGS_MAX` times.
     backoff: u32,
 }
 

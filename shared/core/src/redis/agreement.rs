@@ -8,10 +8,11 @@ use crate::node::Role;
 pub enum Agreement {
     /// No peer has answered yet.
     Unknown,
-    /// The node is waiting for a peer to confirm its store, because the node has Raft data on disk,
-    /// or because a majority has reported a different store.
+    /// The node is waiting for its peers to confirm its store, because it has Raft data on disk, or
+    /// because it is a queue node and a majority has reported a different store.
     Doubted,
-    /// At least half of the peers that responded use the same store as this node.
+    /// In a round of greetings, at least half of the responding peers used the same store as this
+    /// node, and the node has not been outvoted since.
     Confirmed,
     /// Most peers that answered use another store.
     Outvoted,
@@ -22,8 +23,8 @@ impl Agreement {
     /// store and `different` peers reported another.
     #[must_use]
     pub fn after_round(self, role: Role, same: usize, different: usize) -> Self {
-        // In a tie, a confirmed queue node keeps serving. Cache nodes stop, because their copies
-        // could become stale.
+        // A confirmed queue node counts its own vote, so it keeps serving if that produces a tie. A
+        // cache node does not, because its cached values could become stale.
         let own_vote = usize::from(self == Self::Confirmed && role == Role::Queue);
         if same > 0 && same >= different {
             Self::Confirmed

@@ -1,4 +1,4 @@
-//! Classifies Redis errors. This is the only module that parses their messages.
+//! Classifies Redis errors by their codes and messages.
 
 mod table;
 
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use self::table::{Entry, KNOWN, SILENT};
 use crate::record::Record;
 
-/// The reason why a node cannot use Redis. Only append variants, because the variant index is sent
-/// over the network and the name appears in HTTP responses.
+/// A known kind of Redis failure. Only append variants, because the variant index is sent over the
+/// network and the name appears in HTTP responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KnownError {

@@ -171,8 +171,9 @@ impl Decoder {
         self.spans.first().and_then(|name| bytes.get(name.clone())).unwrap_or_default()
     }
 
-    /// Returns whether the next argument may be discarded. A discarded argument counts against no
-    /// limit, so only commands that never copy the placeholder may have more than one.
+    /// Returns whether the next argument may be replaced by [`PLACEHOLDER`] if it is oversized. The
+    /// large placeholder does not count toward [`COMMAND_MAX`], so only commands that never copy it
+    /// may have more than one.
     fn can_discard_argument(&self, bytes: &[u8]) -> bool {
         let copies_none =
             ["mset", "del", "unlink", "watch"].iter().any(|it| is(self.command_name(bytes), it));

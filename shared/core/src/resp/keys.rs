@@ -1,4 +1,4 @@
-//! Redis keys, which are any bytes in one of 16 databases, as keys of the cache, which are texts.
+//! Maps Redis keys (arbitrary bytes in one of 16 databases) to cache keys (strings).
 //!
 //! In database 0, a key that the cache accepts is itself, unless it begins with `~`. Other such keys are `~DB:KEY`.
 //! All remaining ones are `~DB=` and their bytes in hexadecimal, which keeps their order and their prefixes.

@@ -214,8 +214,8 @@ pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     evaluate(steps, held, condition, now_ms)
 }
 
-/// Like [`after_reading`], for a key that is not under `WATCH`. A counter then uses the read only
-/// for its TTL and increments unconditionally, so it cannot lose a race.
+/// Like [`after_reading`], for a key that is not under `WATCH`. Where possible, a rate limiter's
+/// counter is then incremented without a version check, so that it cannot lose a race.
 pub fn after_reading_unwatched(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     plan_rate_limiter(steps, &held, now_ms).unwrap_or_else(|| after_reading(steps, held, now_ms))
 }
@@ -226,8 +226,8 @@ fn plan_rate_limiter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
         [Step::Script(call)] => {
             let mut increment = Increment::from_call(call, now_ms)?;
             if held.value.is_some() {
-                // Scripts treat a key without a TTL differently from each other, so such a key
-                // falls back to exact evaluation.
+                // The scripts differ in how they treat a key without a TTL, so such a key falls
+                // back to `after_reading`.
                 increment.seen = Some((number()?, held.ttl_ms?));
             }
             Some(plan_increment(increment))

@@ -59,7 +59,7 @@ pub enum Meaning {
     Increment(bool),
     /// Adds to the time to live of an owned key.
     Prolong,
-    /// Returns the `PTTL` of an owned key, or this number if the key is not owned.
+    /// Returns the key's `PTTL` if it holds the caller's lock token, and otherwise this number.
     TimeLeftOr(i64),
     /// Acquires a missing key with a TTL in milliseconds. Returns `OK` or nil.
     TakeWithStatus,
@@ -98,7 +98,7 @@ impl<'a> Run<'a> {
         let is_missing = self.slot.value.is_none();
         if !is_missing
             && self.slot.bytes() == first
-            && let Some(reply) = self.run_as_owner(meaning)?
+            && let Some(reply) = self.run_as_lock_owner(meaning)?
         {
             return Ok(reply);
         }
@@ -149,7 +149,7 @@ impl<'a> Run<'a> {
 
     /// Runs the script on a key that the caller owns. Returns `None` if the script has no special
     /// case for an owned key.
-    fn run_as_owner(&mut self, meaning: Meaning) -> Result<Option<Reply>, Reply> {
+    fn run_as_lock_owner(&mut self, meaning: Meaning) -> Result<Option<Reply>, Reply> {
         let one = Reply::Integer(1);
         Ok(Some(match meaning {
             Meaning::IfOwned(name) => self.with_time(name)?,
@@ -159,8 +159,8 @@ impl<'a> Run<'a> {
             Meaning::RenewIfPositive | Meaning::RenewOrTake => self.with_time("pexpire")?,
             Meaning::RenewOrPersist if self.has_time()? => self.with_time("expire")?,
             Meaning::RenewOrPersist => self.call("persist", &[]).and(Ok(one))?,
-            Meaning::SetAgain => self.renew_like_set()?,
-            Meaning::TakeOrSetAgain => self.renew_like_set().and(Ok(Reply::OK))?,
+            Meaning::SetAgain => self.renew_ttl_with_set_validation()?,
+            Meaning::TakeOrSetAgain => self.renew_ttl_with_set_validation().and(Ok(Reply::OK))?,
             Meaning::Extend(if_positive) => {
                 self.extend(self.argument_equals(3, b"0"), if_positive)?
             }
@@ -211,7 +211,7 @@ impl<'a> Run<'a> {
 
     /// Emulates a `SET` of the same value as a renewal of the key's TTL. The TTL argument is
     /// validated as `SET` would validate it.
-    fn renew_like_set(&mut self) -> Result<Reply, Reply> {
+    fn renew_ttl_with_set_validation(&mut self) -> Result<Reply, Reply> {
         step("set", &[b"", b"px", self.argument(2)?], self.slot.now_ms)?;
         self.with_time("pexpire")
     }

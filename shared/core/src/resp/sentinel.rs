@@ -84,11 +84,13 @@ impl Master {
             Question::Address => Reply::Array(vec![Reply::bulk(&self.host), Reply::bulk(port)]),
             Question::Master => state,
             Question::Masters => Reply::Array(vec![state]),
-            Question::Sentinels => Reply::Array(peers.iter().map(Self::as_sentinel).collect()),
+            Question::Sentinels => {
+                Reply::Array(peers.iter().map(Self::to_sentinel_info_reply).collect())
+            }
         }
     }
 
-    fn as_sentinel(&self) -> Reply {
+    fn to_sentinel_info_reply(&self) -> Reply {
         let (name, port) = (format!("{}:{}", self.host, self.port), self.port.to_string());
         let state = [
             ("name", name.as_str()),

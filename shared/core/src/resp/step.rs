@@ -96,7 +96,7 @@ pub enum Step {
     /// `SET` and its older forms.
     Set(Bytes, When, End, SetReply),
     /// A write that is refused as too large, with its size in bytes. The value that it would have
-    /// replaced is now stale, and is evicted.
+    /// replaced is now stale, and is removed if it is evictable.
     TooLong(usize),
     /// `DEL` and `DELEX`.
     Delete(When),

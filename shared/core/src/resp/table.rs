@@ -31,8 +31,8 @@ pub struct Command {
     keys: [i8; 3],
 }
 
-/// Maximum number of words in a command without keys. The reply for each word can be a hundred
-/// times as long as the word.
+/// Maximum number of arguments, including the name, of a command without fixed key positions. The
+/// reply for each argument can be a hundred times as long as the argument.
 const WORDS_MAX: usize = 1_024;
 
 const NONE: [i8; 3] = [0, 0, 0];

@@ -53,7 +53,8 @@ pub struct NewSchedule {
     pub schedule: Schedule,
     /// Whether the schedule is paused. `None` keeps the current state; a new schedule is active.
     pub is_paused: Option<bool>,
-    /// The earliest time of the next run, in milliseconds since 1970. `None` starts from now.
+    /// The earliest time of the next run, in milliseconds since 1970. `None` keeps the pending run
+    /// of an existing schedule with the same timing, and otherwise starts from now.
     pub next_ms: Option<u64>,
     /// The scheduled time of the last run that pushed a job.
     pub last_ms: Option<u64>,

@@ -1,5 +1,5 @@
-//! Schedules, which push a job for each of their times. Pure: the time of day and the calendar are
-//! inputs.
+//! Schedules, which push a job at each scheduled time. This module does no I/O: the current time
+//! and the calendar are inputs.
 //!
 //! A store keeps one [`Record`] for each schedule, which it does not read. It replaces a record and
 //! pushes a job in one step, if the record is still the one that the node has read.
@@ -31,8 +31,8 @@ pub use record::{Calendar, Firing, Record, retry_ms};
 pub const SCHEDULE_HEADER: &str = "dsync-schedule";
 /// The header that tells a consumer the time that a job is for.
 pub const SCHEDULED_AT_HEADER: &str = "dsync-scheduled-at";
-/// Marks the job template of a schedule that forbids overlap. This is a header because [`Schedule`]
-/// is released and cannot gain a field. The pushed jobs do not have it.
+/// Marks the job template of a schedule that forbids overlap. This is a header because a new field
+/// in [`Schedule`] would break compatibility with earlier versions. The pushed jobs do not have it.
 pub const NO_OVERLAP_HEADER: &str = "dsync-no-overlap";
 /// Maximum length of the name of a schedule in bytes. It is a part of the ids of its jobs.
 pub const NAME_MAX: usize = 64;

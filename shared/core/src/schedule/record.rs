@@ -38,7 +38,7 @@ pub struct Firing {
     pub record: Record,
     /// The time that gets a job.
     pub time_ms: Option<u64>,
-    /// The time that is skipped because the previous job is unfinished.
+    /// The scheduled time of the run that is skipped because the previous job is unfinished.
     pub skipped_ms: Option<u64>,
     /// The first and last scheduled times that this firing covers.
     span: (u64, u64),
@@ -89,7 +89,8 @@ impl Record {
         Firing { record, time_ms, skipped_ms: None, span }
     }
 
-    /// Returns the time of the job that must have ended before this schedule pushes another one.
+    /// If the schedule forbids overlap, returns the scheduled time of its last job, which must end
+    /// before the next one is pushed.
     pub fn blocking_time_ms(&self) -> Option<u64> {
         self.last_ms.filter(|_| self.schedule.forbids_overlap())
     }

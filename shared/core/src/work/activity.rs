@@ -62,7 +62,7 @@ impl Counts {
     }
 }
 
-/// The number of occurrences since the last success, and the latest error message or job id.
+/// A count of repeated failures or duplicate pushes, with the latest error message or job id.
 pub(super) type Streak = (u64, String);
 
 /// The counters and durations of one queue, excluding timestamps.
@@ -93,8 +93,8 @@ impl Tally {
     }
 }
 
-/// The recent activity of one queue. Its `_ms` fields are capped at how long the nodes have been
-/// observing the queue.
+/// The recent activity of one queue. `span_ms` and the `_ms_ago` fields are capped at how long the
+/// nodes have been observing the queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Activity {
@@ -112,7 +112,7 @@ pub struct Activity {
     pub(super) delivered_ms_ago: u64,
     pub(super) drained_ms_ago: u64,
     pub(super) done_ms_ago: u64,
-    /// The number of pushes that collided with the id of a dead letter, and the latest such id.
+    /// The latest dead letter id that a push collided with, and the number of collisions with it.
     #[record(tag = 1, since = 5)]
     pub(super) dead_duplicates: Option<Streak>,
 }
@@ -159,8 +159,8 @@ pub struct ActivityReport {
     /// The activity of each requested queue, in request order.
     #[record(nested)]
     pub queues: Vec<Activity>,
-    /// The queues that are being polled but have delivered nothing. Only filled in if the request
-    /// named no queues.
+    /// Up to `STARVED_MAX` queues that were polled in the last minute, but from which this node has
+    /// recorded no delivery. Only filled in if the request named no queues.
     pub starved: Vec<Name>,
 }
 
@@ -316,7 +316,8 @@ impl ActivityLog {
         }
     }
 
-    /// Returns the activity of `queues`, or lists the starved queues if `queues` is empty.
+    /// Returns the activity of `queues`. If `queues` is empty, lists the queues that are being
+    /// polled but have delivered nothing.
     pub fn report(&mut self, now: u64, queues: &[Name]) -> ActivityReport {
         self.advance_period(now);
         let is_starved = |queue: &QueueState| {
@@ -436,8 +437,8 @@ impl CommandRecorder<'_> {
                 }
             }
             Command::Nack { receipts, error, .. } | Command::Reject { receipts, error } => {
-                // A nack with an explicit delay is a planned retry, so it is not counted as a
-                // failure.
+                // A nack with an explicit, nonzero delay is a planned retry, so it is not counted
+                // as a failure.
                 let is_failure = !matches!(command, Command::Nack { delay_ms: Some(1..), .. });
                 for (receipt, _) in receipts.iter().zip(all).filter(is_valid) {
                     self.finish_delivery(receipt);

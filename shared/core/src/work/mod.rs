@@ -1,12 +1,12 @@
 //! Explains why a queue, a job or a lock is stuck, as a list of [`Obstacle`]s.
 //!
 //! The store reports the [facts](crate::queue::QueueFacts) of a queue, and nodes track recent
-//! consumer activity (`activity`). `queues` and `locks` derive the obstacles, and `wording` and
-//! `fixes` turn them into text. The verbs, the doctor, the metrics and the web page all show the
-//! result.
+//! consumer activity (`activity`). `queues` and `locks` derive the obstacles, and `summary` and
+//! `fixes` turn them into text. `dsctl` commands, the doctor, the metrics and the web page all show
+//! the result.
 //!
-//! Most obstacles are normal if they are brief. An obstacle becomes a *warning* when work has been
-//! stalled for [`WARN_AFTER_MS`].
+//! Most obstacles are normal if they are brief. An obstacle typically becomes a *warning* when work
+//! has been stalled for [`WARN_AFTER_MS`].
 
 mod activity;
 pub mod failure;
@@ -48,7 +48,7 @@ pub enum Obstacle {
         for_ms: Option<u64>,
         waiting: u64,
     },
-    /// Deliveries have exhausted the nodes' memory budget, so only retries are delivered.
+    /// Deliveries have exhausted the nodes' memory budget, so first deliveries are held back.
     MemoryFull {
         waiting: u64,
     },
@@ -89,7 +89,8 @@ pub enum Obstacle {
         for_ms: u64,
         holder: Holder,
     },
-    /// The queue is at its job limit. `refused` counts the pushes refused in the last few minutes.
+    /// The queue is at or near its job limit. `refused` counts the pushes refused in the last few
+    /// minutes.
     Full {
         limit: u64,
         drops_oldest: bool,
@@ -177,7 +178,7 @@ pub struct Holder {
     pub id: String,
     /// The consumer that holds the lease, or `None` if the job is ready or waiting for a retry.
     pub consumer: Option<Name>,
-    /// Time since the job was delivered.
+    /// Time since the job was delivered, or 0 if it is not leased or the time is unknown.
     pub leased_for_ms: u64,
     /// Time until the job's lease expires, or until the job is retried.
     pub left_ms: u64,

@@ -13,7 +13,7 @@ const TRIAL_QUEUE_JOBS: u64 = 10;
 const HOUR_MS: u64 = 3_600_000;
 /// How long a job may keep its consumer busy without a warning, if no run time is known yet.
 const FIRST_RUN_MS: u64 = 600_000;
-/// Minimum number of failures that counts as a pattern.
+/// Minimum number of failures or refusals for a problem to count as recurring.
 const PATTERN_MIN: u64 = 3;
 /// The number of consecutive failures or successes that counts as a trend.
 const STREAK: u64 = 10;
@@ -45,7 +45,7 @@ pub fn explain(
         queue.check_dead_letter_limit(),
         queue.check_failure_streak(),
         queue.check_job_limit(),
-        queue.check_dead_duplicates().or_else(|| queue.check_duplicates()),
+        queue.check_dead_letter_id_collisions().or_else(|| queue.check_duplicates()),
         facts.next_due.as_ref().filter(|_| facts.stats.ready == 0).map(not_due_finding),
     ];
     let mut findings: Vec<Finding> = found.into_iter().flatten().collect();
@@ -145,7 +145,7 @@ struct QueueChecker<'a> {
 }
 
 impl QueueChecker<'_> {
-    const fn is_trial_queue(&self) -> bool {
+    const fn is_barely_used(&self) -> bool {
         self.stats.totals.pushed < TRIAL_QUEUE_JOBS && self.facts.schedules == 0
     }
 
@@ -226,7 +226,7 @@ impl QueueChecker<'_> {
         let (last, waiting) = (self.activity.consumers.first(), self.stats.ready);
         let unasked = self.activity.asked_ms_ago;
         let for_ms = last.map_or(unasked, |last| last.seen_ms_ago.min(unasked));
-        let usual = if self.is_trial_queue() { HOUR_MS } else { WARN_AFTER_MS };
+        let usual = if self.is_barely_used() { HOUR_MS } else { WARN_AFTER_MS };
         let waited = self.age_excluding_delay(oldest_ms);
         let is_warning = for_ms.min(waited) >= self.facts.warn_after_ms.unwrap_or(usual);
         let (last, unused_queues) = (last.map(|last| last.name.clone()), Vec::new());
@@ -256,7 +256,8 @@ impl QueueChecker<'_> {
     }
 
     /// Reports a leased job whose consumer is inactive. A consumer with a long lease may be silent
-    /// while it works, so by default this only warns once a renewal is overdue.
+    /// while it works, so by default this only warns once the silence has lasted as long as the
+    /// remaining lease, or an hour.
     fn check_silent_consumer(&self) -> Option<Finding> {
         self.facts.leased.iter().map(to_holder).find_map(|holder| {
             let silence = self.activity.inactive_for_ms(holder.consumer.as_ref()?);
@@ -297,7 +298,7 @@ impl QueueChecker<'_> {
         // queues, such as one with a single nightly job.
         let is_latest_outcome = (self.warning_threshold_ms()..self.activity.done_ms_ago)
             .contains(&last.time_ms)
-            && !self.is_trial_queue();
+            && !self.is_barely_used();
         let is_warning = is_frequent(lately, lately + done)
             || is_frequent(dead, dead + self.stats.totals.acked)
             || is_latest_outcome;
@@ -345,9 +346,9 @@ impl QueueChecker<'_> {
             .then(|| Obstacle::Full { limit, drops_oldest, refused }.warning_if(loses_jobs))
     }
 
-    /// Reports pushes that collide with a dead letter's id. This is a warning, because no job with
-    /// that id can run until an operator intervenes.
-    fn check_dead_duplicates(&self) -> Option<Finding> {
+    /// Reports pushes that collide with a dead letter's id. This is a warning, because such pushes
+    /// add no job for as long as the dead letter exists.
+    fn check_dead_letter_id_collisions(&self) -> Option<Finding> {
         let (count, id) = self.activity.dead_duplicates.clone().filter(|_| self.stats.dead > 0)?;
         Some(Obstacle::DeadDuplicates { count, id }.warning_if(true))
     }

@@ -15,25 +15,25 @@ impl Admission for ByFreePlaces {
         if queue.group_limit() == Some(1) { (0, no) } else { job.ticket(no) }
     }
 
-    fn next_with_place(&self, queue: &Queue, group: &Name) -> Option<JobNo> {
+    fn next_job_to_admit(&self, queue: &Queue, group: &Name) -> Option<JobNo> {
         let (_, no) = next_waiting(queue, group)?;
-        queue.is_within_limit(|| places_taken(queue, group)).then_some(no)
+        queue.is_within_limit(|| occupied_slot_count(queue, group)).then_some(no)
     }
 
     fn may_join(&self, queue: &Queue, group: &Name, _: Ticket) -> bool {
         !queue.order.groups.has_waiting(group)
-            && queue.is_within_limit(|| places_taken(queue, group))
+            && queue.is_within_limit(|| occupied_slot_count(queue, group))
     }
 
     fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, job: &Job) -> bool {
         let is_behind = |next| job.rare.consumer.is_none() && next < ticket;
         // Subtract the slot that this job itself occupies.
-        queue.is_within_limit(|| places_taken(queue, group).saturating_sub(1))
+        queue.is_within_limit(|| occupied_slot_count(queue, group).saturating_sub(1))
             && !next_waiting(queue, group).is_some_and(is_behind)
     }
 }
 
-fn places_taken(queue: &Queue, group: &Name) -> usize {
+fn occupied_slot_count(queue: &Queue, group: &Name) -> usize {
     let groups = &queue.order.groups;
     groups.lease_count(group) + groups.admitted.len(group)
 }

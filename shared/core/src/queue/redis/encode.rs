@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::coalesce::{Kind, Run, runs};
 use super::options::{
-    encode_item, encode_settings_change, is_plain, name_bytes, schedule_bytes, settings_bytes,
+    encode_push_item, encode_settings_change, is_plain, name_bytes, schedule_bytes, settings_bytes,
 };
 use super::{names_key, partition, queue_key};
 use crate::format::{Format, Rule};
@@ -185,7 +185,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
                     let job = &one.submission.job;
                     encode_job(args, job_head(job, &job.headers), job, &job.headers);
                 } else {
-                    encode_item(args, one);
+                    encode_push_item(args, one);
                 }
             }
             return push.jobs.len();
@@ -262,7 +262,7 @@ fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap, job: Option<PushIte
     let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
     args.extend([name.as_str().into(), eight_bytes(*expected), new, number(job.is_some())]);
     if let Some(one) = job {
-        encode_item(args, &one);
+        encode_push_item(args, &one);
     }
 }
 

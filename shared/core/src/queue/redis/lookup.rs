@@ -56,7 +56,7 @@ pub(super) fn lookup(answer: Reply, now: u64) -> Read<JobLookup> {
     }
     let mut bytes = Bytes(&end);
     let (at_ms, until_ms, how) = (bytes.number(6)?, bytes.number(6)?, bytes.take(1)?);
-    // Skip the generation, which is present if the letter is uppercase.
+    // Skip the generation, which is present if the status letter `how` is uppercase.
     bytes.take(if how.iter().all(u8::is_ascii_uppercase) { 8 } else { 0 })?;
     Ok(JobLookup::Ended(JobEnd {
         is_cancelled: how.eq_ignore_ascii_case(b"c"),
@@ -95,7 +95,7 @@ pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
     })
 }
 
-pub(super) fn decode_fetched(answer: Reply, now_ms: u64) -> Read<Fetched> {
+pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> {
     let exported = |job: Reply| {
         let [found, standing, superseded] = job.array()?;
         let standing = STANDINGS.get(usize::try_from(standing.count()?).unwrap_or(usize::MAX));
@@ -124,7 +124,11 @@ pub(super) fn queue_details(answer: Reply) -> Read<QueueDetails> {
     })
 }
 
-pub(super) fn decode_facts(queue: &Name, answer: Reply, now: u64) -> Read<Box<QueueFacts>> {
+pub(super) fn decode_queue_diagnostics(
+    queue: &Name,
+    answer: Reply,
+    now: u64,
+) -> Read<Box<QueueFacts>> {
     let [counts, notes, places, ends, of_memory] = answer.array()?;
     let [of_stats, packed, waiting, schedules] = counts.array()?;
     let [warn_after, paused_by, paused_for] = notes.array()?;

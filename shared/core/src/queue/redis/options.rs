@@ -51,7 +51,7 @@ pub(super) fn is_plain(item: &PushItem) -> bool {
         && item.since() == Format::FIRST
 }
 
-pub(super) fn encode_item(args: &mut Vec<Vec<u8>>, item: &PushItem) {
+pub(super) fn encode_push_item(args: &mut Vec<Vec<u8>>, item: &PushItem) {
     let (Submission { job, options }, is_plain) = (&item.submission, is_plain(item));
     let added = (!is_plain).then(|| options.headers(&job.headers));
     let headers = added.as_ref().unwrap_or(&job.headers);

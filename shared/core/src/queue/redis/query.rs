@@ -3,8 +3,8 @@
 use super::decode::state as state_of;
 use super::encode::{clock, id_bytes, number};
 use super::lookup::{
-    decode_census, decode_facts, decode_fetched, decode_memory, lookup, queue_details, scan,
-    schedules,
+    decode_census, decode_exported_jobs, decode_memory, decode_queue_diagnostics, lookup,
+    queue_details, scan, schedules,
 };
 use super::options::{name_bytes, successor};
 use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
@@ -168,7 +168,7 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
             lookup(answer, now).map(QueryResult::Lookup)
         }
         Query::Census { .. } => decode_census(answer).map(QueryResult::Census),
-        Query::Fetch { .. } => decode_fetched(answer, now).map(QueryResult::Fetched),
+        Query::Fetch { .. } => decode_exported_jobs(answer, now).map(QueryResult::Fetched),
         Query::Scan { .. } => scan(answer, now),
         Query::Successor { .. } => {
             let found = answer.option().map(|value| successor(&value.bytes()?)).transpose()?;
@@ -179,7 +179,7 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         }
         Query::Schedules { .. } => schedules(answer),
         Query::Facts { queue, .. } => Ok(QueryResult::Facts(
-            answer.option().map(|all| decode_facts(queue, all, now)).transpose()?,
+            answer.option().map(|all| decode_queue_diagnostics(queue, all, now)).transpose()?,
         )),
         Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } | Query::Memory(_) => {
             let words = answer.list()?.into_iter().map(Reply::text);
