@@ -1,5 +1,5 @@
-//! Supervises the command that `lock run`, `queue work` and `cache get --or-load` start. The
-//! command has its own process group, gets the terminal when it needs it, and is killed with its
+//! Supervises the command that `lock run`, `queue work` and `cache get --or-load` start. If the
+//! command has its own process group, it gets the terminal when it needs it, and is killed with its
 //! descendants when dsctl dies.
 
 mod guardian;

@@ -1,7 +1,7 @@
 //! Finds similar names for "did you mean" suggestions.
 
-/// Returns the name closest to `typed`, ignoring case. The maximum edit distance is 1 if `typed`
-/// has 3 to 7 characters, 2 if it is longer, and 0 if it is shorter.
+/// Returns the name that `typed` is most likely a typo of. The maximum edit distance, ignoring
+/// case, is 1 if `typed` has 3 to 7 characters, 2 if it is longer, and 0 if it is shorter.
 pub(crate) fn closest_name<'a>(
     typed: &str,
     names: impl IntoIterator<Item = &'a str>,

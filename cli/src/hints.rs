@@ -1,5 +1,5 @@
 //! Adds hints about likely mistakes, such as a mistyped name or no running cluster, by making extra
-//! lookups after a command. The lookups change neither the result nor the exit code.
+//! lookups after a command. The lookups do not change the exit code.
 
 use std::io;
 use std::time::Duration;

@@ -63,7 +63,7 @@ pub(crate) fn open_file(file: &Path) -> Result<Box<dyn Read + Send>> {
     Ok(Box::new(File::open(file).map_err(|error| unreadable(&file.display().to_string(), &error))?))
 }
 
-/// Reads the whole input, at most `max_bytes`. `too_large_hint` is the hint if there are more.
+/// Reads the whole input. Fails with `too_large_hint` if the input exceeds `max_bytes`.
 pub(crate) fn bytes(
     given: Option<&str>,
     what: &str,

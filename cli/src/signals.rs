@@ -35,7 +35,7 @@ fn record_received(signal: Signal) {
 
 /// Raises in `dsctl` a signal that a guardian process received, unless `dsctl` received it too. A
 /// duplicate SIGTERM would abort running jobs.
-pub(crate) async fn raise_unless_received(signal: Signal) {
+pub(crate) async fn raise_unless_duplicate(signal: Signal) {
     let reported = Instant::now();
     tokio::time::sleep(DUPLICATE_WINDOW).await;
     let last = RECEIVED.with_borrow(|all| all.get(&signal.as_raw()).copied());
@@ -60,8 +60,9 @@ impl Signals {
         Self::of(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])
     }
 
-    /// Listens for termination signals, and ignores Ctrl-Z, SIGUSR1 and SIGUSR2. If those stopped
-    /// dsctl, a command in its own process group would keep running without lease renewals.
+    /// Listens for termination signals, and catches Ctrl-Z, SIGUSR1 and SIGUSR2 so that they do not
+    /// suspend or kill dsctl. While dsctl is suspended, a command in its own process group would
+    /// keep running without lease renewals.
     pub(crate) fn ending_not_stopping() -> Result<Self> {
         Self::forwarded(false)
     }

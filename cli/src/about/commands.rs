@@ -3,7 +3,7 @@
 use clap::{Command, CommandFactory};
 
 use crate::args::Cli;
-use crate::args::usage::with_short_help;
+use crate::args::usage::command_with_global_options_hidden;
 use crate::error::{Failure, Result};
 
 /// The command that these words name, built, with its full name.
@@ -26,6 +26,6 @@ fn find_subcommand(mut root: Command, words: &[String]) -> Result<Command> {
 
 /// The long help of the command that these words name.
 pub(crate) fn long_help(words: &[String]) -> Result<clap::builder::StyledStr> {
-    let root = if words.is_empty() { Cli::command() } else { with_short_help() };
+    let root = if words.is_empty() { Cli::command() } else { command_with_global_options_hidden() };
     Ok(find_subcommand(root, words)?.render_long_help())
 }

@@ -46,9 +46,12 @@ pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap
         (line, matches)
     };
     let mut best = parsed(raw.to_vec());
-    for rewrite in
-        [expand_command_alias, with_default_verb, expand_flag_synonyms, escape_dashed_values]
-    {
+    for rewrite in [
+        expand_command_alias,
+        insert_default_subcommand,
+        expand_flag_synonyms,
+        escape_dashed_values,
+    ] {
         let (line, Err(error)) = &best else { break };
         if error.use_stderr()
             && let Some(other) = rewrite(line, error)
@@ -59,8 +62,8 @@ pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap
     best
 }
 
-/// Replaces a command alias from [`HABITS`] with the real command. Only a word that clap rejected
-/// as an unknown subcommand is looked up, so an argument is never mistaken for an alias.
+/// Replaces a command alias from [`HABITS`] with the real command. Only aliases that contain the
+/// word that clap rejected as an unknown subcommand are tried.
 fn expand_command_alias(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
     let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
     // The longest first: `endpoint status` is not `status`.
@@ -79,7 +82,7 @@ fn expand_command_alias(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsS
 }
 
 /// Expands `doctor cluster` to `doctor cluster health`.
-fn with_default_verb(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
+fn insert_default_subcommand(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
     if error.kind() == ErrorKind::InvalidSubcommand
         || Words::parse(&Cli::command(), raw).path != ["doctor", "cluster"]
     {

@@ -14,8 +14,8 @@ macro_rules! policies {
     };
 }
 
-/// Returns the policy of the subcommand at `path`. Returns `None` for commands that exist only in
-/// `dsctl`, which are not in the shared verb tables.
+/// Returns the policy of the subcommand at `path`, or `None` if the subcommand is not in the verb
+/// tables of `dsync_ops`.
 pub(crate) fn for_command(path: &[&str]) -> Option<Policy> {
     let (verb, nouns) = path.split_last()?;
     let table: &[Policy] = match nouns {

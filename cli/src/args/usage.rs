@@ -16,7 +16,7 @@ const MAX_WORD_CHARS: usize = 100;
 
 /// Builds a command tree in which the help of each subcommand refers to `dsctl --help` instead of
 /// listing the global options.
-pub(crate) fn with_short_help() -> Command {
+pub(crate) fn command_with_global_options_hidden() -> Command {
     fn add_global_options_footer(command: Command) -> Command {
         command
             .after_help("Global options, such as -e and -o: `dsctl --help`")
@@ -30,7 +30,12 @@ pub(crate) fn render_help_or_version(error: &clap::Error, raw: &[OsString]) -> S
     if Words::parse(&Cli::command(), raw).path.is_empty() {
         return error.render();
     }
-    with_short_help().try_get_matches_from(raw).err().as_ref().unwrap_or(error).render()
+    command_with_global_options_hidden()
+        .try_get_matches_from(raw)
+        .err()
+        .as_ref()
+        .unwrap_or(error)
+        .render()
 }
 
 /// Converts a clap error into a `dsctl` usage error with a message and a hint.

@@ -1,8 +1,8 @@
 //! The file format of `dsctl backup`. It is a tar archive, so that users can extract a single part
 //! with `tar` for `raft snapshot restore`.
 //!
-//! The archive contains `ROLE.snap` for each role on Raft, and `tokens` if the cluster has a
-//! secret. The last entry, `contents`, lists the size and checksum of each part, so truncation is
+//! The archive contains `ROLE.snap` for each role on Raft, and `tokens` if the cluster can store
+//! tokens. The last entry, `contents`, lists the size and checksum of each part, so truncation is
 //! detected even between two parts.
 
 use std::fs::File;
@@ -44,7 +44,7 @@ impl Kind {
     }
 }
 
-/// An archive entry whose checksum has been verified.
+/// The metadata of one archive entry: a role's snapshot, or the tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) kind: Kind,

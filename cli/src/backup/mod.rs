@@ -162,7 +162,7 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
     })?;
     for part in &parts {
         if let Kind::State(role) = part.kind {
-            route_for(role, ctx).await?;
+            require_raft_route(role, ctx).await?;
         }
     }
     let names: Vec<&str> = parts.iter().map(|part| part.kind.as_str()).collect();
@@ -197,7 +197,7 @@ fn is_snapshot(from: &mut File) -> bool {
     from.read(&mut head).is_ok() && from.rewind().is_ok() && Header::read(&head).is_ok()
 }
 
-async fn route_for(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
+async fn require_raft_route(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
     let why = match find_role_storage(role, ctx).await? {
         RoleStorage::Raft(route) => return Ok(route),
         RoleStorage::Redis => "keep their data in Redis",
@@ -222,7 +222,7 @@ async fn restore_part(
     from.seek(SeekFrom::Start(offset)).map_err(failed)?;
     if let Kind::State(role) = kind {
         let (report, _) =
-            snapshot::upload(from, file, size, route_for(role, ctx).await?, ctx).await?;
+            snapshot::upload(from, file, size, require_raft_route(role, ctx).await?, ctx).await?;
         let back = Restored::in_report(role, &report);
         // Restoring locks only adds to them: existing locks are left unchanged.
         let how = if role == Role::Lock { " added" } else { "" };

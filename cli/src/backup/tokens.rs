@@ -11,7 +11,7 @@ use crate::error::{Failure, Result};
 /// Merges `more` into the cluster's tokens, and returns the resulting list. Returns `None` if the
 /// cluster has no secret, or if it runs an earlier version and `more` is empty.
 async fn merge_into_cluster(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<ClusterTokens>> {
-    match cluster::broadcast(more, ctx).await {
+    match cluster::merge_on_all_nodes(more, ctx).await {
         Ok(answers) => Ok(Some(answers.list)),
         Err(failure) if failure.fault.code == Code::Conflict => Ok(None),
         Err(failure) if failure.fault.code == Code::Incompatible && more.is_empty() => Ok(None),
@@ -21,7 +21,7 @@ async fn merge_into_cluster(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<Cl
 
 /// Returns one comment line for each certificate authority that this client trusts. These lines
 /// identify the cluster that a backup came from.
-fn authority_lines(ctx: &Ctx) -> Vec<String> {
+fn trusted_ca_comment_lines(ctx: &Ctx) -> Vec<String> {
     let Some(access) = &ctx.settings.access else { return Vec::new() };
     let cluster = access.cluster.as_deref().unwrap_or("-");
     access.authorities.iter().map(|one| format!("# authority {one} {cluster}\n")).collect()
@@ -31,7 +31,7 @@ fn authority_lines(ctx: &Ctx) -> Vec<String> {
 /// tokens.
 pub(super) async fn save(ctx: &Ctx) -> Result<Option<String>> {
     let list = merge_into_cluster(&ClusterTokens::default(), ctx).await?;
-    Ok(list.map(|list| authority_lines(ctx).concat() + &list.print()))
+    Ok(list.map(|list| trusted_ca_comment_lines(ctx).concat() + &list.print()))
 }
 
 /// Restores the tokens in `text`. Returns the number of added tokens and a human-readable summary
@@ -43,7 +43,7 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
     let Some(before) = merge_into_cluster(&ClusterTokens::default(), ctx).await? else {
         return Ok((None, "none: this cluster keeps no tokens".to_owned()));
     };
-    if !authority_lines(ctx).iter().any(|line| text.contains(line)) {
+    if !trusted_ca_comment_lines(ctx).iter().any(|line| text.contains(line)) {
         // Restore the revocations anyway: a TOKENS_FILE stays valid when the secret changes, and
         // may still contain a revoked token.
         merge_into_cluster(&list.only_revocations(), ctx).await?;
@@ -53,7 +53,10 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
         ));
     }
     let now = merge_into_cluster(&list, ctx).await?.unwrap_or_default();
-    let (added, revoked) = (token_names_only_in(&now, &before), token_names_only_in(&before, &now));
+    let (added, revoked) = (
+        token_names_missing_from_other(&now, &before),
+        token_names_missing_from_other(&before, &now),
+    );
     let changes = [("added", &added), ("revoked", &revoked)];
     let changes = changes.iter().filter(|(_, names)| !names.is_empty());
     let changes: Vec<_> =
@@ -62,7 +65,10 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
     Ok((u64::try_from(added.len()).ok(), text))
 }
 
-fn token_names_only_in<'a>(list: &'a ClusterTokens, other: &ClusterTokens) -> Vec<&'a str> {
+fn token_names_missing_from_other<'a>(
+    list: &'a ClusterTokens,
+    other: &ClusterTokens,
+) -> Vec<&'a str> {
     let only = list.entries().filter(|one| other.entries().all(|it| it.hash != one.hash));
     only.map(|one| one.name.as_str()).collect()
 }

@@ -30,7 +30,7 @@ use tokio::task::JoinHandle;
 
 use super::process_tree::{self, Process};
 use super::system::die_with_parent;
-use crate::signals::raise_unless_received;
+use crate::signals::raise_unless_duplicate;
 
 /// The guardian's process name and command line. They must not contain "dsctl". Otherwise `pkill
 /// dsctl` would kill the guardian too.
@@ -61,7 +61,7 @@ impl Guardian {
     /// Returns the socket to pass to [`Self::connect`].
     pub(super) fn prepare(command: &mut Command) -> io::Result<UnixStream> {
         static COMMAND_LINE: LazyLock<Option<(usize, usize)>> =
-            LazyLock::new(process_tree::own_command_line);
+            LazyLock::new(process_tree::argv_address_and_length);
         let (ours, theirs) = UnixStream::pair()?;
         let (dsctl, command_line) = (getpid(), *COMMAND_LINE);
         command.process_group(0);
@@ -129,7 +129,7 @@ impl Guardian {
                 return ExitStatus::from_raw(report & !HAS_CHILDREN);
             }
             if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
-                self.raise_task = Some(tokio::spawn(raise_unless_received(signal)));
+                self.raise_task = Some(tokio::spawn(raise_unless_duplicate(signal)));
             }
         }
         // The socket is closed, so the guardian was killed. The command must not outlive it.

@@ -56,17 +56,17 @@ impl Child {
     }
 
     /// Waits briefly for helper processes that exit together with the command.
-    async fn wait_for_leftovers_to_settle(&self) {
+    async fn wait_briefly_for_leftovers_to_exit(&self) {
         let begun = Instant::now();
         while self.leftovers().is_some() && begun.elapsed() < SETTLE_TIME {
             sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 
-    /// Sends TERM to the process group of a command that has exited on its own. The caller must
-    /// then call [`Self::stop_leftovers`].
+    /// Sends TERM to the process group of a command that has exited on its own, if processes are
+    /// still running after [`SETTLE_TIME`]. The caller must then call [`Self::stop_leftovers`].
     pub(crate) async fn ask_leftovers_to_stop(&mut self) {
-        self.wait_for_leftovers_to_settle().await;
+        self.wait_briefly_for_leftovers_to_exit().await;
         if let Some(leftovers) = self.leftovers() {
             self.report_leftovers("stopping", &leftovers);
             self.warned.stopping_leftovers = true;
@@ -80,7 +80,7 @@ impl Child {
         if status.success() {
             return;
         }
-        self.wait_for_leftovers_to_settle().await;
+        self.wait_briefly_for_leftovers_to_exit().await;
         if let Some(leftovers) = self.leftovers() {
             self.out.note_aside(format!(
                 "{} failed and left {} running without the {lease}; use --stop-leftovers to stop them",

@@ -42,7 +42,8 @@ impl Process {
         Some(Self { id, parent, group, started: parse_number(fields.nth(22 - 6)?)? })
     }
 
-    /// Sends `signal` to the process. Returns false if it has exited, or belongs to another user.
+    /// Sends `signal` to the process. Returns false if the process no longer exists, or if
+    /// permission is denied.
     pub(super) fn send(self, signal: Signal) -> bool {
         Pid::from_raw(self.id).is_some_and(|pid| kill_process(pid, signal).is_ok())
     }
@@ -76,7 +77,7 @@ fn stat_fields(stat: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Returns the address and length of this process's command line in memory.
-pub(super) fn own_command_line() -> Option<(usize, usize)> {
+pub(super) fn argv_address_and_length() -> Option<(usize, usize)> {
     let stat = fs::read("/proc/self/stat").ok()?;
     // arg_start and arg_end are fields 48 and 49 in proc_pid_stat(5).
     let mut range = stat_fields(&stat).skip(48 - 3).map(parse_number::<usize>);
@@ -111,8 +112,8 @@ pub(super) fn descendants(root: Pid) -> Vec<Process> {
     descendants_in(&all, BTreeSet::from([root.as_raw_pid()]))
 }
 
-/// Kills the processes that `find` returns, and repeats until it returns no new ones. That is
-/// sufficient because a killed process cannot fork.
+/// Kills the processes that `find` returns. Repeats until `find` returns no new ones, at most
+/// [`ROUNDS_MAX`] times, because a process may fork before it is killed.
 pub(super) fn kill_all(find: impl Fn() -> Vec<Process>) {
     let mut killed = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {

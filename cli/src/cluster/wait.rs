@@ -132,7 +132,7 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
         return Ok(met);
     }
     let groups = group::groups(ctx, args.of.role()).await.map_err(dsync_ops::Error::into_fault)?;
-    check_voters(&groups, &replies)
+    check_no_voter_missing(&groups, &replies)
         .map_err(|why| Fault::unavailable(format!("{met}, but {why}")))?;
     // They may not exist yet, or no longer, so they are not waited for.
     let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
@@ -152,7 +152,7 @@ async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
 /// Checks that every Raft voter appears in `replies`. A lost voter is missing from them if another
 /// node has taken over its address. Only its Raft group can reveal that, so the check also fails if
 /// a group did not respond in time.
-fn check_voters(
+fn check_no_voter_missing(
     groups: &[Group],
     replies: &[NodeReply<NodeInfo>],
 ) -> std::result::Result<(), String> {
@@ -256,15 +256,21 @@ mod tests {
         let mut leader = dsync_ops::raft::sample::status("node-lock-1");
         (leader.state, leader.quorum_ack_age_ms) = ("leader".to_owned(), Some(5));
         let led = [group(Ok(leader))];
-        assert_eq!(check_voters(&led, &replies), Ok(()));
-        assert!(check_voters(&led, &replies[..2]).unwrap_err().contains("the voter node-lock-3"));
+        assert_eq!(check_no_voter_missing(&led, &replies), Ok(()));
+        assert!(
+            check_no_voter_missing(&led, &replies[..2])
+                .unwrap_err()
+                .contains("the voter node-lock-3")
+        );
         let follower = [group(Ok(dsync_ops::raft::sample::status("node-lock-1")))];
-        assert_eq!(check_voters(&follower, &replies), Ok(()));
-        assert!(check_voters(&follower, &replies[..2]).unwrap_err().contains("node-lock-3"));
+        assert_eq!(check_no_voter_missing(&follower, &replies), Ok(()));
+        assert!(
+            check_no_voter_missing(&follower, &replies[..2]).unwrap_err().contains("node-lock-3")
+        );
         let silent = group(Err(Fault::unavailable("no time is left")));
         let on_redis = Group { elsewhere: true, ..silent.clone() };
-        assert!(check_voters(&[silent], &replies[..2]).is_err());
-        assert_eq!(check_voters(&[on_redis], &replies), Ok(()));
+        assert!(check_no_voter_missing(&[silent], &replies[..2]).is_err());
+        assert_eq!(check_no_voter_missing(&[on_redis], &replies), Ok(()));
     }
 
     #[test]

@@ -10,7 +10,8 @@ use std::fs;
 
 use rustix::process::getpid;
 
-/// The prefix of the session descriptions built here. Earlier versions send only this prefix.
+/// The prefix of the session descriptions built here. Earlier versions of `dsctl` use this prefix
+/// as the whole description.
 const DESCRIPTION_PREFIX: &str = "dsctl";
 /// Maximum number of processes recorded for a script. The nearest ancestors suffice to identify it.
 const RECORDED_PROCESSES_MAX: usize = 6;
@@ -55,7 +56,7 @@ impl Process {
     }
 
     /// Returns the process that was recorded as `PID@START_TIME`, if it is still running.
-    fn find_recorded(text: &str) -> Option<Self> {
+    fn find_by_pid_and_start_time(text: &str) -> Option<Self> {
         let (id, started) = text.split_once('@')?;
         Self::read(id.parse().ok()?).filter(|process| started.parse() == Ok(process.started))
     }
@@ -118,7 +119,7 @@ pub(super) enum OtherHolder {
 ///
 /// Returns `None` if the recorded script is an ancestor of this process, has exited or is not
 /// visible from here, or if `dsctl` was started interactively.
-pub(super) fn other_holder(description: &str) -> Option<OtherHolder> {
+pub(super) fn holder_unless_calling_script(description: &str) -> Option<OtherHolder> {
     let words: Vec<_> = description.split(' ').collect();
     match words.as_slice() {
         _ if calling_script().is_empty() => None,
@@ -126,8 +127,10 @@ pub(super) fn other_holder(description: &str) -> Option<OtherHolder> {
             if pid_namespace_id().as_deref() == Some(*namespace) =>
         {
             // A shell and its subshells count as one script. Exited processes are ignored.
-            let script: Vec<_> =
-                recorded.iter().filter_map(|one| Process::find_recorded(one)).collect();
+            let script: Vec<_> = recorded
+                .iter()
+                .filter_map(|one| Process::find_by_pid_and_start_time(one))
+                .collect();
             let is_own =
                 self_and_ancestors().any(|one| script.iter().any(|part| part.id == one.id));
             script.first().filter(|_| !is_own).map(|nearest| OtherHolder::Script(nearest.id))

@@ -41,8 +41,8 @@ impl Execute for Convert {
     }
 }
 
-/// Waits for the outcome of the conversion while keeping the grant's session alive. A signal or a
-/// failure withdraws the request.
+/// Waits for the outcome of the conversion while keeping the grant's session alive. After a
+/// signal or a failure, tries to withdraw the request.
 async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcome> {
     let mut signals = Signals::ending()?;
     let waiter = CommandWaiter::new(ctx);

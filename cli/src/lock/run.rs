@@ -253,8 +253,9 @@ async fn supervise(
     }
 }
 
-/// Returns whether the command was stopped by a signal. Checks for a pending signal first, because
-/// systemd signals dsctl and the command together, and the command's exit may be noticed earlier.
+/// Returns whether the command was told to stop or died of a signal. Checks for a pending signal
+/// first, because systemd signals dsctl and the command together, and the command's exit may be
+/// noticed earlier.
 async fn was_stopped(child: &mut Child, status: ExitStatus, signals: &mut Signals) -> bool {
     if let Ok(signal) = timeout(SIGNAL_LAG, signals.next_ending()).await {
         child.pass_on(signal);

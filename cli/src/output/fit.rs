@@ -7,9 +7,10 @@ use super::view::{Cell, Look, Table};
 /// The number of spaces between columns.
 const GAP: usize = 2;
 
-/// Applies the table's display rules: replaces headings and words, hides optional columns that are
-/// empty, and drops spare columns while the table exceeds `width`. Returns the new table and the
-/// headings of the dropped spare columns. `text` formats a cell.
+/// Applies the table's display rules: replaces headings and cell text, hides optional columns whose
+/// cells are all empty or zero, and drops low-priority (`Spare`) columns while the table exceeds
+/// `width`. Returns the new table and the headings of the columns dropped for width. `text` formats
+/// a cell.
 pub(super) fn apply_display_rules(
     table: &Table,
     width: usize,

@@ -63,7 +63,8 @@ fn push_lines(text: &mut String, lines: &str) {
 }
 
 /// Renders a table for the given width. Cells are never truncated, because the user may need to
-/// copy them. If the table is too wide, each row is printed as a block of fields instead.
+/// copy them. If the table is too wide even without its low-priority columns, each row is printed
+/// as a block of fields instead.
 fn draw_within_width(table: &Table, color: bool, width: usize) -> String {
     let (narrow, left_out) = fit::apply_display_rules(table, width, human_cell);
     if narrow.rows.is_empty() || fit::table_width(&narrow, human_cell) <= width {

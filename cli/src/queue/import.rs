@@ -156,8 +156,7 @@ impl Rest<'_> {
                 warn_after_ms: Some(head.warn_after_ms),
                 ..SettingsChange::default()
             };
-            // Skip the setting on nodes that do not support it, since they produce no warnings
-            // anyway.
+            // Skip `warn_after_ms` on nodes of earlier versions, which do not support the setting.
             if_supported(self.send(Command::Adjust(Box::new(change))).await)?;
         }
         Ok(())

@@ -20,8 +20,8 @@ const DEV_PORTS: [u16; 3] = [9001, 7001, 8001];
 pub(crate) struct Installed(EnvFile);
 
 impl Installed {
-    /// Reads the installed node file. Returns `None` if there is no such file, or if a development
-    /// cluster is running on this machine.
+    /// Reads the installed node file. Returns `None` if the file is missing, unreadable or empty,
+    /// or if a development cluster is listening on [`DEV_PORTS`].
     pub(crate) fn find() -> Option<Self> {
         let file = node_file::read(NODE_FILE).file;
         let listens = |port: &u16| {
@@ -34,7 +34,8 @@ impl Installed {
         (!file.lines.is_empty() && !DEV_PORTS.iter().all(listens)).then_some(Self(file))
     }
 
-    /// Returns the value that a setting has when the node runs under the systemd unit.
+    /// Returns the value of a setting in the node file. As in the systemd unit,
+    /// `CLUSTER_SECRET_PREVIOUS_FILE` has a default, which is returned if that file exists.
     pub(crate) fn setting(&self, key: &str) -> Option<String> {
         let line =
             self.0.lines.iter().rfind(|line| line.key == key && !line.value.trim().is_empty());
@@ -66,7 +67,7 @@ impl Installed {
 
     /// Returns credentials derived from the installed secret, if the user can read it and one of
     /// `endpoints` belongs to this cluster. Other endpoints may belong to a cluster without TLS.
-    pub(super) fn access_to(&self, endpoints: &[String]) -> Option<Access> {
+    pub(super) fn credentials_for_endpoints(&self, endpoints: &[String]) -> Option<Access> {
         // If DSCTL_TOKEN is set but empty, a script must not fall back to admin rights.
         if std::env::var_os("DSCTL_TOKEN").is_some() {
             return None;

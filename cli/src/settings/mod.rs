@@ -316,7 +316,8 @@ fn find_access(
     let context = name.or(contexts.current).and_then(|name| contexts.contexts.get(&name).cloned());
     match context.and_then(|context| context.access) {
         Some(access) => Ok(Some(access)),
-        None => Ok(Access::of_node(vars)?.or_else(|| Installed::find()?.access_to(endpoints))),
+        None => Ok(Access::of_node(vars)?
+            .or_else(|| Installed::find()?.credentials_for_endpoints(endpoints))),
     }
 }
 

@@ -125,7 +125,7 @@ pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refu
     stored_name::restore_name_and_data_dir(&mut resolved);
     stored_name::record_default_data_dir(&resolved);
     anchor_data_dir(&mut resolved);
-    stored_name::refuse_empty_start(&resolved)?;
+    stored_name::check_no_data_in_previous_dir(&resolved)?;
     if resolved.needs_name() {
         let dir = &resolved.config.data_dir;
         if kept_name(dir)?.is_none() {

@@ -27,7 +27,8 @@ pub(super) fn budget(configured: Option<u64>) -> u64 {
     budget
 }
 
-/// Returns the lowest memory limit that applies to this process, and the file it was read from.
+/// Returns the lowest memory limit in this process's cgroup files and `/proc/meminfo`, and the file
+/// it was read from.
 fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, String)> {
     let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     // In a container with lxcfs, only /proc/meminfo shows the limit.

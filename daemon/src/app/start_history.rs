@@ -12,23 +12,24 @@ use crate::telemetry::wall_ms;
 /// Maximum number of start times to keep.
 const STARTS_MAX: usize = 1_000;
 
-fn starts_file(config: &NodeConfig) -> PathBuf {
+fn start_history_path(config: &NodeConfig) -> PathBuf {
     Path::new(&config.data_dir).join("starts")
 }
 
-/// Records the current time as a start, and returns all recorded start times.
+/// Records that the node has started now. Returns the latest start times since the last clean
+/// shutdown, in milliseconds since the Unix epoch.
 pub(super) fn record(config: &NodeConfig) -> Vec<u64> {
-    let earlier = fs::read_to_string(starts_file(config)).unwrap_or_default();
+    let earlier = fs::read_to_string(start_history_path(config)).unwrap_or_default();
     let mut starts: Vec<u64> = earlier.lines().flat_map(str::parse).chain([wall_ms()]).collect();
     starts.drain(..starts.len().saturating_sub(STARTS_MAX));
     let lines: Vec<_> = starts.iter().map(u64::to_string).collect();
-    drop(fs::write(starts_file(config), lines.join("\n")));
+    drop(fs::write(start_history_path(config), lines.join("\n")));
     starts
 }
 
 /// Deletes the recorded starts at a clean shutdown. Uses a separate thread because the disk may
 /// hang.
 pub(super) fn clear(config: &NodeConfig) {
-    let file = starts_file(config);
+    let file = start_history_path(config);
     std::thread::spawn(|| fs::remove_file(file));
 }

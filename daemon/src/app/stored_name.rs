@@ -18,9 +18,10 @@ fn stored_member_name(dir: &Path) -> Option<String> {
     owners.filter(|owner| owner.cluster.is_some()).map(|owner| owner.node).next()
 }
 
-/// Returns the path of the file that records the default DATA_DIR, whose name contains the host
-/// name. Returns `None` unless the node has all roles and uses the default name and directory.
-fn pointer_file(resolved: &Resolved) -> Option<PathBuf> {
+/// Returns the path of the file that records the default DATA_DIR, so that the directory is found
+/// after the host is renamed. Returns `None` unless the node has all roles and uses the default
+/// name and directory.
+fn data_dir_record_path(resolved: &Resolved) -> Option<PathBuf> {
     let config = &resolved.config;
     (config.has_all_roles && resolved.is_default(Key::NodeId) && resolved.is_default(Key::DataDir))
         .then(|| Path::new(&config.data_dir).with_file_name(format!(".default-{}", config.port)))
@@ -33,12 +34,12 @@ fn address_file(config: &NodeConfig) -> PathBuf {
 /// Records the address of a node that has started. If this fails, `NODE_ID` must be set explicitly
 /// after the host is renamed.
 pub(super) fn record_address(config: &NodeConfig) {
-    if config.has_all_roles && !has_same_address(config) {
+    if config.has_all_roles && !matches_recorded_address(config) {
         drop(fs::write(address_file(config), &config.advertise));
     }
 }
 
-fn has_same_address(config: &NodeConfig) -> bool {
+fn matches_recorded_address(config: &NodeConfig) -> bool {
     fs::read_to_string(address_file(config)).is_ok_and(|last| last == config.advertise)
 }
 
@@ -46,7 +47,7 @@ fn has_same_address(config: &NodeConfig) -> bool {
 /// name is not restored if the address has changed, because the machine may then be a clone, which
 /// must not act as the original.
 pub(super) fn restore_name_and_data_dir(resolved: &mut Resolved) {
-    let recorded = pointer_file(resolved).and_then(|file| fs::read_to_string(file).ok());
+    let recorded = data_dir_record_path(resolved).and_then(|file| fs::read_to_string(file).ok());
     let has_member = |dir: &String| stored_member_name(Path::new(dir)).is_some();
     if let Some(dir) =
         recorded.filter(|dir| has_member(dir) && !has_member(&resolved.config.data_dir))
@@ -55,9 +56,10 @@ pub(super) fn restore_name_and_data_dir(resolved: &mut Resolved) {
     }
     if resolved.config.has_all_roles
         && resolved.is_default(Key::NodeId)
-        // A clone would have the same explicit address, so only a default address can reveal one.
+        // A cloned machine inherits an explicit NODE_ADVERTISE, so comparing addresses detects a
+        // clone only if that setting has its default.
         && resolved.is_default(Key::NodeAdvertise)
-        && has_same_address(&resolved.config)
+        && matches_recorded_address(&resolved.config)
         && let Some(name) = stored_member_name(Path::new(&resolved.config.data_dir))
     {
         // Ignore errors: a mismatched name is reported when the data directory is opened.
@@ -69,7 +71,7 @@ pub(super) fn restore_name_and_data_dir(resolved: &mut Resolved) {
 /// unwritable directory is reported when it is opened.
 pub(super) fn record_default_data_dir(resolved: &Resolved) {
     let dir = &resolved.config.data_dir;
-    if let Some(file) = pointer_file(resolved)
+    if let Some(file) = data_dir_record_path(resolved)
         && fs::read_to_string(&file).ok().as_ref() != Some(dir)
     {
         drop(file.parent().map(fs::create_dir_all));
@@ -78,7 +80,7 @@ pub(super) fn record_default_data_dir(resolved: &Resolved) {
 }
 
 /// Refuses to create a default DATA_DIR while the data of the node's last start exists elsewhere.
-pub(super) fn refuse_empty_start(resolved: &Resolved) -> Result<(), Refused> {
+pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), Refused> {
     let (config, now) = (&resolved.config, &resolved.config.data_dir);
     if !config.has_all_roles || !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
         return Ok(());

@@ -13,12 +13,12 @@ use crate::task::set_thread_span;
 /// Raft log.
 const WORKERS_MAX: usize = 4;
 
-/// Configures a runtime. On up to two cores, a single thread serves everything, because passing
-/// requests between threads costs more than it gains. Otherwise half of the cores are left for the
-/// log writer and the kernel's network stack.
+/// Configures a runtime. On up to two cores, the runtime has a single thread, because passing
+/// requests between threads costs more than it gains. Otherwise at least half of the cores are left
+/// for the log writer and the kernel's network stack.
 ///
-/// A slow step of a state machine then delays heartbeats, so the work in a single log entry is
-/// limited.
+/// On a single thread, a slow step of a state machine delays heartbeats, so the work in one log
+/// entry is limited.
 pub(super) fn runtime_builder() -> Builder {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut builder = if cores <= 2 {

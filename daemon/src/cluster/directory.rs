@@ -114,8 +114,9 @@ impl Nodes {
         all
     }
 
-    /// Like [`Self::list`], but with the addresses to use for requests by node name. A node started
-    /// from a copied configuration file must not receive requests meant for the voter of that name.
+    /// Like [`Self::list`], but if a running voter and another process have the same name, returns
+    /// the voter's address. A node started from a copied configuration file must not receive
+    /// requests meant for that voter.
     pub fn list_preferring_voters(&self) -> Vec<DirectoryEntry> {
         let meant = |one: DirectoryEntry| DirectoryEntry {
             address: self.clusters(|all, now| all.resolve_address(now, &one)),

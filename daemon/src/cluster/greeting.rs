@@ -131,7 +131,8 @@ impl Greeter {
         self.reuse_or_dial(address, open).await.ok()
     }
 
-    /// Returns whether the last round of greetings tried `address`.
+    /// Returns whether `address` is still being greeted and at least one greeting to it has
+    /// finished, successfully or not.
     pub fn has_tried(&self, address: &str) -> bool {
         self.inner.slots.lock().contains_key(address)
     }

@@ -1,4 +1,4 @@
-//! Manages the tokens that a cluster stores. `dsctl` contacts every node directly. Nodes also
+//! Manages the tokens that a cluster stores. `dsctl` sends each change to every node. Nodes also
 //! propagate changes to each other, but a node may fail before it has done so, and nodes of
 //! different roles may not know each other.
 
@@ -28,7 +28,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Answers {
     /// The stored token lists of all responding nodes, merged.
     pub(crate) list: ClusterTokens,
-    /// The tokens that at least one node accepts, including tokens from a `TOKENS_FILE`.
+    /// The unrevoked tokens of all responding nodes, including expired tokens and tokens from a
+    /// `TOKENS_FILE`.
     accepted: ClusterTokens,
     /// The addresses of all nodes.
     addresses: Vec<String>,
@@ -36,8 +37,8 @@ pub(crate) struct Answers {
     count: usize,
     /// The name and error of each node for which the request failed.
     failures: Vec<(String, Failure)>,
-    /// Endpoints that do not respond and that no running node knows. A change may never propagate
-    /// to them.
+    /// User-specified endpoints that do not respond and that no running node knows. A change may
+    /// never propagate to them.
     unreachable_endpoints: Vec<String>,
 }
 
@@ -47,13 +48,13 @@ impl Answers {
     }
 
     /// Formats the number of successful responses as "N of M nodes".
-    fn format_node_count(&self) -> String {
+    fn format_success_count(&self) -> String {
         format!("{} of {} nodes", self.count, self.count + self.failures.len())
     }
 
-    /// Returns whether a majority of the nodes responded. Any working cluster then includes at
-    /// least one of those nodes.
-    fn is_majority(&self) -> bool {
+    /// Returns whether the request succeeded on a majority of the nodes, counting all roles
+    /// together.
+    fn succeeded_on_majority(&self) -> bool {
         self.count > self.failures.len()
     }
 
@@ -69,11 +70,11 @@ impl Answers {
         let (why, fix) = if !self.outdated_nodes().is_empty() {
             let why = format!("{} run an earlier version", self.outdated_nodes().join(", "));
             (why, format!("run `dsctl token revoke {name} --file FILE` with their TOKENS_FILE"))
-        } else if !self.is_majority() {
+        } else if !self.succeeded_on_majority() {
             let first = self.failures.first().map(|(_, it)| it.fault.message.as_str());
             let why = format!(
                 "only {} have stored the revocation ({})",
-                self.format_node_count(),
+                self.format_success_count(),
                 first.unwrap_or("-")
             );
             (
@@ -120,11 +121,11 @@ async fn ask_node(
 /// # Errors
 /// Fails if the request succeeded on no node. The code is `Conflict` if the nodes have no cluster
 /// secret, and `Incompatible` if they run an earlier version.
-pub(crate) async fn broadcast(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
-    broadcast_text(if more.is_empty() { String::new() } else { more.print() }, ctx).await
+pub(crate) async fn merge_on_all_nodes(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
+    merge_text_on_all_nodes(if more.is_empty() { String::new() } else { more.print() }, ctx).await
 }
 
-async fn broadcast_text(list: String, ctx: &Ctx) -> Result<Answers> {
+async fn merge_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answers> {
     ctx.renew_time();
     let (nodes, mut all) = (processes(ctx).await?, Answers::default());
     let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
@@ -156,10 +157,10 @@ async fn broadcast_text(list: String, ctx: &Ctx) -> Result<Answers> {
     Err(first.unwrap_or_else(|| Failure::new(Code::Unavailable, "no nodes were found")))
 }
 
-/// Returns the tokens that at least one node accepts, sorted by name, and the stored list, which
+/// Returns the unrevoked tokens of the responding nodes, sorted by name, and the stored list, which
 /// records who created each token and when.
 pub(super) async fn list(ctx: &Ctx) -> Result<(TokenList, ClusterTokens)> {
-    let all = broadcast(&ClusterTokens::default(), ctx).await?;
+    let all = merge_on_all_nodes(&ClusterTokens::default(), ctx).await?;
     if !all.failures.is_empty() {
         ctx.out.note(&format!("could not get the token list from {}", all.failed_node_names()));
     }
@@ -172,7 +173,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<(TokenList, ClusterTokens)> {
 pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let name = entry.name.clone();
     check_name(&name).map_err(Failure::usage)?;
-    let before = broadcast(&ClusterTokens::default(), ctx).await?;
+    let before = merge_on_all_nodes(&ClusterTokens::default(), ctx).await?;
     if let Some(node) = before.outdated_nodes().first() {
         let text = format!("{node} runs an earlier version, and would not accept the token");
         return Err(
@@ -180,10 +181,10 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
         );
     }
     // Require a majority. Otherwise the remaining nodes could neither list nor revoke the token.
-    if !before.is_majority() {
+    if !before.succeeded_on_majority() {
         return Err(Failure::new(
             Code::Unavailable,
-            format!("cannot create the token: only {} answer", before.format_node_count()),
+            format!("cannot create the token: only {} answer", before.format_success_count()),
         )
         .hint(format!("nothing was done; start {}", before.failed_node_names())));
     }
@@ -198,7 +199,8 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let creation =
         (entry.revocation(), Creation { at_s: crate::output::human::since_1970().as_secs(), by });
     let settings = client_setup_hint(&entry, &before.addresses, ctx);
-    let all = broadcast(&ClusterTokens::of([entry], []).with_creations([creation]), ctx).await?;
+    let all =
+        merge_on_all_nodes(&ClusterTokens::of([entry], []).with_creations([creation]), ctx).await?;
     let late = if all.failures.is_empty() {
         String::new()
     } else {
@@ -210,7 +212,7 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
             all.unreachable_endpoints.join(", ")
         ));
     }
-    Ok(format!("{} accept the token{late}; {settings}", all.format_node_count()))
+    Ok(format!("{} accept the token{late}; {settings}", all.format_success_count()))
 }
 
 /// Returns instructions for configuring a client to use a new token.
@@ -241,7 +243,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
     let again = format!("run `dsctl token revoke {name}`");
     let unconfirmed =
         |why: &str| Failure::new(Code::Timeout, format!("{name} may still be accepted: {why}"));
-    match broadcast_text(ClusterTokens::revocation_text(&[token]), ctx).await {
+    match merge_text_on_all_nodes(ClusterTokens::revocation_text(&[token]), ctx).await {
         // Do not revoke a different token with the same name: it may be the replacement, or the
         // file may belong to another cluster.
         Ok(all) if all.accepted.entries().any(|one| one.name == *name) => {
@@ -258,7 +260,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
         {
             return Err(unconfirmed(&format!(
                 "only {} have stored the revocation",
-                all.format_node_count()
+                all.format_success_count()
             ))
             .hint(format!("start or repair {}, and {again}", all.failed_node_names())));
         }
@@ -284,7 +286,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
 
 /// Warns about tokens that were created, directly or indirectly, with the revoked token, because
 /// its holder may still have them.
-fn warn_about_descendant_tokens(name: &str, revoked: &[&Entry], list: &ClusterTokens, ctx: &Ctx) {
+fn warn_about_tokens_created_by(name: &str, revoked: &[&Entry], list: &ClusterTokens, ctx: &Ctx) {
     let mut family = vec![name];
     while let Some(child) = list.entries().find(|entry| {
         let creator = list.creation(entry).and_then(|it| it.by.as_deref());
@@ -310,19 +312,21 @@ fn warn_about_descendant_tokens(name: &str, revoked: &[&Entry], list: &ClusterTo
 
 /// Revokes every token called `name`, including tokens from a node's `TOKENS_FILE`.
 pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
-    let before = broadcast(&ClusterTokens::default(), ctx).await?;
+    let before = merge_on_all_nodes(&ClusterTokens::default(), ctx).await?;
     let tokens: Vec<&Entry> = before.accepted.entries().filter(|one| one.name == name).collect();
     let Some(first) = tokens.first() else {
         // Revocations do not record the token's name, so the user may be retrying a revocation that
         // has not reached all nodes yet.
-        let text =
-            format!("{} were asked, and none accepts a token {name:?}", before.format_node_count());
+        let text = format!(
+            "{} were asked, and none accepts a token {name:?}",
+            before.format_success_count()
+        );
         before.check_revocation_propagates(name).inspect_err(|_| ctx.out.note(&text))?;
         return Err(Failure::new(Code::NotFound, text)
             .hint("run `dsctl token list` to see the existing tokens"));
     };
-    let sent = broadcast_text(ClusterTokens::revocation_text(&tokens), ctx).await;
-    warn_about_descendant_tokens(name, &tokens, &before.list, ctx);
+    let sent = merge_text_on_all_nodes(ClusterTokens::revocation_text(&tokens), ctx).await;
+    warn_about_tokens_created_by(name, &tokens, &before.list, ctx);
     if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
         ctx.out.note(&format!(
             "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it until it is \
@@ -331,7 +335,7 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     }
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
     if tokens.iter().any(|one| Some(one.hash) == own) {
-        // This command revoked its own token, so the nodes close the connections before they can
+        // This command revoked its own token, so the nodes may close the connections before they
         // reply. A denied ping confirms the revocation.
         let check = Ctx::again(ctx).admin(AdminRequest::Ping, None).await;
         if check.is_err_and(|failure| failure.fault.code == Code::Denied) {

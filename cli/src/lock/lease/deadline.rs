@@ -24,7 +24,7 @@ pub(crate) fn grace(lease: Lease, asked: Option<Duration>) -> Duration {
     asked.unwrap_or(GRACE).min(lease.ttl / 3)
 }
 
-/// Returns when the next renewal is due. The last third of the lease is reserved for stopping the
+/// Returns when the next renewal is due. Up to a third of the lease is reserved for stopping the
 /// command, so renewing only after the usual first third would leave too little time for a failover
 /// on slow disks.
 pub(crate) fn renew_at(lease: Lease) -> Duration {

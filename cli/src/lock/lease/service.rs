@@ -15,7 +15,8 @@ use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
 
-/// Minimum time that polls must keep failing before dsctl gives up waiting for a lock.
+/// Minimum time that polls must keep failing before dsctl gives up waiting for a lock, unless the
+/// command's deadline comes first.
 const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time reserved before the command's deadline for the reply to the last poll.
 const LAST_POLL_MARGIN: Duration = Duration::from_millis(200);

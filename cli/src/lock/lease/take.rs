@@ -80,9 +80,9 @@ pub(crate) async fn take(
     first
 }
 
-/// Returns the longest remaining lock delay of the requested locks, or `None` if one is held or
-/// none is delayed. The caller retries after the delay. Otherwise every client would skip its
-/// command, although nobody holds the locks.
+/// Returns the longest remaining lock delay of the requested locks, or `None` if one is held, none
+/// is delayed, or a lookup fails. The caller retries after the delay. Otherwise every client would
+/// skip its command, although nobody holds the locks.
 async fn remaining_lock_delay(ctx: &Ctx, ask: &AcquireRequest) -> Option<Duration> {
     let mut longest = None;
     for want in &ask.wants {
@@ -185,7 +185,9 @@ async fn acquire(
     }
     if let (Policy::WoundWait, Err(waiting)) = (ask.policy, &pending.grants) {
         // Limit the time for the report, because the queued request is not renewed during it.
-        drop(tokio::time::timeout(ask.waiting / 4, report_preempted(ctx, ask, waiting)).await);
+        drop(
+            tokio::time::timeout(ask.waiting / 4, print_preempted_holders(ctx, ask, waiting)).await,
+        );
     }
     let text = pending.grants.err().map(|waiting| waiting_text(&what, &waiting));
     waiting.replace(text.clone());
@@ -220,7 +222,7 @@ async fn acquire(
 }
 
 /// Prints which holders lose their locks to this wound-wait request.
-async fn report_preempted(ctx: &Ctx, ask: &AcquireRequest, waiting: &Waiting) {
+async fn print_preempted_holders(ctx: &Ctx, ask: &AcquireRequest, waiting: &Waiting) {
     for holder in &waiting.blockers {
         for want in &ask.wants {
             let (lock, token) = (want.lock.clone(), holder.token);

@@ -27,8 +27,8 @@ pub(super) struct Copied {
     /// The jobs that were left out, because a peek shows only the start of their payloads.
     pub(super) cut: Vec<JobId>,
     pub(super) has_changed: bool,
-    /// Whether every job that stayed in the queue throughout the export was written exactly once,
-    /// even if the queue changed.
+    /// Whether the jobs were exported from a list of their keys. If so, changes to the queue during
+    /// the export cannot cause a listed job that still qualifies to be skipped or written twice.
     pub(super) is_complete: bool,
 }
 
@@ -158,7 +158,8 @@ impl<'a> Source<'a> {
     /// Exports the jobs by scanning each state in turn. This is the fallback for nodes before
     /// format 4.
     async fn scan_all(&mut self, with_dead: bool) -> Result<()> {
-        // With this order, the jobs that hold their group's slots get them back on import.
+        // Export leased jobs first, so that they are again the first of their group after an
+        // import.
         let states = [State::Leased, State::Ready, State::Delayed];
         for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
             self.scan(state).await?;

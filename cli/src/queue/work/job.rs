@@ -61,7 +61,7 @@ pub(super) enum Ended {
     GivenBack,
     /// No node confirmed that the job is settled.
     Unsettled,
-    /// The worker cannot run any job, and has returned this job to the queue.
+    /// The worker cannot run any job, and has tried to return this job to the queue.
     WorkerFailed(Failure),
 }
 

@@ -56,12 +56,12 @@ pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
             let (table, notes) = cluster::NodeProcess::table(&found.processes);
             ViewContent { table, notes }
         }
-        None => tab_by_role(sample, tab),
+        None => tab_with_row_per_role(sample, tab),
     }
 }
 
 /// Returns the content of one tab, with a separate row for each role of a node, as scripts expect.
-fn tab_by_role(sample: &Sample, tab: Tab) -> ViewContent {
+fn tab_with_row_per_role(sample: &Sample, tab: Tab) -> ViewContent {
     match tab {
         Tab::Cluster => {
             let columns = "NODE,ROLE:role,STATE,LEADER,TERM:term,LAG:lag,CONNS:connections,\
@@ -133,7 +133,7 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
             notes.iter().fold(view.note("").table(table), View::note)
         })
     };
-    with_tabs(tab_by_role).at_terminal(with_tabs(tab).sections)
+    with_tabs(tab_with_row_per_role).at_terminal(with_tabs(tab).sections)
 }
 
 fn nodes(sample: &Sample) -> &[NodeReply<NodeInfo>] {

@@ -145,6 +145,6 @@ pub(super) async fn on_redis(
         watched.problems()
     });
     let store = RedisStore::new(cluster, problems, link, store, Role::Cache)
-        .with_mismatch_flag(mismatch, on_redis::initial_agreement(config));
+        .with_mismatch_flag(mismatch, on_redis::initial_peer_store_agreement(config));
     Ok((common, Started::on_redis(RunningRole::Cache(role), store)))
 }

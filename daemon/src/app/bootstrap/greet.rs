@@ -25,8 +25,9 @@ pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken)
             tokio::time::sleep(IN_DOUBT).await;
             link.needs_comparing(compared).await;
         };
-        // Greet early when the disk space changes. The leader keeps accepting data until it learns
-        // that a disk is full, and can fill a disk within one greeting interval.
+        // Send greetings early when the disk becomes nearly full or has space again. The leader
+        // keeps accepting data until it learns that a disk is full, and can fill a disk within one
+        // greeting interval.
         let space_changed = async {
             let Some(raft) = service.parts().storage.raft() else {
                 return std::future::pending().await;

@@ -92,20 +92,23 @@ pub(super) async fn queues(
     .map_err(CannotStart::config)?;
     let watched = queues.clone();
     let problems: Problems = Box::new(move || watched.problems());
-    // A node with all roles and `JOIN` can be switched to Redis by editing its file alone, so
-    // assume a store mismatch until its first round of greetings.
+    // An operator can switch a single node with all roles and `JOIN` to Redis while its peers still
+    // use Raft. Assume such a mismatch until the first round of greetings.
     queues
         .store_mismatch
         .store(config.has_all_roles && config.joins(), std::sync::atomic::Ordering::Relaxed);
     let store = RedisStore::new(queues.cluster(), problems, link, store, Role::Queue)
-        .with_mismatch_flag(Arc::clone(&queues.store_mismatch), initial_agreement(config));
+        .with_mismatch_flag(
+            Arc::clone(&queues.store_mismatch),
+            initial_peer_store_agreement(config),
+        );
     let role = RunningRole::Queue(QueueRole::Redis(queues));
     Ok((common, Started::on_redis(role, store)))
 }
 
 /// Returns what the node assumes about its peers' store at startup. A node with all roles that was
 /// a Raft member and restarts on Redis waits for a peer that has also switched to Redis.
-pub(super) fn initial_agreement(config: &NodeConfig) -> Agreement {
+pub(super) fn initial_peer_store_agreement(config: &NodeConfig) -> Agreement {
     let has_raft_data = || {
         Owner::of(&RealFs, Path::new(&config.data_dir)).is_ok_and(|owner| owner.cluster.is_some())
     };

@@ -76,7 +76,7 @@ impl RunningNode {
     /// Starts a node. It answers immediately, and serves requests once the cluster has a leader.
     ///
     /// # Errors
-    /// Fails if the port is in use or the data directory cannot be used. The error includes a fix.
+    /// Fails if, for example, the port is in use or the data directory cannot be used.
     pub fn start(
         config: NodeConfig,
         settings: Vec<Setting>,
@@ -150,7 +150,7 @@ impl RunningNode {
         &self.config
     }
 
-    /// Returns the service of the node's first role.
+    /// Returns the service of the node's role, or of the lock role if the node runs all roles.
     pub fn service(&self) -> &NodeService {
         &self.first.service
     }
@@ -161,12 +161,13 @@ impl RunningNode {
         self.roles().filter_map(|role| Some(role.raft()?.engine().clone())).collect()
     }
 
-    /// Returns a receiver for the current leader of the node's first role.
+    /// Returns a receiver for the current leader of the node's role, or of the lock role if the
+    /// node runs all roles.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.first.leadership.clone()
     }
 
-    /// Waits until any role fails, and returns the reason.
+    /// Waits until the Raft engine of any role fails, and returns the reason.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -338,7 +339,8 @@ impl StartedRole {
     /// and transferring leadership.
     async fn prepare_shutdown(&self) {
         self.service.parts().telemetry.readiness.set_stopping();
-        // Log the cluster time first, because the other nodes may be stopping too.
+        // Record the shutdown time in the Raft log first, while there is still a majority: the
+        // other nodes may be stopping too.
         self.service.note_time().await;
         // If leaving times out, the other nodes detect the departure on their own.
         match &self.service.parts().role {

@@ -53,7 +53,8 @@ pub(super) fn check_origin(
     )
 }
 
-/// Returns whether the request passes the origin check and has access to all names.
+/// Returns whether the request passes the origin check, and its caller is authenticated and not
+/// limited to name prefixes.
 pub(super) fn is_trusted(state: &HttpState, headers: &HeaderMap) -> bool {
     let access = state.authenticator.admit(token(headers).as_deref());
     access.is_ok_and(|access| access.caller().admission.sees_all())

@@ -27,7 +27,7 @@ pub(super) struct JsonBody {
     parts: VecDeque<Part>,
     /// Serialized JSON that follows `parts`.
     tail: Vec<u8>,
-    /// The serialized length of `parts`, in bytes.
+    /// The serialized length of the unsent data in `parts`, in bytes.
     length: usize,
 }
 

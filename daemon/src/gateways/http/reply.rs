@@ -130,7 +130,7 @@ impl Reply {
     /// Ties the reply to its caller: the body holds the memory that the request reserved, and a
     /// large body or event stream is cut off when the caller's token becomes invalid.
     #[must_use]
-    pub(super) fn bind_to_caller(mut self, node: &Node) -> Self {
+    pub(super) fn attach_memory_and_token_guards(mut self, node: &Node) -> Self {
         self.content = match self.content {
             Content::Events(all) => {
                 Content::Events(all.take_until(node.token_invalidated()).boxed())

@@ -129,7 +129,7 @@ async fn answer(
     }
     let reply =
         admitted.run_while_authorized(state.used_keys.guard(usage, handler(context))).await??;
-    let reply = reply.bind_to_caller(&admitted.node);
+    let reply = reply.attach_memory_and_token_guards(&admitted.node);
     let stays = endpoint.route.method != Method::Get && reply.rollback.is_none();
     reply.respond(field.as_deref(), *id).map_err(|mut problem| {
         if stays {

@@ -76,8 +76,8 @@ dispatch! {
 pub(super) struct Node {
     pub(super) access: Arc<dyn NodeAccess>,
     pub(super) authenticator: Arc<dyn Authenticator>,
-    /// The memory reservation for replies to this caller, or `None` if the gateway accounts for the
-    /// replies itself.
+    /// The memory reservation for replies to this caller. `None` for the Redis gateway, which
+    /// accounts for its replies itself, and for the web page's background sampler.
     pub(super) reply_memory: Option<Arc<Share>>,
     /// Cancelled when the node stops.
     pub(super) stop: CancellationToken,

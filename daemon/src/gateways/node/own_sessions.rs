@@ -86,8 +86,8 @@ async fn send_without_preempting_others(
         LockRequest::Do(Request { key: *key, first_outstanding: *first_outstanding, command })
     };
     match limited.send(with(Policy::WoundWait, true)).await {
-        // That restriction requires format 4. Until the upgrade is finished, use deadlock
-        // detection, which wounds no session.
+        // `spares_others` requires format 4. Until the upgrade is finished, use deadlock detection,
+        // which preempts no session.
         Err(fault) if fault.code == Code::Incompatible => {
             limited.send(with(Policy::Detect, false)).await
         }

@@ -35,7 +35,8 @@ const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 const BATCH_BYTES: usize = 1024 * 1024;
 /// Approximate memory overhead of each command argument, held until the command is answered.
 const ARGUMENT_OVERHEAD_BYTES: usize = 640;
-/// Commands that need at most this much memory reserve none, because a batch holds few commands.
+/// Commands that need at most this many bytes skip the memory reservation. The total stays small
+/// because the size of a batch is limited.
 const UNTRACKED_BYTES_MAX: usize = 8 * 1024;
 
 /// Cancelled when the node stops.

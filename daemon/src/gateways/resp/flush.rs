@@ -76,14 +76,15 @@ impl Store<'_> {
         };
         match result {
             Err(Failure::Refused(_)) => {
-                Box::pin(to_the_end.invalidate_in_steps(prefixes, outside)).await
+                Box::pin(to_the_end.invalidate_each_prefix(prefixes, outside)).await
             }
             done => done.map(drop),
         }
     }
 
-    /// Sends the flush from a background task. Waiting for the store here would delay the commands
-    /// after the flush, which would then mistake newer values for old ones.
+    /// Sends the flush of a disconnected client from a background task. Waiting for the store would
+    /// delay the client's remaining commands, which could then remove values that were written
+    /// since.
     async fn flush_in_background(self, request: CacheRequest) -> Result<CacheReply, Failure> {
         let node = self.node.clone();
         let asking = crate::task::spawn(async move {
@@ -98,7 +99,7 @@ impl Store<'_> {
 
     /// Deletes the keys with one request per prefix. This is the fallback until an upgrade enables
     /// the single flush request.
-    async fn invalidate_in_steps(
+    async fn invalidate_each_prefix(
         self,
         prefixes: Vec<String>,
         outside: Option<&str>,

@@ -111,8 +111,9 @@ impl Session {
         is_allowed.then(|| node.access.hit(name))?
     }
 
-    /// Parses a command of `length` bytes into a request. Inside a transaction, queues the command
-    /// and returns the `QUEUED` reply. `cut` is the length of a discarded oversized argument.
+    /// Parses a command of `length` bytes into a request. Inside a transaction, most commands are
+    /// queued instead, and the request holds only the reply. `cut` is the length of a discarded
+    /// oversized argument.
     pub(super) fn read(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
         let request = self.parse(words, length, cut);
         if let (Request::Answer(reply), Some(name)) = (&request, words.first()) {

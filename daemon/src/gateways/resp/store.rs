@@ -30,13 +30,13 @@ const LATE: Duration = Duration::from_millis(100);
 const GLANCE: Duration = Duration::from_millis(500);
 /// A batch with more steps than this yields to other tasks while it checks for local hits.
 const LONG_BATCH: usize = 1_024;
-/// A reply of at most this many bytes is covered by its command's memory and reserves none.
+/// Replies of at most this many bytes skip the memory reservation.
 const UNTRACKED_BYTES_MAX: usize = 128;
 
 /// Whether a client is waiting for the results of an operation.
 #[derive(Clone, Copy)]
 pub(super) enum Caller<'a> {
-    /// The client is waiting until this token is cancelled.
+    /// The client waits for the results until the cancellation token fires.
     Waits(&'a CancellationToken),
     /// No client is waiting. Deletes and unconditional writes are passed to the cache, which
     /// finishes them. Other steps fail.
@@ -182,7 +182,7 @@ impl Store<'_> {
     async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
         let changed = if let Some(moment) = plan.moment {
-            Some(Box::pin(self.change_with_expiry_time(key, edit, moment)).await)
+            Some(Box::pin(self.apply_edit_expiring_at(key, edit, moment)).await)
         } else if plan::is_full_overwrite(&edit) && !self.caller.is_gone() {
             let took_effect =
                 |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
@@ -194,7 +194,7 @@ impl Store<'_> {
     }
 
     /// Applies `edit` so that the key expires at `moment`, in milliseconds since the Unix epoch.
-    async fn change_with_expiry_time(
+    async fn apply_edit_expiring_at(
         self,
         key: &Key,
         edit: Edit,
@@ -235,7 +235,7 @@ impl Store<'_> {
         watched: Condition,
     ) -> Result<Option<Vec<Reply>>, Failure> {
         let memory = self.reply_memory.account().share();
-        let replies = self.plan_and_change(key, steps, watched, &memory).await;
+        let replies = self.apply_steps_with_retries(key, steps, watched, &memory).await;
         if let Some(edit) = plan::stale_value_cleanup(steps, replies.as_ref().err())
             && (watched == Condition::Always || matches!(replies, Ok(Some(_))))
         {
@@ -283,7 +283,7 @@ impl Store<'_> {
 
     /// Reads a key, plans the steps, and reserves the plan's memory in `memory`. If it must wait
     /// for memory, it drops the value and reads the key again afterwards.
-    async fn read_and_plan(
+    async fn read_key_and_plan_steps(
         self,
         key: &Key,
         steps: &[Step],
@@ -311,7 +311,7 @@ impl Store<'_> {
         }
     }
 
-    async fn plan_and_change(
+    async fn apply_steps_with_retries(
         self,
         key: &Key,
         steps: &[Step],
@@ -335,7 +335,8 @@ impl Store<'_> {
                 tokio::time::sleep(Duration::from_micros(rand::random_range(0..attempt * 500)))
                     .await;
             }
-            let Some(plan) = self.read_and_plan(key, steps, watched, memory).await? else {
+            let Some(plan) = self.read_key_and_plan_steps(key, steps, watched, memory).await?
+            else {
                 return Ok(None);
             };
             if let Some(replies) = self.carry_out(key, plan).await? {
@@ -396,7 +397,8 @@ impl Store<'_> {
     }
 
     /// Executes the steps on one key. Once `down` records an outage or a lack of memory, further
-    /// steps fail immediately. Otherwise each step would wait for its full timeout.
+    /// steps fail early instead of each waiting for its full timeout. Deletes, and the
+    /// unconditional writes of a disconnected client, are still passed to the cache.
     async fn on_key(
         self,
         key: Key,

@@ -85,9 +85,9 @@ async fn serve(
     let _permit = context.wait(request.wait.min(poll))?;
     let (backend, waiter) = (&context.backend, NodeWaiter::new(&context.backend));
     let limits = if is_final {
-        waiter.limits_for_decision(request.wait)
+        waiter.blocking_wait_limits(request.wait)
     } else {
-        waiter.limits_for_ticket(poll)
+        waiter.long_poll_limits(poll)
     };
     let mut pending = WaitGuard::new(backend, limits);
     match acquire(&context, &waiter, &request, single, &mut pending.wait).await {

@@ -61,7 +61,7 @@ fn mark_outcome_unknown(mut error: Error) -> Error {
 /// Waits for the decision, and keeps the session of the grant alive.
 async fn wait_for_conversion(backend: &NodeBackend, verb: &Convert) -> Result<Outcome> {
     let waiter = NodeWaiter::new(backend);
-    let mut pending = WaitGuard::new(backend, waiter.limits_for_decision(verb.wait));
+    let mut pending = WaitGuard::new(backend, waiter.blocking_wait_limits(verb.wait));
     let _rollback = pending.withdraw_on_token_invalidation();
     if let Some((session, lease)) = verb.lease(backend, waiter.now()).await? {
         pending.wait.keep_renewing(session, lease);

@@ -59,7 +59,7 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     let status = if view.tickets == 0 { Status::Decided } else { Status::Queued };
     // The short lease is begun too: requests by token pass over a level whose caller knows of no grant.
     let ttl = confirm.then_some(lease.ttl);
-    let mut wait = Wait::new(key, waiter.limits_for_ticket(time));
+    let mut wait = Wait::new(key, waiter.long_poll_limits(time));
     wait.resume(Take { key, session: id, lease, wants: Vec::new(), ttl, status }, waiter.now());
     let end = drive(&waiter, &mut wait).await?;
     reply(&context, &waiter, &Session { id, owner: view.owner, single: true }, end, &what)

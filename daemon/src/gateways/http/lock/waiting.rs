@@ -36,17 +36,17 @@ impl<'a> NodeWaiter<'a> {
 
     /// Returns the limits for a request that waits for a final decision. The cluster enforces
     /// `wait`, so the limits allow extra time for its decision to arrive.
-    pub(super) fn limits_for_decision(&self, wait: Duration) -> Limits {
-        Limits { parks: false, ..self.limits_for_ticket(wait + ANSWER_TIMEOUT / 2) }
+    pub(super) fn blocking_wait_limits(&self, wait: Duration) -> Limits {
+        Limits { parks: false, ..self.long_poll_limits(wait + ANSWER_TIMEOUT / 2) }
     }
 
     /// Returns the limits for a request that gets a ticket if it is still waiting after `poll`.
-    pub(super) fn limits_for_ticket(&self, poll: Duration) -> Limits {
+    pub(super) fn long_poll_limits(&self, poll: Duration) -> Limits {
         let deadline = CLOCK_OFFSET + self.backend.until.saturating_duration_since(self.started);
         Limits { until: CLOCK_OFFSET + poll, parks: true, deadline, patience: ANSWER_TIMEOUT }
     }
 
-    /// Returns the time until `lease` expires in the cluster.
+    /// Returns the remaining time of `lease`, measured on this waiter's clock.
     pub(super) fn remaining_ttl(&self, lease: Lease) -> Duration {
         (lease.confirmed + lease.ttl).saturating_sub(self.now())
     }
@@ -82,7 +82,7 @@ pub(super) fn session_lease(session: &SessionView, requested_at: Duration) -> Le
 }
 
 /// A guard that withdraws a new lock request when dropped, which happens if the request fails or
-/// its caller disconnects.
+/// its caller disconnects. A request with an idempotency key is not withdrawn.
 pub(super) struct WaitGuard<'a> {
     backend: &'a NodeBackend,
     pub(super) wait: Wait,
@@ -100,7 +100,7 @@ impl<'a> WaitGuard<'a> {
     /// Disarms this guard, and returns the withdrawal as a rollback to attach to the response.
     pub(super) fn take_rollback(&mut self) -> Option<Rollback> {
         let withdrawal = self.wait.withdrawal().filter(|_| std::mem::take(&mut self.is_armed))?;
-        Some(Rollback::by(withdraw_or_log(self.backend.clone(), withdrawal)))
+        Some(Rollback::by(withdraw_request_best_effort(self.backend.clone(), withdrawal)))
     }
 
     /// Returns a guard that withdraws a conversion if it is dropped after the caller's token was
@@ -112,7 +112,7 @@ impl<'a> WaitGuard<'a> {
         let (backend, key) = (self.backend.clone(), RequestKey::Detached(self.backend.id));
         Rollback::by(async move {
             if backend.node.token_invalidated().now_or_never().is_some() {
-                withdraw_or_log(backend, Withdrawal::Cancel(key)).await;
+                withdraw_request_best_effort(backend, Withdrawal::Cancel(key)).await;
             }
         })
     }
@@ -124,7 +124,7 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-async fn withdraw_or_log(backend: NodeBackend, withdrawal: Withdrawal) {
+async fn withdraw_request_best_effort(backend: NodeBackend, withdrawal: Withdrawal) {
     if let Err(error) = withdraw(&Locks(&backend.renewed()), withdrawal).await {
         tracing::debug!(
             "cannot withdraw a lock request; it will expire with its lease: {}",

@@ -74,7 +74,7 @@ impl Attribute {
     }
 
     /// Returns whether an SDK can decode this attribute. Stored attributes get no other validation.
-    fn is_readable(&self) -> bool {
+    fn has_valid_type_and_value(&self) -> bool {
         [STRING, "Number", "Binary"].contains(&self.base_type())
             && self.bytes().is_some_and(|bytes| !bytes.is_empty())
     }
@@ -92,7 +92,7 @@ impl Attribute {
             "its name must not begin or end with a dot"
         } else if name.starts_with(RESERVED) || name.split_once('.').is_some_and(is_of_amazon) {
             "names that begin with AWS., Amazon. or dsync- are reserved"
-        } else if !self.is_readable() {
+        } else if !self.has_valid_type_and_value() {
             "its DataType must begin with String, Number or Binary, and it needs a value of that type that is not empty"
         } else if self.data_type.chars().count() > NAME_MAX {
             "its DataType has more than 256 characters"
@@ -155,7 +155,7 @@ pub(super) fn attributes(headers: &[(String, String)]) -> MessageAttributes {
     own.map(|(name, value)| {
         let typed = types.get(name).map(|data_type| Attribute::new(data_type, value));
         // Other producers can write any header.
-        let typed = typed.filter(Attribute::is_readable);
+        let typed = typed.filter(Attribute::has_valid_type_and_value);
         (name.clone(), typed.unwrap_or_else(|| Attribute::new(STRING, value)))
     })
     .collect()

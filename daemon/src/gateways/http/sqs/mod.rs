@@ -174,7 +174,7 @@ async fn admit(
     let reply = admitted
         .run_while_authorized(act(Call { state, backend, head, body: &admitted.body }))
         .await??;
-    Ok(reply.bind_to_caller(&admitted.node))
+    Ok(reply.attach_memory_and_token_guards(&admitted.node))
 }
 
 async fn act(call: Call<'_>) -> Result<Reply> {

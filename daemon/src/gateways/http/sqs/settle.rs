@@ -45,8 +45,9 @@ pub(super) async fn delete_batch(call: &Call<'_>) -> Result<Value> {
 
 /// Deletes the messages with these receipt handles.
 ///
-/// As in SQS, an expired handle is not an error and still deletes its message. Otherwise a message
-/// that always takes longer than its visibility timeout would be redelivered forever.
+/// As in SQS, an expired handle is not an error, and still deletes its message if the cluster's
+/// format supports that. Otherwise a message that always takes longer than its visibility timeout
+/// would be redelivered forever.
 async fn acknowledge(
     call: &Call<'_>,
     queue: &Name,
@@ -104,8 +105,9 @@ async fn set_visibility(call: &Call<'_>, queue: &Name, handle: &Handle) -> Resul
         seconds => Command::Extend { receipts, lease_ms: lease_ms(seconds) },
     };
     let is_stale = settle(call, queue, command).await?.contains(&Settled::Stale);
-    // A repeated nack gets the same reply as the first, even if the handle has hidden the message
-    // again since. So a timeout of 0 is always treated as possibly stale.
+    // A repeated nack gets the same reply as the first, even if the client has since used the
+    // handle to make the message invisible again. So with a timeout of 0, the handle is always
+    // treated as possibly stale.
     if is_stale || seconds == 0 {
         set_visibility_without_lease(call, queue, receipt, u64::from(seconds) * 1_000).await?;
     }
@@ -114,9 +116,9 @@ async fn set_visibility(call: &Call<'_>, queue: &Name, handle: &Handle) -> Resul
 
 /// Changes the visibility of a message whose receipt handle no longer has a lease.
 ///
-/// As in SQS, this is not an error unless the same handle has deleted the message. Any error here
-/// would terminate a Celery worker. A message that is waiting for redelivery is rescheduled, while
-/// a message leased to another consumer is left unchanged.
+/// As in SQS, a stale handle is not an error unless it has deleted the message. Any error here
+/// would terminate a Celery worker. A message that is waiting for redelivery is rescheduled, unless
+/// that could reorder its group. A message leased to another consumer is left unchanged.
 async fn set_visibility_without_lease(
     call: &Call<'_>,
     queue: &Name,
