@@ -14,8 +14,8 @@ thread_local! {
     static THREAD_SPAN: RefCell<Option<Id>> = const { RefCell::new(None) };
 }
 
-/// Records that all threads of the current runtime stay inside `span`, so that tasks need not enter
-/// it at each poll.
+/// Records that the current thread stays inside `span`, so that tasks spawned from it need not
+/// enter the span at each poll. All other threads of the runtime must stay inside `span` too.
 pub(crate) fn set_thread_span(span: &Span) {
     THREAD_SPAN.set(span.id());
 }

@@ -182,7 +182,7 @@ impl<M: Batched> Proposer<M> {
     /// # Cancel safety
     /// Dropping the future leaves open whether the request is carried out.
     pub async fn submit(&self, item: M::Item) -> Result<M::Outcome, NotProposed> {
-        self.submit_by(item, None).await
+        self.submit_with_deadline(item, None).await
     }
 
     /// Like [`Self::submit`], but does not propose the request after `deadline`, when nobody would
@@ -190,7 +190,7 @@ impl<M: Batched> Proposer<M> {
     ///
     /// # Errors
     /// Returns [`NotProposed::Late`] if the deadline passed first. See also [`Self::submit`].
-    pub async fn submit_by(
+    pub async fn submit_with_deadline(
         &self,
         item: M::Item,
         deadline: Option<Instant>,
@@ -318,8 +318,8 @@ impl<M: Batched> Task<M> {
         }
     }
 
-    /// Dequeues the requests for one entry, starting with the lingering ones. Also returns how many
-    /// of the returned requests are not lingering ones.
+    /// Dequeues the requests for one entry, starting with those that were [delayed to fill a
+    /// batch](Batched::lingers). Also returns the number of other requests in the entry.
     fn take_batch(&mut self, now_ms: u64) -> (Vec<Job<M>>, usize) {
         let (mut jobs, mut requests, mut bytes) = (Vec::new(), 0, 0);
         while !Self::is_full(requests, bytes)
@@ -379,7 +379,8 @@ impl<M: Batched> Task<M> {
         (M::OPENS_TERMS && is_new).then_some(self.open_again)
     }
 
-    /// Returns when to check memory usage next, or `None` unless this node leads and has a budget.
+    /// Returns when to check memory usage next, or `None` unless this node is the leader and has a
+    /// memory limit.
     fn next_memory_check(&self, term: Option<u64>) -> Option<Instant> {
         (term.is_some() && self.engine.memory().own < u64::MAX)
             .then(|| self.last_memory_check + TIDY_EVERY)

@@ -39,8 +39,9 @@ impl Admission {
         self.token.as_ref()?.name.as_deref()
     }
 
-    /// Returns whether the caller may see all names, and details of the cluster's machines.
-    pub const fn sees_all(&self) -> bool {
+    /// Returns whether the caller is not limited to name prefixes. Such a caller may also see
+    /// details of the cluster's machines.
+    pub const fn has_no_prefix_limit(&self) -> bool {
         self.prefixes.is_none()
     }
 

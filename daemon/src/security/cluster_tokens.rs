@@ -15,8 +15,8 @@ use super::Security;
 use crate::raft::storage::fs::{Fs as _, RealFs, read_all, replace};
 use crate::task::join_few;
 
-/// Name of the token file in DATA_DIR. Released nodes ignore it if their own files are present, but
-/// refuse a directory that contains nothing else.
+/// Name of the token file in DATA_DIR. Nodes of earlier versions ignore this file in a data
+/// directory that is already initialised, but refuse a directory that contains nothing else.
 const FILE: &str = "stored-tokens";
 /// Interval at which `TOKENS_FILE` is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -92,7 +92,7 @@ impl Security {
             self.store_tokens().await?;
         }
         let (list, accepted) =
-            (self.tokens.cluster_list().0.print(), self.tokens.accepted_tokens().print());
+            (self.tokens.cluster_list().0.print(), self.tokens.unrevoked_tokens().print());
         Ok(TokenReport { list, accepted })
     }
 

@@ -67,8 +67,9 @@ impl Security {
         Ok(())
     }
 
-    /// Returns the seconds until this node's certificate or one of its issuers expires.
-    pub fn seconds_left(&self) -> Option<i64> {
+    /// Returns the seconds until the first certificate in this node's chain expires. The result is
+    /// negative if one has expired.
+    pub fn seconds_until_certificate_expiry(&self) -> Option<i64> {
         Some(self.me.validity()?.0.1.cast_signed() - (wall_ms() / 1_000).cast_signed())
     }
 

@@ -25,7 +25,8 @@ pub(super) struct Tokens {
     /// The state of the file before it was last read.
     stamp: Mutex<Option<Stamp>>,
     lists: Mutex<Lists>,
-    /// The valid named tokens, combined from the file and the cluster's list.
+    /// The named tokens that are not revoked, from both the file and the cluster's list. Expired
+    /// tokens are included.
     listed: watch::Sender<Arc<TokenList>>,
     /// Why the file cannot be read any more, so that an old list is used.
     failure: Mutex<Option<String>>,
@@ -81,8 +82,8 @@ impl Tokens {
         Ok(tokens)
     }
 
-    /// Returns the fingerprints and names of the valid tokens, and the error from the last read of
-    /// the file, if any. Returns `None` if there is neither a file nor a cluster list.
+    /// Returns the fingerprints and names of the unrevoked named tokens, and the error from the
+    /// last read of the file, if any. Returns `None` if there is neither a file nor a cluster list.
     pub(super) fn status(&self) -> Option<((String, String), Option<String>)> {
         let has_list = self.file.is_some() || !self.cluster_list().0.is_empty();
         has_list.then(|| (self.listed.borrow().marks(), self.failure.lock().clone()))
@@ -94,13 +95,13 @@ impl Tokens {
         (Arc::clone(&lists.cluster), lists.digest)
     }
 
-    /// Subscribes to changes of the valid tokens.
+    /// Subscribes to changes of the list of named tokens. The expiry of a token is not a change.
     pub(super) fn changes(&self) -> watch::Receiver<Arc<TokenList>> {
         self.listed.subscribe()
     }
 
     /// Returns all named tokens that are not revoked.
-    pub(super) fn accepted_tokens(&self) -> ClusterTokens {
+    pub(super) fn unrevoked_tokens(&self) -> ClusterTokens {
         ClusterTokens::of(self.listed.borrow().entries.iter().cloned(), [])
     }
 
@@ -109,7 +110,7 @@ impl Tokens {
     pub(super) fn merge(&self, more: &ClusterTokens) {
         let mut lists = self.lists.lock();
         let cluster = lists.cluster.merged(more);
-        let valid = cluster.with_file(&lists.file);
+        let valid = cluster.merged_with_file(&lists.file);
         (lists.digest, lists.cluster) = (cluster.digest(), Arc::new(cluster));
         if valid != **self.listed.borrow() {
             self.listed.send_replace(Arc::new(valid));

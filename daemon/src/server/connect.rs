@@ -124,11 +124,11 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
             ended = talk(shared, link, &scope) => return ended,
         }
         let service = NodeService { handler: shared.handlers.node.clone(), scope: scope.clone() };
-        Box::pin(service.withdraw_conversions()).await;
+        Box::pin(service.cancel_lock_conversions()).await;
         Ok(())
     });
     let ended = match plane {
-        Plane::Client => shared.costly_connections.run_if_costly(talking, &scope.memory).await,
+        Plane::Client => shared.costly_connections.throttle_if_costly(talking, &scope.memory).await,
         Plane::Forward | Plane::Peer | Plane::Bulk => talking.await,
     };
     note_end(&shared.counters, &caller, ended);
@@ -294,8 +294,8 @@ fn admit<N, P>(
         Some(lock) => lock.security.admit(member_for_role(stream, *role), hello)?,
         None => Admission::OPEN,
     };
-    // Nodes with one role cannot be mixed with nodes with all roles: nodes identify each other by
-    // name and address, which the roles of one process share.
+    // A cluster cannot mix single-role nodes and nodes that run all roles: nodes identify each
+    // other by name and address, which the roles of one process share.
     let is_node = hello.plane != Plane::Client || role.is_some();
     if is_node && role.is_none() != shared.roles.is_empty() {
         return Err(Refusal::new("cluster", MIXED));

@@ -21,7 +21,7 @@ use crate::inbound::Identity;
 /// The greeting of a caller.
 pub(super) struct Hail {
     pub(super) hello: ClientHello,
-    /// The format that the caller announced.
+    /// The data format version that the caller announced.
     pub(super) format: Format,
     /// The role that the caller wants to reach, if the caller is a node with all roles.
     pub(super) role: Option<Role>,

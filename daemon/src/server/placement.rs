@@ -69,7 +69,7 @@ impl Placement {
         affinity.role() == Some(role)
     }
 
-    /// Returns whether the connection will move to another thread as soon as its task yields.
+    /// Returns whether the connection's thread will be chosen again as soon as its task yields.
     pub(super) fn is_moving(&self) -> bool {
         self.0.as_ref().is_some_and(|state| state.must_move.load(Ordering::Relaxed))
     }

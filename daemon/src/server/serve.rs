@@ -112,7 +112,8 @@ impl Scope {
         }
     }
 
-    /// Reserves memory for a client's request, `work` extra bytes, and copies of both.
+    /// Reserves memory for a client's request plus `work` extra bytes, tripled to allow for copies.
+    /// Returns `None` for small or forwarded requests, which are not charged.
     fn reserve_memory(
         &self,
         request: &impl Serialize,
@@ -287,7 +288,7 @@ pub(super) struct NodeService<N> {
 impl<N: NodeHandler> NodeService<N> {
     /// Cancels the waiting lock conversions of a caller whose access token is no longer valid.
     /// Completed conversions are not undone.
-    pub(super) async fn withdraw_conversions(&self) {
+    pub(super) async fn cancel_lock_conversions(&self) {
         let all = std::mem::take(&mut *self.scope.conversions.lock());
         for target in all {
             let (key, command) = (new_key(), Command::Cancel { target });

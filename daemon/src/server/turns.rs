@@ -12,7 +12,8 @@ use tokio::sync::Semaphore;
 
 use crate::inbound::memory::Accounts;
 
-/// Maximum number of handshakes or costly connections that run at the same time.
+/// Maximum number of handshakes or throttled connections that one [`Turns`] lets run at the same
+/// time.
 const AT_ONCE: usize = 2;
 /// A connection is considered costly if a single poll takes more CPU time than this.
 const COSTLY_POLL_TIME: Duration = Duration::from_millis(2);
@@ -32,21 +33,21 @@ impl Turns {
     /// Runs `work`, and waits for a turn before each of its steps. It has none while it waits for the network, so a
     /// silent client holds up nobody.
     pub(super) async fn run<F: Future>(&self, work: F) -> F::Output {
-        self.take_turns(pin!(work), u32::MAX, None).await
+        self.poll_throttled(pin!(work), u32::MAX, None).await
     }
 
     /// Like [`Self::run`], but throttles a connection only after a costly poll or while it holds
     /// large replies. A connection with requests in flight never waits, because their replies would
     /// pile up before being charged to the budget.
-    pub(super) async fn run_if_costly<F: Future>(
+    pub(super) async fn throttle_if_costly<F: Future>(
         &self,
         work: Pin<&mut F>,
         memory: &Accounts,
     ) -> F::Output {
-        self.take_turns(work, 0, Some(memory)).await
+        self.poll_throttled(work, 0, Some(memory)).await
     }
 
-    async fn take_turns<F: Future>(
+    async fn poll_throttled<F: Future>(
         &self,
         mut work: Pin<&mut F>,
         mut in_turn: u32,

@@ -83,7 +83,9 @@ pub(super) async fn http<N: NodeHandler, P>(
         stop: shared.stop.clone(),
     };
     let mut serving = Box::pin(http::serve(placement.wrap(stream), head, state));
-    if let Err(error) = shared.costly_connections.run_if_costly(serving.as_mut(), &memory).await {
+    if let Err(error) =
+        shared.costly_connections.throttle_if_costly(serving.as_mut(), &memory).await
+    {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
         }
@@ -119,7 +121,9 @@ pub(super) async fn resp<N: NodeHandler, P>(
         stop: shared.stop.child_token(),
     };
     let mut serving = Box::pin(resp::serve(placement.wrap(stream), head, state));
-    if let Err(error) = shared.costly_connections.run_if_costly(serving.as_mut(), &memory).await {
+    if let Err(error) =
+        shared.costly_connections.throttle_if_costly(serving.as_mut(), &memory).await
+    {
         if error.kind() == io::ErrorKind::TimedOut {
             count(&shared.counters.stalled);
         } else if error.kind() == io::ErrorKind::InvalidData {

@@ -116,7 +116,7 @@ pub struct CacheCounters {
     pub past: u64,
     /// Calls to the backing store.
     pub asked: u64,
-    /// The number of keys that look like locks but were stored without protection from eviction.
+    /// The estimated number of writes that stored a lock-like key without protection from eviction.
     pub unpinned: u64,
     /// Calls to other nodes, including those that have the backing store.
     pub calls: u64,

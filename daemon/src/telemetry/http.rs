@@ -226,7 +226,7 @@ impl Pages {
             return Some(page(StatusCode::MISDIRECTED_REQUEST, format!("{why}: see TLS_NAMES\n")));
         };
         match security.admit_web(token(headers).as_deref()) {
-            Ok(caller) if caller.sees_all() => None,
+            Ok(caller) if caller.has_no_prefix_limit() => None,
             Ok(_) => Some(page(
                 StatusCode::FORBIDDEN,
                 "metrics require a token that is not limited to a prefix\n",
@@ -246,7 +246,7 @@ impl Pages {
     /// The reason may contain names of other machines, so it requires a token.
     fn readyz(&self, knows: bool) -> Page {
         match self.telemetry.not_ready_reason() {
-            None => match self.telemetry.restriction().filter(|_| knows) {
+            None => match self.telemetry.degraded_reason().filter(|_| knows) {
                 None => page(StatusCode::OK, "ok\n"),
                 Some(but) => page(StatusCode::OK, format!("ok, but {but}\n")),
             },

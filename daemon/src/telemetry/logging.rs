@@ -10,7 +10,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
 use super::escape::Escaping;
-use super::moved_modules::with_current_paths;
+use super::moved_modules::translate_old_module_paths;
 use super::recent::Recent;
 
 /// Libraries that are not logged unless `LOG_LEVEL` lists them.
@@ -101,7 +101,7 @@ where
         let why = format!("{error}");
         CannotLog::Filter { level: config.log_level.clone(), why }
     })?;
-    let filter = with_current_paths(&filter).with_target(ADMIN, LevelFilter::INFO);
+    let filter = translate_old_module_paths(&filter).with_target(ADMIN, LevelFilter::INFO);
     let kept = Targets::new().with_default(LevelFilter::WARN);
     let kept = kept.with_targets(LIBRARIES.map(|library| (library, LevelFilter::OFF)));
     let format = config.log_format;

@@ -43,7 +43,8 @@ pub struct Telemetry {
     pub recent: Recent,
     /// Whether the node serves requests.
     pub readiness: Readiness,
-    /// Per-role handles, which are used instead of the fields above if the process runs all roles.
+    /// The handles of each role if the process runs all roles; otherwise empty. Metrics and
+    /// readiness are then reported from these handles.
     roles: Vec<(Role, Self)>,
 }
 
@@ -79,7 +80,7 @@ impl Telemetry {
     }
 
     /// Returns the reason why a role rejects some requests although it is ready, if any.
-    fn restriction(&self) -> Option<&'static str> {
+    fn degraded_reason(&self) -> Option<&'static str> {
         Role::ALL.into_iter().find_map(|role| self.for_role(role).readiness.but())
     }
 

@@ -2,7 +2,7 @@
 
 use tracing_subscriber::filter::Targets;
 
-/// The released path and the current path of each moved module that logs, without `dsd::`.
+/// The old and the current path of each moved module that logs, without `dsd::`.
 const MOVED: &[(&str, &str)] = &[
     ("node::rounds", "node::greeting_rounds"),
     ("raft::compact", "raft::storage::compact"),
@@ -30,9 +30,9 @@ const MOVED: &[(&str, &str)] = &[
     ("roles::cache::to_homes", "roles::cache::transport::home_batches"),
 ];
 
-/// Adds a directive for each moved module that `filter` selects by its released path, unless the
-/// filter also selects it by its current path.
-pub(super) fn with_current_paths(filter: &Targets) -> Targets {
+/// Adds a directive for each moved module that `filter` selects by its old path, unless the filter
+/// also selects it by its current path.
+pub(super) fn translate_old_module_paths(filter: &Targets) -> Targets {
     // A directive that matches both paths, such as `dsd::raft`, needs no translation.
     let level_for = |path: &str, other: &str| {
         let directives = filter

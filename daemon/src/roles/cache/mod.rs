@@ -83,7 +83,7 @@ pub struct Hit(pub Option<Bytes>);
 /// The availability and expiry statistics of the cache, as seen by one node.
 #[derive(Debug, Clone, Copy)]
 pub struct CacheState {
-    /// Why this node cannot serve clients, or `None` if it can. All health checks report this.
+    /// Why this node cannot serve clients, or `None` if it can.
     pub cannot_serve: Option<&'static str>,
     /// Number of keys that will expire.
     pub expiring: u64,
@@ -190,7 +190,7 @@ impl CacheRole {
     pub fn state(&self) -> CacheState {
         let (now, active) = (self.cache.now(), self.cache.shared.active.read());
         let (expiring, expired) = (active.news.expiring, active.news.expired);
-        CacheState { cannot_serve: active.cannot_serve(now), expiring, expired }
+        CacheState { cannot_serve: active.unavailable_reason(now), expiring, expired }
     }
 
     /// Returns a problem if the cache is evicting values before they are read.
@@ -198,8 +198,9 @@ impl CacheRole {
         self.cache.shared.room.turnover.lock().problem(self.cache.now())
     }
 
-    /// Writes the dirty keys, finishes abandoned changes, and switches to write-through. The node
-    /// keeps serving and renewing its leases meanwhile, which it can no longer do once it leaves.
+    /// Switches to write-through, then writes the dirty keys and waits for abandoned changes to
+    /// finish, for as long as the node has a lease. Call this before [`Self::leave`], which stops
+    /// the renewal of leases.
     pub async fn write_back(&self) {
         let (cache, shared) = (&self.cache, &*self.cache.shared);
         shared.journal.close();
@@ -233,7 +234,7 @@ impl CacheRole {
         Box::pin(self.cache.asked(from, call, until)).await
     }
 
-    /// Answers a client.
+    /// Handles a client's cache request.
     ///
     /// # Errors
     /// See [`CausedFault`]: after effect `Unknown` a change may be repeated with the same request id, as

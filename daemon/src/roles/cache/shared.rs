@@ -178,7 +178,8 @@ impl Cache {
                     self.request_line(key, request, right, session);
                 }
                 Work::Write { key, id, change: Change::Apply(change), session }
-                    // Without derived ids, an earlier write of another value may have the same id.
+                    // A batch reply omits the value, so the write id must identify it. In older
+                    // formats, an earlier write of another value may have the same id.
                     if overwrites(&change.op.action) && self.shared.backing.format().has(Rule::DerivedWriteIds) =>
                 {
                     self.send_to_store(key, StoreOp::Overwrite { id, change, session });
@@ -336,7 +337,7 @@ impl Cache {
         history: AttemptHistory,
     ) -> Vec<HomeWork> {
         // Allow extra time, because reading a key that has just expired requires a commit.
-        let until = history.begun + READ + self.shared.backing.commit_allowance();
+        let until = history.begun + READ + self.shared.backing.extra_commit_timeout();
         let found = self.read_memory(&key, until).await.ok();
         self.shared.home.read(epoch, &key, found)
     }
@@ -350,7 +351,8 @@ impl Cache {
         let req = StoreRequest::Look(Query::Get(key.clone()));
         let mut pause = PAUSE;
         loop {
-            let by = until.min(Instant::now() + ANSWER + self.shared.backing.commit_allowance());
+            let by =
+                until.min(Instant::now() + ANSWER + self.shared.backing.extra_commit_timeout());
             match self.ask_memory(&req, by).await {
                 Ok(StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })) => {
                     return Ok((item, ttl_ms, versions));
@@ -382,8 +384,8 @@ impl Cache {
             let is_home = || self.is_home_in(epoch);
             let (_, done, repeated) = self.retry_command(history, command, is_home).await;
             if repeated {
-                // An earlier copy may still be in transit. Fence it off before the key is used
-                // again, even if it was sent in an earlier session.
+                // An earlier copy of the write may still be in transit. Make the store reject
+                // writes of this and earlier sessions before the key is used again.
                 shared.home.execute_anew(session);
                 self.fence_off(partition_of(&key), &node, session, 0).await;
             }

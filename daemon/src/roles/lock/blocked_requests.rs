@@ -23,8 +23,8 @@ impl LockRole {
         else {
             return;
         };
-        // Track the newest holder: a lock with several holders is only stuck while that one stays
-        // too.
+        // Count against the newest holder, so that a shared lock which keeps getting new holders is
+        // not reported as stuck.
         let Some(token) = holders.iter().map(|holder| holder.token).max() else { return };
         self.engine().peek(|LockState { machine, .. }| {
             let is_held = |lock: &Name, token| machine.validate(lock.as_str(), token).is_some();

@@ -72,7 +72,7 @@ impl LockRole {
         self.to_leader.engine()
     }
 
-    /// Answers a request here or at the leader.
+    /// Handles a lock request, forwarding it to the leader if necessary.
     ///
     /// # Errors
     /// See [`CausedFault`]: after effect `Unknown`, repeat the request only with the same request key.

@@ -44,7 +44,7 @@ impl LockRole {
             }
             LockRequest::Watch { from_index, wait_ms } => {
                 let mut page = self.events(*from_index, *wait_ms, within).await?;
-                self.correct_event_times(&mut page);
+                self.backdate_late_applied_events(&mut page);
                 Ok(LockReply::Watched(page))
             }
             LockRequest::Holding { lock, token, known, wait_ms } => {
@@ -96,10 +96,10 @@ impl LockRole {
         }))
     }
 
-    /// Corrects the wall-clock times of events that this node applied late, as when it replays its
-    /// log. Such events get a time derived from cluster time, which is more accurate, although
-    /// cluster time does not advance during an outage.
-    fn correct_event_times(&self, page: &mut EventPage) {
+    /// Backdates events that this node applied late, as when it replays its log. An event normally
+    /// has the wall-clock time at which it was applied. If that time is missing or too late, it is
+    /// estimated from the event's age in cluster time, which excludes outages.
+    fn backdate_late_applied_events(&self, page: &mut EventPage) {
         const SLACK_MS: u64 = 1_000;
         let (wall, now) = (wall_ms(), self.engine().leader_time().map_or(0, |(_, t)| t));
         for one in &mut page.items {

@@ -20,16 +20,19 @@ use tokio::time::Instant;
 use super::schedules::{self, ScheduleHost};
 use crate::telemetry::QueueFigures;
 
-/// Maximum number of queues in a survey or in the metrics. Queues with the oldest jobs come first.
+/// Maximum number of queues in the metrics or in a survey (a check of all queues). Queues with the
+/// oldest jobs come first.
 const SURVEY_QUEUES_MAX: usize = 1_000;
 /// Number of queues that are diagnosed concurrently, chosen so that the activity of all their
 /// consumers fits into one reply.
 const BATCH_SIZE: usize = 25;
-/// A survey starts no further batch after this time, because the doctor or Prometheus is waiting.
+/// A check of all queues starts no further batch after this time, because the doctor or Prometheus
+/// is waiting.
 const SURVEY_TIME_LIMIT: Duration = Duration::from_secs(1);
-/// A survey stops once it has collected this many warnings.
+/// A survey of all queues includes no further queue once it has this many warnings.
 const WARNINGS_MAX: usize = 50;
-/// Maximum number of unused queues (those that never had a job) listed in one warning.
+/// Maximum number of unused queues (those that consumers poll but that never had a job) listed in
+/// one warning.
 const UNUSED_MAX: usize = 3;
 
 /// The operations that queue diagnostics need from a store, in addition to [`ScheduleHost`].
@@ -44,7 +47,7 @@ pub(super) trait Explains: ScheduleHost {
     /// Whether deliveries are held back for lack of memory.
     fn is_memory_full(&self, queue: &Name) -> bool;
 
-    /// Returns whether this node exports the per-queue metrics. Only one node does, so that sums
+    /// Returns whether this node exports the per-queue metrics. Only one node should, so that sums
     /// across nodes are correct.
     fn exports_metrics(&self) -> bool;
 }
@@ -115,7 +118,7 @@ async fn explain_queue(
     };
     let Some(facts) = facts else { return Ok(None) };
     let of_schedules = if facts.schedules > 0 {
-        schedules::findings(host, queue, until).await?
+        schedules::diagnose_schedules(host, queue, until).await?
     } else {
         Vec::new()
     };

@@ -53,7 +53,7 @@ pub enum QueueRole {
 }
 
 impl QueueRole {
-    /// Answers a request here or at the node in charge.
+    /// Handles a queue request, forwarding it to the leader or the queue's owner if necessary.
     ///
     /// # Errors
     /// See [`CausedFault`]: after effect `Unknown` the same command may be repeated under its id, for
@@ -270,7 +270,7 @@ fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
 
 /// Returns the error for a combined request that the node should have split into commands before
 /// passing it to the queue role.
-fn unsplit_request_fault() -> CausedFault {
+fn unexpected_combined_request_fault() -> CausedFault {
     CausedFault::new(Code::Internal, "the request was not split into its commands")
 }
 

@@ -105,8 +105,9 @@ impl Pops {
             %queue,
             "the consumer is gone: its jobs were returned to the queue"
         );
-        // Do not retry: by then, another node may have delivered other jobs under the same request
-        // id. If this attempt fails, the creator of the request id requeues the jobs.
+        // Do not retry the requeue: by then, another node may have delivered other jobs under the
+        // same request id. If it fails, the jobs are requeued when their leases expire, at the
+        // latest.
         drop(store.submit(queue, Command::GiveBack { request }).await);
     }
 }

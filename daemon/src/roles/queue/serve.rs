@@ -16,8 +16,8 @@ use super::pops::{Pop, Pops, Store};
 use super::waiting::Waiting;
 use crate::telemetry::Metrics;
 
-/// Maximum number of concurrent surveys. Each holds a list of all queues, which is not counted in
-/// any memory budget.
+/// Maximum number of concurrent surveys (checks of all queues). Each holds a list of all queues,
+/// which is not counted in any memory budget.
 const CONCURRENT_SURVEYS_MAX: usize = 4;
 /// Number of queues that are trimmed concurrently.
 const TRIM_CONCURRENCY: usize = 32;

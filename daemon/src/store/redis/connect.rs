@@ -283,7 +283,7 @@ pub(super) async fn connect(
     if let Some(what) = server.as_dsync() {
         return Err(own_node(&address, &what));
     }
-    if let Some(said) = server.sentinel_evidence() {
+    if let Some(said) = server.describe_if_sentinel() {
         return Err(CannotConnect::NotNow(
             CausedFault::outage(KnownError::Sentinel.at(address)).detail(said),
         ));

@@ -55,14 +55,14 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
             // An operator must mend rights, passwords and commands: a retry does not help.
             let retryable = !matches!(known.check_id(), "DS-REDIS-003" | "DS-REDIS-006");
             (
-                CausedFault { retryable, ..outage_with_fix(known.at(server)).detail(said) },
+                CausedFault { retryable, ..outage_fault_with_hint(known.at(server)).detail(said) },
                 BREAKING.contains(&code),
             )
         }
         None if error.kind() == ErrorKind::Parse => (
             CausedFault {
                 effect: Effect::Unknown,
-                ..outage_with_fix(KnownError::Foreign.at(server))
+                ..outage_fault_with_hint(KnownError::Foreign.at(server))
             },
             true,
         ),
@@ -116,25 +116,25 @@ pub(super) fn unavailable(failure: RedisFailure, what: &str) -> CausedFault {
     CausedFault::unavailable(format!("{REDIS_AT}{} {what}", failure.server)).because(failure)
 }
 
-fn outage_with_fix(failure: RedisFailure) -> CausedFault {
+fn outage_fault_with_hint(failure: RedisFailure) -> CausedFault {
     let fix = failure.kind.fix(&failure.server);
     CausedFault::outage(failure).hint(fix)
 }
 
 /// The memory of Redis is full.
 pub(super) fn out_of_memory(server: &str) -> CausedFault {
-    outage_with_fix(KnownError::OutOfMemory.at(server))
+    outage_fault_with_hint(KnownError::OutOfMemory.at(server))
 }
 
 /// A retry does not help: an operator must fix this.
 pub(super) fn denied(server: &str, said: &str) -> CausedFault {
     CausedFault {
         retryable: false,
-        ..outage_with_fix(KnownError::Unauthenticated.at(server)).detail(said)
+        ..outage_fault_with_hint(KnownError::Unauthenticated.at(server)).detail(said)
     }
 }
 
-/// Returns the error for a server that is no longer the process that this node has checked.
+/// Returns the error for a Redis server that was restarted or replaced since this node checked it.
 pub(super) fn server_restarted_fault(server: &str) -> CausedFault {
     unavailable(KnownError::Silent.at(server), "was restarted, or is a different server")
 }

@@ -48,8 +48,8 @@ async fn write_even_if_full(
     key: &str,
     arguments: &[&str],
 ) -> RedisResult<()> {
-    // At `maxmemory`, Redis checks only the first write of a script, and rejects it only if it can
-    // allocate memory. So the script starts with `PERSIST`, which cannot.
+    // At `maxmemory`, Redis checks only the first write of a script, and rejects it only if that
+    // command may use more memory. So the script starts with `PERSIST`, which never does.
     const SCRIPT: &str =
         "redis.call('PERSIST', KEYS[1]) redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))";
     match redis::cmd(command).arg(key).arg(arguments).exec_async(&mut *connection).await {

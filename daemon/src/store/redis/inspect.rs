@@ -225,7 +225,7 @@ async fn ask(
     };
     let info: String = redis::cmd("INFO").query_async(to).await?;
     let server = Server::read(&info, &[]);
-    if let Some(said) = server.sentinel_evidence() {
+    if let Some(said) = server.describe_if_sentinel() {
         (observed.class, observed.detail) = (RedisClass::Other, said);
         return Ok(());
     }

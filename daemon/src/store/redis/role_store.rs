@@ -73,15 +73,15 @@ impl RedisStore {
         }
     }
 
-    /// Sets the initial agreement, and the flag that tells the role when its peers may use a
-    /// different store.
+    /// Sets what is initially known about whether the peers use the same store, and the flag that
+    /// tells the role to refuse requests when they may not.
     #[must_use]
     pub fn with_mismatch_flag(self, store_mismatch: Arc<AtomicBool>, agreement: Agreement) -> Self {
         store_mismatch.fetch_or(agreement.must_refuse_requests(), Ordering::Relaxed);
         Self { store_mismatch, agreement: Mutex::new(agreement), ..self }
     }
 
-    /// Returns whether the role can serve requests.
+    /// Returns whether the role reports no problems that prevent it from serving requests.
     pub fn is_available(&self) -> bool {
         (self.problems)().is_empty()
     }
@@ -104,7 +104,7 @@ impl RedisStore {
     }
 
     /// Checks whether the peers use the same store as this node, after a round of greetings.
-    pub fn compare_peers(&self, me: &Hello, answers: &[PeerAnswer]) {
+    pub fn check_peers_use_same_store(&self, me: &Hello, answers: &[PeerAnswer]) {
         let earlier = answers.iter().filter(|answer| answer.format < self.link.format());
         let earlier = earlier.filter_map(|answer| answer.hello.as_ref().ok());
         let behind = earlier
@@ -194,7 +194,7 @@ impl RedisStore {
         Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself, members })
     }
 
-    /// Activates a format on all nodes.
+    /// Raises the format recorded in Redis, which all nodes of the store then adopt.
     ///
     /// # Errors
     /// Returns `Unavailable` if Redis did not confirm the change. The format may still become

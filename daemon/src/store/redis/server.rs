@@ -134,7 +134,7 @@ impl Server {
     }
 
     /// If the server is a Sentinel, returns the evidence for use in an error message.
-    pub(super) fn sentinel_evidence(&self) -> Option<String> {
+    pub(super) fn describe_if_sentinel(&self) -> Option<String> {
         (self.mode.as_deref() == Some("sentinel"))
             .then(|| "INFO has redis_mode:sentinel".to_owned())
     }

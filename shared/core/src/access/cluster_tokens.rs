@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::tokens::{Entry, Revocation, TOKENS_MAX, TokenList, parse_revocation};
 
-/// Maximum number of revocations. Together with `BYTES_MAX`, it ensures that a list fits in one
-/// message.
+/// Maximum number of tokens and revocations combined. Together with `BYTES_MAX`, it keeps a list
+/// small enough for one message.
 const REVOKED_MAX: usize = 10_000;
 /// Maximum total size of the token lines, whose length depends on the tokens' prefixes.
 const BYTES_MAX: usize = 256 * 1024;
@@ -165,7 +165,7 @@ impl ClusterTokens {
 
     /// Merges this list with the contents of `TOKENS_FILE`, and returns the tokens that are not
     /// revoked.
-    pub fn with_file(&self, file: &TokenList) -> TokenList {
+    pub fn merged_with_file(&self, file: &TokenList) -> TokenList {
         let all =
             self.merged(&Self::of(file.entries.iter().cloned(), file.revoked.iter().copied()));
         TokenList { entries: all.entries.into_values().collect(), revoked: Vec::new() }
@@ -239,15 +239,15 @@ mod tests {
     #[test]
     fn an_old_file_brings_no_token_back() {
         let old = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
-        assert_eq!(ClusterTokens::default().with_file(&old), old);
-        assert_eq!(ClusterTokens::of([], revocations([1])).with_file(&old).entries, []);
+        assert_eq!(ClusterTokens::default().merged_with_file(&old), old);
+        assert_eq!(ClusterTokens::of([], revocations([1])).merged_with_file(&old).entries, []);
     }
 
     #[test]
     fn the_revocations_of_a_list_end_tokens_and_bring_none() {
         let saved = ClusterTokens::of([entry(2, Right::Admin)], revocations([1]));
         let file = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
-        assert_eq!(saved.only_revocations().with_file(&file).entries, []);
+        assert_eq!(saved.only_revocations().merged_with_file(&file).entries, []);
     }
 
     #[test]

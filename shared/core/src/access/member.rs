@@ -29,7 +29,7 @@ impl Member {
     }
 }
 
-/// Percent-encodes a text. A NODE_ID needs no escapes.
+/// Returns whether `text` is not empty and contains only the characters allowed in a NODE_ID.
 fn is_id(text: &str) -> bool {
     let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     !text.is_empty() && text.bytes().all(letter)

@@ -1,4 +1,4 @@
-//! The file with client tokens that were created one by one.
+//! The format of `TOKENS_FILE`, which lists named client tokens.
 //!
 //! ```text
 //! # right  name       sha-256 of the token, hexadecimal   ends (s since 1970)
@@ -53,13 +53,13 @@ pub struct TokenList {
     pub revoked: Vec<Revocation>,
 }
 
-/// Identifies a permanently revoked token by the first half of its hash.
+/// The id by which a token is revoked: the first half of its hash.
 pub type Revocation = u128;
 
 /// The prefix of a revocation line.
 const REVOKED: &str = "# revoked ";
-/// Maximum number of revocations kept in a file. Older ones can be dropped, because the nodes
-/// stored them long ago.
+/// Maximum number of revocations kept in a file. Older ones are dropped, on the assumption that the
+/// nodes have stored them by then.
 const REVOKED_IN_FILE: usize = 1_000;
 /// Maximum number of tokens in a list: each is compared with the token of a caller.
 pub(super) const TOKENS_MAX: usize = 1_000;

@@ -49,7 +49,7 @@ pub enum WriteStep {
 }
 
 /// Decides how to finish `write`, given the item that the store has now.
-pub fn write_step(write: &Op, stored: &Item<Value>, known: u64) -> WriteStep {
+pub fn next_write_step(write: &Op, stored: &Item<Value>, known: u64) -> WriteStep {
     match &stored.value {
         Some(_) if stored.version <= known => {
             let condition = Condition::Version(stored.version);

@@ -399,7 +399,8 @@ impl WritePayload {
         }
     }
 
-    /// Returns how many version numbers this write skips if it changes the key.
+    /// Returns how many version numbers this write skips if it changes the key: one for each
+    /// earlier change that was merged into it.
     pub(super) fn skipped_versions(&self) -> u64 {
         if let Self::Merged(merged) = self { merged.earlier.into() } else { 0 }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dsync::api::Changed;
 use dsync::peer::CacheCall;
-use dsync_core::cache::abandoned::{WriteStep, removal, should_finish, write_step};
+use dsync_core::cache::abandoned::{WriteStep, next_write_step, removal, should_finish};
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
@@ -45,7 +45,8 @@ pub(crate) struct Abandoned {
     unfinished: AtomicUsize,
     /// Numbers the changes in the order in which they are accepted.
     accepted: AtomicU64,
-    /// The sequence number of each key's latest unfinished write, which supersedes earlier ones.
+    /// The sequence number of each key's latest abandoned write without a fencing token. That write
+    /// supersedes earlier ones.
     last_writes: Mutex<HashMap<Key, u64>>,
     /// In-flight writes of cache lines, by id. Each channel reports the stored version to the
     /// abandoned changes that wait for that write.
@@ -120,8 +121,9 @@ struct Unfinished {
 }
 
 impl Cache {
-    /// Wraps a change in a guard that can finish it if the caller goes away. A node that cannot
-    /// serve may have received the change long ago, so it does not finish it later.
+    /// Wraps a change in a guard that can finish it if the caller goes away. The guard does nothing
+    /// if this node cannot serve at the moment, because the change may have been delayed for a long
+    /// time.
     pub(crate) fn accept(&self, key: Key, op: Op) -> AcceptedChange<'_> {
         let edit = op.action.edit();
         if !edit.deletes() {
@@ -129,7 +131,7 @@ impl Cache {
         }
         let will_finish = should_finish(&edit)
             && self.shared.backing.format().has(Rule::DurableRemovals)
-            && self.shared.active.read().cannot_serve(self.now()).is_none();
+            && self.shared.active.read().unavailable_reason(self.now()).is_none();
         let known = if let Condition::Version(version) = edit.condition {
             version
         } else {
@@ -166,7 +168,7 @@ impl Cache {
     /// Subscribes to the version that write `id` of the key's cache line will store, or returns
     /// `None` if that write has completed. The write may reach the store after a later change has
     /// read its version bound.
-    fn version_in_flight(&self, key: &Key, id: u64) -> Option<PendingVersion> {
+    fn subscribe_to_write_version(&self, key: &Key, id: u64) -> Option<PendingVersion> {
         let mut writes = self.shared.abandoned.line_writes.lock();
         self.shared.table.awaits_write(key, id).then(|| writes.entry(id).or_default().subscribe())
     }
@@ -192,10 +194,11 @@ impl Cache {
         let Unfinished { number, earlier_write, known, bound, attempts } = unfinished;
         let (state, mut bound) =
             (&self.shared.abandoned, bound.unwrap_or_else(|| self.read_store_version()));
-        // While the caller was waiting, the delete may have found a value newer than `bound`.
+        // While the caller was waiting, the delete may have found a value newer than `bound`. That
+        // value must be deleted too.
         let seen = if attempts.is_some() { state.last_version.load(Ordering::Relaxed) } else { 0 };
-        let in_flight = earlier_write.and_then(|id| self.version_in_flight(key, id));
-        let is_plain = is_plain_write(&op);
+        let in_flight = earlier_write.and_then(|id| self.subscribe_to_write_version(key, id));
+        let is_plain = is_unfenced_write(&op);
         let is_superseded = || is_plain && state.last_writes.lock().get(key) != Some(&number);
         let memory = op.action.value().and_then(|value| {
             let bytes = u32::try_from(value.bytes.as_slice().len()).ok()?;
@@ -204,7 +207,7 @@ impl Cache {
         if memory.is_none() {
             op = removal(&op, u64::MAX);
         }
-        let mut bound = match Box::pin(self.outcome_at_home(key, attempts)).await {
+        let mut bound = match Box::pin(self.wait_for_delete_outcome(key, attempts)).await {
             // The write of this version reached the home before the delete did.
             Some(Outcome::Unmet(Some(earlier))) => earlier,
             Some(_) => return Some(()),
@@ -230,7 +233,11 @@ impl Cache {
     }
 
     /// Waits for the outcome of a delete that has already reached the key's home.
-    async fn outcome_at_home(&self, key: &Key, attempts: Option<Attempts>) -> Option<Outcome> {
+    async fn wait_for_delete_outcome(
+        &self,
+        key: &Key,
+        attempts: Option<Attempts>,
+    ) -> Option<Outcome> {
         let attempts = spawn(attempts?);
         let (home, _) = self.home_of(key)?;
         if home != self.shared.me {
@@ -253,7 +260,7 @@ impl Cache {
         // value.
         for _ in 0..2 {
             let (stored, ..) = self.read_memory(key, until).await?;
-            match write_step(write, &stored, known) {
+            match next_write_step(write, &stored, known) {
                 WriteStep::Done => return Ok(true),
                 WriteStep::Evict => break,
                 WriteStep::Replace(op) => match self.change(key, op, until).await {
@@ -277,15 +284,15 @@ impl Cache {
         until: Instant,
     ) -> Result<Changed, CausedFault> {
         let waits = || caller.strong_count() > 0;
-        let changed = self.change_while(&key, removal(&op, known), until, &waits).await?;
+        let changed = self.change_while_wanted(&key, removal(&op, known), until, &waits).await?;
         if !(matches!(changed.outcome, Outcome::Unmet(_)) && waits()) {
             return Ok(changed);
         }
-        self.change_while(&key, op, until, &waits).await
+        self.change_while_wanted(&key, op, until, &waits).await
     }
 
     /// Awaits `change`. If it stalls, also starts to read the store's version into `bound`.
-    async fn read_bound_if_stalled<T>(
+    async fn read_store_version_if_slow<T>(
         &self,
         bound: &mut Option<PendingVersion>,
         change: impl Future<Output = T>,
@@ -313,10 +320,10 @@ impl AcceptedChange<'_> {
             };
         };
         if let Some(fault) = timed_out {
-            return Err(mark_as_continuing(fault, is_write));
+            return Err(add_background_notice(fault, is_write));
         }
         let result = if is_write {
-            cache.read_bound_if_stalled(bound, pin!(cache.change(&self.key, op, until))).await
+            cache.read_store_version_if_slow(bound, pin!(cache.change(&self.key, op, until))).await
         } else {
             let (caller, key) = (Arc::new(()), self.key.clone());
             let deleting = cache.clone().delete_while_caller_waits(
@@ -326,7 +333,7 @@ impl AcceptedChange<'_> {
                 *known,
                 until,
             );
-            cache.read_bound_if_stalled(bound, attempts.insert(Box::pin(deleting))).await
+            cache.read_store_version_if_slow(bound, attempts.insert(Box::pin(deleting))).await
         };
         *attempts = None;
         if cache.shared.abandoned.has_unfinished()
@@ -341,7 +348,7 @@ impl AcceptedChange<'_> {
                     && !cache.is_leaving()
                     && !(is_write && fault.effect == Effect::None) =>
             {
-                Err(mark_as_continuing(fault, is_write))
+                Err(add_background_notice(fault, is_write))
             }
             result => {
                 self.unfinished = None;
@@ -353,12 +360,12 @@ impl AcceptedChange<'_> {
 
 /// Returns whether `op` makes earlier writes of its key unnecessary. A write with a fencing token
 /// does not, because it may be refused.
-fn is_plain_write(op: &Op) -> bool {
+fn is_unfenced_write(op: &Op) -> bool {
     op.action.value().is_some() && op.action.edit().fence.is_none()
 }
 
 /// Extends `fault` to say that the node will finish the change in the background.
-fn mark_as_continuing(fault: CausedFault, is_write: bool) -> CausedFault {
+fn add_background_notice(fault: CausedFault, is_write: bool) -> CausedFault {
     let work = if is_write { "replacing the old value" } else { "deleting the key" };
     let message = format!("{}; the node continues {work} in the background", fault.message);
     CausedFault { message, effect: Effect::Unknown, retryable: false, ..fault }
@@ -375,7 +382,7 @@ impl Drop for AcceptedChange<'_> {
         let (cache, key, op) = (self.cache.clone(), self.key.clone(), self.op.clone());
         let has_capacity =
             cache.shared.abandoned.unfinished.fetch_add(1, Ordering::Relaxed) < UNFINISHED_MAX;
-        let write = (has_capacity && is_plain_write(&op)).then_some(rest.number);
+        let write = (has_capacity && is_unfenced_write(&op)).then_some(rest.number);
         if let Some(number) = write {
             cache.shared.abandoned.register_write(&key, number);
         }

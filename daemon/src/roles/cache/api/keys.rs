@@ -27,7 +27,7 @@ use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::roles::cache::eviction::capacity::pins_full_error;
+use crate::roles::cache::eviction::capacity::pinned_limit_error;
 use crate::roles::cache::invalidation::removals::is_removed;
 use crate::roles::cache::local::table::{KeyLine, ReadResult, WaiterReply, Waiting};
 use crate::roles::cache::shared::{Cache, count};
@@ -87,19 +87,19 @@ impl Cache {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<GetResult, CausedFault> {
-        // Check the removals both before and after the read, because a node without a lease only
-        // learns of them while the read is waiting.
-        let before = self.news();
+        // Check the pending bulk removals both before and after the read, because a node without a
+        // lease only learns of them while the read is waiting.
+        let before = self.last_store_state();
         loop {
             let got = self.get_ignoring_removals(key, max_stale_ms, until).await?;
             let is_covered =
                 |news: &News| is_removed(news, key.as_str(), got.value.as_ref(), got.version);
             if matches!(got.from, Source::Stale(_))
-                || !(is_covered(&before) || is_covered(&self.news()))
+                || !(is_covered(&before) || is_covered(&self.last_store_state()))
             {
                 return Ok(got);
             }
-            self.delete_covered_value(key, got.version, until).await?;
+            self.delete_invalidated_value(key, got.version, until).await?;
         }
     }
 
@@ -247,11 +247,11 @@ impl Cache {
         op: Op,
         until: Instant,
     ) -> impl Future<Output = Result<Changed, CausedFault>> {
-        self.change_while(key, op, until, &|| true)
+        self.change_while_wanted(key, op, until, &|| true)
     }
 
     /// Like [`Self::change`], but starts no further attempt once `is_wanted` returns false.
-    pub(crate) async fn change_while(
+    pub(crate) async fn change_while_wanted(
         &self,
         key: &Key,
         op: Op,
@@ -275,7 +275,7 @@ impl Cache {
             let attempt = if is_contended {
                 Box::pin(self.change_at_home(key, op.clone().into(), until)).await
             } else if can_merge(&op.action) && self.is_merging_enabled() {
-                self.attempt_merged(key, &op, until).await
+                self.attempt_change_with_merging(key, &op, until).await
             } else {
                 self.attempt(key, op.clone().into(), until).await
             };
@@ -289,15 +289,15 @@ impl Cache {
                         .to_owned()
                 }
                 Attempt::Done(Changed { outcome: Outcome::PinsFull, .. }) => {
-                    return Err(pins_full_error());
+                    return Err(pinned_limit_error());
                 }
                 Attempt::Done(Changed { outcome: Outcome::BeingRemoved, version }) => {
-                    self.delete_covered_value(key, version, until).await?;
+                    self.delete_invalidated_value(key, version, until).await?;
                     continue;
                 }
                 Attempt::Done(changed) => {
                     self.shared.abandoned.observe_version(changed.version);
-                    self.count_if_unpinned(key, &op, changed.outcome);
+                    self.count_unpinned_lock_write(key, &op, changed.outcome);
                     return Ok(changed);
                 }
                 Attempt::Contended if Instant::now() + PAUSE_MAX < until => {
@@ -373,8 +373,11 @@ impl Cache {
             return Attempt::Again("this node does not know the other cache nodes yet".to_owned());
         };
         let answer = if home == shared.me {
-            let executing =
-                self.answer_one(&home.node, epoch, HomeCall::Execute(key.clone(), change));
+            let executing = self.handle_single_request(
+                &home.node,
+                epoch,
+                HomeCall::Execute(key.clone(), change),
+            );
             let late = Ok(CacheAnswer::Unknown);
             tokio::time::timeout_at(until, executing).await.map_or(late, Ok)
         } else {

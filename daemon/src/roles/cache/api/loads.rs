@@ -107,7 +107,7 @@ impl Cache {
             if got.value.is_some() {
                 return Ok(Some(LoadTurn::Value(got)));
             }
-            let news = self.news();
+            let news = self.last_store_state();
             let loading = self.look(Query::Loading(key.clone()), until).await?;
             let QueryResult::Loading { is_claimed, expired } = loading else {
                 return Err(unexpected());

@@ -34,7 +34,8 @@ struct QueuedChange {
 type Caller = oneshot::Sender<Option<Attempt<Changed>>>;
 type Waiter = (Weak<QueuedChange>, Caller);
 
-/// The exclusive right to write a key. Dropping it starts writing the queued changes.
+/// Marks a key as having a write in flight. Dropping the guard starts writing the changes that were
+/// queued in the meantime.
 struct WriteGuard<'a>(&'a Cache, &'a Key);
 
 impl Drop for WriteGuard<'_> {
@@ -45,7 +46,7 @@ impl Drop for WriteGuard<'_> {
             drop(keys);
             // If there is no runtime, the node has shut down and cannot spawn a task.
             if tokio::runtime::Handle::try_current().is_ok() {
-                spawn(self.0.clone().write_queued(key));
+                spawn(self.0.clone().write_queued_changes(key));
             }
         }
     }
@@ -55,8 +56,8 @@ impl Drop for WriteGuard<'_> {
 struct SharedWrite {
     group: Group,
     callers: Vec<Caller>,
-    /// The callers of set-if-absent changes, which are not sent but answered from the write's
-    /// result.
+    /// The callers of set-if-absent changes. If the write stores a value, these changes fail
+    /// without being sent. Otherwise each is sent individually.
     creators: Vec<Caller>,
     /// The latest deadline of any change in the group.
     until: Instant,
@@ -93,7 +94,8 @@ impl WriteQueues {
         if let Some(write) = &mut next {
             write.creators = creators.into_iter().map(|(_, caller)| caller).collect();
         } else if let Some((queued, caller)) = creators.pop_front() {
-            // Keep the other set-if-absent changes queued: one later increment can answer them all.
+            // Keep the other set-if-absent changes queued: if a later write stores a value, they
+            // all fail without a request to the store.
             next = Some(begin(&queued, caller));
             waiting.extend(
                 creators.into_iter().map(|(queued, caller)| (Arc::downgrade(&queued), caller)),
@@ -111,7 +113,7 @@ impl Cache {
     ///
     /// # Cancel safety
     /// A change that is still queued when the future is dropped is never sent.
-    pub(crate) async fn attempt_merged(
+    pub(crate) async fn attempt_change_with_merging(
         &self,
         key: &Key,
         op: &Op,
@@ -150,7 +152,7 @@ impl Cache {
         }
     }
 
-    async fn write_queued(self, key: Key) {
+    async fn write_queued_changes(self, key: Key) {
         while let Some(SharedWrite { group, mut callers, creators, until }) =
             self.shared.write_queues.take_next_write(&key)
         {

@@ -111,8 +111,9 @@ impl CacheRole {
             }
             KeyRequest::Line { key } => return Ok(CacheReply::Line(self.line(&key))),
             KeyRequest::Keys { of, after, limit } => {
-                let (items, more) =
-                    self.visible_page(&of, after, limit.clamp(1, PAGE_MAX), until).await?;
+                let (items, more) = self
+                    .list_keys_excluding_removed(&of, after, limit.clamp(1, PAGE_MAX), until)
+                    .await?;
                 return Ok(CacheReply::LongKeys { items, more });
             }
             KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
@@ -267,7 +268,7 @@ impl CacheRole {
         let most = limit.clamp(1, PAGE_MAX);
         let mut limit = most;
         loop {
-            let (page, more) = self.visible_page(&of, after, limit, until).await?;
+            let (page, more) = self.list_keys_excluding_removed(&of, after, limit, until).await?;
             after = page.last().map(|view| view.key.clone());
             let short = page.into_iter().filter_map(|view| view.convert(|key| key.as_name()));
             let mut items: Vec<_> = short.collect();
@@ -283,14 +284,14 @@ impl CacheRole {
 
     /// Returns a page of keys, excluding those that are being removed, and whether more follow.
     /// Only the last page can be empty.
-    async fn visible_page(
+    async fn list_keys_excluding_removed(
         &self,
         of: &Selector,
         mut after: Option<Key>,
         most: u32,
         until: Instant,
     ) -> Result<(Vec<KeyView>, bool), CausedFault> {
-        let (news, mut limit) = (self.cache.news(), most);
+        let (news, mut limit) = (self.cache.last_store_state(), most);
         loop {
             let (mut page, more) =
                 self.cache.page(Query::Keys { of: of.clone(), after, limit }, until).await?;

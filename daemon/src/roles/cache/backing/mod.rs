@@ -89,8 +89,9 @@ impl BackingStore {
         }
     }
 
-    /// Returns the extra time to add to a write's timeout when the disks are slow.
-    pub fn commit_allowance(&self) -> std::time::Duration {
+    /// Returns the extra time to add to a timeout that covers a Raft commit. It grows with the
+    /// duration of the last commit, and is zero with Redis.
+    pub fn extra_commit_timeout(&self) -> std::time::Duration {
         match self {
             Self::Raft(backing) => backing.engine().commit_allowance(),
             Self::Redis(_) => std::time::Duration::ZERO,

@@ -41,8 +41,8 @@ pub struct RaftBacking {
 }
 
 impl RaftBacking {
-    /// Starts the store on a running engine. `limit` is the maximum size of all values in bytes
-    /// while this node is the leader, capped by the available memory. 0 means no limit.
+    /// Starts the store on a running engine. `limit` is the maximum size of all keys and values in
+    /// bytes while this node is the leader, capped by the available memory. 0 means no limit.
     pub fn start(
         to_leader: LeaderClient<BackingState>,
         peers: Peers,
@@ -149,7 +149,8 @@ impl RaftBacking {
     }
 
     async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
-        // Skip this for heartbeats, because a lease renewal must not wait for a log write.
+        // Do not synchronise the clock for heartbeats, because a lease renewal must not wait for a
+        // log write.
         if !matches!(ask, StoreRequest::Live(_)) {
             self.sync_clock(std::slice::from_ref(ask), until).await?;
         }
@@ -165,7 +166,8 @@ impl RaftBacking {
     /// Returns the result with which to refuse new data if the disks or the memory are full.
     pub(super) fn refusal_if_full(&self) -> Option<CommandResult> {
         self.engine().check_room().err()?;
-        // Report a full cache, because to the caller both mean that no further value fits.
+        // Report a full disk or full memory as a full cache, because to the caller they all mean
+        // that no further value fits.
         let used = self.engine().peek(|state| state.machine.used());
         Some(CommandResult::Full { used, limit: used })
     }
@@ -238,7 +240,8 @@ impl RaftBacking {
             (machine.view().clone(), machine.serving(), news)
         };
         let (view, serving, news) = self.engine().read(within, look).await.map_err(read_fault)?;
-        // If the term changed, another leader may have renewed leases that the stamps do not show.
+        // If the term changed, another leader may have renewed leases in the meantime, so this
+        // node's record of heartbeats may be incomplete.
         if noted_in.is_none() || term() != noted_in {
             return Err(no_leader(Role::Cache));
         }

@@ -115,7 +115,7 @@ impl Machine for BackingState {
     }
 }
 
-/// The limit on the total size of all keys in the store.
+/// The limit on the total size of all keys and values in the store.
 #[derive(Debug, Clone)]
 pub struct KeyLimit {
     /// The value of `CACHE_MEMORY_BYTES`. 0 means no limit.

@@ -81,9 +81,10 @@ impl Cache {
         }
     }
 
-    /// Increments the `unpinned` counter if this write stored a possible lock without pinning it.
-    /// The store does not report that, so it is inferred from the last known usage.
-    pub(crate) fn count_if_unpinned(&self, key: &Key, op: &Op, outcome: Outcome) {
+    /// Increments the `unpinned` counter if this write stored a lock-like key (a small value set
+    /// with NX and a TTL) without protection from eviction. The store does not report that, so it
+    /// is inferred from the last known usage.
+    pub(crate) fn count_unpinned_lock_write(&self, key: &Key, op: &Op, outcome: Outcome) {
         if outcome == Outcome::Set
             && self.last_usage().is_some_and(|usage| is_stored_unpinned(&usage, key, &op.action))
         {
@@ -180,7 +181,8 @@ impl Cache {
         waiters.iter().map(|(bytes, _)| *bytes).max().unwrap_or(0)
     }
 
-    /// Pairs each eviction candidate with its number of recent uses, summed over all nodes.
+    /// Pairs each eviction candidate with its number of recent uses, summed over the nodes that
+    /// respond.
     async fn with_reads(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
         let keys: Vec<Key> = found.iter().map(|one| one.key.clone()).collect();
         let members = self.shared.active.read().view.members.clone();
@@ -247,7 +249,7 @@ fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
 }
 
 /// Returns the error for a new lock or fence that would exceed the pinned share of the cache.
-pub(crate) fn pins_full_error() -> CausedFault {
+pub(crate) fn pinned_limit_error() -> CausedFault {
     pinned_keys_error(
         "cannot add a lock or fence: possible locks and fences use at least half of the cache",
     )

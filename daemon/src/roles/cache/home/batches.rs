@@ -1,4 +1,4 @@
-//! Serves batches as a home node.
+//! Handles batches of requests for the keys whose home is this node.
 //!
 //! A request that waits for a revocation must not delay the others in its batch. Each reply
 //! therefore contains the answers that are ready, and an id with which the sender fetches the rest.
@@ -21,7 +21,8 @@ use crate::roles::cache::shared::{Cache, count};
 use crate::roles::cache::transport::home_batches::VIEW_CHANGED;
 use crate::roles::cache::transport::outbox::BATCH_BYTES;
 
-/// How long a partly answered batch is kept. Its sender normally asks for the rest immediately.
+/// Minimum time for which a partly answered batch is kept. Its sender normally asks for the
+/// remaining answers immediately.
 const RETENTION: Duration = Duration::from_secs(10);
 
 /// A request that the directory has not answered.
@@ -41,7 +42,8 @@ impl Pending {
         self.0.is_empty()
     }
 
-    /// Waits for at least one answer, then returns all ready answers that fit into one reply.
+    /// Waits for at least one answer, then returns the ready answers, stopping once their values
+    /// reach [`BATCH_BYTES`]. Returns an empty list if no request is pending.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -51,7 +53,8 @@ impl Pending {
             self.0.retain_mut(|PendingRequest { index, is_change, answer }| {
                 let polled = (bytes < BATCH_BYTES).then(|| answer.poll_unpin(cx));
                 let Some(Poll::Ready(answer)) = polled else { return true };
-                // If the directory dropped a change, it may already have reached the backing store.
+                // If the reply channel was closed without an answer, the outcome of a change is
+                // unknown, because it may already have been sent to the backing store.
                 let answer = match answer {
                     Ok(answer) => answer,
                     Err(_) if *is_change => HomeAnswer::Unknown,
@@ -151,7 +154,12 @@ impl Cache {
     }
 
     /// Answers a single request.
-    pub(crate) async fn answer_one(&self, node: &Name, epoch: u64, call: HomeCall) -> CacheAnswer {
+    pub(crate) async fn handle_single_request(
+        &self,
+        node: &Name,
+        epoch: u64,
+        call: HomeCall,
+    ) -> CacheAnswer {
         match self.begin_batch(node, epoch, vec![call]) {
             Ok(mut pending) => pending
                 .next_answers()

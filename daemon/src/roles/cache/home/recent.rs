@@ -13,7 +13,8 @@ use dsync_core::name::Name;
 
 use super::{Home, HomeWork, SHARDS};
 
-/// How long a recent item may be served. The reads that follow a write arrive within this time.
+/// How long a recent item may be served. This is meant to cover the burst of reads that follows a
+/// write.
 const MAX_AGE_MS: u64 = 2_000;
 /// An item with a TTL is not cached if the round trip took longer than this, because readers would
 /// see a TTL that is too short.
@@ -77,7 +78,8 @@ impl Home {
         }
     }
 
-    /// Handles a node's acknowledgement of a downgrade, and caches the item that came with it.
+    /// Handles a node's acknowledgement that it has downgraded its copy of `key` to shared, and
+    /// caches the item that the node sent along.
     pub(crate) fn acknowledge_downgrade(
         &self,
         epoch: u64,
@@ -101,7 +103,12 @@ impl Home {
     }
 
     /// Answers the directory's read of `key` from the recent items. Returns `None` on a miss.
-    pub(crate) fn read_recent(&self, epoch: u64, key: &Key, now: u64) -> Option<Vec<HomeWork>> {
+    pub(crate) fn read_from_recent_items(
+        &self,
+        epoch: u64,
+        key: &Key,
+        now: u64,
+    ) -> Option<Vec<HomeWork>> {
         let (item, ttl_ms) = self.shard(key).lock().recent.get(key, now)?;
         let version = item.version;
         Some(self.read(epoch, key, Some((item, ttl_ms, version))))

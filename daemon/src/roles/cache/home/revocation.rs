@@ -21,7 +21,7 @@ impl Cache {
         let (mut work, mut revoked) = (VecDeque::from(work), Vec::new());
         while let Some(HomeWork { epoch, key, what }) = work.pop_front() {
             match what {
-                WorkKind::Read => match self.read_recent(epoch, &key) {
+                WorkKind::Read => match self.read_from_recent_items(epoch, &key) {
                     Some(more) => work.extend(more),
                     None => self.send_to_store(key, StoreOp::Read { epoch }),
                 },
@@ -49,11 +49,11 @@ impl Cache {
 
     /// Answers a read from the home's recent items, if possible. This is disabled until the upgrade
     /// is finished, because older nodes expect every grant to follow a read of the store.
-    fn read_recent(&self, epoch: u64, key: &Key) -> Option<Vec<HomeWork>> {
+    fn read_from_recent_items(&self, epoch: u64, key: &Key) -> Option<Vec<HomeWork>> {
         if !self.shared.backing.format().has(Rule::RevocationBatches) {
             return None;
         }
-        self.shared.home.read_recent(epoch, key, self.now())
+        self.shared.home.read_from_recent_items(epoch, key, self.now())
     }
 
     /// Whether this node still uses this epoch.

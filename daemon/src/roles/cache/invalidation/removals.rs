@@ -72,8 +72,8 @@ pub(crate) fn is_removed(news: &News, key: &str, value: Option<&Value>, version:
 }
 
 impl Cache {
-    /// Returns the store's state as reported in the last heartbeat reply.
-    pub(crate) fn news(&self) -> Arc<News> {
+    /// Returns the store's pending removals and counters, as reported in the last heartbeat reply.
+    pub(crate) fn last_store_state(&self) -> Arc<News> {
         Arc::clone(&self.shared.active.read().news)
     }
 
@@ -87,7 +87,7 @@ impl Cache {
 
     /// Starts the pending removals that are assigned to this node and are not running yet.
     pub(crate) fn resume_removals(&self) {
-        let (shared, news) = (&*self.shared, self.news());
+        let (shared, news) = (&*self.shared, self.last_store_state());
         for removal in &news.removals {
             let is_mine = removal.worker(&shared.active.read().view) == Some(&shared.me.node);
             if is_mine
@@ -110,8 +110,9 @@ impl Cache {
         RunningRemoval { cache: self.clone(), removal, since: Instant::now(), was_repeated: false }
     }
 
-    /// Records a removal in the backing store. Returns `None` if that is not possible, in which
-    /// case the deletion does not survive a failure of this node or the store.
+    /// Records a removal in the backing store. Returns `None` if a node uses write-back, the format
+    /// is too old, or too many removals are pending. The deletion is then not resumed after a
+    /// failure.
     pub(crate) async fn begin_removal(
         &self,
         request: u128,
@@ -141,7 +142,7 @@ impl Cache {
 
     /// Deletes a value that a pending removal covers, so that the request that found it can
     /// proceed.
-    pub(crate) fn delete_covered_value<'a>(
+    pub(crate) fn delete_invalidated_value<'a>(
         &'a self,
         key: &'a Key,
         version: u64,
@@ -149,7 +150,7 @@ impl Cache {
     ) -> BoxFuture<'a, Result<(), CausedFault>> {
         Box::pin(async move {
             let deleted = self.delete_if(key, Condition::Version(version), until).await;
-            // Report an error without effect, because the caller's own request has not been
+            // Report the error with `Effect::None`, because the caller's own request has not been
             // executed.
             deleted.map(drop).map_err(|_| self.unavailable(&format!("{key} is being invalidated")))
         })
@@ -212,8 +213,8 @@ impl RunningRemoval {
             drop(
                 self.cache.run(Command::EndRemoval(self.removal.id), Instant::now() + BUDGET).await,
             );
-            // Stay in `track_removal` until the next heartbeat. The previous reply still lists this
-            // removal, which would otherwise be resumed.
+            // Keep the id in `Removals::running` until the next heartbeat. The previous reply still
+            // lists this removal, which would otherwise be resumed.
             self.cache.wait_for_heartbeat_after(Instant::now()).await;
         });
         Ok(())
@@ -221,7 +222,7 @@ impl RunningRemoval {
 
     /// Returns whether the store still lists this removal, as far as the node knows. Restoring a
     /// backup drops the removal and brings back old versions, which must not be deleted.
-    fn is_recorded(&self) -> bool {
+    fn is_listed_in_store(&self) -> bool {
         let is_known = self
             .cache
             .shared
@@ -230,7 +231,8 @@ impl RunningRemoval {
             .borrow()
             .as_ref()
             .is_some_and(|(sent, _)| *sent > self.since);
-        !is_known || self.cache.news().removals.iter().any(|one| one.id == self.removal.id)
+        !is_known
+            || self.cache.last_store_state().removals.iter().any(|one| one.id == self.removal.id)
     }
 
     async fn delete(&self, view: KeyView, until: Instant) -> Result<bool, CausedFault> {
@@ -242,7 +244,8 @@ impl RunningRemoval {
             request: rand::random(),
             action: Action::Delete { condition: Condition::Version(version) },
         };
-        let changed = self.cache.change_while(&key, op, until, &|| self.is_recorded()).await?;
+        let changed =
+            self.cache.change_while_wanted(&key, op, until, &|| self.is_listed_in_store()).await?;
         Ok(changed.outcome == Outcome::Deleted(true))
     }
 }

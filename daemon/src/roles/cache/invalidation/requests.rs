@@ -140,8 +140,9 @@ impl CacheRole {
         both
     }
 
-    /// Deletes the keys in `scope` and returns their number, for a request that is never retried.
-    /// With `is_async`, returns 0 as soon as no node serves those keys any more.
+    /// Deletes the keys in `scope` and returns their number. Retries are not deduplicated. With
+    /// `is_async`, returns 0 early if the store has recorded the removal and all nodes with a lease
+    /// know of it.
     pub(crate) async fn flush(
         &self,
         scope: Scope,
@@ -166,9 +167,9 @@ impl CacheRole {
 }
 
 impl Cache {
-    /// Returns whether the store may track loads. Always true with Redis, because a node learns
-    /// that store's format late, while the scripts always use the current one.
-    fn tracks_loads(&self) -> bool {
+    /// Returns whether the store may record which keys clients are loading. Always true with Redis,
+    /// because a node learns of a format change late, while the scripts see it immediately.
+    fn store_may_track_loads(&self) -> bool {
         self.shared.backing.format().has(Rule::CacheLoads)
             || self.shared.backing.store() == Store::Redis
     }
@@ -188,7 +189,7 @@ impl Cache {
             return Ok(deleted.load(Ordering::Relaxed));
         }
         let listings = scope.covering_selectors();
-        if self.tracks_loads() {
+        if self.store_may_track_loads() {
             // First, so that a value is either refused or listed, whenever its load ends.
             for of in &listings {
                 self.run(Command::Invalidating(of.clone()), Instant::now() + BUDGET).await?;
@@ -216,7 +217,7 @@ impl Cache {
             let _turn = self.shared.removals.pages.acquire().await;
             // Not the caller's time: deletions that it cuts short would take effect, and not be counted.
             let until = end.min(Instant::now() + BUDGET);
-            let query = if self.tracks_loads() {
+            let query = if self.store_may_track_loads() {
                 Query::KeysAndExpired { of: of.clone(), after }
             } else {
                 Query::Keys { of: of.clone(), after, limit: PAGE_MAX }

@@ -361,7 +361,7 @@ impl Table {
         self.shard(key).lock().store.note_access(key);
     }
 
-    /// Returns how often each key was recently read or changed at this node.
+    /// Returns an estimate of how often each key was recently read or changed at this node.
     pub(crate) fn reads(&self, keys: &[Key]) -> Vec<u8> {
         let reads = |key| u8::try_from(self.shard(key).lock().store.uses(key)).unwrap_or(u8::MAX);
         keys.iter().map(reads).collect()

@@ -29,8 +29,8 @@ pub(crate) struct ActiveView {
     /// Number of sessions that are flushing dirty keys before they end. Meanwhile the node uses
     /// write-through, because a busy node would otherwise never run out of dirty keys.
     pub(crate) flushing_sessions: usize,
-    /// The time until which the node reports itself as available. Once the node has served, this
-    /// follows `until`, but a view change does not reset it, because that only delays requests.
+    /// The time until which the node reports itself as available. Lease renewals extend it. Unlike
+    /// `until`, it is not reset by a view change, which only delays requests.
     available_until: u64,
     /// The store's state as reported in the last heartbeat reply.
     pub(crate) news: Arc<News>,
@@ -61,7 +61,7 @@ impl ActiveView {
     }
 
     /// Returns the reason why clients should use another node, or `None` if this node can serve.
-    pub(crate) fn cannot_serve(&self, now: u64) -> Option<&'static str> {
+    pub(crate) fn unavailable_reason(&self, now: u64) -> Option<&'static str> {
         if self.leaving {
             Some("this node is stopping")
         } else if now < self.available_until {
@@ -180,12 +180,15 @@ mod tests {
     fn a_node_can_serve_from_its_first_takeover_until_it_has_no_lease() {
         let mut active = ActiveView::default();
         active.renew(1_000, false, 0);
-        assert!(active.cannot_serve(10).is_some());
+        assert!(active.unavailable_reason(10).is_some());
         active.renew(1_300, true, 300);
         active.adopt(View { epoch: 2, ..View::default() }, 400);
-        assert_eq!(active.cannot_serve(400), None);
+        assert_eq!(active.unavailable_reason(400), None);
         active.renew(1_400, false, 410);
-        assert_eq!([1_399, 1_400].map(|now| active.cannot_serve(now).is_some()), [false, true]);
+        assert_eq!(
+            [1_399, 1_400].map(|now| active.unavailable_reason(now).is_some()),
+            [false, true]
+        );
     }
 
     #[test]

@@ -368,7 +368,7 @@ impl Members {
         let shared = &*self.cache.shared;
         let until = Instant::now()
             + Duration::from_millis(shared.config.lease_ms / 2)
-            + shared.backing.commit_allowance();
+            + shared.backing.extra_commit_timeout();
         match self.cache.ask_memory(&StoreRequest::Do(command), until).await {
             Ok(StoreReply::Done(CommandResult::Is(done))) => Some(done),
             Ok(_) | Err(_) => None,

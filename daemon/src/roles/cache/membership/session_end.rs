@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 use crate::roles::cache::shared::Cache;
 
 impl Cache {
-    /// Ends the session with the home of `key`. Dirty keys would be lost with the session, so they
-    /// are written first. `is_dirty` means that the caller's own write is for a dirty key; that
-    /// write stays unanswered meanwhile, so it is not waited for.
+    /// Ends the session with the home of `key`. Dirty keys would be lost with the session, so this
+    /// first waits up to one lease period for them to be written. Set `is_dirty` if the caller is
+    /// itself flushing a dirty key, so that this function does not wait for that key.
     pub(crate) async fn end_session(&self, key: &Key, session: Session, is_dirty: bool) {
         let shared = &*self.shared;
         let until = Instant::now() + Duration::from_millis(shared.config.lease_ms);

@@ -20,7 +20,8 @@ use crate::roles::cache::shared::{ANSWER, Cache};
 use crate::task::spawn;
 
 /// How long to wait after a view change for the previous home to report the result of a change.
-/// That node may have just sent the change to the backing store, with a timeout of one second.
+/// That node may have just sent the change to the backing store, normally with a timeout of about
+/// one second.
 const OLD_HOME_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub(crate) const VIEW_CHANGED: &str = "the cache view has changed";
 
@@ -89,7 +90,7 @@ impl Cache {
             let size = key.as_str().len() + value.map_or(0, |value| value.bytes.as_slice().len());
             Some(((home, is_change), size, queued))
         });
-        // Nodes of earlier releases do not support batches.
+        // Nodes of earlier versions do not support batches.
         let max_len =
             if self.shared.backing.format().has(Rule::CacheBatches) { BATCH_MAX } else { 1 };
         for ((home, _), queued_calls) in split_into_batches(addressed, max_len) {

@@ -59,10 +59,11 @@ impl Cache {
             }
             CacheCall::Renew { session, evicted } => self.renew_here(node, session, &evicted),
             CacheCall::Line { session, key, right } => {
-                self.answer_one(node, session.epoch, HomeCall::Line(key, session, right)).await
+                self.handle_single_request(node, session.epoch, HomeCall::Line(key, session, right))
+                    .await
             }
             CacheCall::Execute { epoch, key, op } => {
-                self.answer_one(node, epoch, HomeCall::Execute(key, op.into())).await
+                self.handle_single_request(node, epoch, HomeCall::Execute(key, op.into())).await
             }
             CacheCall::Batch { epoch, calls } => match self.begin_batch(node, epoch, calls) {
                 Ok(pending) => shared.partial_batches.reply(pending).await,

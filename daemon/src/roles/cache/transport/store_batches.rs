@@ -28,8 +28,8 @@ pub(crate) enum StoreOp {
     Read { epoch: u64 },
     /// A home executes a change.
     Execute { epoch: u64, request: u64, change: Merged },
-    /// A cache line overwrites its key. Its other writes are not batched, because they need the
-    /// value in the reply.
+    /// A cache line overwrites its key unconditionally. Other writes of cache lines are sent
+    /// individually, because batch replies may omit the resulting value.
     Overwrite { id: u64, change: Merged, session: Session },
 }
 
@@ -76,13 +76,14 @@ impl Cache {
 
     async fn run_store_batch(self, requests: Vec<StoreRequest>, store_ops: Vec<(Key, StoreOp)>) {
         let (sent, begun) = (self.now(), Instant::now());
-        let until = begun + ANSWER + self.shared.backing.commit_allowance();
+        let until = begun + ANSWER + self.shared.backing.extra_commit_timeout();
         let replies = self.shared.backing.ask_batch(&requests, until).await;
         drop(requests);
         let replies = replies.into_iter().chain(std::iter::repeat(Err(Effect::Unknown)));
         let mut work = Vec::new();
         for ((key, store_op), reply) in store_ops.into_iter().zip(replies) {
-            // Every other reply that leads to a retry means that the request had no effect.
+            // Only `Effect::Unknown` leaves the outcome open. If the request is retried after any
+            // other reply, this attempt had no effect.
             let history = AttemptHistory { begun, is_uncertain: reply == Err(Effect::Unknown) };
             if reply != Err(Effect::None) {
                 count(&self.shared.counters.asked);
@@ -152,7 +153,8 @@ impl Cache {
     }
 }
 
-/// Reconstructs the stored item from the request if possible, because batch replies omit values.
+/// Reconstructs the stored item from the request if possible, because batch replies to writes may
+/// omit the value.
 fn written_item(
     action: &Action,
     result: &CommandResult,

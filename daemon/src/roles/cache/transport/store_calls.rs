@@ -78,7 +78,7 @@ impl Cache {
             let sent = self.now();
             let until = Instant::now()
                 + Duration::from_millis(attempts.patience_ms)
-                + self.shared.backing.commit_allowance();
+                + self.shared.backing.extra_commit_timeout();
             let fault = match self.ask_memory(&req, until).await {
                 Ok(StoreReply::Done(done)) if attempts.is_uncertain && leaves_doubt(&done) => {
                     return (sent, Answered::Unknown, true);

@@ -39,7 +39,7 @@ impl Drop for PendingPush<'_> {
 }
 
 impl RaftQueues {
-    fn budget(&self) -> Budget {
+    fn memory_budget(&self) -> Budget {
         Budget(self.engine().memory().limit)
     }
 
@@ -52,31 +52,32 @@ impl RaftQueues {
     ) -> Result<PendingPush<'_>, CausedFault> {
         self.engine().check_disks()?;
         let (total, bytes) = (&self.memory.pending_bytes, u64::try_from(size).unwrap_or(0));
-        let (budget, pending) = (self.budget(), total.fetch_add(bytes, Ordering::Relaxed));
+        let (budget, pending) = (self.memory_budget(), total.fetch_add(bytes, Ordering::Relaxed));
         let push = PendingPush { total, bytes };
         let is_admitted =
             self.engine().peek(|state| budget.admits(&state.machine, queue, is_follow_up, pending));
         if is_admitted { Ok(push) } else { Err(self.engine().out_of_memory()) }
     }
 
-    /// Returns whether a pop may proceed. If results arrive faster than they are trimmed, waits for
-    /// trimming first.
+    /// Returns whether memory usage allows a pop. If the memory budget is overrun, first trims
+    /// stored job results and errors.
     pub(super) async fn admit_pop(
         &self,
         queue: &Name,
         until: Instant,
     ) -> Result<bool, CausedFault> {
-        if !self.budget().is_overrun(self.engine().peek(|state| state.machine.memory())) {
+        if !self.memory_budget().is_overrun(self.engine().peek(|state| state.machine.memory())) {
             return Ok(true);
         }
         Box::pin(self.trim(until)).await?;
-        Ok(!self.holds_back(queue))
+        Ok(!self.is_delivery_suspended(queue))
     }
 
-    /// While first deliveries are held back, returns a copy of the pop with its job count capped.
+    /// While a lack of memory holds back new jobs, returns a copy of the pop that takes only enough
+    /// jobs to reach the next retries. Otherwise returns `None`.
     pub(super) fn limit_pop(&self, queue: &Name, command: &Command) -> Option<Box<Command>> {
         let Command::Pop { max: wanted, .. } = command else { return None };
-        let budget = self.budget();
+        let budget = self.memory_budget();
         let limit = self.engine().peek(|state| budget.pop_limit(&state.machine, queue))?;
         let mut smaller = command.clone();
         if let Command::Pop { max, .. } = &mut smaller {
@@ -85,12 +86,13 @@ impl RaftQueues {
         Some(Box::new(smaller))
     }
 
-    pub(super) fn holds_back(&self, queue: &Name) -> bool {
-        let budget = self.budget();
+    pub(super) fn is_delivery_suspended(&self, queue: &Name) -> bool {
+        let budget = self.memory_budget();
         self.engine().peek(|state| budget.holds_back(&state.machine, queue))
     }
 
-    /// Trims history whenever this node is the leader and memory is low. Never returns.
+    /// Trims stored job results and errors whenever this node is the leader and memory is low.
+    /// Never returns.
     pub(super) async fn run_trim_loop(self) {
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
@@ -103,7 +105,7 @@ impl RaftQueues {
     }
 
     async fn trim(&self, until: Instant) -> Result<(), CausedFault> {
-        let (_turn, budget) = (self.memory.trimming.lock().await, self.budget());
+        let (_turn, budget) = (self.memory.trimming.lock().await, self.memory_budget());
         let plan = self.engine().peek(|state| {
             let (machine, used) = (&state.machine, state.machine.memory());
             budget
@@ -114,7 +116,7 @@ impl RaftQueues {
     }
 
     fn is_memory_low(&self) -> bool {
-        self.budget().is_short(self.engine().memory().used)
+        self.memory_budget().is_short(self.engine().memory().used)
     }
 
     /// Sweeps all queues periodically while memory is low. A queue drops the expired ids of
@@ -155,7 +157,8 @@ impl RaftQueues {
         }
     }
 
-    /// Triggers sweeps with no-op commands, as long as memory is low and each sweep frees some.
+    /// Makes `queue` drop expired data by sending it no-op commands, as long as memory is low and
+    /// each command frees some.
     async fn sweep(&self, queue: &Name) -> Result<(), CausedFault> {
         let used = || self.engine().peek(|state| state.machine.memory());
         let mut before = u64::MAX;
@@ -171,7 +174,7 @@ impl RaftQueues {
 
 /// Builds the reply to a pop that is held back for lack of memory. The reply reports the queue as
 /// paused, because all consumers keep polling a paused queue.
-pub(super) async fn held_back_reply(wait: Duration, until: Instant) -> QueueReply {
+pub(super) async fn memory_full_pop_reply(wait: Duration, until: Instant) -> QueueReply {
     let left = until.saturating_duration_since(Instant::now());
     tokio::time::sleep(wait.min(left / 2).min(HELD_BACK_WAIT)).await;
     let why = "the memory of the nodes is full of failed and finished jobs: see docs/operate/sizing.md, \"Memory\"";

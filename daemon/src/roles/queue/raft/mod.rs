@@ -133,7 +133,7 @@ impl RaftQueues {
                 let _pending = spec.needs_disk_space.then(admit).transpose()?;
                 let wait = Duration::from_millis(*wait_ms);
                 if matches!(command, Command::Pop { .. }) && !self.admit_pop(queue, until).await? {
-                    return Ok(Box::pin(memory::held_back_reply(wait, until)).await);
+                    return Ok(Box::pin(memory::memory_full_pop_reply(wait, until)).await);
                 }
                 let smaller = self.limit_pop(queue, command);
                 let command = smaller.as_deref().unwrap_or(command);
@@ -149,7 +149,7 @@ impl RaftQueues {
             }
             QueueRequest::Clock => Ok(self.clock()),
             QueueRequest::Explain(request) => Box::pin(explain::answer(self, request, until)).await,
-            QueueRequest::AckAndPop(_) => Err(super::unsplit_request_fault()),
+            QueueRequest::AckAndPop(_) => Err(super::unexpected_combined_request_fault()),
         }
     }
 
@@ -248,7 +248,7 @@ impl Explains for RaftQueues {
     }
 
     fn is_memory_full(&self, queue: &Name) -> bool {
-        self.holds_back(queue)
+        self.is_delivery_suspended(queue)
     }
 
     fn exports_metrics(&self) -> bool {
@@ -307,7 +307,7 @@ impl Store for Proposer<QueueState> {
     }
 
     async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, CausedFault> {
-        match self.submit_by(Request { queue, command }, Some(deadline)).await {
+        match self.submit_with_deadline(Request { queue, command }, Some(deadline)).await {
             Err(NotProposed::Late) => {
                 Ok(Outcome::Popped(Popped { next_ms: Some(0), ..Popped::default() }))
             }

@@ -20,7 +20,8 @@ const CALL_COMMANDS: usize = 200;
 const CALL_BYTES: usize = 512 * 1024;
 /// Maximum number of commands of one priority in a queue's backlog.
 pub(super) const BACKLOG: usize = 4_096;
-/// Minimum number of bytes that a call takes from the [`Window`], because Redis may fsync per call.
+/// Minimum number of bytes charged for a call that counts toward the [`Window`], because Redis may
+/// fsync once per call.
 const CALL_COST_MIN: usize = 8 * 1024;
 /// Maximum time that a `Once` command may wait in the backlog. This is half the time for which
 /// Redis deduplicates retries.
@@ -81,8 +82,8 @@ impl Backlog {
     }
 }
 
-/// Limits the bytes of new work in flight across all queues of a node. The queues share one
-/// connection, on which a lease renewal cannot overtake earlier calls.
+/// Limits the bytes of low-priority commands in flight across all queues of a node. The queues
+/// share one connection, on which a lease renewal cannot overtake earlier calls.
 pub(super) struct Window {
     bytes: Arc<Semaphore>,
     /// Set for Redis Cluster, where calls to one hung master would otherwise fill the window and

@@ -22,7 +22,9 @@ impl Store for Dispatch {
     }
 
     async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, CausedFault> {
-        self.submit_by(&queue, command, None, Some(deadline)).await.map(|(outcome, _)| outcome)
+        self.submit_with_deadline(&queue, command, None, Some(deadline))
+            .await
+            .map(|(outcome, _)| outcome)
     }
 
     fn timeout_fault(&self) -> CausedFault {

@@ -108,11 +108,11 @@ impl Dispatch {
         command: Command,
         durability: Option<Durability>,
     ) -> CommandResult {
-        self.submit_by(queue, command, durability, None).await
+        self.submit_with_deadline(queue, command, durability, None).await
     }
 
     /// Like `submit_durably`, but with an optional deadline for a pop.
-    pub(super) async fn submit_by(
+    pub(super) async fn submit_with_deadline(
         &self,
         queue: &Name,
         command: Command,
@@ -233,7 +233,8 @@ impl Task {
     async fn run(mut self) {
         let mut in_flight = FuturesUnordered::new();
         let (mut writing, mut confirming) = (FuturesUnordered::new(), FuturesUnordered::new());
-        // At most one batch waits for window capacity. More urgent commands overtake it.
+        // At most one batch waits for window capacity. Lease renewals and small releases overtake
+        // it.
         let mut held = FuturesUnordered::new();
         loop {
             if in_flight.len() < IN_FLIGHT && !self.closed && self.look_is_due() {
@@ -291,7 +292,8 @@ impl Task {
         call(Arc::clone(&self.inner), self.queue.clone(), jobs).inspect(|_| drop(permit))
     }
 
-    /// Takes the next batch, and splits it into ready calls and work that waits for the window.
+    /// Takes the next batch of commands. Returns the calls that can be sent now, and a future for
+    /// the commands that must wait for [`Window`] capacity.
     fn next_calls(
         &mut self,
         least: Priority,
@@ -420,8 +422,8 @@ impl Unconfirmed {
     }
 }
 
-/// Calls the script with commands that all require the same durability. The queue state in the
-/// reply is used immediately.
+/// Calls the script with commands that all require the same durability. Returns the queue's state
+/// immediately, and the replies that must wait until that durability is reached.
 async fn write(
     inner: Arc<Inner>,
     queue: Name,

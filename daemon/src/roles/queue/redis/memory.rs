@@ -1,4 +1,5 @@
-//! Trims history when Redis nears its `maxmemory`, and adds advice to out-of-memory errors.
+//! Trims stored job results and errors when Redis nears its `maxmemory`, and adds advice to
+//! out-of-memory errors.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ const IDLE_FACTOR: u32 = 10;
 pub(super) struct LastTrim {
     freed_at: Option<Instant>,
     idle_until: Option<Instant>,
-    /// The largest consumer of memory, or `None` if the queues use only a small part of Redis.
+    /// What uses the most memory in the queues, or `None` if their jobs use only a small part of
+    /// Redis's memory.
     largest: Option<LargestUse>,
 }
 
@@ -37,13 +39,14 @@ pub(super) fn is_out_of_memory(fault: &CausedFault) -> bool {
 }
 
 impl RedisQueues {
-    /// Trims history before Redis is full, because the cache may share the server. Never returns.
+    /// Trims stored job results and errors before Redis is full, because the cache may share the
+    /// server. Never returns.
     pub(super) async fn run_trim_loop(self) {
         loop {
             sleep(CHECK_INTERVAL).await;
             let is_short = self.redis_memory().is_some_and(|(used, budget)| budget.is_short(used));
             if is_short && self.members.owner_elsewhere(0).is_none() {
-                self.trim_unless_idle(&mut *self.last_trim.lock().await).await;
+                self.trim_with_backoff(&mut *self.last_trim.lock().await).await;
             }
         }
     }
@@ -62,7 +65,7 @@ impl RedisQueues {
         let trimmed = timeout_at(Instant::now() + TRIM_WAIT, async {
             let mut last = self.last_trim.lock().await;
             if last.freed_at < Some(sent) && !is_retry {
-                self.trim_unless_idle(&mut last).await;
+                self.trim_with_backoff(&mut last).await;
             }
             (last.freed_at >= Some(sent) && !is_retry, last.largest.clone())
         });
@@ -80,7 +83,7 @@ impl RedisQueues {
         self.link.server()?.memory.map(|(used, limit)| (used, Budget(limit)))
     }
 
-    async fn trim_unless_idle(&self, last: &mut LastTrim) {
+    async fn trim_with_backoff(&self, last: &mut LastTrim) {
         let begun = Instant::now();
         if last.idle_until > Some(begun) || !self.format().has(Rule::TrimHistory) {
             return;

@@ -72,8 +72,8 @@ pub struct RedisQueues {
     reads: Arc<(Script, Script)>,
     time_of_day: Arc<TimeOfDay>,
     started: Instant,
-    /// Set while most other queue nodes use a different store, and so would never see this node's
-    /// writes.
+    /// Set while this node refuses requests because the other queue nodes use, or may use, a
+    /// different store. They would never see this node's writes.
     pub store_mismatch: Arc<AtomicBool>,
     last_trim: Arc<tokio::sync::Mutex<memory::LastTrim>>,
     forwarder: Arc<Forwarder>,
@@ -263,7 +263,7 @@ impl RedisQueues {
                 self.forwarder.answer(Box::pin(self.explain(request, until)).await)
             }
             QueueRequest::AckAndPop(_) => {
-                self.forwarder.answer(Err(super::unsplit_request_fault()))
+                self.forwarder.answer(Err(super::unexpected_combined_request_fault()))
             }
             QueueRequest::Clock => {
                 self.forwarder.answer(Ok(QueueReply::Clock { wall_ms: self.forwarder.wall_ms() }))

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-/// Number of calendar steps between pauses. This takes one or two milliseconds.
+/// Number of steps after which evaluation pauses. A step computes one scheduled time, and this many
+/// take one or two milliseconds.
 const STEPS_MAX: usize = 1_000;
 /// Fixed cost of one evaluation, in steps, for reading the record and the cron expression.
 const BASE_STEPS: usize = 20;
 /// Length of a pause, which lets the thread poll its sockets and timers.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Counts the calendar steps that all queues of a node have computed since the last pause.
+/// Counts the steps (computations of a scheduled time) of all queues of a node since the last
+/// pause.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Budget(Arc<Mutex<usize>>);
 
@@ -24,7 +26,7 @@ pub(super) struct Budget(Arc<Mutex<usize>>);
 pub(super) struct Share(Mutex<Budget>);
 
 impl Budget {
-    pub(super) fn share(&self) -> Share {
+    pub(super) fn handle_for_queue(&self) -> Share {
         Share(Mutex::new(self.clone()))
     }
 }
@@ -57,7 +59,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn long_pieces_do_not_follow_each_other_and_another_queue_need_not_wait_for_all() {
         let budget = Budget::default();
-        let (behind, on_time) = (budget.share(), budget.share());
+        let (behind, on_time) = (budget.handle_for_queue(), budget.handle_for_queue());
         let long = |steps: &Cell<usize>| {
             steps.set(STEPS_MAX);
             Instant::now()

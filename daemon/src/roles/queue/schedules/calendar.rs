@@ -100,7 +100,7 @@ const FIELDS: [(&str, &str, &str); 5] = [
 ];
 
 /// Rewrites each `N/step` in a cron field as `N-last/step`.
-fn expand_open_steps(field: &str, last: &str) -> String {
+fn add_range_to_steps(field: &str, last: &str) -> String {
     let is_value =
         |text: &str| !text.is_empty() && text.chars().all(|one| one.is_ascii_alphanumeric());
     let parts = field.split(',').map(|part| match part.split_once('/') {
@@ -171,7 +171,7 @@ fn parse(expression: &str, open_steps: bool) -> Result<Cron, CausedFault> {
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
     let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
     let closed = |(field, (.., last)): (&&str, (_, _, &str))| {
-        if open_steps { expand_open_steps(field, last) } else { (*field).to_owned() }
+        if open_steps { add_range_to_steps(field, last) } else { (*field).to_owned() }
     };
     let closed: Vec<String> = fields.iter().zip(FIELDS).map(closed).collect();
     parser.parse(&closed.join(" ")).map_err(|error| {

@@ -70,7 +70,7 @@ async fn records(
 }
 
 /// Returns findings that explain why schedules of `queue` are not pushing jobs.
-pub(super) async fn findings(
+pub(super) async fn diagnose_schedules(
     host: &impl ScheduleHost,
     queue: &Name,
     until: Instant,

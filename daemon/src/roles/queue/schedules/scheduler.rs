@@ -48,7 +48,12 @@ pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
                 if at_ms > now_ms {
                     pause = pause.min(Duration::from_millis(at_ms - now_ms));
                 } else if busy.len() < QUEUES_TOGETHER && busy.insert(queue.clone()) {
-                    let task = spawn(attend(host.clone(), queue.clone(), now_ms, budget.share()));
+                    let task = spawn(attend(
+                        host.clone(),
+                        queue.clone(),
+                        now_ms,
+                        budget.handle_for_queue(),
+                    ));
                     tasks.push(async move { (task.await, queue) });
                 }
             }
@@ -94,7 +99,7 @@ struct Round<'a, H> {
 }
 
 /// Returns a function that finds the next scheduled time, and counts its calls in `steps`.
-fn counting_calendar<'a>(
+fn next_time_fn_with_counter<'a>(
     times: &'a Times,
     steps: &'a Cell<usize>,
 ) -> impl Fn(u64) -> Option<u64> + 'a {
@@ -132,11 +137,12 @@ impl<H: ScheduleHost> Round<'_, H> {
         }
     }
 
-    /// Pushes the jobs that are due, and keeps `current` in sync with the stored stamp and record.
+    /// Pushes up to [`JOBS_PER_ROUND`] due jobs of a schedule. After each push, updates `current`
+    /// to the stored record and its version stamp.
     async fn fire(&self, name: &JobId, current: &mut (u64, Record)) -> Result<(), CausedFault> {
         let first = self.share.spend(|steps| {
             let times = Times::of(&current.1.schedule.timing)?;
-            let firing = current.1.fire(self.now_ms, &counting_calendar(&times, steps));
+            let firing = current.1.fire(self.now_ms, &next_time_fn_with_counter(&times, steps));
             Ok::<_, CausedFault>((times, firing))
         });
         let (times, Some(mut firing)) = first.await? else {
@@ -148,7 +154,7 @@ impl<H: ScheduleHost> Round<'_, H> {
         for _ in 0..JOBS_PER_ROUND {
             let Some(stamp) = self.push(name, current.0, &firing).await? else { break };
             let rest = self.share.spend(|steps| {
-                let calendar = counting_calendar(&times, steps);
+                let calendar = next_time_fn_with_counter(&times, steps);
                 (firing.missed(&calendar), firing.next(self.now_ms, &calendar))
             });
             let (missed, next) = rest.await;

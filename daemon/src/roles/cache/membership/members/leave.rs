@@ -41,8 +41,8 @@ impl Members {
         }
     }
 
-    /// Waits until the other nodes have adopted `view`, which excludes this node. Otherwise they
-    /// could send requests here that would never be answered.
+    /// Waits, with a timeout, until the other nodes have adopted `view`, which excludes this node.
+    /// Otherwise they could send requests here that would never be answered.
     async fn wait_for_view_adoption(&self, view: &View) {
         let shared = &*self.cache.shared;
         let asking = view.members.iter().map(|member| async move {
