@@ -23,7 +23,7 @@ struct Field<'a> {
 pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
     let (name, kind) = (&input.ident, parse_kind(input)?);
     let fields = parse_fields(input, kind)?;
-    let (since, optional) = (expand_since(&fields), expand_optional_fields(&fields, kind));
+    let (since, optional) = (expand_min_format(&fields), expand_optional_fields(&fields, kind));
     let serde = (kind != Kind::Stored).then(|| expand_serde_impls(name, &fields));
     Ok(quote! {
         impl ::dsync_core::record::Record for #name {
@@ -105,7 +105,7 @@ fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
     Ok(Field { name, ty: &source.ty, optional: tag.zip(since), is_nested })
 }
 
-fn expand_since(fields: &[Field<'_>]) -> TokenStream {
+fn expand_min_format(fields: &[Field<'_>]) -> TokenStream {
     let own = fields.iter().filter_map(|Field { name, optional, .. }| {
         let (_, since) = (*optional)?;
         Some(quote!(::dsync_core::record::since_if_set(&self.#name, #since)))

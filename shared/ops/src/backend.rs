@@ -49,7 +49,7 @@ pub trait Backend: Send + Sync {
 
     /// The route to a known node. The default is for a backend that connects to no node itself.
     fn route_to(&self, node: &NodeRef) -> NodeRoute {
-        NodeRoute::forwarded(node.label()).in_role(node.role)
+        NodeRoute::forwarded(node.label()).with_role(node.role)
     }
 
     /// The route to a node that the caller named, by NODE_ID or address.

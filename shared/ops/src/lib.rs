@@ -1,4 +1,4 @@
-//! The verbs of dsync, each written once: `dsctl` and the HTTP gateway only translate.
+//! The commands (verbs) of dsync. `dsctl` and the HTTP gateway share these implementations.
 //!
 //! A verb is one file with three things:
 //! - its **parameters**, a struct that is both the arguments of `dsctl` and the [`Parameters`] of a route;

@@ -1,5 +1,5 @@
-//! The policy columns of the verb tables: the effect of each verb on its target, and how the verb
-//! handles a name that does not exist.
+//! Properties that every verb (subcommand) declares: its effect on its target, and how it handles a
+//! name that does not exist.
 
 /// The strongest effect that a verb can have on its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

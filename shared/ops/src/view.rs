@@ -314,7 +314,7 @@ impl View {
     /// Sets the sections to show on a terminal instead of the regular ones. Notes that are added
     /// later appear in both.
     #[must_use]
-    pub fn at_terminal(self, sections: Vec<Section>) -> Self {
+    pub fn with_terminal_sections(self, sections: Vec<Section>) -> Self {
         Self { terminal_sections: Some(sections), ..self }
     }
 

@@ -59,7 +59,7 @@ pub trait Node {
 pub struct RequestHeader {
     /// Identifies the request, also in the logs of all nodes that it passes.
     pub request_id: u128,
-    /// The number of times the request was forwarded. Nodes refuse more than [`HOPS_MAX`].
+    /// The number of times the request was forwarded. At [`HOPS_MAX`], it is not forwarded again.
     pub hops: u8,
     /// The node that must answer (NODE_ID or `host:port`), for requests about one node.
     pub target: Option<String>,
@@ -160,10 +160,12 @@ pub enum AdminRequest {
     /// like all later variants.
     #[doc(hidden)]
     Init,
-    /// Performs `Init` for one role. The receiver is the first founder of that role.
+    /// Performs `Init` for one role. It is sent to the first of the nodes that will form that
+    /// role's cluster.
     #[doc(hidden)]
     Found(RoleRequest),
-    /// Makes the node serve the only running cluster of the given role.
+    /// Makes the node forward the role's requests to the only running cluster of that role, even if
+    /// it used another cluster before.
     #[doc(hidden)]
     Accept(RoleRequest),
     /// Returns this node's copy of the cluster's access tokens, after merging in any additions.
@@ -259,7 +261,8 @@ pub struct NodeInfo {
     pub version: String,
     /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterId>,
-    /// The number of times the node has started.
+    /// Identifies the current run of the node's process. It increases with every start, but is not
+    /// a count of starts.
     pub incarnation: u64,
     /// Time since the process started.
     pub uptime_ms: u64,
@@ -290,7 +293,7 @@ impl NodeInfo {
     /// Merges in the information of another role of the same node. The merged state is `serving`
     /// only if every role is serving.
     #[doc(hidden)]
-    pub fn add_role(&mut self, other: Self) {
+    pub fn merge_role_info(&mut self, other: Self) {
         if self.state == "serving" {
             self.state = other.state;
         }
@@ -376,8 +379,8 @@ pub struct RaftStatus {
     pub replication: Vec<Replication>,
     /// Median duration of the flushes in the last 10 minutes, of at most 1 000.
     pub fsync_p50_us: u64,
-    /// The 99th percentile of the same flush durations, or the median if there were fewer than 100
-    /// flushes.
+    /// The 99th percentile of the recent flush durations, or their median if there were fewer than
+    /// 100 flushes. A slow flush that is still in progress can raise this value.
     pub fsync_p99_us: u64,
     /// Elections in the last minute.
     pub elections_last_minute: u32,

@@ -14,15 +14,15 @@ pub const REFUSED: &str = "DS-WORK-007";
 const TRACKED_MAX: usize = 64;
 /// Maximum number of kinds of refusal that a node reports.
 const REPORTED_MAX: usize = 5;
-/// A series is reported after `BURST_COUNT` refusals, or after `SUSTAINED_COUNT` refusals that span
-/// at least `SUSTAINED_MS`. Anything less could be a typing mistake.
+/// Refusals of one kind are reported once there are `BURST_COUNT` of them, or `SUSTAINED_COUNT`
+/// that span at least `SUSTAINED_MS`. Anything less could be a typing mistake.
 const BURST_COUNT: u64 = 20;
 const SUSTAINED_COUNT: u64 = 5;
 const SUSTAINED_MS: u64 = 10_000;
-/// Minimum quiet time before a finding clears. The quiet time must also reach three times the
-/// average interval between refusals.
+/// Minimum time without a refusal before a finding clears. That time must also reach about three
+/// times the average interval between refusals.
 const QUIET_MS: u64 = 60_000;
-/// A series is discarded after this long without a refusal.
+/// How long a series of refusals is kept after its most recent refusal.
 const EXPIRY_MS: u64 = 20 * 60_000;
 /// Maximum size of each stored string, since untrusted clients control the content.
 const TEXT_MAX: usize = 240;
@@ -30,8 +30,8 @@ const TEXT_MAX: usize = 240;
 /// A request that the node refused.
 #[derive(Debug, Clone, Copy)]
 pub struct Refused<'a> {
-    /// `dsync`, `http`, `sqs` or `resp`, or `connection` if the client was refused before a
-    /// request.
+    /// The protocol of the request: `dsync`, `http`, `sqs` or `resp`. The value `connection` means
+    /// that the connection itself was refused.
     pub protocol: &'static str,
     pub code: Code,
     /// The command or route, without names and values.

@@ -10,8 +10,9 @@ use crate::name::Name;
 
 /// Maximum number of locks that are tracked.
 const CAPACITY: usize = 1_024;
-/// A finding needs this many failed attempts, spread over at least `SPAN_MIN_MS`. The span is
-/// required because a cron job on several machines makes several attempts simultaneously.
+/// A lock is reported after this many failed attempts to acquire it, spread over at least
+/// `SPAN_MIN_MS`. The span is required because a cron job on several machines makes several
+/// attempts simultaneously.
 const TRIES_MIN: u64 = 3;
 const SPAN_MIN_MS: u64 = 10_000;
 /// How long a holder that renews a short lease may hold the lock without a warning. Such a holder
@@ -52,7 +53,7 @@ impl SkippedLocks {
         }
         if self.0.len() >= CAPACITY {
             // Evict at least half of the entries, so that eviction is rare. Keep the oldest grants,
-            // which are the most likely to be forgotten locks.
+            // because their holders are the most likely to have forgotten to release them.
             let mut tokens: Vec<_> = self.0.values().map(|tries| tries.token).collect();
             let median = *tokens.select_nth_unstable(CAPACITY / 2).1;
             self.0.retain(|lock, tries| tries.token < median && is_held(lock, tries.token));

@@ -1,4 +1,4 @@
-//! Describes each obstacle in one sentence.
+//! One-sentence descriptions of the obstacles that block a queue, job or lock.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use crate::queue::{DEAD_MAX, DEAD_MS};
 use crate::text::{counted, duration};
 
 /// Formats a count with its noun and verb, such as "1 job waits" or "2 jobs wait".
-fn format_waiting(count: u64, noun: &str) -> String {
+fn format_waiting_count(count: u64, noun: &str) -> String {
     format!("{} wait{}", counted(count, noun), if count == 1 { "s" } else { "" })
 }
 
@@ -49,7 +49,7 @@ impl Obstacle {
     /// Describes the obstacle in one sentence, without the name of the queue or lock.
     #[expect(clippy::too_many_lines, reason = "a table with a sentence for each obstacle")]
     pub fn summary(&self) -> String {
-        let jobs = |count: &u64| format_waiting(*count, "job");
+        let jobs = |count: &u64| format_waiting_count(*count, "job");
         let time = |ms: &u64| duration(*ms);
         let first = |holders: &[Holder]| with_prefix("; ", holders.first());
         match self {
@@ -184,7 +184,7 @@ impl Obstacle {
             Self::LockHeld { owner, held_ms, waiters, first_waiter, waited_ms, .. } => format!(
                 "{owner} has held the lock{}, and {}, for up to {}; {first_waiter} is next",
                 with_prefix(" for ", held_ms.map(duration)),
-                format_waiting(*waiters, "request"),
+                format_waiting_count(*waiters, "request"),
                 time(waited_ms)
             ),
         }

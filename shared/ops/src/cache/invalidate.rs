@@ -74,7 +74,7 @@ impl Operation for Invalidate {
                 {
                     (before, has_advanced) = (deleted, true);
                 }
-                // A busy node can miss the deadline for one progress report, so retry once.
+                // The previous attempt deleted more keys, so the node may just be busy. Retry once.
                 Some(_) | None if error.fault.retryable && has_advanced => has_advanced = false,
                 Some(_) | None => return Err(error),
             }

@@ -100,9 +100,10 @@ pub struct CacheUsage {
     bytes_max: u64,
     /// Share of the limit that is in use.
     percent: Option<u64>,
-    /// Memory used by the keys. This differs from `bytes` only with `legacy`.
+    /// Memory used by keys, fences and loads. This differs from `bytes` only with `legacy`.
     counted_bytes: u64,
-    /// Memory that is never evicted: keys that may be locks, fences and loads.
+    /// Memory that cannot be evicted: fences, loads in progress, and small expiring keys that a
+    /// client may be using as locks.
     pinned_bytes: u64,
     /// Number of keys that were evicted so far.
     evicted: u64,

@@ -92,7 +92,7 @@ struct NodeStats {
     bytes_max: Option<u64>,
     /// Reads that the node's own copy answered.
     hits: Option<u64>,
-    /// Reads for which the node had no copy.
+    /// Reads for which the node had no usable copy.
     misses: Option<u64>,
     /// Reads that were answered with a stale copy.
     stale: Option<u64>,

@@ -40,7 +40,8 @@ impl Operation for Accept {
         let mut seen = std::collections::BTreeSet::new();
         // A node with all roles is listed once per role, so deduplicate by address.
         nodes.retain(|one| one.known.role != Some(role) && seen.insert(one.known.address.clone()));
-        let results = join_all(nodes.iter().map(|one| send_accept(one, role, backend))).await;
+        let results =
+            join_all(nodes.iter().map(|one| ask_node_to_accept_cluster(one, role, backend))).await;
         let (mut items, mut failure) = (Vec::new(), None);
         for (one, result) in nodes.iter().zip(results) {
             let (node, accepted) = (one.known.label().to_owned(), result.is_ok());
@@ -58,7 +59,7 @@ impl Operation for Accept {
     }
 }
 
-async fn send_accept(
+async fn ask_node_to_accept_cluster(
     one: &NodeReply<NodeInfo>,
     role: Role,
     backend: &dyn Backend,

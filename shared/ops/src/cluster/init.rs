@@ -44,7 +44,7 @@ impl Answer for ClusterInit {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .at_terminal(vec![Section::Note(self.message.clone())])
+            .with_terminal_sections(vec![Section::Note(self.message.clone())])
             .columns("RESULT:message,SERVED BY:served_by")
             .named("served_by")
     }

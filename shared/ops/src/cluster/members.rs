@@ -139,7 +139,7 @@ async fn send_to_all_groups(
         && !answers.is_empty()
     {
         for group in lacking {
-            answers.push(remove_if_members(group, nodes, backend).await?);
+            answers.push(remove_existing_members(group, nodes, backend).await?);
         }
     }
     merge_member_lists(answers)
@@ -147,7 +147,7 @@ async fn send_to_all_groups(
 }
 
 /// Removes `nodes` from `group`, skipping any that are not members of it.
-async fn remove_if_members(
+async fn remove_existing_members(
     group: &GroupRoute,
     nodes: &[String],
     backend: &dyn Backend,
@@ -277,8 +277,8 @@ struct ClusterMember {
 }
 
 impl ClusterMembers {
-    /// Fetches the members of the Raft group of `role`. Without a role, merges all groups if the
-    /// nodes have all roles, and otherwise defaults to the lock nodes.
+    /// Fetches the members of the Raft group of `role`. Without a role, merges all groups if any
+    /// node has all roles, and otherwise uses the default group, normally that of the lock nodes.
     pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<Self> {
         let all = if role.is_none() {
             group_route::all_groups_if_colocated(backend).await?

@@ -80,7 +80,7 @@ pub struct ClusterStatus {
     labels: Vec<String>,
     #[serde(skip)]
     summary: String,
-    /// Whether any node has seen two different clusters for the same role.
+    /// Whether any reachable node reports two different clusters for the same role.
     #[serde(skip)]
     is_split: bool,
 }
@@ -143,7 +143,7 @@ impl Answer for ClusterStatus {
         let mut view = View::from(document).table(table);
         if !self.processes.is_empty() {
             let (table, problems) = NodeProcess::table(&self.processes);
-            view = view.at_terminal(
+            view = view.with_terminal_sections(
                 [Section::Table(table)]
                     .into_iter()
                     .chain(problems.into_iter().map(Section::Note))

@@ -113,7 +113,7 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
         for more in refused {
             first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
             if more.cause.as_deref() == Some(&Cause::FormatInDoubt) {
-                first = mark_format_in_doubt(first);
+                first = mark_upgrade_outcome_unknown(first);
             }
         }
         return Err(first);
@@ -132,7 +132,7 @@ fn pending(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
     pending.collect()
 }
 
-fn mark_format_in_doubt(mut error: Error) -> Error {
+fn mark_upgrade_outcome_unknown(mut error: Error) -> Error {
     error.cause = Some(Box::new(Cause::FormatInDoubt));
     error.hint(Cause::FormatInDoubt.to_string())
 }
@@ -149,7 +149,7 @@ async fn finish(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
     // The last attempt does not tell what earlier ones have left in the log.
     let explain = |error: Error| {
         let is_lost = matches!(error.fault.code, Code::Timeout | Code::Unavailable);
-        if is_lost { mark_format_in_doubt(error) } else { error }
+        if is_lost { mark_upgrade_outcome_unknown(error) } else { error }
     };
     let Served { reply, by } = answer.map_err(explain)?;
     let AdminReply::Formats(upgrade) = reply else { return Err(Error::unexpected(&by)) };

@@ -42,7 +42,7 @@ pub(super) struct RoleUpgrade {
     pub(super) role: &'static str,
     /// The format that is active.
     format: u16,
-    /// The target format of the upgrade.
+    /// The latest format that the reporting node supports.
     latest: u16,
     /// The latest format is active.
     finished: bool,
@@ -57,13 +57,13 @@ pub(super) struct RoleUpgrade {
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct UpgradeMember {
-    /// NODE_ID of the node.
+    /// The NODE_ID of the node, or its address if the id is unknown.
     node: String,
     /// `lock`, `queue` or `cache`.
     role: &'static str,
     /// The address at which the node is reached.
     address: String,
-    /// Whether the node is running.
+    /// Whether the node is reachable.
     up: bool,
     /// Version of the program, if it is known.
     version: Option<String>,

@@ -53,12 +53,13 @@ pub fn add_report(
         Some(AdminReply::Report(report)) => *report,
         earlier => legacy_node_report(earlier, info, node),
     };
-    add_dials_from_greetings(node, info, &report.peers, all);
+    infer_missing_connection_results(node, info, &report.peers, all);
     let look_ups = report.peers.into_iter().filter_map(|peer| Some((peer.address, peer.look_up?)));
     node.look_ups = look_ups.collect();
     node.supervisor = report.supervisor;
     let downgrade_hidden = |problem: Problem| {
-        // The details are hidden, but the node is still serving, so downgrade this to a warning.
+        // The caller may not see the details of this problem. The node is still serving, so report
+        // it as a warning instead of a failure.
         if problem.what.condition == Condition::Hidden && info.state == "serving" {
             return Problem { is_failure: false, ..problem.about(About::Node) };
         }
@@ -108,9 +109,9 @@ fn legacy_node_report(
     }
 }
 
-/// Uses the node's last greeting as the connection result for each peer that it did not dial,
-/// either because the caller may not request that or because time ran out.
-fn add_dials_from_greetings(
+/// Fills in missing connection test results from the node's last hello message to each peer. A
+/// result is missing if the caller may not request the test, or if time ran out.
+fn infer_missing_connection_results(
     node: &mut NodeObservation,
     info: &NodeInfo,
     peers: &[PeerReport],

@@ -7,12 +7,13 @@ use dsync_core::doctor::WorkObservation;
 use dsync_core::node::Role;
 use dsync_core::work::Survey;
 
-use crate::lock::holders::skipped_lock_findings;
+use crate::lock::holders::fetch_failed_acquire_findings;
 use crate::lock::{Holders, List};
 use crate::queue::service::{explain, if_supported};
 use crate::{Backend, Error, Result};
 
-/// The timeout for each role, chosen so that the whole doctor run takes at most five seconds.
+/// Timeout for the queue survey and for the lock survey. It is short because the doctor aims to
+/// finish within five seconds.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of lock warnings. The locks with the most waiters are reported first.
 const LOCKS_MAX: usize = 20;
@@ -22,8 +23,8 @@ pub async fn observe(backend: &dyn Backend, nodes: &[&NodeInfo]) -> WorkObservat
     backend.renew_time();
     let serves = |role| nodes.iter().any(|node| node.role == role && node.state == "serving");
     let (queues, locks) = tokio::join!(
-        run_survey(serves(Role::Queue), survey_queues(backend)),
-        run_survey(serves(Role::Lock), survey_locks(backend))
+        run_survey(serves(Role::Queue), find_stuck_queues(backend)),
+        run_survey(serves(Role::Lock), find_stuck_locks(backend))
     );
     WorkObservation { queues, locks }
 }
@@ -39,7 +40,7 @@ async fn run_survey(
     if_supported(found).map_err(|error| error.into_fault().message).transpose()
 }
 
-async fn survey_queues(backend: &dyn Backend) -> Result<Survey> {
+async fn find_stuck_queues(backend: &dyn Backend) -> Result<Survey> {
     let found = explain(backend, Explain::All { prefixes: None }).await?;
     if let Explained::All(survey) = found.reply {
         Ok(survey)
@@ -48,13 +49,15 @@ async fn survey_queues(backend: &dyn Backend) -> Result<Survey> {
     }
 }
 
-async fn survey_locks(backend: &dyn Backend) -> Result<Survey> {
+async fn find_stuck_locks(backend: &dyn Backend) -> Result<Survey> {
     let (mut awaited, _) = List { waiting: true, ..List::default() }.fetch_pages(backend).await?;
     awaited.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
     let holders = Holders::first_of(backend, &awaited).await;
     let mut survey = Survey::default();
-    let skipped =
-        skipped_lock_findings(backend, None).await.into_iter().map(|(name, it)| (name, Some(it)));
+    let skipped = fetch_failed_acquire_findings(backend, None)
+        .await
+        .into_iter()
+        .map(|(name, it)| (name, Some(it)));
     let awaited = awaited.iter().map(|lock| (lock.name.clone(), holders.finding(lock)));
     for (name, finding) in awaited.chain(skipped) {
         survey.checked += 1;

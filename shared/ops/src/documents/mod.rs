@@ -63,7 +63,7 @@ impl Document {
     }
 
     /// Like [`Self::whole`], but consumes the document to avoid cloning its fields.
-    pub fn into_whole(self) -> Value {
+    pub fn into_json(self) -> Value {
         with_version_and_kind(self.kind, self.fields)
     }
 

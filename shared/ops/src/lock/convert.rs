@@ -62,8 +62,8 @@ impl Convert {
     }
 
     /// Returns the session to renew while the conversion waits, and its lease as of `now`. Returns
-    /// `None` if the token no longer holds the lock: the conversion has been decided in the
-    /// meantime, and an upgrade issues a new token.
+    /// `None` if the token no longer holds the lock, for example because the conversion to
+    /// exclusive has already succeeded and issued a new token.
     pub async fn lease(
         &self,
         backend: &dyn Backend,

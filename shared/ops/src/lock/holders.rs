@@ -53,7 +53,7 @@ impl Holders {
         self.0.get(found.ok()?)
     }
 
-    /// Returns the note and the age of one grant.
+    /// Returns the holder's note and how long the lock has been held with `token`, if known.
     pub(super) fn note(&self, lock: &Name, token: Token) -> NoteFields {
         self.find(lock, token).map(NoteFields::of).unwrap_or_default()
     }
@@ -72,7 +72,7 @@ impl NoteFields {
 
 /// Fetches the findings about locks that clients repeatedly fail to acquire. The findings only
 /// supplement a reply, so errors are ignored.
-pub(crate) async fn skipped_lock_findings(
+pub(crate) async fn fetch_failed_acquire_findings(
     backend: &dyn Backend,
     lock: Option<Name>,
 ) -> Vec<(Name, Finding)> {

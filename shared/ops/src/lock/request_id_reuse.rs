@@ -18,7 +18,8 @@ pub async fn check(
     request: &AcquireRequest,
     grants: &[Grant],
 ) -> Result<()> {
-    // Skip re-entered grants, because they have the options of the enclosing command.
+    // Skip grants that were acquired more than once by nested commands, because they keep the
+    // options of the outer command.
     let Some(grant) = grants.iter().find(|grant| grant.count == 1) else { return Ok(()) };
     let read = LockRequest::Holders { locks: vec![grant.lock.clone()], each: u32::MAX };
     let holders = match backend.lock(read).await {

@@ -48,7 +48,7 @@ pub async fn execute_as(
     Ok(oneshot_acquire::change(&Locks(backend), key, command).await?.0)
 }
 
-/// Sends a request that only reads. `read` picks the reply that belongs to it.
+/// Sends a read-only request. `read` extracts the result from the expected reply variant.
 ///
 /// # Errors
 /// Fails if the request fails, or if `read` does not accept the reply.

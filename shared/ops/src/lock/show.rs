@@ -7,7 +7,7 @@ use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::holders::{Holders, NoteFields, skipped_lock_findings};
+use super::holders::{Holders, NoteFields, fetch_failed_acquire_findings};
 use super::service::find;
 use crate::documents::Document;
 use crate::documents::ids::mode;
@@ -116,7 +116,8 @@ impl Lock {
     pub async fn read(backend: &dyn Backend, lock: &LockView) -> Self {
         let holders = Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
         let mut document = Self::of(lock, &holders);
-        for (name, finding) in skipped_lock_findings(backend, Some(lock.name.clone())).await {
+        for (name, finding) in fetch_failed_acquire_findings(backend, Some(lock.name.clone())).await
+        {
             document.obstacles.extend(Obstacle::from_findings(&name, &[finding]));
         }
         document

@@ -142,12 +142,13 @@ impl Answer for NodeEventList {
     fn view(&self) -> View {
         let lines = deduplicate_events(&self.items)
             .map(|one| Section::Line(cells(Kind::Events, one, self.width)));
-        list(self.document(), Kind::Events, &self.items, self.width).at_terminal(lines.collect())
+        list(self.document(), Kind::Events, &self.items, self.width)
+            .with_terminal_sections(lines.collect())
     }
 }
 
-/// Filters out events that another node has just logged too, such as an admin action that sent a
-/// token to every node.
+/// Filters out admin actions, leader changes and cache view changes that another node logged less
+/// than two seconds earlier.
 fn deduplicate_events(events: &[Logged]) -> impl Iterator<Item = &Logged> {
     const SAME_EVENT_MS: u64 = 2_000;
     let is_duplicate = |one: &Logged, earlier: &Logged| {

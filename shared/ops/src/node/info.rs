@@ -31,7 +31,7 @@ impl WhichNode {
             None => NodeRoute::default(),
         };
         let ask = async |role| {
-            let route = route.clone().in_role(role);
+            let route = route.clone().with_role(role);
             let Served { reply, by } = backend.admin_at(&route, AdminRequest::NodeInfo).await?;
             if let AdminReply::Node(info) = reply { Ok(*info) } else { Err(Error::unexpected(&by)) }
         };
@@ -40,7 +40,7 @@ impl WhichNode {
         if info.has_all_roles() && route.target.is_some() {
             info = ask(Some(Role::Lock)).await?;
             for role in [Role::Queue, Role::Cache] {
-                info.add_role(ask(Some(role)).await?);
+                info.merge_role_info(ask(Some(role)).await?);
             }
         }
         Ok(info)

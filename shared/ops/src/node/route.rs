@@ -21,9 +21,9 @@ impl NodeRoute {
         Self { target: Some(target.into()), ..Self::default() }
     }
 
-    /// Sets the role of the node that should handle the request.
+    /// Selects which of the node's roles should handle the request.
     #[must_use]
-    pub fn in_role(self, role: Option<Role>) -> Self {
+    pub fn with_role(self, role: Option<Role>) -> Self {
         Self { role, ..self }
     }
 
@@ -33,7 +33,7 @@ impl NodeRoute {
     }
 
     /// Returns the route for requesting a node directory that lists every role of every node.
-    pub fn for_directory() -> Self {
-        Self::default().in_role(Some(Role::Lock))
+    pub fn for_listing_nodes() -> Self {
+        Self::default().with_role(Some(Role::Lock))
     }
 }

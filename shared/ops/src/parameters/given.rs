@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::limits::{AtMost, VALUES_MAX, has_more_values};
+use super::limits::{AtMost, VALUES_MAX, exceeds_value_count};
 use super::types::{LONGEST_MS, text, wrong};
 use super::{Location, Parameter, RawObject, Shape, Spec};
 use crate::{Error, Result};
@@ -177,7 +177,9 @@ fn of_json(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value,
             Ok(all.unwrap_or_default().iter().map(|one| one.get()).collect())
         }
         Some(_) => Ok(json.into()),
-        None if has_more_values(json.as_bytes(), VALUES_MAX) => Err("JSON of at most 10000 values"),
+        None if exceeds_value_count(json.as_bytes(), VALUES_MAX) => {
+            Err("JSON of at most 10000 values")
+        }
         None => serde_json::from_str(json).map_err(|_| "valid JSON"),
     }
 }

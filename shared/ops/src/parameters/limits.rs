@@ -8,7 +8,7 @@ use std::ops::Deref;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// Maximum number of values in one parameter, and of fields in a request body. Each verb applies a
+/// Maximum number of values in one parameter, and of fields in a request body. A verb may apply a
 /// lower limit to its own lists.
 pub(super) const VALUES_MAX: usize = 10_000;
 
@@ -65,7 +65,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for AtMostVisitor<
 
 /// Returns whether `json` contains more than roughly `limit` values across all nesting levels,
 /// without decoding it.
-pub fn has_more_values(json: &[u8], limit: usize) -> bool {
+pub fn exceeds_value_count(json: &[u8], limit: usize) -> bool {
     if json.len() <= limit {
         return false;
     }
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn values_are_counted_at_every_level_but_not_in_texts() {
         let json = br#"{"a": [1, [2, 3]], "b,,,,": "\",,,,[\\"}"#;
-        assert!(has_more_values(json, 5) && !has_more_values(json, 6));
+        assert!(exceeds_value_count(json, 5) && !exceeds_value_count(json, 6));
     }
 
     #[test]

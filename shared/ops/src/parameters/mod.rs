@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 pub use self::given::Given;
-pub use self::limits::{AtMost, has_more_values};
+pub use self::limits::{AtMost, exceeds_value_count};
 pub(crate) use self::raw::{RawObject, Verbatim};
 pub(crate) use self::types::word_parameters;
 pub use self::types::{Base64, Object, word, words};

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::job::backoff_from;
-use super::service::{adjust, details};
+use super::service::{details, update_settings};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::view::{Table, View};
@@ -91,7 +91,7 @@ struct NewDefaults {
 }
 
 impl NewDefaults {
-    fn settings_change(&self, unset: &[DefaultArg], creates: bool) -> Result<SettingsChange> {
+    fn to_settings_change(&self, unset: &[DefaultArg], creates: bool) -> Result<SettingsChange> {
         let ms = |time: Option<_>| time.map(human::millis);
         let is_given = |which: &DefaultArg| match which {
             DefaultArg::Lease => self.lease.is_some(),
@@ -122,10 +122,10 @@ impl NewDefaults {
         let found = details(backend, &self.queue).await?;
         let now = found.as_ref().and_then(|found| found.settings);
         let (change, mut settings) =
-            (self.settings_change(unset, creates)?, now.unwrap_or_default());
+            (self.to_settings_change(unset, creates)?, now.unwrap_or_default());
         let changes = change.settings(now) != now;
         if changes {
-            adjust(backend, &self.queue, change, (&Limits::default(), now)).await?;
+            update_settings(backend, &self.queue, change, (&Limits::default(), now)).await?;
             let found = details(backend, &self.queue).await.map_err(Error::done)?;
             settings = found.and_then(|found| found.settings).unwrap_or_default();
         }

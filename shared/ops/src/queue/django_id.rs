@@ -1,7 +1,8 @@
 //! Lets `dsctl` accept the `result.id` of a Django task in place of a job id.
 //!
-//! The Python client makes these ids in `django/_ids.py`. One is `JOB:QUEUE`, or `HASH@TIME` for a
-//! scheduled job whose id would be too long for Django. `JOB` and `TIME` are percent-encoded.
+//! The Python client builds result ids in `django/_ids.py`. The format is `JOB:QUEUE`, or
+//! `HASH@TIME` for a scheduled job whose id would be too long for Django. `JOB` and `TIME` are
+//! percent-encoded.
 
 use dsync_core::name::Name;
 use dsync_core::queue::{JobId, JobLookup, Query};
@@ -18,15 +19,20 @@ const HASH_DIGITS: usize = 16;
 
 /// Returns the job id that `id` stands for. A job that has exactly this id takes precedence.
 pub(super) async fn resolve(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<JobId> {
-    // Programs that call HTTP know their job ids, and must not get another job.
+    // Over HTTP, use the id unchanged. Programs pass exact job ids, and translating one could
+    // select a different job.
     if backend.is_paged() {
         return Ok(id.clone());
     }
-    let task = if_supported(find_task(backend, queue, id).await)?;
+    let task = if_supported(find_job_id_for_result_id(backend, queue, id).await)?;
     Ok(task.flatten().unwrap_or_else(|| id.clone()))
 }
 
-async fn find_task(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<Option<JobId>> {
+async fn find_job_id_for_result_id(
+    backend: &dyn Backend,
+    queue: &Name,
+    id: &JobId,
+) -> Result<Option<JobId>> {
     let Some(decoded) = decode(backend, queue, id.as_str()).await? else { return Ok(None) };
     let lookup = |id: &JobId| Query::Lookup { queue: queue.clone(), id: id.clone(), whole: false };
     backend.renew_time();

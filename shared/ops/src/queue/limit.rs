@@ -9,7 +9,7 @@ use dsync_core::work::WARN_AFTER_MS;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{adjust, details, find, if_supported, report};
+use super::service::{details, find, if_supported, report, update_settings};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::parse::RateLimit;
@@ -66,7 +66,7 @@ enum OverflowArg {
 word_parameters!(OverflowArg);
 
 impl Limit {
-    fn settings_change(&self) -> SettingsChange {
+    fn to_settings_change(&self) -> SettingsChange {
         SettingsChange {
             max_jobs: self.max_jobs,
             overflow: self.overflow.map(|how| match how {
@@ -78,8 +78,8 @@ impl Limit {
             burst: self.burst,
             dedup_ms: self.dedup.map(human::millis),
             max_per_group: self.max_per_group,
-            // Store the default as "not set", so that the doctor again adapts the threshold to the
-            // queue, for example to its longest jobs.
+            // Store the default value of `warn_after` as unset, so that the doctor again adapts the
+            // threshold to the queue, for example to its longest jobs.
             warn_after_ms: self
                 .warn_after
                 .map(|time| Some(human::millis(time)).filter(|ms| *ms != WARN_AFTER_MS)),
@@ -93,13 +93,13 @@ impl Operation for Limit {
     type Answer = QueueLimits;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
-        let (queue, change) = (&self.queue, self.settings_change());
+        let (queue, change) = (&self.queue, self.to_settings_change());
         let (mut limits, mut settings) = current(backend, queue).await?;
         if self.warn_after.is_some()
             || change.limits(&limits) != limits
             || change.settings(settings) != settings
         {
-            adjust(backend, queue, change, (&limits, settings)).await?;
+            update_settings(backend, queue, change, (&limits, settings)).await?;
             (limits, settings) = current(backend, queue).await.map_err(Error::done)?;
         }
         let mut answer = QueueLimits::of(queue, &limits, settings.as_ref());
@@ -245,6 +245,6 @@ mod tests {
         let given = Given::of_request(Limit::specs(), "q".to_owned(), query, b"").unwrap();
         let now = Limits { max_jobs: 5, rate_per_s: 7, dedup_ms: 9, ..Limits::default() };
         let wanted = Limits { max_jobs: 0, overflow: Overflow::DropOldest, ..now };
-        assert_eq!(Limit::read(&given).unwrap().settings_change().limits(&now), wanted);
+        assert_eq!(Limit::read(&given).unwrap().to_settings_change().limits(&now), wanted);
     }
 }

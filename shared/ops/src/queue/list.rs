@@ -6,7 +6,7 @@ use dsync_core::queue::{Query, QueryResult, Stats};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::memory::{add_memory, with_memory_columns};
+use super::memory::{fill_in_memory_usage, with_memory_columns};
 use super::service::{QueryReply, query};
 use super::stats::{Counts, DEFAULT_PAUSE_LABELS, RateFields, Rates, state_cell, with_rates};
 use crate::view::{Look, Table, View};
@@ -91,8 +91,9 @@ struct QueueSummary {
 
 impl QueueList {
     /// Fetches the memory usage of the queues and adds it to the answer.
-    pub async fn with_memory(mut self, backend: &dyn Backend) -> Result<Self> {
-        add_memory(backend, self.items.iter_mut().map(|item| &mut item.counts).collect()).await?;
+    pub async fn with_memory_usage(mut self, backend: &dyn Backend) -> Result<Self> {
+        fill_in_memory_usage(backend, self.items.iter_mut().map(|item| &mut item.counts).collect())
+            .await?;
         Ok(self)
     }
 
@@ -118,6 +119,6 @@ impl Answer for QueueList {
             .style_columns("STATE", Look::Worded(DEFAULT_PAUSE_LABELS))
             .style_columns("BYTES", Look::Spare);
         let wider = with_memory_columns(table.clone(), self.items.iter().map(|item| &item.counts));
-        View::from(document).table(table).at_terminal(wider).named("queue")
+        View::from(document).table(table).with_terminal_sections(wider).named("queue")
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct QueueMemory {
     /// Bytes used by ready, delayed and leased jobs.
     job_bytes: u64,
     dead_letter_bytes: u64,
-    /// Bytes used by results and error messages, which are trimmed when memory is low.
+    /// Bytes that can be trimmed when memory is low: results, and part of the error messages.
     history_bytes: u64,
     /// Number of results that were deleted before their retention period ended.
     trimmed_results: u64,
@@ -65,7 +65,10 @@ impl QueueMemory {
 }
 
 /// Fetches and fills in the memory usage of `queues`, if the cluster's format supports the query.
-pub async fn add_memory(backend: &dyn Backend, mut queues: Vec<&mut Counts>) -> Result<()> {
+pub async fn fill_in_memory_usage(
+    backend: &dyn Backend,
+    mut queues: Vec<&mut Counts>,
+) -> Result<()> {
     for page in queues.chunks_mut(core::BATCH_MAX) {
         let names = page.iter().map(|counts| Name::parse("queue", &counts.queue));
         let names = names.collect::<std::result::Result<_, _>>()?;

@@ -26,7 +26,7 @@ pub mod service;
 mod settle;
 mod stats;
 
-pub use self::memory::add_memory;
+pub use self::memory::fill_in_memory_usage;
 pub use audit::{Audit, QueueAudit};
 pub use defaults::{Create, Defaults, QueueDefaults};
 pub use fence::{ClearFence, QueueFence};

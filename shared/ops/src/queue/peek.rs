@@ -300,7 +300,8 @@ impl JobFacts {
             attempts: job.attempts,
             max_attempts: job.max_attempts,
             age_ms: job.age_ms,
-            // A delayed job that is already due can only be waiting for its group.
+            // `JobView` does not record why a job is delayed. Assume that a job that has a group
+            // and is already due is waiting for that group.
             waits_for: delay_reason(
                 job,
                 job.time_ms == 0 && job.headers.iter().any(|(name, _)| name == GROUP_HEADER),

@@ -71,7 +71,7 @@ pub async fn execute_as(
 ///
 /// `current` holds the values that the caller last read. They are needed only before format 4,
 /// where nodes replace all values at once, so one of two concurrent changes may be lost.
-pub async fn adjust(
+pub async fn update_settings(
     backend: &dyn Backend,
     queue: &Name,
     change: SettingsChange,

@@ -275,7 +275,8 @@ pub struct QueueReceipt {
     /// Id of the job.
     id: String,
     receipt: String,
-    /// `done`; `dead`: the job moved to the dead letters; `stale`: the lease had ended.
+    /// `done`; `dead`: the job moved to the dead letters; `stale`: the lease was lost, or the
+    /// receipt was never valid.
     result: &'static str,
 }
 

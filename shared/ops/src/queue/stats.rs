@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
-use super::memory::{QueueMemory, add_memory, with_memory_columns};
+use super::memory::{QueueMemory, fill_in_memory_usage, with_memory_columns};
 use super::service::{QueryReply, details, get, if_supported, report};
 use crate::documents::obstacles::Obstacle;
 use crate::documents::{Document, tenths};
@@ -31,7 +31,7 @@ impl Operation for Stats {
     type Answer = QueueStats;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueStats> {
-        QueueStats::of(&get(backend, &self.queue).await?, None).with_memory(backend).await
+        QueueStats::of(&get(backend, &self.queue).await?, None).with_memory_usage(backend).await
     }
 }
 
@@ -82,7 +82,7 @@ pub struct Counts {
     bytes: u64,
     /// If the queue is paused: the reason.
     pub(super) paused: Option<String>,
-    /// The memory usage of the queue. Omitted by `queue list`, and until an upgrade is finished.
+    /// The memory usage of the queue. Omitted by `queue list`, and before format 4 is active.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) memory: Option<QueueMemory>,
 }
@@ -180,8 +180,8 @@ pub struct QueueStats {
 
 impl QueueStats {
     /// Fetches the memory usage of the queue and adds it to the answer.
-    pub async fn with_memory(mut self, backend: &dyn Backend) -> Result<Self> {
-        add_memory(backend, vec![&mut self.counts]).await?;
+    pub async fn with_memory_usage(mut self, backend: &dyn Backend) -> Result<Self> {
+        fill_in_memory_usage(backend, vec![&mut self.counts]).await?;
         Ok(self)
     }
 
@@ -214,7 +214,7 @@ impl Answer for QueueStats {
             table.clone().style_columns("STORE,OWNER", Look::Spare),
             [&self.counts],
         );
-        View::from(document).table(table).at_terminal(wider).named("queue")
+        View::from(document).table(table).with_terminal_sections(wider).named("queue")
     }
 }
 

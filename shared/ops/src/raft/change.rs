@@ -114,7 +114,8 @@ async fn change(
         groups.push(group_route::of_node(&node, of.role(), backend).await?);
     }
     let (mut done, mut served_by, mut failure) = (Vec::new(), String::new(), None);
-    // Continue if one group refuses. Otherwise a second run could not reach the remaining groups.
+    // Continue after an error. When the command is repeated, a group that already made the change
+    // may refuse it, and the remaining groups must still get the request.
     for group in &groups {
         let label = if groups.len() > 1 { format!("{}: ", group.role) } else { String::new() };
         match backend.admin_at(&group.route, request.clone()).await {

@@ -40,7 +40,7 @@ impl Operation for Status {
 /// The Raft status of the named node.
 async fn of_node(node: &str, role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
     group_route::is_of(node, role, backend).await?;
-    let route = backend.route_to_named(node)?.in_role(role);
+    let route = backend.route_to_named(node)?.with_role(role);
     let served = backend.admin_at(&route, AdminRequest::RaftStatus).await;
     let Served { reply, by } = served.map_err(|error| {
         if error.fault.code == Code::WrongRole { error.because(Reason::NoRaftGroup) } else { error }
@@ -104,7 +104,8 @@ pub struct RaftDetails {
     replication: Vec<RaftReplication>,
     /// Median duration of its recent flushes.
     fsync_p50_us: u64,
-    /// 99th percentile of the duration of recent flushes.
+    /// 99th percentile of the duration of recent flushes, or the median of fewer than 100. A slow
+    /// flush that is still in progress can raise this value.
     fsync_p99_us: u64,
     /// Number of elections in the last minute.
     elections_last_minute: u32,

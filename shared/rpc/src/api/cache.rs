@@ -65,8 +65,8 @@ pub enum CacheRequest {
     },
     /// Returns statistics of the node that answers. The reply is [`CacheReply::Stats`].
     Stats,
-    /// Returns acknowledged changes that did not reach the backing store, as far as the node that
-    /// answers knows. The reply is [`CacheReply::Lost`].
+    /// Returns acknowledged changes that were or may have been lost before they reached the backing
+    /// store, as far as the node that answers knows. The reply is [`CacheReply::Lost`].
     Lost {
         /// Number of entries to skip.
         from: u64,
@@ -161,7 +161,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// Returns the name in JSON.
+    /// Returns the name of this source in JSON output.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Shared => "shared",

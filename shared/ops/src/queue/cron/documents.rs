@@ -22,29 +22,29 @@ pub(super) struct ScheduleFields {
     every_ms: Option<u64>,
     /// Which missed times get a job: `run-once`, `skip` or `all`.
     missed: &'static str,
-    /// Whether the schedule is paused.
+    /// Whether a run is skipped while the job of the previous run is unfinished.
     no_overlap: bool,
-    /// The next three scheduled times that have no job yet, in UTC; empty while paused.
+    /// Whether the schedule is paused.
     paused: bool,
-    /// The last scheduled time for which a job was pushed.
+    /// The next three scheduled times that have no job yet, in UTC; empty while paused.
     next: Vec<String>,
-    /// Why the next job is overdue.
+    /// The last scheduled time for which a job was pushed.
     last: Option<String>,
-    /// Why its next time is overdue.
+    /// Why the next job is overdue.
     problem: Option<String>,
     #[serde(flatten)]
     pub(super) payload: Payload,
-    /// Maximum number of deliveries; null: the queue's default.
+    /// The priority of the schedule's jobs.
     priority: u8,
-    /// Delay before the first retry; null: the queue's default.
+    /// Maximum number of deliveries; null: the queue's default.
     max_attempts: Option<u32>,
-    /// Delay before the first retry; null: as the queue says.
+    /// Delay before the first retry; null: the queue's default.
     backoff_ms: Option<u64>,
     /// Time to live of a job.
     ttl_ms: Option<u64>,
-    /// How long the final state of a job is kept; null: the queue's default.
+    /// Time limit of a delivery.
     time_limit_ms: Option<u64>,
-    /// How long the end of a job is kept; null: as the queue says.
+    /// How long the final state of a job is kept; null: the queue's default.
     retention_ms: Option<u64>,
     /// The group of its jobs.
     group: Option<String>,

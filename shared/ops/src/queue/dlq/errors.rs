@@ -37,7 +37,7 @@ impl Operation for Errors {
         let mut groups = BTreeMap::<_, Vec<String>>::new();
         let look = |job: &JobView| {
             groups
-                .entry((kind::job_kind(job), without_numbers(&error_of(job))))
+                .entry((kind::job_kind(job), without_numbers(&error_summary_or_cause(job))))
                 .or_default()
                 .push(job.id.to_string());
             true
@@ -53,7 +53,7 @@ impl Operation for Errors {
 }
 
 /// Returns the summary of a dead letter's last error, or its cause if it has no error.
-pub(super) fn error_of(job: &JobView) -> String {
+pub(super) fn error_summary_or_cause(job: &JobView) -> String {
     let error = failure::last_error_summary(job).or_else(|| job.cause.clone()).unwrap_or_default();
     // The error of an expired lease names the consumer, which differs from job to job.
     match &job.consumer {

@@ -5,7 +5,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{JobView, State};
 use dsync_core::work::failure;
 
-use super::errors::{error_of, without_numbers};
+use super::errors::{error_summary_or_cause, without_numbers};
 use crate::queue::kind;
 use crate::queue::search::look_through;
 use crate::{Backend, Error, Parameters, Result};
@@ -30,9 +30,10 @@ impl Filter {
     }
 
     fn matches(&self, job: &JobView) -> bool {
-        // Users copy the text from `dlq list`, or from the web page, which shows `#` for numbers.
+        // Accept the error text as `dlq list` prints it and as the web page shows it, with `#` in
+        // place of numbers, because users copy it from either.
         let has_error = |text: &String| {
-            let error = error_of(job);
+            let error = error_summary_or_cause(job);
             error.contains(text)
                 || without_numbers(&error).contains(text)
                 || failure::last_error_summary(job).is_some_and(|summary| summary.contains(text))
@@ -51,7 +52,7 @@ impl Filter {
         mut skip: u32,
         mut accept: impl FnMut(&JobView) -> bool + Send,
     ) -> Result<Option<u32>> {
-        // An unset shell variable must not select all dead letters.
+        // Reject empty filters, so that an unset shell variable cannot select all dead letters.
         for (name, value) in [("kind", &self.kind), ("error", &self.error)] {
             if value.as_ref().is_some_and(|text| text.trim().is_empty()) {
                 return Err(Error::usage(format!("{} cannot be empty", backend.spell(name))));

@@ -92,7 +92,7 @@ impl DeadLetters {
         command: MakeCommand,
     ) -> Result<QueueChange> {
         if self.filter.is_set() {
-            return self.move_matching(backend, action, command).await;
+            return self.redrive_or_purge_matching(backend, action, command).await;
         }
         if self.skip > 0 {
             return Err(Error::usage("skip requires kind or error"));
@@ -140,9 +140,9 @@ impl DeadLetters {
         Ok(answer)
     }
 
-    /// Moves the dead letters that match the filter. All ids are collected first, so that a
-    /// redriven job that dies again meanwhile is not redriven twice.
-    async fn move_matching(
+    /// Redrives or purges the dead letters that match the filter. All ids are collected first, so
+    /// that a redriven job that dies again meanwhile is not redriven twice.
+    async fn redrive_or_purge_matching(
         self,
         backend: &dyn Backend,
         action: &'static str,

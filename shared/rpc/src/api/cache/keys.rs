@@ -72,8 +72,8 @@ pub enum KeyRequest {
         /// Keys with this prefix are kept.
         prefix: String,
     },
-    /// Deletes keys in a single removal, on behalf of Redis clients. The reply is
-    /// [`CacheReply::Invalidated`]. Since format 4.
+    /// Deletes the keys that `prefixes` or `outside` select, on behalf of Redis clients. The reply
+    /// is [`CacheReply::Invalidated`]. Since format 4.
     #[doc(hidden)]
     Flush {
         /// Keys that start with any of these prefixes are deleted.
@@ -137,7 +137,7 @@ impl KeyRequest {
 
     /// Returns the minimum format that the backing store needs to serve this request.
     #[doc(hidden)]
-    pub fn store_format(&self) -> Format {
+    pub fn min_store_format(&self) -> Format {
         let of = |key: &LongKey| if key.is_long() { Rule::LongKeys.since() } else { Format::FIRST };
         match self {
             Self::Get { keys, .. } => keys.iter().map(of).fold(Format::FIRST, Format::max),
