@@ -36,7 +36,8 @@ impl Header {
     /// Decodes the header at the start of `bytes`, and returns it with the remaining bytes.
     ///
     /// # Errors
-    /// Returns a message if the data is not a backup, is damaged, or has an unsupported format.
+    /// Returns a message if the data is not a backup, has a damaged header, or has an unsupported
+    /// format.
     pub fn read(bytes: &[u8]) -> Result<(Self, &[u8]), String> {
         let rest = bytes.strip_prefix(MAGIC).ok_or("the file is not a dsync backup")?;
         let (header, rest): (Self, &[u8]) =

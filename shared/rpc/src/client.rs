@@ -129,7 +129,8 @@ impl Client {
     }
 
     /// Makes calls fail as soon as every endpoint has failed once, instead of retrying until the
-    /// timeout. This suits interactive commands.
+    /// timeout. This suits interactive commands. A call whose outcome is unknown may still be
+    /// retried.
     ///
     /// If an endpoint does not answer quickly, the client also connects to the next one, and uses
     /// the first that completes the handshake.
@@ -140,8 +141,9 @@ impl Client {
     }
 
     /// Sets the timeout of each call, including retries, for the sessions, producers, consumers and
-    /// cache clients that are created from this client. The timeout excludes the time that a call
-    /// is asked to wait for a lock or a job. The default is 10 s.
+    /// cache clients that are created from this client. The default is 10 s. A pop adds its wait to
+    /// this timeout. A lock request with a wait does not use this timeout, and is limited to its
+    /// wait plus 5 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         // In the options of a call, zero means the default.
@@ -217,9 +219,10 @@ impl Client {
     /// [`Answer::result`].
     ///
     /// With `Effect::None`, the request was not executed. With `Effect::Unknown`, it may have been,
-    /// and the message contains its request id. `Incompatible` and `WrongCluster` mean that the
-    /// endpoints are not nodes of the cluster. For `Unavailable`, the message lists each endpoint
-    /// with its error.
+    /// and the message contains its request id. `Incompatible` means that an endpoint is not a
+    /// dsync node or its version does not support the request. `WrongCluster` means that an
+    /// endpoint belongs to another cluster. For `Unavailable`, the message lists each unreachable
+    /// endpoint with its error.
     ///
     /// # Cancel safety
     /// Dropping the future cancels the request, but it may have been executed. To get its outcome,
@@ -315,7 +318,7 @@ impl Client {
         request: LockRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<LockReply>, Fault>> {
-        self.run(request, head, timeout).map(without_cause).boxed()
+        self.run(request, head, timeout).map(strip_error_cause).boxed()
     }
 
     /// Use [`Self::admin`] instead; this method is for nodes.
@@ -333,7 +336,7 @@ impl Client {
         request: AdminRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<AdminReply>, Fault>> {
-        self.run(request, head, timeout).map(without_cause).boxed()
+        self.run(request, head, timeout).map(strip_error_cause).boxed()
     }
 
     /// Use [`Self::queue`] instead; this method is for nodes.
@@ -351,7 +354,7 @@ impl Client {
         request: QueueRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<QueueReply>, Fault>> {
-        self.run(request, head, timeout).map(without_cause).boxed()
+        self.run(request, head, timeout).map(strip_error_cause).boxed()
     }
 
     fn hand_on_cache(
@@ -360,7 +363,7 @@ impl Client {
         request: CacheRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<CacheReply>, Fault>> {
-        self.run(request, head, timeout).map(without_cause).boxed()
+        self.run(request, head, timeout).map(strip_error_cause).boxed()
     }
 
     /// Callers box this future, because an `async fn` is compiled again in every crate that awaits
@@ -430,7 +433,9 @@ impl Client {
     }
 }
 
-fn without_cause<T>(result: Result<NodeAnswer<T>, error::CausedFault>) -> Result<Answer<T>, Fault> {
+fn strip_error_cause<T>(
+    result: Result<NodeAnswer<T>, error::CausedFault>,
+) -> Result<Answer<T>, Fault> {
     Ok(result?.into())
 }
 

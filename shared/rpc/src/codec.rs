@@ -241,11 +241,11 @@ fn reject_trailing_bytes<T>(decoded: postcard::Result<(T, &[u8])>) -> io::Result
             Err(bad(format!("the message contains more than {TEXTS_MAX} strings")))
         }
         Ok((_, rest)) => Err(bad(format!("a frame has {} extra bytes", rest.len()))),
-        Err(error) => Err(decode_error(&error)),
+        Err(error) => Err(undecodable_frame_error(&error)),
     }
 }
 
-fn decode_error(error: &postcard::Error) -> io::Error {
+fn undecodable_frame_error(error: &postcard::Error) -> io::Error {
     bad(format!("a frame cannot be decoded: {error}"))
 }
 
@@ -255,7 +255,7 @@ fn decode_response<Resp: DeserializeOwned + Reply>(
     peer_format: Format,
 ) -> io::Result<Response<Resp>> {
     let (mut response, rest) =
-        postcard::take_from_bytes(bytes).map_err(|error| decode_error(&error))?;
+        postcard::take_from_bytes(bytes).map_err(|error| undecodable_frame_error(&error))?;
     let mut fields = if rest.is_empty() { ReplyFields::default() } else { whole(rest)? };
     if let Some(fault) = reply_fault_mut(&mut response) {
         fault.cause = if peer_format.has(Rule::ErrorCauses) {

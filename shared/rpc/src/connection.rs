@@ -43,7 +43,7 @@ pub const DEADLINE_SLACK: Duration = Duration::from_secs(60);
 /// machine. A repeated simulation run therefore has the same timers.
 pub const DEADLINE_STEP: Duration = Duration::from_millis(100);
 
-/// An error from a call on a [`Connection`] that received no reply.
+/// An error from a call on a [`Connection`] that the node did not answer or could not read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The connection was already closed: not executed.
@@ -121,13 +121,13 @@ impl<C> Connection<C> {
         &self.shared.address
     }
 
-    /// Returns whether the connection broke or was closed by the node. If so, every call fails with
-    /// `NotSent`.
+    /// Returns whether the connection broke or was closed by the node. If so, calls fail without
+    /// being sent.
     pub fn is_closed(&self) -> bool {
         self.shared.closed.is_cancelled()
     }
 
-    /// Returns whether both are clones of one connection.
+    /// Returns whether `self` and `other` are clones of one connection.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)
     }

@@ -129,8 +129,9 @@ async fn try_dial(
     let started = Instant::now();
     let shown = hello.auth.clone().or_else(|| Some(net.token()?.expose().to_owned()));
     let line = ClientHello { auth: shown, ..hello.clone() };
-    let line =
-        line.encode_for(net.role()).map_err(|error| (Class::Parse, error.to_string(), None))?;
+    let line = line
+        .encode_with_role(net.role())
+        .map_err(|error| (Class::Parse, error.to_string(), None))?;
     let late = || (Class::Timeout, format!("no answer within {}", whole_ms(limit)), None);
     let slow = |_| unresolved(address, format!("DNS gave no answer in {}", whole_ms(limit)));
     let found = timeout(limit, net.addresses(address)).await.map_err(slow)?;

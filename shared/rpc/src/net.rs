@@ -98,8 +98,8 @@ pub trait Network: Send + Sync + fmt::Debug {
     fn role(&self) -> Option<Role> {
         None
     }
-    /// Returns whether connections can be made from every thread and runtime of the process. Then a
-    /// session is closed even if its runtime ends.
+    /// Returns whether connections can be made from every thread and runtime of the process. If so,
+    /// a dropped session can be closed even while its runtime shuts down.
     fn is_everywhere(&self) -> bool {
         false
     }

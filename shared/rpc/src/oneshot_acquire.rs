@@ -158,8 +158,8 @@ impl AcquireRequest {
         let (sent, parks) = (waiter.now(), wait.limits().parks);
         let opened = |session| wait.on_session_opened(session);
         let pending = if parks {
-            // A ticket identifies only the session, so any node must be able to find the request
-            // from the session id.
+            // The ticket with which an HTTP client resumes its wait identifies only the session, so
+            // any node must be able to find the request from the session id.
             self.begin_in_session(service, id, opened).await
         } else {
             self.begin(service, id, opened).await
@@ -194,7 +194,7 @@ impl AcquireRequest {
         // Fall back to older commands for a cluster that has not finished its upgrade.
         let ways: &[bool] = if self.self_renewing { &[true, false] } else { &[false] };
         for self_renewing in ways {
-            let command = self.acquire_command(Some(self.new_session()), *self_renewing);
+            let command = self.acquire_command(Some(self.new_session_options()), *self_renewing);
             match change(service, key, command).await {
                 Err(failure) if failure.as_ref().code == Code::Incompatible => {}
                 // An earlier attempt has asked for a longer wait, and so for a ticket.
@@ -218,25 +218,25 @@ impl AcquireRequest {
         }
     }
 
-    /// Builds the acquire command. The command opens a new session, unless its request key names an
-    /// existing one.
+    /// Builds the acquire command. The command opens `session` if that is set, and otherwise uses
+    /// the existing session that its request key names.
     fn acquire_command(&self, session: Option<NewSession>, self_renewing: bool) -> Command {
         let requester = Requester::Take { session, line: self.line.clone(), self_renewing };
         Command::from(Acquire {
             waiting_ttl_ms: millis(self.waiting),
             max_hold_ms: self.max_hold.map_or(0, millis),
             note: self.note.clone(),
-            ..self.basic_acquire(requester)
+            ..self.format1_acquire_request(requester)
         })
     }
 
     /// Builds an acquire request that uses only the options of format 1.
-    fn basic_acquire(&self, requester: Requester) -> Acquire {
+    fn format1_acquire_request(&self, requester: Requester) -> Acquire {
         let (wait_ms, policy) = (millis(self.wait), self.policy);
         Acquire { wait_ms, policy, ..Acquire::new(self.wants.clone(), requester) }
     }
 
-    fn new_session(&self) -> NewSession {
+    fn new_session_options(&self) -> NewSession {
         NewSession { owner: self.owner.clone(), meta: self.meta.clone(), ttl_ms: millis(self.ttl) }
     }
 
@@ -315,8 +315,9 @@ impl AcquireRequest {
         ttl_ms: u64,
     ) -> Result<PendingAcquire, S::Failure> {
         let key = only_request(session);
-        let command =
-            self.basic_acquire(Requester::Owner { owner: self.owner.clone(), age: 0 }).into();
+        let command = self
+            .format1_acquire_request(Requester::Owner { owner: self.owner.clone(), age: 0 })
+            .into();
         let (outcome, served_by) = change(service, key, command).await?;
         let grants = if let Outcome::Granted(grants) = outcome {
             Ok(grants)

@@ -1,5 +1,5 @@
-//! The greeting: one text line in each direction at the start of every connection. Pure: bytes in,
-//! values out.
+//! The greeting: one text line in each direction at the start of every connection. This module only
+//! parses and formats the lines, and does no I/O.
 //!
 //! ```text
 //! DSYNC/1 plane=client|peer|bulk|forward id=… ver=… [auth=…] [role=…] [format=…]
@@ -43,7 +43,7 @@ pub enum Plane {
 }
 
 impl Plane {
-    /// Returns the name in the greeting.
+    /// Returns the value of the greeting's `plane` field.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -135,10 +135,10 @@ impl ClientHello {
     /// # Errors
     /// Returns `Rule` if the line would be longer than [`LINE_MAX`].
     pub fn encode(&self) -> Result<String, Malformed> {
-        self.encode_for(None)
+        self.encode_with_role(None)
     }
 
-    pub(crate) fn encode_for(&self, role: Option<Role>) -> Result<String, Malformed> {
+    pub(crate) fn encode_with_role(&self, role: Option<Role>) -> Result<String, Malformed> {
         let mut line = format!("{MAGIC}{LINE_VERSION} plane={}", self.plane);
         field(&mut line, "id", &self.id);
         field(&mut line, "ver", &self.version);
@@ -155,7 +155,7 @@ impl ClientHello {
     /// Parses a line, with or without its line end.
     ///
     /// # Errors
-    /// Returns [`Malformed`] if the line is not a valid greeting.
+    /// Returns [`Malformed`] if the line cannot be parsed.
     pub fn parse(line: &[u8]) -> Result<Self, Malformed> {
         let rest = after_magic(line)?;
         let mut plane = None;
@@ -286,7 +286,7 @@ pub fn format_of(line: &[u8]) -> Result<Format, Malformed> {
 /// [`ClientHello`], because adding one would break programs that use that struct.
 ///
 /// # Errors
-/// Returns [`Malformed`] if the line is not a valid greeting.
+/// Returns [`Malformed`] if the line cannot be parsed.
 #[doc(hidden)]
 pub fn role_of(line: &[u8]) -> Result<Option<Role>, Malformed> {
     let Some(value) = field_value(line, "role")? else { return Ok(None) };

@@ -48,7 +48,7 @@ pub enum LockRequest {
         /// The fencing token to check.
         token: Token,
     },
-    /// Returns the wait-for graph: which owners are blocked by which holders.
+    /// Returns the wait-for graph: which owners are blocked by which holders or earlier waiters.
     WaitGraph,
     /// Lists active sessions with an id above `after`.
     Sessions {
@@ -87,7 +87,7 @@ pub enum LockRequest {
     /// sent `Events` instead, and return its reply.
     #[doc(hidden)]
     Watch { from_index: u64, wait_ms: u64 },
-    /// Reports whether requests repeatedly give up on `lock`, or on any lock if `lock` is `None`.
+    /// Reports whether requests repeatedly fail to acquire `lock`, or any lock if `lock` is `None`.
     /// Since format 5.
     #[doc(hidden)]
     Skipped { lock: Option<Name> },
@@ -105,7 +105,7 @@ pub enum LockReply {
     },
     /// Reply to `Await`.
     Lookup(Lookup),
-    /// Reply to `Get`. Contains `None` if the lock has no holders and no waiters.
+    /// Reply to `Get`. Contains `None` if the lock has no holders, no waiters and no lock-delay.
     Lock(Option<LockView>),
     /// Reply to `List`.
     Locks {
@@ -118,9 +118,9 @@ pub enum LockReply {
     Valid(Option<Holder>),
     /// Reply to `WaitGraph`.
     WaitGraph {
-        /// The edges of the graph, each with a waiter, a lock and its holder.
+        /// The edges of the graph, each with a waiter, a lock and the owner that blocks the waiter.
         steps: Vec<CycleStep>,
-        /// Whether the graph was truncated to fit into one reply.
+        /// Whether the graph was truncated because it is too large.
         more: bool,
     },
     /// Reply to `Sessions`.
@@ -136,8 +136,8 @@ pub enum LockReply {
         items: Vec<Event>,
         /// The index for the next request.
         next_index: u64,
-        /// Whether events are missing, either before this page or from its last log entry. If so,
-        /// the client should list the locks again.
+        /// Whether events are missing, because they are no longer stored or one log entry has too
+        /// many for a page. If so, the client should list the locks again.
         gap: bool,
     },
     /// Reply to `Holding`.

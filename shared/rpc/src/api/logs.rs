@@ -54,7 +54,7 @@ pub struct LogLine {
 }
 
 impl LogLine {
-    /// Returns the name of the event that it reports, if any.
+    /// Returns the name of the event that this line reports, if any.
     pub fn event(&self) -> Option<&str> {
         self.fields.iter().find(|(name, _)| name == "event").map(|(_, value)| value.as_str())
     }
@@ -70,6 +70,6 @@ pub struct LogPage {
     pub lines: Vec<LogLine>,
     /// The line number to continue from.
     pub next: u64,
-    /// Whether some of the requested lines are no longer stored.
+    /// Whether some lines after the requested position are no longer stored.
     pub missed: bool,
 }

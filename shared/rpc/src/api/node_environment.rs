@@ -16,7 +16,7 @@ pub struct NodeEnvironment {
     pub open_files: Option<u64>,
     /// Wall clock, ms since 1970.
     pub wall_ms: u64,
-    /// The state of the node's Redis, checked over a new connection, or `None` if the node does not
-    /// use Redis.
+    /// The state of the node's Redis, from a recent check over a separate connection, or `None` if
+    /// the node does not use Redis.
     pub redis: Option<RedisObservation>,
 }

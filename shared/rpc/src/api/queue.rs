@@ -60,11 +60,11 @@ pub enum QueueRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum Explain {
-    /// Reports on one queue, including the concurrency slots of `group`. Without `group`, uses the
-    /// group that has waited longest.
+    /// Reports on one queue, including the concurrency slots of `group`. Without `group`, picks a
+    /// group that has waiting jobs, preferring one that a long-running job blocks.
     Queue { queue: Name, group: Option<Name> },
     /// Reports the warnings of all queues, or only of queues whose names start with one of
-    /// `prefixes`.
+    /// `prefixes`. The survey is limited in time and in the number of queues.
     All { prefixes: Option<Vec<String>> },
     /// Reports the activity that the receiving node has observed on these queues. Nodes that share
     /// a Redis send this request to each other.
@@ -187,7 +187,7 @@ impl Durability {
     /// All levels, weakest first.
     pub const ALL: [Self; 4] = [Self::Memory, Self::Fsync, Self::Replica, Self::Quorum];
 
-    /// Returns the name in JSON and arguments.
+    /// Returns the level's name, as used in JSON and command-line arguments.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -280,6 +280,6 @@ pub struct RingMember {
     pub address: String,
     /// The number of partitions, out of 256, that the node is in charge of.
     pub partitions: u16,
-    /// Whether the node's heartbeat is recent.
+    /// Whether the node that answered considers this node to be alive.
     pub live: bool,
 }

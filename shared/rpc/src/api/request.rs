@@ -51,7 +51,8 @@ pub trait ServiceRequest: Clone + Send + Sync {
         self
     }
 
-    /// Marks the request as having a unique id. The client calls this before it sends a request.
+    /// Marks the request's id as unique, so that nodes can treat a second request with that id as a
+    /// retry. Earlier versions of `dsctl` send several dead-letter commands under one id.
     #[must_use]
     fn mark_id_unique(self) -> Self {
         self

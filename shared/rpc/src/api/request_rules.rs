@@ -242,8 +242,8 @@ impl QueueRequest {
 impl ServiceRequest for QueueRequest {
     type Reply = QueueReply;
 
-    /// Marks the id as unique by setting `wait_ms`, which has no other meaning for these commands
-    /// in any version.
+    /// Marks the id of a `Redrive` or `PurgeDead` without job ids as unique by setting `wait_ms`,
+    /// which these commands do not otherwise use.
     fn mark_id_unique(mut self) -> Self {
         if self.may_share_its_id()
             && let Self::Do { wait_ms, .. } = &mut self

@@ -16,7 +16,8 @@ pub struct TokenChange {
 pub struct TokenReport {
     /// The cluster's tokens and all revocations.
     pub list: String,
-    /// The tokens that the node accepts, including those in its `TOKENS_FILE`.
+    /// The node's named tokens that are not revoked, including expired ones and those in its
+    /// `TOKENS_FILE`.
     pub accepted: String,
 }
 

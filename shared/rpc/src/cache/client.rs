@@ -248,8 +248,8 @@ impl CacheClient {
         self.renew(key, Expiry::Never).await
     }
 
-    /// Marks a key as recently used, so that it is evicted last, and keeps its time to live.
-    /// Otherwise behaves like [`Self::expire`].
+    /// Marks a key as recently used, which makes its eviction less likely, and keeps its time to
+    /// live. Otherwise behaves like [`Self::expire`].
     ///
     /// # Errors
     /// See [`Self::expire`].
@@ -272,12 +272,12 @@ impl CacheClient {
 
     /// Sets several keys, with as few requests as possible. This is not atomic, and different keys
     /// are set in any order; a key that is given several times keeps the last value. Returns one
-    /// result per key. An unmet condition does not stop the others; after the first other failure,
-    /// the remaining keys are `NotTried`.
+    /// result per key. An unmet condition does not stop the others. After an error such as
+    /// `Unavailable`, no further requests are sent, and the unsent keys are `NotTried`.
     ///
     /// # Errors
-    /// The call as a whole fails only for an invalid name, size or time to live, before anything is
-    /// sent.
+    /// The call as a whole fails only for an invalid name, size, time to live or number of tags,
+    /// before anything is sent.
     ///
     /// # Cancel safety
     /// If the future is dropped, some of the keys may be set.
@@ -295,8 +295,8 @@ impl CacheClient {
     }
 
     /// Deletes several keys, with as few requests as possible. This is not atomic, and the keys are
-    /// deleted in any order. Returns one result per key; after the first failure, the remaining
-    /// keys are `NotTried`.
+    /// deleted in any order. Returns one result per key. After an error such as `Unavailable`, no
+    /// further requests are sent, and the unsent keys are `NotTried`.
     ///
     /// # Errors
     /// The call as a whole fails only for an invalid name, before anything is sent.

@@ -179,7 +179,7 @@ impl CacheClient {
         }
     }
 
-    /// Returns the cache view of one node, selected by [`Self::at`].
+    /// Returns the cache's membership as seen by one node, selected by [`Self::at`].
     ///
     /// # Errors
     /// See [`CacheClient`].

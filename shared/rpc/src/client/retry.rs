@@ -207,7 +207,8 @@ impl<'a> CallInProgress<'a> {
     fn record_latency(&self, fault: Option<&CausedFault>) {
         let is_plain_write =
             self.affinity.is_some() && !(self.rules.is_read() || self.rules.is_slow);
-        // A long poll's duration is recorded only if its commit timed out.
+        // Record timeouts and successes, except successful long polls, whose duration includes an
+        // unknown time spent waiting.
         let counts = fault.map_or(!self.rules.is_wait(), |fault| fault.code == Code::Timeout);
         if is_plain_write && counts {
             let took = self.begun.elapsed().saturating_sub(self.sent + self.rules.wait);

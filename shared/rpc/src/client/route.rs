@@ -76,9 +76,9 @@ impl Routes {
         }
     }
 
-    /// Picks the link for an attempt. The first attempt goes to the node in charge. `turn` is the
-    /// number of failures of this call, and `excluded` lists the endpoints that cannot reach the
-    /// call's role.
+    /// Picks the link for an attempt. The first attempt goes to the node in charge, if that node is
+    /// known and reachable. `turn` is the number of failures of this call, and `excluded` lists the
+    /// endpoints that cannot reach the call's role.
     pub(super) fn pick(
         &self,
         affinity: Option<Affinity>,

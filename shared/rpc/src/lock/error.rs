@@ -35,7 +35,7 @@ pub enum LockError {
         by: Name,
     },
     /// The token does not currently hold the lock.
-    #[error("the token does not hold the lock{}", current_holder(.current))]
+    #[error("the token does not hold the lock{}", held_by_clause(.current))]
     NotHolder {
         /// The current holders.
         current: Vec<Holder>,
@@ -52,7 +52,7 @@ fn held_by(holders: &[Holder]) -> String {
     holders.first().map(|holder| format!(" by {}", holder.owner)).unwrap_or_default()
 }
 
-fn current_holder(holders: &[Holder]) -> String {
+fn held_by_clause(holders: &[Holder]) -> String {
     holders.first().map(|holder| format!(", which is held by {}", holder.owner)).unwrap_or_default()
 }
 

@@ -23,7 +23,8 @@ pub enum Loss {
     Revoked {
         /// The owner of the older request.
         by: Name,
-        /// The time until the lock is revoked, minus the transit time of this notification.
+        /// The time until the lock is revoked, measured when the node sent this notification.
+        /// Slightly less remains when it arrives.
         grace: Duration,
     },
     /// The lock was force-released, or was held for longer than its `max_hold`.
@@ -82,7 +83,8 @@ impl LockGuard {
         self.grant.mode
     }
 
-    /// Returns how many times this owner has acquired the lock, which is 1 for a new grant.
+    /// Returns the owner's reentrant hold count at the time of this grant, which is 1 for the first
+    /// acquisition.
     pub fn count(&self) -> u32 {
         self.grant.count
     }
@@ -140,8 +142,8 @@ impl LockGuard {
     /// Releases the lock, and waits for the confirmation.
     ///
     /// # Errors
-    /// Returns `NotHolder` if the lock was already lost. Returns `Fault` if the release was not
-    /// confirmed, in which case it is retried in the background.
+    /// Returns `NotHolder` or `SessionLost` if the lock was already lost. Returns `Fault` if the
+    /// release was not confirmed, in which case it is retried in the background.
     ///
     /// # Cancel safety
     /// The release continues in the background.
@@ -170,9 +172,9 @@ impl LockGuard {
         Err(LockError::of(outcome))
     }
 
-    /// Converts the lock to another mode. A conversion to `Shared` is immediate. A conversion to
-    /// `Exclusive` waits, ahead of all other requests, until the other shared holders have released
-    /// the lock, and assigns a new token.
+    /// Converts the lock between the shared and exclusive modes. A conversion to `Shared` is
+    /// immediate. A conversion to `Exclusive` waits, ahead of all other requests, until the other
+    /// shared holders have released the lock, and assigns a new token.
     ///
     /// # Errors
     /// `Deadlock`: another shared holder is already converting. `Timeout`, `NotHolder`,

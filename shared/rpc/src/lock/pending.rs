@@ -136,8 +136,8 @@ impl Waiter for SessionWaiter<'_> {
         Ok(self.session.client.lock(request, options).await?.result?)
     }
 
-    /// Sends the command under a session key, so that the cluster does not have to keep the reply
-    /// for minutes.
+    /// Sends the command with one of the session's sequence numbers as its idempotency key. With a
+    /// random key, the cluster would have to keep the reply for minutes.
     async fn execute(&self, command: Command) -> Result<LockReply, Failure> {
         let request = self.session.request(command);
         let _answered = MarkAnsweredOnDrop(self.session, request.key);

@@ -261,7 +261,7 @@ impl Session {
         self.acquire_many(&[(lock, how.mode)], how).await?.pop().ok_or_else(no_grant)
     }
 
-    /// Acquires a lock without waiting. Returns `None` if the lock is unavailable.
+    /// Acquires a lock without waiting. Returns `None` if the request would have to wait.
     ///
     /// # Errors
     /// Same as [`Self::acquire`].

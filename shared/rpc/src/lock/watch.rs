@@ -28,8 +28,8 @@ pub struct Change {
     pub token: Token,
     /// The note that the lock was acquired with, such as the address of a leader.
     pub note: Option<String>,
-    /// When the change happened. `None` if it happened before the watch started, or while the watch
-    /// was missing events.
+    /// When the change happened. `None` if it happened before the watch started or while the watch
+    /// was missing events, or if the node is too old to report times.
     pub time: Option<SystemTime>,
 }
 
@@ -103,14 +103,14 @@ impl Watch {
     }
 
     async fn fetch_changes(&mut self) -> Result<(), Fault> {
-        let Some(from) = self.next_index else { return self.read_holders().await };
+        let Some(from) = self.next_index else { return self.resync_holders().await };
         let EventPage { items, next_index, gap } = self.fetch_events(from, POLL_MS).await?;
         self.next_index = (!gap).then_some(next_index);
         items.into_iter().take_while(|_| !gap).for_each(|event| self.apply_event(event));
         Ok(())
     }
 
-    async fn read_holders(&mut self) -> Result<(), Fault> {
+    async fn resync_holders(&mut self) -> Result<(), Fault> {
         // Get the event index before listing the holders, so that no change in between is missed.
         let next_index = self.fetch_events(0, 0).await?.next_index;
         let now = holders(&self.client, self.lock.as_str()).await?;

@@ -25,7 +25,8 @@ pub fn source_address_for(to: IpAddr) -> Option<IpAddr> {
 }
 
 /// Moves an accepted connection to the current runtime, so that its I/O no longer depends on the
-/// thread that accepted it. Does nothing if no file descriptor is available.
+/// thread that accepted it. Does nothing if the connection is not TCP or its socket cannot be
+/// duplicated.
 pub fn move_to_current_runtime(stream: &mut Stream) {
     if let Some(below) = stream_under_tls(stream) {
         return move_to_current_runtime(below);

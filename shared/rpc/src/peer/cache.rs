@@ -86,8 +86,8 @@ pub enum CacheCall {
         /// The keys, each only if it still has this version.
         keys: Vec<(Key, u64)>,
     },
-    /// Sends several requests to a home node, which replies as soon as some answers are ready.
-    /// Since format 4, like the variants that follow unless noted.
+    /// Sends several requests to a home node, which replies as soon as some answers are ready. This
+    /// variant and the next three exist since format 4.
     Batch {
         /// Epoch of the sender's view.
         epoch: u64,
@@ -99,8 +99,8 @@ pub enum CacheCall {
     /// Sends several writes or key reads to the leader of the backing store. Replies to writes omit
     /// the values.
     MemoryBatch(Vec<StoreRequest>),
-    /// Asks the node to send a heartbeat immediately, so that it learns of all removals. The reply
-    /// is `Renewed`.
+    /// Asks the node to send a heartbeat to the backing store immediately, so that it learns which
+    /// keys were invalidated. The reply is `Renewed`.
     Refresh,
     /// Revokes several cache lines. Unlike `Revoke`, the node replies without waiting for writes in
     /// progress. Since format 5.

@@ -27,9 +27,9 @@ pub enum Returned {
 
 /// Calls `send` to requeue the jobs of an abandoned pop, and retries during an outage.
 ///
-/// The pop may reach the queue up to `pop_delay` after the command, so the command is repeated once
-/// if it finds no jobs. `wait_guard` is dropped as soon as an attempt gets no reply, which unblocks
-/// callers that should not wait for an outage to end.
+/// The pop may reach the queue up to `pop_delay` after the requeue command, so that command is
+/// repeated once if it finds no jobs. `wait_guard` is dropped as soon as an attempt gets no reply,
+/// which unblocks callers that should not wait for an outage to end.
 pub async fn requeue_with_retries<F: Future<Output = Returned>>(
     send: impl Fn() -> F,
     pop_delay: Duration,

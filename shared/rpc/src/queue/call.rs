@@ -32,7 +32,7 @@ pub(super) async fn ask(
     opts: CommandOptions,
 ) -> Result<(Outcome, Durability), QueueError> {
     dsync_core::queue::check(&command)?;
-    if super::follow_up::is_in_job() {
+    if super::follow_up::is_called_from_job() {
         command.mark_follow_up();
     }
     let wait_ms = millis(opts.wait);

@@ -266,8 +266,9 @@ impl Consumer {
         self.turns.lock().count(at, jobs, self.client.net().boot_time());
     }
 
-    /// Waits until the jobs of cancelled pops are requeued. If the program exits before that, these
-    /// jobs are delivered again when their leases end, which counts as a failed delivery.
+    /// Waits until the jobs of cancelled pops are requeued, or an attempt to requeue them has
+    /// failed. If the program exits before they are requeued, the jobs are delivered again when
+    /// their leases end, which counts as a failed delivery.
     ///
     /// # Cancel safety
     /// Cancel safe: the jobs are still requeued.

@@ -6,7 +6,7 @@ use super::call::{read, unexpected};
 use super::error::QueueError;
 use super::handle::Queue;
 
-/// The number of dead letters that one request reads.
+/// The maximum number of dead letters that one request reads.
 const PAGE: u32 = 100;
 
 impl Queue {
@@ -48,7 +48,7 @@ impl Queue {
         &self,
         ids: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> impl Future<Output = Result<u64, QueueError>> + Send {
-        self.move_dead_letters(parse_ids(ids), |ids, max| Command::Redrive { ids, max })
+        self.apply_to_dead_letters(parse_ids(ids), |ids, max| Command::Redrive { ids, max })
     }
 
     /// Deletes these dead letters permanently, and returns how many were deleted. Ids that are not
@@ -60,16 +60,17 @@ impl Queue {
         &self,
         ids: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> impl Future<Output = Result<u64, QueueError>> + Send {
-        self.move_dead_letters(parse_ids(ids), |ids, max| Command::PurgeDead { ids, max })
+        self.apply_to_dead_letters(parse_ids(ids), |ids, max| Command::PurgeDead { ids, max })
     }
 
-    async fn move_dead_letters(
+    async fn apply_to_dead_letters(
         &self,
         ids: Result<Vec<JobId>, QueueError>,
         command: fn(Vec<JobId>, u32) -> Command,
     ) -> Result<u64, QueueError> {
         let mut moved = 0;
-        // No batch is empty, which matters because a command without ids moves the oldest letters.
+        // No batch is empty, which matters because a command without ids applies to the oldest dead
+        // letters.
         for batch in ids?.chunks(BATCH_MAX) {
             let max = u32::try_from(batch.len()).unwrap_or(u32::MAX);
             let outcome = self.ask(command(batch.to_vec(), max)).await?;

@@ -18,9 +18,8 @@ pub enum QueueError {
         /// The limit, as text.
         limit: String,
     },
-    /// The lease was lost, so another consumer has or will get the job. Also returned if the lease
-    /// cannot be extended because the job was cancelled or exceeded its time limit. Nothing was
-    /// changed.
+    /// The lease was lost, so another consumer may have the job. Also returned if the lease cannot
+    /// be extended because the job was cancelled or exceeded its time limit. Nothing was changed.
     #[error("the lease of {receipt} was lost")]
     Stale {
         /// The receipt of the delivery.
@@ -94,7 +93,8 @@ impl QueueError {
         matches!(self, Self::Fault(fault) if fault.effect == Effect::Unknown)
     }
 
-    /// Returns true if a retry may succeed: the cluster cannot be reached, or is unavailable.
+    /// Returns true if a retry may succeed: for example, the queue is full or the cluster is
+    /// unavailable.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Full { .. } => true,

@@ -97,8 +97,8 @@ impl<C: ListCall> Gatherer<C> {
         Some(Piggybacked { of: Arc::clone(self), requests, runtime: Handle::current() })
     }
 
-    /// Waits until the currently queued items are being sent, so that the caller's request can
-    /// follow them.
+    /// Waits until the queued items have been taken for sending, so that the caller's request does
+    /// not start before them.
     pub(super) async fn departure(&self) {
         let left = self.left.notified();
         if !self.waiting.lock().is_empty() {

@@ -453,8 +453,8 @@ impl JobGuard {
     /// Like [`Self::release`], but the job is delivered again only after `delay`, at most 30 days.
     ///
     /// # Errors
-    /// Same as [`Self::ack`]. Also returns `Incompatible` until the cluster has finished its
-    /// upgrade to format 4.
+    /// Same as [`Self::ack`]. Also returns `Incompatible` for a nonzero delay until the cluster has
+    /// finished its upgrade to format 4.
     ///
     /// # Cancel safety
     /// See [`Self::ack`].

@@ -88,7 +88,7 @@ impl Queue {
     /// # Errors
     /// See [`Queue`].
     pub async fn pause(&self, reason: &str) -> Result<(), QueueError> {
-        self.apply_setting(Command::Pause { reason: reason.to_owned() }).await
+        self.send_settings_command(Command::Pause { reason: reason.to_owned() }).await
     }
 
     /// Resumes deliveries after a [`pause`](Self::pause).
@@ -96,7 +96,7 @@ impl Queue {
     /// # Errors
     /// See [`Queue`].
     pub async fn resume(&self) -> Result<(), QueueError> {
-        self.apply_setting(Command::Resume).await
+        self.send_settings_command(Command::Resume).await
     }
 
     /// Returns the queue's job defaults, group limit and rate limit. The settings are empty if the
@@ -143,10 +143,10 @@ impl Queue {
     /// # Errors
     /// See [`Queue`].
     pub async fn configure(&self, settings: Settings) -> Result<(), QueueError> {
-        self.apply_setting(Command::Configure { settings }).await
+        self.send_settings_command(Command::Configure { settings }).await
     }
 
-    async fn apply_setting(&self, command: Command) -> Result<(), QueueError> {
+    async fn send_settings_command(&self, command: Command) -> Result<(), QueueError> {
         let outcome = self.ask(command).await?;
         if outcome == Outcome::Set { Ok(()) } else { Err(QueueError::of(outcome)) }
     }
@@ -181,8 +181,8 @@ impl Queue {
 
     /// Waits at most `wait` until a job is done, cancelled or dead. Returns `None` on timeout.
     ///
-    /// If another job with the same id follows the job, this waits for that one. An outage does not
-    /// end the wait. To wait for a job that you push yourself, use
+    /// If a second job with the same id is queued to run after the first, this waits for the second
+    /// job. An outage does not end the wait. To wait for a job that you push yourself, use
     /// [`Producer::push_and_wait`](super::Producer::push_and_wait).
     ///
     /// # Errors
@@ -192,8 +192,8 @@ impl Queue {
         self.wait_for_generation(JobId::parse(id)?, 0, wait).await
     }
 
-    /// Like [`Self::wait`], but waits for one generation of the job id. Generation 0 matches
-    /// whichever job has the id.
+    /// Like [`Self::wait`], but waits for the job with this `generation`, a number that
+    /// distinguishes jobs that reuse an id. Generation 0 matches whichever job has the id.
     pub(super) async fn wait_for_generation(
         &self,
         id: JobId,
@@ -245,7 +245,8 @@ impl Queue {
     /// Sets a new delay for a ready or delayed job, counted from now.
     ///
     /// # Errors
-    /// Returns `WrongState` if the job is leased or dead. For other errors, see [`Queue`].
+    /// Returns `WrongState` if the job is leased or dead, or if `delay` is zero and the job is
+    /// waiting for its group. For other errors, see [`Queue`].
     pub async fn reschedule(&self, id: &str, delay: Duration) -> Result<(), QueueError> {
         let change = JobChange::Reschedule { delay_ms: millis(delay), at_ms: None };
         self.change(id, change).await.map(drop)

@@ -79,8 +79,9 @@ impl Job {
         self
     }
 
-    /// Sets the time of the first delivery, instead of a delay. The time is compared with the
-    /// cluster's clock.
+    /// Sets the earliest time of the first delivery, instead of a delay. The time is compared with
+    /// the cluster's clock. Clusters on older formats get a delay that is computed from this
+    /// machine's clock.
     #[must_use]
     pub fn at(mut self, time: SystemTime) -> Self {
         self.0.options.at_ms = Some(instant_ms(time));

@@ -85,7 +85,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// Returns whether [`Producer::push`] reports it as an error.
+    /// Returns whether [`Producer::push`] reports this status as an error.
     pub const fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Exists(_) | Self::StaleFence(_))
     }
@@ -113,8 +113,8 @@ impl Producer {
         &self.0.call().queue
     }
 
-    /// Pushes a job, unless it was pushed before. Retries within the client's timeout. The returned
-    /// [`Status`] shows whether the job was a duplicate.
+    /// Pushes a job, which by default has no effect if its id is a duplicate. Retries within the
+    /// client's timeout. The returned [`Status`] shows whether the job was a duplicate.
     ///
     /// ```no_run
     /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -137,14 +137,15 @@ impl Producer {
     /// again.
     pub async fn push(&self, job: impl Borrow<Job>) -> Result<Pushed, QueueError> {
         let job = job.borrow().clone().into_submission();
-        // Do not batch a push that changes another job or needs another right, so that it succeeds
-        // or fails independently. The same applies to a follow-up push, which may be accepted when
-        // others are refused.
-        let pushed = if job.options.if_exists == IfExists::Keep && !super::follow_up::is_in_job() {
-            Some(self.0.ask(job).await?)
-        } else {
-            self.submit(vec![job]).await?.pop()
-        };
+        // A push with a non-default `if_exists` may change an existing job or need more access
+        // rights, so it is sent alone to succeed or fail independently. So is a push from a running
+        // job, which may be accepted when others are refused.
+        let pushed =
+            if job.options.if_exists == IfExists::Keep && !super::follow_up::is_called_from_job() {
+                Some(self.0.ask(job).await?)
+            } else {
+                self.submit(vec![job]).await?.pop()
+            };
         self.check_accepted(pushed)
     }
 
@@ -157,7 +158,8 @@ impl Producer {
     ///
     /// Returns `None` on timeout, and the job stays in the queue. The outcome is kept for an hour,
     /// unless the job or the queue sets a retention. The returned outcome belongs to this job or to
-    /// one that replaced it, even if another job has reused the id since.
+    /// one that replaced it, even if another job has reused the id since. Clusters on older formats
+    /// match the job by its id alone.
     ///
     /// ```no_run
     /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -288,7 +290,8 @@ impl Producer {
     /// Pushes the jobs from a [`Batcher`](super::Batcher).
     ///
     /// # Errors
-    /// See [`Self::push`]; it is then unknown whether any of these jobs are in the queue.
+    /// Returns a `Fault` as [`Self::push`] does. A refused job is reported in its [`Status`]
+    /// instead.
     ///
     /// # Cancel safety
     /// See [`Self::push`].
@@ -325,7 +328,7 @@ impl ListCall for Pushes {
 
 impl Pushes {
     /// Pushes `jobs` with the command that `command` builds. Returns the result of each job, and
-    /// the job's generation if the queue reported one.
+    /// the generation that identifies an awaited job, or 0 if the queue reported none.
     async fn push(
         &self,
         mut jobs: Vec<Submission>,

@@ -74,18 +74,19 @@ impl Source {
         let piggybacked = (!self.send_acks_separately.load(Ordering::Relaxed))
             .then(|| self.acks.take_for_piggyback());
         let Some(piggybacked) = piggybacked.flatten() else {
-            return self.take_with_acks(None, max, wait).await;
+            return self.pop_jobs_with_acks(None, max, wait).await;
         };
         let begun = Instant::now();
-        let taken = self.take_with_acks(Some(piggybacked), max, wait.min(ACK_AND_POP_WAIT)).await?;
+        let taken =
+            self.pop_jobs_with_acks(Some(piggybacked), max, wait.min(ACK_AND_POP_WAIT)).await?;
         let left = wait.saturating_sub(begun.elapsed());
         if !taken.jobs.is_empty() || left.is_zero() {
             return Ok(taken);
         }
-        self.take_with_acks(None, max, left).await
+        self.pop_jobs_with_acks(None, max, left).await
     }
 
-    async fn take_with_acks(
+    async fn pop_jobs_with_acks(
         &self,
         piggybacked: Option<Piggybacked<Acks>>,
         max: u32,

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::call::stats;
 use super::consumer::Consumer;
 use super::error::QueueError;
-use super::follow_up::run_as_handler;
+use super::follow_up::run_in_job_scope;
 use super::guard::{Delivered, JobGuard};
 use super::intake::{Intake, Place};
 use super::stop::StopReason;
@@ -210,7 +210,7 @@ impl Consumer {
                 let (handler, delivered) = (Arc::clone(&handler), job.delivered());
                 // The call itself may panic before it returns a future.
                 let handling =
-                    tokio::spawn(run_as_handler(async move { handler(delivered).await }));
+                    tokio::spawn(run_in_job_scope(async move { handler(delivered).await }));
                 working.spawn(see_through(job, place, handling, hurry.clone()));
             }
             if pops.is_drained() && working.is_empty() && intake.is_empty() {
@@ -325,7 +325,8 @@ async fn see_through(
             };
         }
     };
-    // A handler that saw the stop may have returned early, and the nodes may still accept an ack.
+    // A handler that learned it must stop may have returned `Ok` with its work unfinished. Treat
+    // that as a failure, because the nodes might still accept an ack.
     let said = match (said, job.0.observed_stop.get()) {
         (Ok(Ok(())), Some(reason)) => Ok(Err(Failure::retry(reason))),
         (result, _) => result,

@@ -65,7 +65,7 @@ impl Credentials {
     pub fn validity(&self) -> Option<((u64, u64), usize)> {
         let current = Arc::clone(&self.current.read());
         let all = current.cert.iter().enumerate();
-        all.filter_map(|(at, one)| Some((super::trust::validity(one)?, at)))
+        all.filter_map(|(at, one)| Some((super::trust::validity_period(one)?, at)))
             .min_by_key(|((_, until), _)| *until)
     }
 

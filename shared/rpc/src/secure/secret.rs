@@ -88,7 +88,7 @@ impl ClusterSecret {
         Fingerprint::of_key(&[&ED25519_SPKI, pair.public_key().as_ref()].concat())
     }
 
-    /// Returns the token for this right.
+    /// Derives the access token that grants `right`.
     pub fn token(&self, right: Right) -> Token {
         Token::new(right, self.derive(&format!("token/{right}")))
     }
@@ -126,7 +126,8 @@ impl Fingerprint {
             .ok_or_else(|| "a fingerprint must be sha256: followed by 43 characters".to_owned())
     }
 
-    /// Returns the first characters, used as the name of the cluster in certificates.
+    /// Returns the first 16 base64 characters of the fingerprint, used as the name of the cluster
+    /// in certificates.
     pub fn short(&self) -> String {
         URL_SAFE_NO_PAD.encode(self.0).chars().take(16).collect()
     }

@@ -60,7 +60,7 @@ impl Trust {
         Err(Error::InvalidCertificate(CertificateError::Other(other)))
     }
 
-    /// Checks whether the other nodes of the cluster would currently accept `chain` as a node's
+    /// Checks whether a node with these trust settings would currently accept `chain` as a node's
     /// certificate chain.
     ///
     /// # Errors
@@ -184,7 +184,7 @@ fn reason(error: &webpki::Error) -> CertificateError {
 
 /// Returns a certificate's validity period, in seconds since 1970. webpki exposes these dates only
 /// in its errors, and checks them before anything else, so this function provokes those errors.
-pub(super) fn validity(der: &CertificateDer<'_>) -> Option<(u64, u64)> {
+pub(super) fn validity_period(der: &CertificateDer<'_>) -> Option<(u64, u64)> {
     let certificate = EndEntityCert::try_from(der).ok()?;
     let error_at = |seconds| {
         let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));

@@ -51,8 +51,8 @@ pub trait Service<Req, Resp>: Sync {
 pub struct Answered<Resp> {
     /// The reply.
     pub reply: Box<Resp>,
-    /// The reply's reservation in the node's memory budget, released when the reply is written to
-    /// the connection's buffer.
+    /// The reply's reservation in the node's memory budget, held until the reply is about to be
+    /// encoded.
     pub memory: Option<Arc<dyn Any + Send + Sync>>,
 }
 

@@ -13,10 +13,10 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::time_step;
 
-/// The CPU time that counts as one operation, chosen so that a task's budget lasts about a
-/// millisecond.
+/// The CPU time that counts as one operation in tokio's cooperative budget, chosen so that a task's
+/// budget lasts about a millisecond.
 const OPERATION: Duration = Duration::from_micros(8);
-/// The number of encoded or decoded bytes that count as one operation.
+/// The number of encoded or decoded bytes that count as one operation in the budget.
 const OPERATION_BYTES: usize = 2 * 1024;
 
 fn consume_budget(operations: u128) {
