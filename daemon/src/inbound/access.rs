@@ -78,8 +78,8 @@ pub(crate) trait NodeAccess: Send + Sync {
     /// Writes an audit log entry for an action that does not correspond to a single request.
     fn audit(&self, action: &str);
 
-    /// Reads a key if this node has a current copy; see `NodeHandler::hit`. No rights are checked,
-    /// because tokens of every role may read.
+    /// Reads a key if this node has a current copy; see `NodeHandler::hit`. No rights are checked
+    /// here, so the gateway must check the key against the token's prefixes.
     fn hit(&self, key: &str) -> Option<Hit>;
 
     /// Counts reads that [`hit`](Self::hit) has answered.
@@ -103,14 +103,14 @@ pub(crate) trait Authenticator: Send + Sync {
     /// Returns a refusal to send to the caller if the token is missing or invalid.
     fn admit(&self, token: Option<&str>) -> Result<Arc<dyn NodeAccess>, Refusal>;
 
-    /// Returns unrestricted access for the health probes of load balancers, which have no token.
-    /// The replies must not be disclosed to the caller.
+    /// Returns unrestricted access, for readiness probes and the web page's background sampling.
+    /// The gateway must decide which parts of the replies a client may see.
     fn for_probe(&self) -> Arc<dyn NodeAccess>;
 
     /// Waits until the caller's token is revoked or expires.
     fn invalidated(&self, caller: &Caller) -> BoxFuture<'static, ()>;
 
-    /// Counts and logs a refused caller.
+    /// Counts a failed authentication, and logs it subject to a rate limit.
     fn record_auth_failure(&self, refusal: &Refusal);
 
     /// Counts a request for which an authenticated caller lacks permission.

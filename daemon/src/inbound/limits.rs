@@ -44,8 +44,8 @@ pub struct Limits {
     pub in_flight_client: usize,
     /// The same on a connection from a node.
     pub in_flight_peer: usize,
-    /// Maximum size of long messages from clients that are received at the same time. A quarter of
-    /// it is reserved for reads.
+    /// Maximum total bytes of long messages that are being received from clients that may write.
+    /// Read-only clients have a separate budget of a quarter of this size.
     pub arriving: usize,
     /// HTTP is answered.
     pub http: bool,

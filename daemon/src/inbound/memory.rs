@@ -18,10 +18,10 @@ pub(crate) const REPLIES_MAX: usize = 72 * MIB;
 const REPLIES: Sizes = Sizes { shared: 48 * MIB, largest: REPLIES_MAX };
 /// Size of the budget for requests that have been decoded but not answered.
 const REQUESTS: Sizes = Sizes { shared: 48 * MIB, largest: 64 * MIB };
-/// Maximum time to wait for memory. By then, clients that do not read their replies have been
-/// disconnected.
+/// Maximum time that a request waits for memory to become available.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// Size above which replies count as large, because a gateway needs milliseconds to process them.
+/// Reserved bytes above which a connection is throttled, because a gateway needs milliseconds to
+/// process that much reply data.
 const LARGE_REPLY_BYTES: usize = 32 * 1024;
 
 /// A node's memory budgets for requests and replies.
@@ -141,8 +141,8 @@ impl Share {
         true
     }
 
-    /// Waits until `more` additional bytes can be reserved. Returns false on timeout, or if the
-    /// connection's total would exceed `most`.
+    /// Waits until `more` additional bytes are available, and reserves them. Returns false after
+    /// `within` (at most [`PATIENCE`]), or if the connection's total would exceed `most`.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -163,7 +163,7 @@ impl Share {
 
     /// Exempts the reply to request `id` from the budget. Returns false if another copy of the
     /// reply is already exempt, or this share already has an exemption.
-    pub(crate) fn try_exempt(&self, id: u128) -> bool {
+    pub(crate) fn try_exempt_from_budget(&self, id: u128) -> bool {
         let mut all = self.account.budget.exempt.lock();
         !all.contains(&id) && self.exempt.set(id).is_ok() && all.insert(id)
     }

@@ -25,7 +25,7 @@ impl MovableStream {
         any.downcast_ref::<Self>().map_or(stream, |movable| &movable.stream)
     }
 
-    fn registered_stream(&mut self) -> Pin<&mut Stream> {
+    fn stream_on_current_runtime(&mut self) -> Pin<&mut Stream> {
         if self.has_moved.load(Ordering::Relaxed) {
             self.has_moved.store(false, Ordering::Relaxed);
             move_to_current_runtime(&mut self.stream);
@@ -40,7 +40,7 @@ impl AsyncRead for MovableStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.registered_stream().poll_read(cx, buffer)
+        self.stream_on_current_runtime().poll_read(cx, buffer)
     }
 }
 
@@ -50,7 +50,7 @@ impl AsyncWrite for MovableStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.registered_stream().poll_write(cx, bytes)
+        self.stream_on_current_runtime().poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -58,7 +58,7 @@ impl AsyncWrite for MovableStream {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.registered_stream().poll_write_vectored(cx, slices)
+        self.stream_on_current_runtime().poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -66,10 +66,10 @@ impl AsyncWrite for MovableStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.registered_stream().poll_flush(cx)
+        self.stream_on_current_runtime().poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.registered_stream().poll_shutdown(cx)
+        self.stream_on_current_runtime().poll_shutdown(cx)
     }
 }

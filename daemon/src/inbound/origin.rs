@@ -48,8 +48,8 @@ fn header_text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&
     headers.get(name).map(|value| value.to_str().unwrap_or("?"))
 }
 
-/// Rejects a request whose `Host` is a public name that is not in `own`. Requests that require a
-/// token can skip this check, because other sites have no token.
+/// Rejects a request whose `Host` is a public domain name that is not among this node's names in
+/// `own`. Requests that require a token can skip this check, because other sites have no token.
 pub(crate) fn check_host<'a>(
     headers: &HeaderMap,
     own: impl IntoIterator<Item = &'a String>,

@@ -3,7 +3,8 @@
 //! The size of a reply is not known in advance, and reserving a megabyte for every waiting request
 //! would allow only a handful of them. So a reply that does not fit is dropped immediately. A read,
 //! pop or load is then repeated once the memory has been reserved; a repeated pop returns the same
-//! jobs because it has the same id. Other writes have small replies, and report an unknown outcome.
+//! jobs because it has the same id. Other writes usually have small replies. If such a reply does
+//! not fit, the client is told that the outcome is unknown.
 //!
 //! A pop that also acknowledges its jobs would lose them if the retry came too late, so one copy of
 //! its reply is always kept.
@@ -25,8 +26,8 @@ use super::memory::Share;
 
 /// Messages up to this size are not charged to a budget, because `MAX_IN_FLIGHT` bounds them.
 pub(crate) const UNCOUNTED_BYTES_MAX: usize = 2 * 1024;
-/// Reply bytes after which an operation is not charged further. No verb retains more than this,
-/// because verbs that read more process it page by page.
+/// Once an operation has been charged this many reply bytes, its further replies are not charged.
+/// An operation that reads more is expected to process and drop its replies page by page.
 const KEPT_MAX: usize = 12 * MESSAGE;
 
 /// Returns the error for a request or reply that does not fit into its memory budget.
@@ -88,7 +89,7 @@ pub(crate) async fn call_within_budget<'a, R: Budgeted>(
             kept.join(&reserved);
             return answer;
         }
-        if request.irreplaceable_reply_id().is_some_and(|id| kept.try_exempt(id)) {
+        if request.irreplaceable_reply_id().is_some_and(|id| kept.try_exempt_from_budget(id)) {
             return answer;
         }
         let answer = lost(answer, if is_read { Effect::None } else { Effect::Unknown });

@@ -237,8 +237,8 @@ impl NodeService {
             }
             AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
             AdminRequest::Init => Box::pin(self.init(until)).await,
-            AdminRequest::Found(of) => Box::pin(self.found_cluster(of.role, until)).await,
-            AdminRequest::Accept(of) => Box::pin(self.accept_cluster(of.role)).await,
+            AdminRequest::Found(of) => Box::pin(self.create_cluster(of.role, until)).await,
+            AdminRequest::Accept(of) => Box::pin(self.switch_to_running_cluster(of.role)).await,
             AdminRequest::Tokens(change) => Box::pin(self.update_tokens(change.list)).await,
             AdminRequest::Formats => self.upgrade().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,

@@ -30,30 +30,31 @@ impl NodeService {
             parts.greeter.learn_address(&me, &listed).await;
         }
         parts.nodes.merge([self.entry_of_mine()]);
-        let before = self.served_voters();
-        if let Err(error) = self.update_served_clusters() {
+        let before = self.other_role_voter_addresses();
+        if let Err(error) = self.update_forwarding_targets() {
             tracing::debug!(%error, "cannot save in DATA_DIR which clusters this node serves");
         }
-        parts.nodes.keep(self.nodes_to_keep());
+        parts.nodes.keep(self.nodes_exempt_from_expiry());
         // Forget voters that were removed. Otherwise they would count as down for a minute.
-        for gone in
-            before.difference(&self.served_voters()).filter_map(|address| parts.nodes.find(address))
+        for gone in before
+            .difference(&self.other_role_voter_addresses())
+            .filter_map(|address| parts.nodes.find(address))
         {
             parts.nodes.leave(gone.node.as_str(), &gone.address);
         }
-        // A leader whose address has changed verifies it by greeting itself, as for any other
-        // member.
+        // If the leader's own address has changed, it greets itself there. A member's new address
+        // is only recorded after the member has answered at it.
         let has_moved =
             parts.storage.voters().get(&me.raft_id).is_some_and(|it| it.address != me.address);
         if has_moved && parts.storage.raft().is_some_and(RaftGroup::leads) {
             answers.push(Box::pin(parts.greeter.meet(&me.address, &me)).await);
         }
         parts.storage.process_greetings(&me, &answers).await;
-        parts.storage.record_peer_formats(&parts.greeter).await;
+        parts.storage.advance_redis_format_upgrade(&parts.greeter).await;
     }
 
-    /// Synchronises access tokens with the other nodes. Only the first role does this, because all
-    /// roles of a process share their tokens.
+    /// Synchronises access tokens with the other nodes. In a process with several roles, only one
+    /// role does this, because they share their tokens.
     async fn exchange_tokens(&self) {
         let parts = &*self.parts;
         if let Some(security) = parts.security.as_ref().filter(|_| parts.me.config.is_first_role())
@@ -62,16 +63,16 @@ impl NodeService {
         }
     }
 
-    /// Runs extra rounds of greetings if other nodes have reported addresses that were not tried
-    /// yet, and returns the last round's result. Those nodes must be asked before a cluster is
-    /// founded or chosen.
+    /// Runs up to [`EXTRA_ROUNDS_MAX`] more rounds of greetings while some known addresses have not
+    /// been tried, because those nodes must be asked before a cluster is founded or chosen. Returns
+    /// the last round's result, or `None` if no round was needed.
     pub(super) async fn greet_reported_nodes(&self) -> Option<(Hello, Vec<PeerAnswer>)> {
         let mut last = None;
         for _ in 0..EXTRA_ROUNDS_MAX {
             let (me, cluster) =
                 (self.hello_of_mine().await, self.parts.me.config.cluster.iter().cloned());
             if self
-                .seeds(&me)
+                .extra_addresses_to_greet(&me)
                 .into_iter()
                 .chain(cluster)
                 .all(|address| self.parts.greeter.has_tried(&address))
@@ -89,15 +90,16 @@ impl NodeService {
         let members: BTreeSet<String> = parts.storage.member_names().into_iter().collect();
         if let Some((peers, raft)) = self.peers_in_force().zip(parts.storage.raft()) {
             let (mut gone, roster) = (parts.greeter.follow(peers), raft.roster());
-            // Forget only removed members: the other former peers have moved or are waiting to be
-            // added. A node that never joined does not check whether it was removed.
+            // Forget only the former peers that joined the cluster and were then removed. The
+            // others may still be running, at a new address or waiting to be added.
             gone.retain(|hello| hello.cluster.is_some() && roster.has_removed_id(hello.raft_id));
-            parts.nodes.keep(self.nodes_to_keep());
+            parts.nodes.keep(self.nodes_exempt_from_expiry());
             parts.nodes.forget(&gone);
             parts.nodes.hide_stopped_non_members(roster, members.clone(), me.role);
         }
-        parts.greeter.round(&me, &members, self.beside(), self.seeds(&me)).await;
-        // While this node has no cluster, a seed's answer only matters if the seed has one.
+        parts.greeter.round(&me, &members, self.beside(), self.extra_addresses_to_greet(&me)).await;
+        // Of the additional nodes, consider only those with this node's role. While this node has
+        // no cluster, also ignore those that have none either.
         let matters = |answer: &PeerAnswer| {
             answer
                 .hello
@@ -109,9 +111,9 @@ impl NodeService {
         (me, answers)
     }
 
-    /// Returns the additional addresses to greet. No node is reported as missing if they are
-    /// silent.
-    fn seeds(&self, me: &Hello) -> BTreeSet<String> {
+    /// Returns the addresses to greet in addition to the peers. Unlike peers, these nodes are not
+    /// reported as missing if they do not answer.
+    fn extra_addresses_to_greet(&self, me: &Hello) -> BTreeSet<String> {
         let (parts, members) = (&*self.parts, self.parts.storage.member_names());
         let mut seeds: BTreeSet<String> =
             parts.me.config.seeds().cloned().chain(self.former_peers()).collect();
@@ -153,8 +155,8 @@ impl NodeService {
         self.parts.me.config.peers.iter().filter(|it| !peers.contains(it)).cloned().collect()
     }
 
-    /// Returns the addresses of the voters in the clusters of the other roles.
-    fn served_voters(&self) -> BTreeSet<String> {
+    /// Returns the addresses of the voters in the clusters that this node forwards requests to.
+    fn other_role_voter_addresses(&self) -> BTreeSet<String> {
         self.parts.nodes.clusters(|all, _| {
             self.other_roles().flat_map(|role| all.served_voters(role)).cloned().collect()
         })
@@ -162,14 +164,14 @@ impl NodeService {
 
     /// Returns the nodes that the directory must never forget: the names of the members, and the
     /// addresses of configured nodes and (with `JOIN`) of the other roles' voters.
-    fn nodes_to_keep(&self) -> BTreeSet<String> {
+    fn nodes_exempt_from_expiry(&self) -> BTreeSet<String> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
         let peers = self.peers_in_force().unwrap_or_else(|| config.peers.clone());
         let mut all: BTreeSet<String> =
             parts.storage.member_names().into_iter().chain(peers).collect();
         all.extend(config.cluster.iter().cloned());
         if config.joins() {
-            all.extend(self.served_voters());
+            all.extend(self.other_role_voter_addresses());
         }
         all
     }

@@ -16,14 +16,14 @@ use crate::task::join_few;
 
 /// Time between two checks whether the new cluster has a leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Minimum uptime before a node founds a cluster. By then, the members of any existing cluster that
-/// lists the node in `JOIN` have greeted it.
+/// Minimum uptime before a node founds a cluster. This gives the members of an existing cluster
+/// that list the node in `JOIN` time to contact it first.
 const FOUNDER_UPTIME_MIN: Duration = Duration::from_millis(3_500);
 
 impl NodeService {
     /// Asks the first founding member of each role to create that role's cluster.
     pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
-        let (_, plan) = self.plan_founding().await?;
+        let (_, plan) = self.choose_founding_members().await?;
         let asked = plan.iter().map(|Founders { role, first, .. }| async {
             let (head, request) =
                 (RequestHeader::default(), AdminRequest::Found(RoleRequest { role: *role }));
@@ -51,13 +51,13 @@ impl NodeService {
     }
 
     /// Founds the cluster of this node's role, and waits until it has a leader.
-    pub(super) async fn found_cluster(
+    pub(super) async fn create_cluster(
         &self,
         role: Role,
         until: Instant,
     ) -> Result<AdminReply, CausedFault> {
         tokio::time::sleep_until(self.parts.me.started + FOUNDER_UPTIME_MIN).await;
-        let (me, plan) = self.plan_founding().await?;
+        let (me, plan) = self.choose_founding_members().await?;
         let is_mine = |founders: &Founders| {
             founders.role == role
                 && founders.first.hello.as_ref().is_ok_and(|first| is_itself(&me, first))
@@ -88,7 +88,7 @@ impl NodeService {
         Ok(AdminReply::Done(text))
     }
 
-    async fn plan_founding(&self) -> Result<(Hello, Vec<Founders>), CausedFault> {
+    async fn choose_founding_members(&self) -> Result<(Hello, Vec<Founders>), CausedFault> {
         let (parts, me) = (&*self.parts, self.hello_of_mine().await);
         if !parts.me.config.joins() {
             let text = format!(

@@ -59,8 +59,9 @@ impl NodeService {
         list.map(|list| AdminReply::Members(Box::new(list)))
     }
 
-    /// Lets each new node replace a dead voter of the same name. A node whose `JOIN` addresses no
-    /// longer answer cannot announce itself to the cluster.
+    /// Lets each new node replace a dead voter of the same name. The automatic replacement cannot
+    /// be relied on here, because a node whose `JOIN` addresses are all down cannot announce
+    /// itself.
     async fn replace_same_name_voters(&self, me: &Hello, answers: &[PeerAnswer]) {
         let Some(raft) = self.parts.storage.raft() else { return };
         for hello in answers.iter().filter_map(|answer| answer.hello.as_ref().ok()) {
@@ -69,9 +70,9 @@ impl NodeService {
         }
     }
 
-    /// Greets a node that is to be added. Normally the node must be in the directory. With `JOIN`,
-    /// whose machines may all be gone, any address is tried, but the error does not reveal what
-    /// else listens there.
+    /// Greets a node that is to be added. Normally the node must already be known to this one. If
+    /// this node uses `JOIN`, an unknown address is tried too, because all nodes listed in `JOIN`
+    /// may be gone. The error then does not reveal whether something else listens at that address.
     async fn greet_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, CausedFault> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
         if let Some(entry) = parts.nodes.find(given) {
@@ -148,9 +149,9 @@ impl NodeService {
             .then(|| Problem::warning("DS-RAFT-017", NO_PEERS).fix(fix))
     }
 
-    /// Returns a problem if a process with all roles was removed from this role's group. The
-    /// process runs until it is removed from every group, because the others may need its vote for
-    /// that.
+    /// Returns a problem if a process with all roles was removed from this role's Raft group. The
+    /// process keeps running until it is removed from every group, because the other groups may
+    /// need its vote to commit the removal.
     pub(super) fn partial_removal_problem(&self) -> Option<Problem> {
         let (config, raft) = (&self.parts.me.config, self.parts.storage.raft()?);
         (config.has_all_roles && raft.removal().is_cancelled()).then(|| {
@@ -163,7 +164,8 @@ impl NodeService {
         })
     }
 
-    /// Returns the removed members for the doctor, because configuration files may still list them.
+    /// Returns up to [`REMOVED_MAX`] removed members whose names and addresses have not been
+    /// reused. The doctor needs them because configuration files may still list them.
     pub(super) fn removed_members(&self) -> Vec<ExitReport> {
         let Some(raft) = self.parts.storage.raft() else { return Vec::new() };
         let (roster, members) = (raft.roster(), raft.addresses());

@@ -54,16 +54,16 @@ impl NodeService {
         Role::ALL.into_iter().filter(|role| *role != config.role && !config.has_all_roles)
     }
 
-    fn may_choose_cluster(&self) -> bool {
+    fn supports_cluster_pinning(&self) -> bool {
         self.parts.storage.format().is_none_or(|format| format.has(Rule::ServedClusters))
     }
 
     /// Updates the cluster used for each other role, and saves any change with blocking I/O.
-    pub(super) fn update_served_clusters(&self) -> io::Result<()> {
-        let (parts, may_choose_cluster) = (&*self.parts, self.may_choose_cluster());
+    pub(super) fn update_forwarding_targets(&self) -> io::Result<()> {
+        let (parts, supports_cluster_pinning) = (&*self.parts, self.supports_cluster_pinning());
         let mut stored = parts.served.text.lock();
         let text = parts.nodes.clusters(|all, now| {
-            self.other_roles().for_each(|role| all.refresh(now, role, may_choose_cluster));
+            self.other_roles().for_each(|role| all.refresh(now, role, supports_cluster_pinning));
             all.encode()
         });
         if text != *stored {
@@ -77,19 +77,20 @@ impl NodeService {
 
     /// Returns the addresses to try for a request to `role`, in order.
     async fn addresses_of(&self, role: Role) -> Vec<String> {
-        let (nodes, may_choose_cluster) = (&self.parts.nodes, self.may_choose_cluster());
+        let (nodes, supports_cluster_pinning) =
+            (&self.parts.nodes, self.supports_cluster_pinning());
         let way = || {
             nodes.clusters(|all, now| {
-                (all.served(role), all.route_for(now, role, may_choose_cluster))
+                (all.served(role), all.route_for(now, role, supports_cluster_pinning))
             })
         };
         let mut found = way();
-        if may_choose_cluster && matches!(found, (None, Route::Voters(_))) {
+        if supports_cluster_pinning && matches!(found, (None, Route::Voters(_))) {
             let _turn = self.parts.served.choosing.lock().await;
             Box::pin(self.greet_reported_nodes()).await;
             // Save the chosen cluster before sending it the first request. If saving fails, the
             // next round of greetings retries.
-            drop(self.update_served_clusters());
+            drop(self.update_forwarding_targets());
             found = way();
         }
         match found {
@@ -163,7 +164,10 @@ impl NodeService {
     }
 
     /// Switches this node to forward `role` requests to the only running cluster of that role.
-    pub(super) async fn accept_cluster(&self, role: Role) -> Result<AdminReply, CausedFault> {
+    pub(super) async fn switch_to_running_cluster(
+        &self,
+        role: Role,
+    ) -> Result<AdminReply, CausedFault> {
         let parts = &*self.parts;
         if role == parts.me.config.role {
             let text =
@@ -182,7 +186,7 @@ impl NodeService {
                 .for_each(|answer| all.record_no_response(&answer.address));
             all.accept(now, role)
         })?;
-        self.update_served_clusters().map_err(|error| {
+        self.update_forwarding_targets().map_err(|error| {
             CausedFault::new(
                 Code::Internal,
                 format!("cannot save the accepted cluster in DATA_DIR: {error}"),
@@ -192,7 +196,7 @@ impl NodeService {
         Ok(AdminReply::Done(format!("serves the {role} cluster {cluster} {when}")))
     }
 
-    /// Returns a failure for each role for which this node has seen two different clusters.
+    /// Returns a failure for each role for which this node knows of more than one cluster.
     pub(super) fn split_cluster_problems(&self) -> Vec<Problem> {
         let (nodes, own) = (&self.parts.nodes, self.parts.me.config.role);
         nodes.clusters(|all, now| {
@@ -206,8 +210,8 @@ impl NodeService {
         })
     }
 
-    /// Returns a failure for each other role whose nodes are all down. This is only needed with
-    /// `JOIN`, where no configured list shows that the role is missing.
+    /// Returns a failure for each other role that has known voters but no node that answers. This
+    /// is only needed with `JOIN`, where no configured list shows that the role is missing.
     pub(super) fn unreachable_role_problems(&self) -> Vec<Problem> {
         let parts = &*self.parts;
         let silent = |role| {

@@ -203,7 +203,8 @@ impl Probe<'_> {
             if let Ok(CacheReply::Done(all)) = &answer.result
                 && let Some(Err(fault)) = all.first()
             {
-                // The error of an individual change has no field for the cause, so look it up here.
+                // A per-key error does not include its cause, so ask the cache role why its store
+                // failed.
                 let cause = self.node.parts.role.cache().and_then(CacheRole::store_failure);
                 answer.result = Err(CausedFault::join(fault.clone(), cause));
             }

@@ -88,8 +88,8 @@ impl Roles {
             AdminRequest::NodeInfo if role.is_none() => {
                 Ok(AdminReply::Node(Box::new(self.info().await)))
             }
-            // A released `dsctl` sends no role, and would mistake the first role's answers for
-            // those of the other roles. So list all roles only if the request names one.
+            // Earlier versions of `dsctl` send no role, and would mistake the first role's answers
+            // for those of the other roles. So list all roles only if the request names one.
             AdminRequest::Directory if role.is_some() => {
                 self.all().for_each(|one| one.parts.nodes.merge([one.entry_of_mine()]));
                 let entries = self.all().flat_map(|one| one.parts.nodes.list_preferring_voters());
@@ -129,8 +129,8 @@ impl NodeHandler for Roles {
     ) -> NodeAnswer<CacheReply> {
         let service = self.service_for(Role::Cache);
         let Parts { me, storage, forwarder, .. } = &*service.parts;
-        // Clients avoid a node without a cluster, but the greeting only shows the first role's
-        // cluster.
+        // Clients avoid a node whose greeting names no cluster. In a process with all roles, the
+        // greeting does not show whether the cache role has one, so check that here.
         if me.config.has_all_roles
             && storage.raft().is_some()
             && storage.cluster().borrow().is_none()

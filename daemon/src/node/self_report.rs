@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::environment::supervisor;
 use super::{NodeService, RunningRole};
-use crate::raft::storage::fs::inode_shortage_fix;
+use crate::raft::storage::fs::inode_shortage_hint;
 use crate::raft::storage::log::holds_log;
 use crate::roles::cache::CacheRole;
 use crate::task::join_few;
@@ -113,7 +113,8 @@ impl NodeService {
             let address = peer.address;
             // Resolve the address again, because the last lookup may be as old as the connection.
             drop(tokio::time::timeout_at(until, parts.net.addresses(&address)).await);
-            // Wait at least 1 ms. Otherwise a lookup that is still running would not be reported.
+            // Wait at least 1 ms. Otherwise a DNS lookup that is still running would not be
+            // reported.
             let left =
                 until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let look_up = parts.net.look_up(&address, left).await;
@@ -144,7 +145,7 @@ impl NodeService {
         let (clients, most) = (parts.counters.read().clients, parts.clients_max);
         let mut found = Vec::new();
         let dir = &parts.me.config.data_dir;
-        if let Some(fix) = inode_shortage_fix(Path::new(dir)) {
+        if let Some(fix) = inode_shortage_hint(Path::new(dir)) {
             let cause = format!("the disk of its DATA_DIR {dir} is running out of inodes");
             found.push(Problem::warning("DS-RAFT-009", cause).fix(fix));
         }

@@ -95,7 +95,8 @@ impl Storage {
         self.raft().map_or_else(VecMap::new, RaftGroup::voters)
     }
 
-    /// Returns the active format, or `None` while the node has no cluster or store.
+    /// Returns the active format, or `None` until the node has joined a Raft cluster or identified
+    /// its Redis store.
     pub fn format(&self) -> Option<Format> {
         match self {
             Self::Raft(group) => group.cluster().borrow().map(|_| group.format()),
@@ -136,7 +137,7 @@ impl Storage {
     }
 
     /// Passes the formats of other nodes to the store, after a round of greetings.
-    pub async fn record_peer_formats(&self, heard: &Greeter) {
+    pub async fn advance_redis_format_upgrade(&self, heard: &Greeter) {
         match self {
             Self::Raft(_) => {}
             Self::Redis(store) => Box::pin(store.advance_upgrade(heard)).await,
@@ -146,7 +147,7 @@ impl Storage {
     /// Returns the progress of an upgrade, as far as this node knows.
     ///
     /// # Errors
-    /// Returns `Unavailable` if the store does not answer.
+    /// Fails if the node uses Redis and cannot query it.
     pub async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, CausedFault> {
         match self {
             Self::Raft(group) => Ok(group.upgrade(heard)),
@@ -157,7 +158,7 @@ impl Storage {
     /// Activates a format on all nodes.
     ///
     /// # Errors
-    /// Returns `Unavailable` if the change was not confirmed. The format may still become active.
+    /// Fails if the change was not confirmed. The format may still become active.
     pub async fn set_format(&self, format: Format, within: Duration) -> Result<(), CausedFault> {
         match self {
             Self::Raft(group) => Box::pin(group.set_format(format, within)).await,

@@ -44,21 +44,21 @@ impl NodeService {
         // version.
         self.greet().await;
         let parts = self.parts();
-        parts.storage.record_peer_formats(&parts.greeter).await;
+        parts.storage.advance_redis_format_upgrade(&parts.greeter).await;
         let upgrade = parts.storage.upgrade(&parts.greeter).await?;
         upgrade.check()?;
         if !upgrade.is_finished() {
             let raised = parts.storage.set_format(upgrade.latest, within).await;
-            raised.map_err(mark_format_in_doubt)?;
+            raised.map_err(add_upgrade_in_doubt_hint)?;
             tracing::info!(format = %upgrade.latest, "the upgrade is finished");
         }
         self.upgrade().await
     }
 }
 
-/// Adds to `fault` that the new format may still become active. An existing cause is preserved,
-/// because a gateway must still be able to see that this node is cut off.
-fn mark_format_in_doubt(fault: CausedFault) -> CausedFault {
+/// Adds a hint to `fault` that the new format may still become active. An existing cause is
+/// preserved, so that a gateway can still detect that this node is partitioned.
+fn add_upgrade_in_doubt_hint(fault: CausedFault) -> CausedFault {
     let fault = fault.hint(Cause::FormatInDoubt.to_string());
     if fault.cause.is_some() { fault } else { fault.because(Cause::FormatInDoubt) }
 }

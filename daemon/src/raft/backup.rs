@@ -107,7 +107,8 @@ impl Transfers {
         within: Duration,
     ) -> Result<AdminReply, CausedFault> {
         if id == 0 {
-            // Take the slot first, because a backup uses space as soon as its encoding starts.
+            // Reserve a transfer slot first, because a backup uses disk space or memory as soon as
+            // its encoding starts.
             let slot = self.out.take(rand::random::<u64>() | 1).await?;
             return take(engine, role, slot, within).await;
         }
@@ -170,12 +171,12 @@ impl Transfers {
         }
         let bytes = self.collect(upload)?;
         engine.check_room_for(bytes)?;
-        engine.check_memory_for(bytes)?;
+        engine.check_memory_for_restore(bytes)?;
         let whole = if done { self.into.end(id) } else { None };
         let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
         let opened = engine.run_blocking(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| failed(&error))??;
-        engine.check_memory_for(memory_needed_for(&state.pieces))?;
+        engine.check_memory_for_restore(memory_needed_for(&state.pieces))?;
         let count = replicate(engine, state, until).await?;
         let text = Restored { role, count }.report(header.index);
         tracing::warn!(event = %NodeEvent::SnapshotRestored, "{text}");
@@ -239,7 +240,7 @@ async fn before_the_end<T>(
 /// Stores the backup in its slot so that the client can fetch the remaining pieces. A backup that
 /// fits in one piece is not stored, because its transfer is already complete.
 fn begin_download(slot: TransferSlot<Arc<EncodedBackup>>, taken: EncodedBackup) {
-    if !taken.is_one_piece() {
+    if !taken.fits_in_one_reply() {
         slot.begin(Arc::new(taken));
     }
 }

@@ -281,7 +281,7 @@ impl RaftGroup {
         }
     }
 
-    /// Returns the format of an upgrade that is in this node's log but not yet committed.
+    /// Returns the format of an upgrade that is in this node's log but has not been applied yet.
     pub async fn pending_format(&self) -> Option<Format> {
         self.engine.pending_format().await
     }
@@ -333,7 +333,7 @@ impl RaftGroup {
             tracing::warn!("the log was not closed in time");
         }
         self.engine.report_final_position().await;
-        self.engine.store_positions().await;
+        self.engine.save_peer_log_positions().await;
     }
 }
 

@@ -263,10 +263,11 @@ impl Members {
         tokio::time::timeout(within.min(WRITE_TIMEOUT) * 9 / 10, caught_up)
             .await
             .map_err(|_| sync_timeout_error(node))?;
-        self.transfer_now(to, node, until.saturating_duration_since(Instant::now())).await
+        self.transfer_leadership_and_wait(to, node, until.saturating_duration_since(Instant::now()))
+            .await
     }
 
-    async fn transfer_now(
+    async fn transfer_leadership_and_wait(
         &self,
         to: RaftId,
         node: &str,
@@ -275,7 +276,8 @@ impl Members {
         self.can_take_over(to, node)?;
         let until = Instant::now() + within;
         let term = self.engine.metrics().current_term;
-        let started = tokio::time::timeout(within.min(WRITE_TIMEOUT), self.start_transfer(to));
+        let started =
+            tokio::time::timeout(within.min(WRITE_TIMEOUT), self.start_leadership_transfer(to));
         started.await.map_err(|_| sync_timeout_error(node))??;
         while Instant::now() < until {
             let is_new_term = self.engine.metrics().current_term > term;
@@ -300,7 +302,7 @@ impl Members {
 
     /// Starts the transfer once the target has synced the whole log. The other voters campaign
     /// after one election timeout, which is too short for a slow sync.
-    async fn start_transfer(&self, to: RaftId) -> Result<(), CausedFault> {
+    async fn start_leadership_transfer(&self, to: RaftId) -> Result<(), CausedFault> {
         let _paused = self.engine.pause_proposals().await;
         while self.entries_behind(to).is_some_and(|behind| behind > 0) {
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -352,7 +354,7 @@ impl Members {
     pub async fn hand_over(&self, within: Duration) {
         let Some((to, node)) = self.successor() else { return };
         let told = tokio::select! {
-            told = self.transfer_now(to, &node, within) => told,
+            told = self.transfer_leadership_and_wait(to, &node, within) => told,
             () = self.falls_silent(to) => Err(CausedFault::unavailable(format!(
                 "{node} no longer answers"))),
         };

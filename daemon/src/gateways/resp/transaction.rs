@@ -36,7 +36,7 @@ pub(super) struct Transaction {
     watch: Watch,
     /// Whether a command has failed to reserve memory for its reply since `EXEC` began.
     pub(super) has_failed_reservation: bool,
-    /// Whether the next request is another part of the previous command.
+    /// Whether the next request continues the previous command, which is being read in parts.
     pub(super) is_within_command: bool,
 }
 
@@ -58,8 +58,8 @@ struct Queue {
     is_spoiled: bool,
     bytes: usize,
     backlog: Backlog,
-    /// If the transaction was too large, the keys whose values it would have replaced. `EXEC`
-    /// evicts these keys.
+    /// If the transaction was too large, the keys that it would have replaced or removed, as far as
+    /// memory allowed recording them. `EXEC` evicts these keys.
     stale_keys: Option<Vec<Key>>,
 }
 
@@ -239,7 +239,7 @@ impl Session {
         let mut replies = Vec::with_capacity(others.len());
         for other in others {
             replies.push(match other {
-                Some(request) => self.answer_queued(request).await,
+                Some(request) => self.execute_queued_command(request).await,
                 None => self.reply_for(of_keys.next().unwrap_or(Ok(Reply::Nil))),
             });
         }
@@ -247,12 +247,12 @@ impl Session {
     }
 
     /// Executes a queued command other than a key command, and reserves memory for its reply.
-    async fn answer_queued(&mut self, request: Request) -> Reply {
+    async fn execute_queued_command(&mut self, request: Request) -> Reply {
         tokio::task::coop::consume_budget().await;
         if self.is_out_of_memory() {
             return Reply::error(TOO_LONG);
         }
-        // A listing reserves its own memory, page by page.
+        // A command that lists keys reserves its own memory, page by page.
         let is_counted = matches!(request, Request::Listing(..));
         let reply = self.answer(request).await;
         let bytes = if is_counted { 0 } else { reply.bytes() };
@@ -297,7 +297,7 @@ impl Session {
                 continue;
             }
             let Request::Keys(first) = request else {
-                replies.push(self.answer_queued(request).await);
+                replies.push(self.execute_queued_command(request).await);
                 continue;
             };
             let mut batch = Batch::default();

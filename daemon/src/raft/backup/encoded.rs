@@ -1,4 +1,4 @@
-//! An encoded backup that is waiting to be downloaded. All operations block.
+//! An encoded backup that is waiting to be downloaded. Creating and reading it use blocking I/O.
 
 use std::io;
 
@@ -63,7 +63,7 @@ fn to_u64(bytes: usize) -> u64 {
 }
 
 /// Returns whether there is enough memory for one copy of this backup per transfer slot. Measures
-/// the exact size, because an estimate would omit headers, errors and schedules.
+/// the exact size, because the state's own estimate omits job headers, job errors and schedules.
 fn fits_in_memory(memory: Usage, backup: &Encode) -> io::Result<bool> {
     Ok(memory.fits_hard_limit(encode::length(backup)?.saturating_mul(to_u64(SLOTS))))
 }
@@ -99,7 +99,7 @@ impl EncodedBackup {
         }
     }
 
-    pub(super) fn is_one_piece(&self) -> bool {
+    pub(super) fn fits_in_one_reply(&self) -> bool {
         self.len() <= to_u64(PIECE)
     }
 

@@ -48,18 +48,18 @@ impl<T: Send + 'static> TransferSlots<T> {
     pub(super) async fn take(&self, id: u64) -> Result<TransferSlot<T>, CausedFault> {
         let busy =
             || CausedFault::unavailable(format!("{SLOTS} backups are already being transferred"));
-        self.take_with_limit(SLOTS, id).await.ok_or_else(busy)
+        self.wait_for_slot(SLOTS, id).await.ok_or_else(busy)
     }
 
     /// Like [`take`](Self::take), but allows only one transfer at a time. Restores use this,
     /// because memory and the log can each hold only one restore.
     pub(super) async fn take_exclusive(&self, id: u64) -> Result<TransferSlot<T>, CausedFault> {
-        self.take_with_limit(1, id)
+        self.wait_for_slot(1, id)
             .await
             .ok_or_else(|| CausedFault::unavailable("another restore is running"))
     }
 
-    async fn take_with_limit(&self, slots: usize, id: u64) -> Option<TransferSlot<T>> {
+    async fn wait_for_slot(&self, slots: usize, id: u64) -> Option<TransferSlot<T>> {
         let until = Instant::now() + PREEMPT_AFTER;
         loop {
             let now = Instant::now();

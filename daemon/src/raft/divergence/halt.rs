@@ -80,7 +80,9 @@ impl Core {
             return;
         }
         let explanation = why.explanation();
-        if let Some(Err(error)) = self.peer_reports().identity().map(|file| file.lock().halt(why)) {
+        if let Some(Err(error)) =
+            self.peer_reports().identity().map(|file| file.lock().save_halt_reason(why))
+        {
             tracing::warn!(%error, "cannot mark DATA_DIR as unusable");
         }
         self.end(explanation);

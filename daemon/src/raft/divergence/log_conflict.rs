@@ -29,7 +29,7 @@ impl Core {
     ///
     /// # Errors
     /// Fails if the member does not send a valid reply.
-    pub(crate) async fn compare_committed(
+    pub(crate) async fn compare_last_committed_entry(
         &self,
         id: RaftId,
         link: &PeerConnection,
@@ -51,8 +51,8 @@ impl Core {
         Ok(())
     }
 
-    /// Handles the request that a member sends in [`compare_committed`](Self::compare_committed).
-    pub(crate) fn handle_compare_committed(
+    /// Handles the request that a member sends in [`Self::compare_last_committed_entry`].
+    pub(crate) fn handle_committed_entry_comparison(
         &self,
         from: RaftId,
         theirs: Option<Landmark>,
@@ -78,14 +78,17 @@ impl Core {
     fn last_committed(&self) -> Option<Landmark> {
         let committed = self.metrics().local_committed.as_ref().map(log_id_to_peer);
         let last = committed.into_iter().chain(self.last_applied()).max_by_key(|id| id.index)?;
-        Some(self.log().landmark(last))
+        Some(self.log().entry_fingerprint(last))
     }
 
     fn find_conflict_with(&self, committed: Option<Landmark>) -> Option<String> {
         let Landmark { id, stamp } = committed?;
         // A local entry with the same id as a committed entry must be identical to it, even if this
         // node does not know of the commit yet.
-        if stamp.zip(self.log().landmark(id).stamp).is_some_and(|(theirs, own)| theirs != own) {
+        if stamp
+            .zip(self.log().entry_fingerprint(id).stamp)
+            .is_some_and(|(theirs, own)| theirs != own)
+        {
             return Some(format!("has another entry {} of term {}", id.index, id.term));
         }
         let own = self.peer_reports().terms.lock().find_conflict((id.term, id.index));
@@ -99,8 +102,8 @@ impl Core {
         self.log().contradiction(self.last_applied(), &no_leader, Some(id), None, &[])
     }
 
-    /// Records a log conflict with member `id`. Returns how many milliseconds that member has been
-    /// leading without this node.
+    /// Records a log conflict with member `id`. Returns for how many milliseconds of cluster time
+    /// this node has been refusing that member's appends in `term`, or 0 if `t_ms` is `None`.
     fn record_conflict(&self, id: RaftId, how: String, term: u64, t_ms: Option<u64>) -> u64 {
         if self.metrics().membership_config.get_node(&id).is_none() {
             return 0;
@@ -112,7 +115,11 @@ impl Core {
     ///
     /// # Errors
     /// Fails if this call or an earlier one has shown that the two logs conflict.
-    pub(crate) async fn check_history(&self, from: RaftId, call: &RaftCall) -> Result<(), String> {
+    pub(crate) async fn check_for_log_conflict(
+        &self,
+        from: RaftId,
+        call: &RaftCall,
+    ) -> Result<(), String> {
         let (vote, committed, other, entries) = match call {
             RaftCall::Append { vote, prev, commit, entries, .. } => {
                 (vote, *commit, *prev, entries.as_slice())

@@ -70,7 +70,7 @@ pub(crate) struct PeerReports {
     pub(crate) removal: CancellationToken,
     /// Members whose logs conflict with this node's committed entries.
     pub(crate) contradictions: Mutex<Contradictions>,
-    /// The entries that this node has seen committed in its latest terms.
+    /// The first and last log position that this node has seen committed in each recent term.
     pub(crate) terms: Mutex<Terms>,
     /// The identity file, which stores the peers' positions. The reference is weak because
     /// `Identity` holds the DATA_DIR lock, which must be released when the node stops.
@@ -95,7 +95,7 @@ impl PeerReports {
     pub(crate) fn attach_identity(&self, identity: &Arc<Mutex<Identity>>) {
         self.identity.get_or_init(|| Arc::downgrade(identity));
         self.begin(identity.lock().seen());
-        *self.terms.lock() = identity.lock().terms().clone();
+        *self.terms.lock() = identity.lock().committed_positions_by_term().clone();
     }
 
     fn begin(&self, seen: &VecMap<RaftId, LogRange>) {
@@ -118,7 +118,11 @@ impl PeerReports {
     ///
     /// # Errors
     /// Fails if the node's data is an older copy. The message contains both positions.
-    pub(crate) fn check_log_of(&self, id: RaftId, last: Option<peer::LogId>) -> Result<(), String> {
+    pub(crate) fn check_peer_log_not_rolled_back(
+        &self,
+        id: RaftId,
+        last: Option<peer::LogId>,
+    ) -> Result<(), String> {
         let known = self.reports.lock().get(&id).map_or(0, |one| one.kept.index);
         let has = last.map_or(0, |last| last.index);
         if has >= known {
@@ -204,7 +208,7 @@ impl Core {
     }
 
     /// Stores the positions of the members, if they have changed.
-    pub(crate) async fn store_positions(&self) {
+    pub(crate) async fn save_peer_log_positions(&self) {
         let peer_reports = self.peer_reports();
         let _turn = peer_reports.storing.lock().await;
         peer_reports.is_queued.store(false, Ordering::Relaxed);
@@ -226,10 +230,10 @@ impl Core {
 
     /// Stores the members' positions in a background task, so that a slow disk cannot delay an
     /// election.
-    fn store_positions_in_background(&self) {
+    fn save_peer_log_positions_in_background(&self) {
         if !self.peer_reports().is_queued.swap(true, Ordering::Relaxed) {
             let engine = self.clone();
-            spawn(async move { engine.store_positions().await });
+            spawn(async move { engine.save_peer_log_positions().await });
         }
     }
 
@@ -251,7 +255,7 @@ impl Core {
             let reports =
                 PeerReport { kept: most(kept, known), short: Some((short, Instant::now())) };
             self.peer_reports().reports.lock().insert(id, reports);
-            self.store_positions_in_background();
+            self.save_peer_log_positions_in_background();
         }
         known
     }
@@ -320,7 +324,7 @@ impl Core {
     /// `formats`: their announced formats.
     pub(crate) async fn stand_before_all(&self, formats: &VecMap<String, Format>) {
         self.learn();
-        self.store_positions_in_background();
+        self.save_peer_log_positions_in_background();
         self.hash_state();
         let metrics = self.metrics();
         let me = self.transport().raft_id();
@@ -342,8 +346,8 @@ impl Core {
         join_few(all).await;
     }
 
-    /// Returns whether a majority has continued with this node and without member `without`, which
-    /// considers this node an older copy.
+    /// Returns whether the cluster appears to have continued with this node and without member
+    /// `without`, which reports that this node's data was rolled back.
     ///
     /// It is then too late to halt this node: the others would lose their majority, and `without`
     /// is now the node that differs.
@@ -372,7 +376,7 @@ impl Core {
             // Entries may have been added and acknowledged while the request was in flight.
             let (has, _) = self.extents();
             if is_behind(has, before) || !self.peer_reports().confirmed_by.lock().contains(&id) {
-                self.compare_committed(id, &link).await?;
+                self.compare_last_committed_entry(id, &link).await?;
             }
             if is_behind(has, before) && !self.majority_continued_without(id) {
                 self.halt(Halt::OlderCopy(format!(
@@ -411,7 +415,9 @@ mod tests {
             peer_reports.of(|id| voters.contains_key(id)),
             VecMap::from_iter([(1, kept), (2, kept)])
         );
-        let ends_at = |index| peer_reports.check_log_of(1, Some(peer::LogId { term: 1, index }));
+        let ends_at = |index| {
+            peer_reports.check_peer_log_not_rolled_back(1, Some(peer::LogId { term: 1, index }))
+        };
         assert!(ends_at(4).is_err() && ends_at(5).is_ok());
         assert_eq!(
             peer_reports.disk_space(3, &voters),

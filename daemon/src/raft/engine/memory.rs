@@ -26,7 +26,7 @@ const ADD_MEMORY: &str =
 pub(super) struct Memory {
     /// The result of the latest measurement.
     usage: Usage,
-    /// The memory limits reported by the other members.
+    /// The memory limits reported by the other members, in bytes.
     limits: VecMap<RaftId, u64>,
 }
 
@@ -51,7 +51,8 @@ impl Core {
         memory.usage = Usage::new(used, memory.usage.own, limits);
     }
 
-    /// Fetches and records a member's memory limit, if its version supports limits.
+    /// Fetches and records a member's memory limit. Does nothing if the member's version has no
+    /// memory limits, or if this node has no limit itself.
     ///
     /// # Errors
     /// Fails if the member does not reply with its limit.
@@ -107,7 +108,7 @@ impl Core {
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
-    pub(crate) fn check_memory_for(&self, backup: u64) -> Result<(), CausedFault> {
+    pub(crate) fn check_memory_for_restore(&self, backup: u64) -> Result<(), CausedFault> {
         // Exclude the pieces of an earlier restore, because this restore replaces them.
         let usage =
             Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };

@@ -13,7 +13,7 @@ use openraft::{Config, SnapshotPolicy};
 pub const COMMAND_MAX: usize = 128 * 1024;
 /// Maximum size of the log, unless the snapshot is larger.
 const LOG_BYTES: usize = 64 << 20;
-/// Log size up to which entries are kept even if a snapshot covers them.
+/// Log size in bytes up to which entries are normally kept even if a snapshot covers them.
 const KEPT_BYTES: usize = 4 << 20;
 /// Maximum number of entries in one append. It must be high, because a slow follower takes only a
 /// few appends for each sync. The log reader limits their size.
@@ -29,12 +29,13 @@ static SCRUB_EVERY: TunableLimit =
 /// Options of the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineOptions {
-    /// Minimum number of entries between two snapshots, unless they exceed `log_bytes`. A tenth as
-    /// many are kept after a snapshot, for followers that are slightly behind.
+    /// Minimum number of entries between two routine snapshots. A large log or a disk problem can
+    /// trigger one earlier. A tenth as many entries are normally kept after a snapshot, for
+    /// followers that are slightly behind.
     pub snapshot_every: u64,
-    /// Size that the log may reach before entries covered by a snapshot are removed, so that a
-    /// follower that has received the snapshot can continue from the log. With `None`, they are
-    /// removed immediately, and the entry count alone makes a snapshot due, which small tests need.
+    /// Log size in bytes up to which entries covered by a snapshot are normally kept, so that a
+    /// follower that has received the snapshot can continue from the log. With `None`, openraft
+    /// schedules routine snapshots and purges by entry count, which small tests need.
     pub kept_bytes: Option<usize>,
     /// Maximum size of a command.
     pub command_max: usize,

@@ -9,8 +9,9 @@ use crate::raft::engine::Core;
 /// How often the leader checks whether its disk is falling behind.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Transfers leadership whenever this node leads and its disk falls behind. Never returns.
-pub(crate) async fn watch_own_disk(engine: Core) {
+/// Transfers leadership to a responsive follower whenever this node is the leader and its disk
+/// falls behind. Never returns.
+pub(crate) async fn transfer_leadership_on_slow_disk(engine: Core) {
     let mut lag = LeaderLag::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

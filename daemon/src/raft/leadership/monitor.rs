@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::sync::watch;
 
-use super::handover::watch_own_disk;
+use super::handover::transfer_leadership_on_slow_disk;
 use super::stall::watch_stalls;
 use crate::raft::engine::Core;
 use crate::raft::types::RaftNode;
@@ -37,7 +37,7 @@ pub struct Leadership {
 pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
     let (sender, receiver) = watch::channel(Leadership::default());
     let stalls = watch_stalls(engine.clone());
-    let disk = watch_own_disk(engine.clone());
+    let disk = transfer_leadership_on_slow_disk(engine.clone());
     let following = async move {
         // The other metrics change several times with each entry.
         let mut changes = engine.raft().server_metrics();

@@ -146,9 +146,10 @@ impl Core {
         .await
     }
 
-    /// Probes the links to the members in `behind` that have made no recent progress. Waiting for a
-    /// large append to time out would take a minute.
-    pub(crate) async fn test_links(&self, mut behind: Vec<Member>) {
+    /// Sends a large test message to the members in `behind` that have made no recent progress, and
+    /// marks those that do not answer as stalled. Waiting for a large append to time out could take
+    /// a minute.
+    pub(crate) async fn probe_lagging_members(&self, mut behind: Vec<Member>) {
         let transport = self.transport();
         behind.retain(|(id, _)| {
             transport

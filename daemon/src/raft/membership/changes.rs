@@ -86,11 +86,11 @@ impl Members {
     }
 
     /// Returns the current members, counting a member as caught up if it has all committed entries.
-    fn current_seats(&self) -> Seats {
+    fn current_member_states(&self) -> Seats {
         self.seats(self.engine.reached().committed)
     }
 
-    /// Commits a no-op entry, and returns a log index that did not exist before this call.
+    /// Commits a no-op entry, and returns the first log index that was unused before this call.
     ///
     /// A member that has this index is alive and up to date. A recent answer does not prove that,
     /// because the member may have just died.
@@ -136,7 +136,7 @@ impl Members {
         self.go_on();
         Ok(MemberList {
             advice,
-            ..self.current_seats().list(&self.engine.roster(), self.last_index())
+            ..self.current_member_states().list(&self.engine.roster(), self.last_index())
         })
     }
 
@@ -180,7 +180,7 @@ impl Members {
         if !roster.is_edited() || self.engine.leader_time().is_none() {
             return None;
         }
-        self.current_seats().pending(&roster)
+        self.current_member_states().pending(&roster)
     }
 
     /// A change that is under way, stuck, or half done without a leader.
@@ -198,8 +198,10 @@ impl Members {
                     .fix(fix),
             );
         }
-        let replacing =
-            self.engine.leader_time().and_then(|_| self.current_seats().learner_lag_blocker());
+        let replacing = self
+            .engine
+            .leader_time()
+            .and_then(|_| self.current_member_states().learner_lag_blocker());
         if let Some(Blocker { why, fix: Some(fix) }) = replacing {
             return Some(
                 Problem::failure(CHECK, format!("a replacement is stuck: {why}")).fix(fix),
@@ -257,7 +259,7 @@ impl Members {
         match step {
             Step::Stuck(_) => return Ok(()),
             Step::Wait => {
-                self.test_links(&seats).await;
+                self.probe_lagging_members(&seats).await;
                 return Ok(());
             }
             Step::HandOver(node) => {
@@ -299,14 +301,14 @@ impl Members {
     }
 
     /// Tests whether entries can reach the members that are responsive but lagging.
-    pub(super) async fn test_links(&self, seats: &Seats) {
+    pub(super) async fn probe_lagging_members(&self, seats: &Seats) {
         let behind =
             seats.all.iter().filter(|seat| seat.is_live && seat.matched < Some(seats.recent));
         let others = behind.filter(|seat| seat.id != seats.leader);
         let member = |seat: &Seat| {
             (seat.id, RaftNode { node: seat.node.clone(), address: seat.address.clone() })
         };
-        self.engine.test_links(others.map(member).collect()).await;
+        self.engine.probe_lagging_members(others.map(member).collect()).await;
     }
 
     fn tell_if_removed(&self, id: RaftId, node: String, address: String) {

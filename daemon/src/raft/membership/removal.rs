@@ -139,8 +139,9 @@ impl Core {
         let known = self.transport().namesake(by);
         let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
         let lacks_changes = told.changes > self.roster().changes();
-        // In all other cases, an outdated copy is detected when it reports its position to a
-        // member. That check also considers whether the copy has kept serving.
+        // Halt for rolled-back data here only if this node has missed membership changes, has an
+        // empty log, or is the only voter. Other rollbacks are detected when the node reports its
+        // position to a member, which also checks whether the cluster has continued with this node.
         let has = self.extents().0;
         let is_apart = lacks_changes || has.index == 0 || self.is_alone();
         if told.is_removed {

@@ -57,8 +57,8 @@ impl fmt::Display for MembershipFix {
     }
 }
 
-/// The address and raft id of the node that is replacing a voter. The replacement is cancelled if
-/// that node loses its data again in the meantime.
+/// The address and raft id of the node that most recently began to replace a voter, and a token
+/// that cancels the replacement if that node loses its data again.
 #[derive(Debug, Default)]
 pub(super) struct PendingVoter(Mutex<Option<(String, RaftId, CancellationToken)>>);
 
@@ -90,10 +90,10 @@ impl Members {
         }
         self.taken_in.cancel_if_wiped_again(peers);
         let Ok(turn) = Arc::clone(&self.changing).try_lock_owned() else { return };
-        let Some(what) = self.next_fix(me, peers) else { return self.tell_format(turn) };
+        let Some(what) = self.next_membership_fix(me, peers) else { return self.tell_format(turn) };
         let members = Arc::clone(self);
         spawn(async move {
-            match members.apply_fix(&what).await {
+            match members.apply_membership_fix(&what).await {
                 Ok(text) => tracing::warn!(event = %NodeEvent::MembersChanged, "{text}"),
                 Err(why) => {
                     tracing::warn!(why, "cannot {what} yet");
@@ -104,7 +104,7 @@ impl Members {
         });
     }
 
-    fn next_fix(&self, me: &Hello, peers: &[PeerAnswer]) -> Option<MembershipFix> {
+    fn next_membership_fix(&self, me: &Hello, peers: &[PeerAnswer]) -> Option<MembershipFix> {
         let membership = self.engine.metrics().membership_config;
         // openraft leaves finishing a joint change to the leader that started it, which may be
         // gone.
@@ -179,7 +179,7 @@ impl Members {
         self.nodes_with_voter_names().into_iter().filter(is_rival).map(problem).collect()
     }
 
-    async fn apply_fix(&self, what: &MembershipFix) -> Result<String, String> {
+    async fn apply_membership_fix(&self, what: &MembershipFix) -> Result<String, String> {
         let ids = |ids: &BTreeSet<RaftId>| {
             let ids: Vec<String> = ids.iter().map(|id| format!("{id:016x}")).collect();
             ids.join(", ")
@@ -311,7 +311,7 @@ impl Members {
             if Instant::now() >= until {
                 return Err(why);
             }
-            self.test_links(&seats).await;
+            self.probe_lagging_members(&seats).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

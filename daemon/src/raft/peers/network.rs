@@ -27,7 +27,7 @@ use openraft::raft::{
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 
-use self::append_pipeline::{AppendPipeline, first_index, unless_withdrawn};
+use self::append_pipeline::{AppendPipeline, first_entry_index, run_unless_purge_requested};
 use self::timeouts::{PIECE_TIMEOUT, append_timeout, payload_bytes, snapshot_install_timeout};
 use super::appends::worth_sending;
 use super::contact::Contact;
@@ -353,8 +353,12 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         Box::pin(async move {
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             let log = self.log.clone();
-            let line =
-                unless_withdrawn(&log, first_index(&first), AppendPipeline::open(self)).await?;
+            let line = run_unless_purge_requested(
+                &log,
+                first_entry_index(&first),
+                AppendPipeline::open(self),
+            )
+            .await?;
             let (transport, peer, term) =
                 (Arc::clone(&self.transport), self.target, first.vote.leader_id().term);
             let appends = stream::iter([first]).chain(input);

@@ -122,7 +122,10 @@ impl RaftService {
             }
             RaftCall::Vote { vote, last, pre, transfer } => {
                 self.engine.learn();
-                self.engine.peer_reports().check_log_of(to.from, last).map_err(unusable)?;
+                self.engine
+                    .peer_reports()
+                    .check_peer_log_not_rolled_back(to.from, last)
+                    .map_err(unusable)?;
                 self.engine.is_position_confirmed(to.from).await.map_err(internal)?;
                 let mut request = VoteRequest::<TypeConfig>::new(
                     vote_from_peer(&vote).map_err(unusable)?,
@@ -162,7 +165,9 @@ impl RaftService {
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
             RaftCall::Compare(its) => Ok(RaftReply::Hashes(self.engine.compare(to.from, &its))),
             RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
-            RaftCall::Committed(last) => Ok(self.engine.handle_compare_committed(to.from, last)),
+            RaftCall::Committed(last) => {
+                Ok(self.engine.handle_committed_entry_comparison(to.from, last))
+            }
             RaftCall::Roster(told) => {
                 self.engine.is_told(to.from, told);
                 Ok(RaftReply::Roster(self.engine.knows(to.from)))
@@ -195,7 +200,7 @@ impl RaftService {
         let has_entries = matches!(call, RaftCall::Append { entries, .. } if !entries.is_empty());
         let starts_snapshot = matches!(call, RaftCall::Snapshot { offset: 0, .. });
         let log = self.engine.log();
-        if (has_entries || starts_snapshot) && log.busy_for() > DISK_HUNG {
+        if (has_entries || starts_snapshot) && log.current_write_duration() > DISK_HUNG {
             Err(internal("the follower's disk hangs"))
         } else if has_entries && log.awaits_compaction() {
             Err(internal("the follower must compact its log before it accepts more entries"))
@@ -223,7 +228,7 @@ impl RaftService {
         if leads {
             self.engine.may_follow(from).await.map_err(internal)?;
         }
-        self.engine.check_history(from, call).await.map_err(unusable)
+        self.engine.check_for_log_conflict(from, call).await.map_err(unusable)
     }
 
     /// Refuses calls for another destination; on first contact, adopts the id of the cluster.

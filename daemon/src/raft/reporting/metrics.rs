@@ -95,7 +95,7 @@ impl Core {
             differing: self.differences().len(),
             voters: raft.membership_config.membership().voter_ids().count(),
             is_changing: false,
-            pending_write: self.log().busy_for(),
+            pending_write: self.log().current_write_duration(),
             memory: Some(self.memory()).filter(|usage| usage.own < u64::MAX),
             state,
         }

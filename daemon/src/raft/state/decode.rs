@@ -91,8 +91,8 @@ impl<'de> Flavor<'de> for &'de mut Source {
         self.try_take_n_temp(1)?.first().copied().ok_or(postcard::Error::DeserializeUnexpectedEnd)
     }
 
-    /// Always fails, because decoded values cannot borrow from a stream. Types must request a
-    /// `String` or `Vec<u8>`, and are then given a temporary slice.
+    /// Always fails, because decoded values cannot borrow from a stream. Owned values such as
+    /// `String` and `Vec<u8>` are decoded through `try_take_n_temp` instead.
     fn try_take_n(&mut self, _: usize) -> postcard::Result<&'de [u8]> {
         Err(postcard::Error::WontImplement)
     }

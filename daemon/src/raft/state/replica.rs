@@ -70,7 +70,7 @@ pub(crate) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, Pro
     Ok([encode(Kind::Origin, &origin)?, entry].concat())
 }
 
-/// Returns whether [`with_origin`] has prepended an origin to this entry.
+/// Returns whether [`with_origin`] has prepended an [`Origin`] record to this log entry.
 pub(crate) fn starts_with_origin(entry: &[u8]) -> bool {
     matches!(postcard::take_from_bytes(entry), Ok((Kind::Origin, _)))
 }
@@ -145,7 +145,8 @@ impl Replica {
             && (self.origin.is_some() || !self.format.has(Rule::Origin))
     }
 
-    /// Returns the first origin that was applied.
+    /// Returns the first [`Origin`] that was applied, which set the starting value for the
+    /// cluster's unique numbers.
     pub(crate) fn origin(&self) -> Option<Origin> {
         self.origin
     }

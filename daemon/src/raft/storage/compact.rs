@@ -1,9 +1,9 @@
 //! Triggers snapshots and log compaction based on size in bytes. openraft only counts entries, but
 //! a thousand entries may take a megabyte or a gigabyte.
 //!
-//! The log may always be as large as the latest snapshot. Otherwise a large state would be written
-//! again after every few megabytes, and a follower that receives a snapshot would find that the log
-//! after it was already removed.
+//! The log's size limit is normally at least the size of the latest snapshot. Otherwise a large
+//! state would be written again after every few megabytes, and a follower that receives a snapshot
+//! would find that the log after it was already removed.
 //!
 //! A follower that still needs old entries can delay their removal until the log reaches 1.5 times
 //! its limit, and is then sent a snapshot. The snapshot is sent earlier if commits are waiting for
@@ -29,7 +29,8 @@ const EVERY_IF_SHORT: Duration = Duration::from_secs(10);
 /// Maximum ratio of snapshot size to the size of the new entries, for snapshots that are triggered
 /// by the entry count.
 const SNAPSHOT_PER_LOG: u64 = 4;
-/// A slow follower replays this many log bytes about as fast as it installs a small snapshot.
+/// Log size in bytes up to which a slow follower is left to replay the log, because installing a
+/// snapshot would not be faster.
 const REPLAY_BYTES: usize = 8 << 20;
 
 /// What to do about a log that is too large.

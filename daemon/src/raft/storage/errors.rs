@@ -33,7 +33,7 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
     let what = Explanation::new(format!("cannot {doing} {}: {error}", path.display()))
         .of(Condition::FileError { is_denied });
     if kind == io::ErrorKind::StorageFull
-        && let Some(fix) = super::fs::inode_shortage_fix(path)
+        && let Some(fix) = super::fs::inode_shortage_hint(path)
     {
         what.advise(Fix::start(fix))
     } else if matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {

@@ -264,7 +264,7 @@ fn file_system_stats(folder: &Path) -> Option<rustix::fs::StatVfs> {
 }
 
 /// Returns a suggested fix if the file system of `folder` has almost no free inodes.
-pub(crate) fn inode_shortage_fix(folder: &Path) -> Option<&'static str> {
+pub(crate) fn inode_shortage_hint(folder: &Path) -> Option<&'static str> {
     const INODES_MIN: u64 = 32;
     // File systems without a fixed inode count report a total of zero.
     file_system_stats(folder).filter(|stat| stat.f_files > 0 && stat.f_favail < INODES_MIN)?;

@@ -246,8 +246,9 @@ impl Identity {
         &self.stored.seen
     }
 
-    /// Returns this node's committed terms as of the last time the peers' positions were stored.
-    pub(crate) const fn terms(&self) -> &Terms {
+    /// Returns the first and last log position that this node had seen committed in each recent
+    /// term, as of the last time that the peers' positions were stored.
+    pub(crate) const fn committed_positions_by_term(&self) -> &Terms {
         &self.stored.terms
     }
 
@@ -267,7 +268,7 @@ impl Identity {
     }
 
     /// Stores the reason for a halt, so that all later starts fail. Blocks.
-    pub(crate) fn halt(&mut self, why: Halt) -> Result<(), IdentityError> {
+    pub(crate) fn save_halt_reason(&mut self, why: Halt) -> Result<(), IdentityError> {
         self.save(Stored { halted: Some(why), ..self.stored.clone() })
     }
 

@@ -39,9 +39,9 @@ pub async fn scrub(
             }
             // Replace unreadable entries with a snapshot whatever the error was, because a follower
             // is waiting for them.
-            let is_lacking = engine
-                .log()
-                .has_unreadable_from(engine.log().status().purged.map_or(0, |id| id.index() + 1));
+            let is_lacking = engine.log().has_unreadable_entry_from(
+                engine.log().status().purged.map_or(0, |id| id.index() + 1),
+            );
             if is_lacking {
                 replace_log(&engine).await;
             }

@@ -15,8 +15,8 @@ use crate::raft::peers::transport::Transport;
 use crate::raft::storage::log::LogWatch;
 use crate::raft::types::{RaftNode, TypeConfig};
 
-/// Returns the index of the first entry that the follower needs.
-pub(super) fn first_index(rpc: &AppendEntriesRequest<TypeConfig>) -> u64 {
+/// Returns the log index at which the entries of this append start.
+pub(super) fn first_entry_index(rpc: &AppendEntriesRequest<TypeConfig>) -> u64 {
     rpc.prev_log_id.map_or(0, |id| id.index() + 1)
 }
 
@@ -24,14 +24,14 @@ pub(super) fn first_index(rpc: &AppendEntriesRequest<TypeConfig>) -> u64 {
 ///
 /// openraft postpones the purge until the step fails, however far behind the follower is, and then
 /// sends a snapshot.
-pub(super) async fn unless_withdrawn<T>(
+pub(super) async fn run_unless_purge_requested<T>(
     log: &LogWatch,
     index: u64,
     step: impl Future<Output = Result<T, RPCError<TypeConfig>>>,
 ) -> Result<T, RPCError<TypeConfig>> {
     tokio::select! {
         biased;
-        () = log.wait_until_withdrawn(index) => {
+        () = log.wait_for_purge_request(index) => {
             Err(unreachable("the follower is too far behind, and needs a snapshot".to_owned()).into())
         }
         result = step => result,
@@ -47,7 +47,7 @@ pub(super) struct AppendPipeline {
     to: Destination,
     node: RaftNode,
     broken: Arc<AtomicBool>,
-    /// Total size in bytes of the appends that have not been answered yet.
+    /// Total payload size in bytes of the appends that have not been answered yet.
     bytes_in_flight: Arc<AtomicUsize>,
 }
 
@@ -77,9 +77,9 @@ impl AppendPipeline {
         self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        if rpc.entries.is_empty() && self.log.has_unreadable_from(first_index(&rpc)) {
-            // Fail the append, because until then openraft does not purge entries that are being
-            // replicated to a follower.
+        if rpc.entries.is_empty() && self.log.has_unreadable_entry_from(first_entry_index(&rpc)) {
+            // Fail the append, so that openraft can purge the unreadable entries and send a
+            // snapshot. It does not purge entries while they are being replicated.
             return Err(unreachable(
                 "this node cannot read the log entries that the follower needs".to_owned(),
             )
@@ -91,7 +91,7 @@ impl AppendPipeline {
             append_timeout(self.bytes_in_flight.fetch_add(bytes, Ordering::Relaxed) + bytes);
         let asked_at = Instant::now();
         let sending = async { Ok(self.connection.raft(self.to, call, within).await) };
-        let sent = unless_withdrawn(&self.log, first_index(&rpc), sending).await?;
+        let sent = run_unless_purge_requested(&self.log, first_entry_index(&rpc), sending).await?;
         self.bytes_in_flight.fetch_sub(bytes, Ordering::Relaxed);
         let (transport, peer) = (&self.transport, self.to.to);
         let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {

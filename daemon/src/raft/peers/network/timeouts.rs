@@ -7,7 +7,7 @@ use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 
 /// Timeout for opening the connection that carries appends.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The lowest bandwidth at which a follower can still catch up.
+/// The minimum bandwidth to a follower that the append timeout allows for.
 const BYTES_PER_MS: usize = 200;
 /// Timeout for sending one piece of a snapshot.
 pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ impl PeerNetwork {
     pub(super) fn may_campaign(&self, term: u64) -> bool {
         let timeout = Duration::from_millis(self.transport.timers().election_min_ms);
         let awaits_votes = self.transport.elections().awaits_votes(term.saturating_sub(1));
-        let open = self.log.open_election();
+        let open = self.log.election_in_progress();
         !self.transport.elections().is_stopping()
             && open
                 .is_none_or(|(election, since)| election.may_restart(since, awaits_votes, timeout))
@@ -38,7 +38,7 @@ impl PeerNetwork {
         let term = rpc.vote.leader_id().term;
         let connect_timeout = Duration::from_millis(self.transport.timers().election_min_ms);
         // A pre-vote needs no extra time, because only a real vote is written to the voter's disk.
-        let within = match self.log.open_election() {
+        let within = match self.log.election_in_progress() {
             _ if pre => connect_timeout,
             open => open
                 .map_or(WRITE_TIMEOUT, |(election, _)| election.vote_timeout())
@@ -65,9 +65,12 @@ impl PeerNetwork {
             return Err(unexpected(&answer));
         };
         if granted {
-            // Check the voter's log here, because a node that cannot get its position confirmed by
-            // any member eventually votes anyway.
-            self.transport.peer_reports().check_log_of(self.target, last).map_err(unreachable)?;
+            // Reject the vote if the voter's log was rolled back. The voter checks that too, but
+            // eventually votes anyway if it cannot reach a member to confirm its log position.
+            self.transport
+                .peer_reports()
+                .check_peer_log_not_rolled_back(self.target, last)
+                .map_err(unreachable)?;
         }
         let vote = answered(&vote, term)?;
         Ok(VoteResponse::new(vote, last.map(log_id_from_peer), granted))

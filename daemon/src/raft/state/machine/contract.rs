@@ -84,8 +84,9 @@ pub trait Machine: Send + 'static {
     /// Continues all numbers that must never be reused above the base of the origin. Called before
     /// the first command of its format, and again after each snapshot, whose state must not change.
     fn begin(&mut self, _origin: Origin) {}
-    /// Raises the counters to the base of a later origin. Implementations may only change state
-    /// that is included in snapshots.
+    /// Raises the counters that must never repeat, such as fencing tokens, to the starting value in
+    /// a new leader's `origin`. Implementations may only change state that is included in
+    /// snapshots.
     fn raise_counters(&mut self, origin: Origin) {
         Machine::begin(self, origin);
     }

@@ -14,8 +14,9 @@ use crate::raft::state::replica;
 use crate::telemetry::wall_ms;
 
 impl Shared {
-    /// Prepends an origin to the data of a log entry, unless an origin from this term has already
-    /// been applied. Until then every entry carries one, because any of them may end up first.
+    /// Prepends an [`Origin`], the starting value for unique numbers, to the data of a log entry if
+    /// the format requires one. A leader does so until an origin from its term has been applied,
+    /// because any of its concurrent proposals may be first in the log.
     ///
     /// # Errors
     /// [`ProposeError::Refused`]: it cannot be encoded.

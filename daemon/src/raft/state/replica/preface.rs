@@ -22,9 +22,9 @@ pub(super) const NO_RESTORE: u64 = u64::MAX;
 /// Nodes of the first format read these zeros as an empty state of any machine.
 const EMPTY_STATE: [u8; 64] = [0; 64];
 
-/// Encodes the preface, which makes nodes of the first format reject the snapshot. Those nodes
-/// parse it as an empty restore, the machine's snapshot version and an empty state, and ignore the
-/// rest.
+/// Encodes the preface, which makes nodes that only support format 1 reject the snapshot. They
+/// parse it as an empty restore, an unsupported snapshot version and an empty state. Snapshots of
+/// format 1 have no preface.
 pub(super) fn preface(format: Format) -> io::Result<Vec<u8>> {
     if !format.has(Rule::FormatInLog) {
         return Ok(Vec::new());

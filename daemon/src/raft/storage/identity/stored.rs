@@ -32,8 +32,8 @@ pub(super) struct Stored {
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
     pub(super) seen: VecMap<RaftId, LogRange>,
-    /// The entries that this node has seen committed in its latest terms. Versions before format 4
-    /// drop this field and `halted`.
+    /// The first and last log position that this node has seen committed in each recent term.
+    /// Versions before format 4 drop this field and `halted`.
     pub(super) terms: Terms,
     /// Why this data must not be used.
     pub(super) halted: Option<Halt>,

@@ -34,7 +34,7 @@ impl LogWatch {
     }
 
     /// Returns how long the current write or sync has been running; zero if there is none.
-    pub fn busy_for(&self) -> Duration {
+    pub fn current_write_duration(&self) -> Duration {
         self.0.disk.lock().syncing.map(|since| since.elapsed()).unwrap_or_default()
     }
 
@@ -61,7 +61,7 @@ impl LogWatch {
     }
 
     /// Waits until the entry with this index is [withdrawn](Self::withdraw).
-    pub async fn wait_until_withdrawn(&self, index: u64) {
+    pub async fn wait_for_purge_request(&self, index: u64) {
         drop(self.0.pressure.first_replicated.subscribe().wait_for(|first| index < *first).await);
     }
 
@@ -78,9 +78,10 @@ impl LogWatch {
         drop(self.0.pressure.vote_term.subscribe().wait_for(|voted| *voted > term).await);
     }
 
-    /// Returns the election that is still in progress, if any, and the time since this node's vote
-    /// reached the disk.
-    pub fn open_election(&self) -> Option<(OpenElection, Duration)> {
+    /// Returns the state of the current election, and the time since this node's vote reached the
+    /// disk. Returns `None` if the node has saved no vote since it started, or if an entry of the
+    /// vote's term has been committed.
+    pub fn election_in_progress(&self) -> Option<(OpenElection, Duration)> {
         let voted_at = self.0.disk.lock().voted_at?;
         let memory = self.0.memory.read();
         let committed = memory.committed.max(memory.purged);

@@ -23,9 +23,9 @@ impl LogWatch {
         self.0.memory.read().contradiction(applied, leader, committed, other, entries)
     }
 
-    /// Returns the id and, if available, the stamp of an entry, for another node to compare with
-    /// its own log.
-    pub(crate) fn landmark(&self, id: LogId) -> Landmark {
+    /// Returns the id of an entry, with its timestamp and nonce if the entry is still in memory,
+    /// for another node to compare with its own log.
+    pub(crate) fn entry_fingerprint(&self, id: LogId) -> Landmark {
         let own = self.0.memory.read().range(&(id.index..=id.index)).next().map(entry_to_peer);
         let stamp = |own: Entry| match own.payload {
             Payload::Normal { t_ms, nonce, .. } => (t_ms, nonce),
@@ -44,9 +44,9 @@ impl Memory {
         other: Option<LogId>,
         entries: &[Entry],
     ) -> Option<String> {
-        // A vote is saved before anything that its leader commits, so a leader of that term or a
-        // later one has every entry committed here. For a leader of an earlier term, only its
-        // committed entries must match.
+        // This node saves its vote for a term before it commits entries of that term. So a leader
+        // of the saved term or a later one must have every entry committed here. For a leader of an
+        // earlier term, only its committed entries must match.
         let own = self.vote.as_ref().map(vote_to_peer)?;
         let (other, entries) =
             if own.term <= leader.term { (other, entries) } else { (None, &[][..]) };

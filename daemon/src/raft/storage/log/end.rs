@@ -46,7 +46,7 @@ impl EndWriter {
     }
 
     /// Returns whether there is a file to update and its last update started at least `age` ago.
-    pub(super) fn is_older_than(&self, age: Duration) -> bool {
+    pub(super) fn is_update_due(&self, age: Duration) -> bool {
         self.file.is_some() && self.stored_at.elapsed() >= age
     }
 

@@ -85,8 +85,9 @@ impl RaftLogReader<TypeConfig> for LogReader {
         read.map_err(|Unreadable { error, .. }| io::Error::new(error.kind(), error))
     }
 
-    /// Streams the entries to apply, and allows their eviction. Entries stay in memory until this
-    /// call, because the node could not continue if reading them from disk failed.
+    /// Streams the entries to apply, and allows their eviction. Newly appended entries stay in
+    /// memory until this call, because the node could not continue if reading them from disk
+    /// failed.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

@@ -197,11 +197,11 @@ pub(super) fn read(
     sequence: u64,
     offset: usize,
 ) -> Result<ParsedRecord<'_>, RecordError> {
-    read_first(bytes.get(offset..).unwrap_or_default(), sequence, offset)
+    parse_leading_record(bytes.get(offset..).unwrap_or_default(), sequence, offset)
 }
 
 /// Like [`read`], but `bytes` starts at `offset` instead of at the start of the segment.
-pub(super) fn read_first(
+pub(super) fn parse_leading_record(
     bytes: &[u8],
     sequence: u64,
     offset: usize,

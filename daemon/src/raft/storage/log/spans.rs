@@ -56,8 +56,8 @@ impl Span {
         while at < end {
             let damaged = |detail: String| LogError::damaged(&path, at, detail);
             let rest = bytes.get(at - start..).unwrap_or_default();
-            let one =
-                record::read_first(rest, sequence, at).map_err(|bad| damaged(bad.describe()))?;
+            let one = record::parse_leading_record(rest, sequence, at)
+                .map_err(|bad| damaged(bad.describe()))?;
             if one.kind == Kind::Entries {
                 for entry in record::decode::<Vec<peer::Entry>>(one.payload).map_err(damaged)? {
                     // After a truncation an index can appear twice, and the later entry replaces

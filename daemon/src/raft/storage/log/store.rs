@@ -57,8 +57,8 @@ pub struct LogOptions {
     pub segment_bytes: usize,
     /// Space is allocated in steps of this size.
     pub step_bytes: usize,
-    /// How many bytes of the latest entries to keep in memory. Entries that are waiting to be
-    /// applied are kept even beyond this limit.
+    /// How many bytes of the latest entries to keep in memory. Newly appended entries are kept even
+    /// beyond this limit until they are on disk and have been passed to the state machine.
     pub tail_bytes: usize,
 }
 
@@ -159,7 +159,7 @@ impl Shared {
     }
 
     /// Ends a batch, and records the number and size of the segments.
-    pub(super) fn batch_done(&self, segments: usize, bytes: usize) {
+    pub(super) fn finish_batch(&self, segments: usize, bytes: usize) {
         let mut disk = self.disk.lock();
         disk.syncing = None;
         disk.segments = segments;

@@ -65,8 +65,8 @@ impl LogWatch {
         }
     }
 
-    /// Returns latency percentiles of recent syncs, including the current sync if it is slow. Each
-    /// call sorts the samples.
+    /// Returns latency percentiles of recent syncs. The p99 is at least the duration of the sync in
+    /// progress. Each call sorts the samples.
     pub fn sync_latency(&self) -> SyncLatency {
         let disk = self.0.disk.lock();
         let mut sync = disk.latencies.summary(Instant::now());
@@ -80,7 +80,7 @@ impl LogWatch {
     }
 
     /// Returns whether the entry at `index`, or a later one, could not be read for a follower.
-    pub fn has_unreadable_from(&self, index: u64) -> bool {
+    pub fn has_unreadable_entry_from(&self, index: u64) -> bool {
         self.0.unreadable.borrow().as_ref().is_some_and(|it| index <= it.index)
     }
 

@@ -181,7 +181,7 @@ impl Writer {
     /// Uses a pause to store what would wait for the next write, which may never come: the committed
     /// position, and the end of the log. After a crash, they tell that the node had these entries.
     fn pause(&mut self) -> Option<Batch> {
-        let is_due = self.end_file.is_older_than(KEEP_IN_PAUSES);
+        let is_due = self.end_file.is_update_due(KEEP_IN_PAUSES);
         let is_new = self.end_file.stored != Some(self.active.on_disk())
             || self.shared.has_committed(self.state.last);
         if !(is_due && is_new) {
@@ -318,7 +318,7 @@ impl Writer {
             Ok(()) => {
                 batch.done.into_iter().for_each(|done| done.tell(Ok(())));
                 // No caller waits for this.
-                if batch.keep || batch.sync && self.end_file.is_older_than(KEEP_EVERY) {
+                if batch.keep || batch.sync && self.end_file.is_update_due(KEEP_EVERY) {
                     self.keep();
                 }
             }
@@ -346,7 +346,7 @@ impl Writer {
             self.remove_purged()?;
         }
         let older: usize = self.complete.iter().map(|segment| segment.bytes).sum();
-        self.shared.batch_done(self.complete.len() + 1, older + self.active.allocated());
+        self.shared.finish_batch(self.complete.len() + 1, older + self.active.allocated());
         Ok(())
     }
 

@@ -8,7 +8,8 @@ use super::{Stored, Written};
 
 /// The bytes of a snapshot.
 pub(crate) enum SnapshotData {
-    /// A snapshot built in memory for a follower, because the disk has no space for it.
+    /// A snapshot built in memory, because the stored one is unreadable and could not be replaced.
+    /// An empty vector is a placeholder for when openraft only needs the metadata.
     InMemory(Vec<u8>),
     /// A snapshot file. It is read on a blocking thread, unless a simulation sets `in_place`.
     OnDisk { file: Box<Stored>, in_place: bool },

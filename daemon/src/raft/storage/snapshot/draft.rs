@@ -1,4 +1,4 @@
-//! The temporary file of a snapshot or a backup. All operations block.
+//! The temporary file of a snapshot or a backup, written with blocking I/O.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,8 +9,8 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::{CHECKSUM, FORMAT, Header, MAGIC, SnapshotError, Stored, io_error, other};
 use crate::raft::storage::fs::{Fs, FsFile};
 
-/// Number of bytes written between syncs. Syncs of the log on the same disk have to wait for all
-/// unsynced data.
+/// Number of bytes written between syncs. Syncing often keeps a large backlog of unsynced data from
+/// delaying the syncs of the Raft log on the same disk.
 const SYNC_EVERY: u64 = 4 << 20;
 
 /// A complete snapshot on disk that is not published yet; if it is dropped, the file is removed.

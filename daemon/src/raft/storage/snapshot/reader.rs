@@ -1,4 +1,4 @@
-//! Reads a snapshot file piece by piece. All operations block.
+//! Reads a snapshot file piece by piece, with blocking I/O.
 
 use std::path::PathBuf;
 
@@ -67,7 +67,7 @@ impl Stored {
         postcard::from_bytes(&self.next(size)?).map_err(|error| self.damage_error(error))
     }
 
-    /// Returns the number of bytes that have not been read yet.
+    /// Returns the number of unread bytes, excluding the trailing checksum.
     pub(crate) fn remaining_bytes(&self) -> usize {
         usize::try_from(self.end - self.at).unwrap_or(usize::MAX)
     }
