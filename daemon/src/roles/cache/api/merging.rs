@@ -188,6 +188,9 @@ impl Cache {
                     Err(common) => Some(common.clone()),
                 }));
             }
+            // The callers reply on this thread. Let them, so that their clients' next changes can
+            // join the next write instead of waiting for the one after it.
+            tokio::task::yield_now().await;
         }
     }
 }

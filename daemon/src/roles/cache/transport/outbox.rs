@@ -1,4 +1,4 @@
-//! Batches the requests that arrive during one turn of the event loop, without using a timer.
+//! Batches the requests that arrive during a few turns of the event loop, without using a timer.
 
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 pub(crate) const BATCH_MAX: usize = 64;
 /// The size in bytes at which a batch of requests or answers is full.
 pub(crate) const BATCH_BYTES: usize = 128 * 1024;
+/// Maximum number of event loop turns for which requests are collected.
+const TURNS_MAX: usize = 4;
 
 /// A queue of requests to send. While it is not empty, one task is scheduled to drain it.
 #[derive(Debug)]
@@ -27,9 +29,17 @@ impl<T> Outbox<T> {
         waiting.len() == 1
     }
 
-    /// Yields, so that other ready tasks can add their requests, and then drains the outbox.
+    /// Yields while other tasks keep adding requests, and then drains the outbox.
     pub(crate) async fn take(&self) -> Vec<T> {
-        tokio::task::yield_now().await;
+        let mut previous_len = 1;
+        for _ in 0..TURNS_MAX {
+            tokio::task::yield_now().await;
+            let len = self.0.lock().len();
+            if len == previous_len || len >= BATCH_MAX {
+                break;
+            }
+            previous_len = len;
+        }
         std::mem::take(&mut *self.0.lock())
     }
 }
