@@ -23,7 +23,7 @@ pub(crate) async fn silent_endpoints(nodes: &[NodeReply<NodeInfo>], ctx: &Ctx) -
 pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
     let mut all: Vec<NodeRef> = Vec::new();
     let answer =
-        ctx.admin(AdminRequest::Directory, NodeRoute::for_directory().admin_target()).await;
+        ctx.admin(AdminRequest::Directory, NodeRoute::for_listing_nodes().admin_target()).await;
     match answer {
         Ok(answer) => match answer.result {
             Ok(AdminReply::Directory(entries)) => {
@@ -74,7 +74,7 @@ pub(crate) fn route_to(ctx: &Ctx, known: &NodeRef) -> NodeRoute {
     let is_named = ctx.settings.endpoints.contains(&known.address)
         || ctx.settings.expected.iter().any(|one| one.address == known.address);
     if !is_named {
-        return NodeRoute::forwarded(known.label()).in_role(known.role);
+        return NodeRoute::forwarded(known.label()).with_role(known.role);
     }
     let address = std::slice::from_ref(&known.address);
     NodeRoute {

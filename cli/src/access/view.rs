@@ -60,5 +60,7 @@ pub(crate) fn tokens(list: &TokenList, stored: &ClusterTokens, now_s: u64) -> Vi
     let details = Table::of(view.document.records(), "CREATED BY:created_by,AGE,PREFIXES")
         .fill("AGE", list.entries.iter().map(age))
         .fill("PREFIXES", list.entries.iter().map(prefixes));
-    view.table(table.clone()).at_terminal(vec![Section::Table(table.beside(details))]).named("name")
+    view.table(table.clone())
+        .with_terminal_sections(vec![Section::Table(table.beside(details))])
+        .named("name")
 }

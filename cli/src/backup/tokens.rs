@@ -61,7 +61,7 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
     let changes = changes.iter().filter(|(_, names)| !names.is_empty());
     let changes: Vec<_> =
         changes.map(|(how, names)| format!("{how} {}", names.join(", "))).collect();
-    let text = if changes.is_empty() { "as they were".to_owned() } else { changes.join("; ") };
+    let text = if changes.is_empty() { "no tokens changed".to_owned() } else { changes.join("; ") };
     Ok((u64::try_from(added.len()).ok(), text))
 }
 

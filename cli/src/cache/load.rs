@@ -84,7 +84,9 @@ async fn collect(child: &mut Child, stdout: ChildStdout) -> Result<Vec<u8>> {
         let bytes =
             read.map_err(|error| not_loaded(&format!("cannot read the output: {error}")))?;
         if u64::try_from(bytes).is_ok_and(|bytes| bytes > OUTPUT_MAX) {
-            return Err(bad_data(format!("the loader has written more than {OUTPUT_MAX} bytes")));
+            return Err(bad_data(format!(
+                "the --or-load command printed more than {OUTPUT_MAX} bytes"
+            )));
         }
         Ok(output)
     };

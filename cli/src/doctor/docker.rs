@@ -132,7 +132,10 @@ async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
             } else {
                 let why = text(&output.stderr);
                 DockerOutput::Badly(
-                    why.lines().next().unwrap_or("it failed without an error message").to_owned(),
+                    why.lines()
+                        .next()
+                        .unwrap_or("the docker command failed without an error message")
+                        .to_owned(),
                 )
             }
         }

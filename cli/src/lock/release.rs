@@ -85,7 +85,10 @@ impl Release {
 fn kept(name: &Name, grant: &Holder, by: &str) -> Failure {
     let token = grant.token.0;
     let other_way = if by == BY_HOLD {
-        format!("its command has ended: wait for {}", human::ms(grant.expires_in_ms))
+        format!(
+            "the command that acquired the lock has ended: wait for {} until the lock expires",
+            human::ms(grant.expires_in_ms)
+        )
     } else {
         "stop that command".to_owned()
     };

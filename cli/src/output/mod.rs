@@ -335,7 +335,9 @@ pub(crate) fn replaceable(file: &Path) -> Result<PathBuf> {
             .hint("choose a regular file, or one that does not exist yet")
     };
     if file == Path::new("-") {
-        return Err(refused("is not a regular file: the summary goes to stdout"));
+        return Err(refused(
+            "is not a regular file: stdout is reserved for the summary of this command",
+        ));
     }
     // A path to a stream of this process may lead to a file that others write to as well.
     let is_in_memory = file.starts_with("/dev/shm") && file.iter().all(|part| part != "..");

@@ -48,13 +48,13 @@ impl Stats {
         let Some(queue) = &self.queue else {
             let (all, more) = List::default().fetch(ctx).await?;
             return Ok(QueueList::of(&all, more, rates(&all).as_ref())
-                .with_memory(ctx)
+                .with_memory_usage(ctx)
                 .await?
                 .view());
         };
         let one = get(ctx, queue).await?;
         Ok(QueueStats::of(&one, rates(std::slice::from_ref(&one.found)).as_ref())
-            .with_memory(ctx)
+            .with_memory_usage(ctx)
             .await?
             .view())
     }

@@ -27,7 +27,7 @@ pub(crate) fn read(name: &str) -> NodeFile {
     let is_installed =
         std::path::absolute(name).is_ok_and(|path| path.starts_with(installed::FOLDER));
     if is_installed && std::path::Path::new(installed::SECRET_FILE).exists() {
-        installed::add_unit_secret(&mut one.file);
+        installed::add_default_secret_file(&mut one.file);
     }
     let inputs = Inputs { files: vec![one.file.clone()], ..Inputs::default() };
     let named = files_to_read(&inputs).into_iter();

@@ -68,7 +68,7 @@ pub fn check(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Ref
         && config::salvage(&inputs).security.secret.is_none()
         && let Some(file) = inputs.files.iter_mut().find(is_installed)
     {
-        if installed::add_unit_secret(file)
+        if installed::add_default_secret_file(file)
             && let Err(error) = File::open(secret)
         {
             let problem = Problem::new(
@@ -239,7 +239,7 @@ fn gather(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
             Err(problem) => inputs.problems.push(problem),
         }
     }
-    let routed = config::addresses_to_route(&inputs).into_iter();
+    let routed = config::ips_needing_route_lookup(&inputs).into_iter();
     inputs.routes = routed.filter_map(|to| Some((to, source_address_for(to)?))).collect();
     for path in config::files_to_read(&inputs) {
         let text = read_secret(Path::new(&path));

@@ -156,7 +156,7 @@ fn removal_explanation(node: &RunningNode) -> Explanation {
     let config = node.config();
     let mut again =
         format!("move DATA_DIR {} away, start it, and run `dsctl cluster add`", config.data_dir);
-    if !config.joins() {
+    if !config.has_join_addresses() {
         let members = node.service().peers_in_force().filter(|all| !all.is_empty());
         let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
         let set = if config.has_all_roles { "set" } else { "replace PEER_ADDRESSES by" };

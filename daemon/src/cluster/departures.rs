@@ -2,7 +2,7 @@
 
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
-use dsync_core::released_texts::doctor::format_exit;
+use dsync_core::released_texts::doctor::format_exit_notice;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -58,7 +58,7 @@ impl Departures {
     pub(super) fn reason(&self, node: &str, address: &str) -> Option<String> {
         let all = self.0.lock();
         let Entry { at, exit, .. } = all.iter().find(|entry| entry.is_of(node, address))?;
-        Some(format_exit(at.elapsed().as_secs(), &exit.reason.message))
+        Some(format_exit_notice(at.elapsed().as_secs(), &exit.reason.message))
     }
 
     pub(super) fn list(&self) -> Vec<ExitReport> {

@@ -89,7 +89,7 @@ pub(crate) struct Account {
 
 impl Account {
     /// Creates an empty reservation on this account.
-    pub(crate) fn share(self: &Arc<Self>) -> Share {
+    pub(crate) fn new_reservation(self: &Arc<Self>) -> Share {
         Share { account: Arc::clone(self), bytes: AtomicUsize::new(0), exempt: OnceLock::new() }
     }
 
@@ -99,7 +99,7 @@ impl Account {
     }
 
     /// Returns whether the account holds enough data that processing it should be throttled.
-    pub(crate) fn is_usage_large(&self) -> bool {
+    pub(crate) fn needs_throttling(&self) -> bool {
         self.reserved_bytes() > LARGE_REPLY_BYTES
     }
 

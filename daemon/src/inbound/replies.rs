@@ -64,7 +64,7 @@ pub(crate) async fn call_within_budget<'a, R: Budgeted>(
     ask: impl Fn(R) -> BoxFuture<'a, NodeAnswer<R::Reply>>,
 ) -> NodeAnswer<R::Reply> {
     let size = |answer: &NodeAnswer<R::Reply>| {
-        let bytes = answer.result.as_ref().map_or(0, |reply| Size::of(reply).in_memory());
+        let bytes = answer.result.as_ref().map_or(0, |reply| Size::of(reply).memory_bytes());
         let is_counted = bytes > UNCOUNTED_BYTES_MAX && kept.bytes() < KEPT_MAX;
         if is_counted { bytes } else { 0 }
     };
@@ -78,7 +78,7 @@ pub(crate) async fn call_within_budget<'a, R: Budgeted>(
         let answer = ask(request).await;
         return if kept.try_grow(size(&answer)) { answer } else { lost(answer, Effect::Unknown) };
     }
-    let (reserved, mut dropped) = (kept.account().share(), None);
+    let (reserved, mut dropped) = (kept.account().new_reservation(), None);
     loop {
         let mut answer = ask(request.clone()).await;
         if let (Err(fault), Some(_), false) = (&mut answer.result, dropped, is_read) {

@@ -53,8 +53,9 @@ pub async fn serve_scrapes(service: NodeService) {
             RunningRole::Queue(role) => (role.figures(begun + QUEUE_METRICS_TIMEOUT).await, None),
             RunningRole::Cache(_) => (None, None),
         };
-        if me.config.is_first_role()
-            && let Some(left) = security.as_ref().and_then(|it| it.seconds_left())
+        if me.config.runs_process_wide_tasks()
+            && let Some(left) =
+                security.as_ref().and_then(|it| it.seconds_until_certificate_expiry())
         {
             metrics.set_certificate_expiry(me.config.security.tls.is_some(), left);
         }
@@ -94,7 +95,7 @@ async fn refresh(service: &NodeService, now: &Leadership) {
     let parts = service.parts();
     let metrics = &parts.telemetry.metrics;
     drop(service.lasting_problems());
-    if parts.me.config.is_first_role() {
+    if parts.me.config.runs_process_wide_tasks() {
         update_connection_metrics(parts);
     }
     let mut is_refused = false;

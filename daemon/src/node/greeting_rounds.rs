@@ -22,7 +22,7 @@ impl NodeService {
         let (me, mut answers) = self.greet_reported_nodes().await.unwrap_or(first);
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;
-            let listed = if config.joins() {
+            let listed = if config.has_join_addresses() {
                 parts.greeter.answers_from(config.seeds())
             } else {
                 parts.greeter.answers()
@@ -57,7 +57,8 @@ impl NodeService {
     /// role does this, because they share their tokens.
     async fn exchange_tokens(&self) {
         let parts = &*self.parts;
-        if let Some(security) = parts.security.as_ref().filter(|_| parts.me.config.is_first_role())
+        if let Some(security) =
+            parts.security.as_ref().filter(|_| parts.me.config.runs_process_wide_tasks())
         {
             security.exchange_tokens(&parts.greeter.connections()).await;
         }
@@ -134,7 +135,7 @@ impl NodeService {
                     );
                     return;
                 }
-                seeds.extend(all.served_voters(role).cloned());
+                seeds.extend(all.chosen_cluster_voters(role).cloned());
                 if role == me.role || !all.is_reachable(now, role) {
                     seeds.extend(
                         reported.map(|entry| entry.address).chain(all.voters(now, role, None)),
@@ -158,7 +159,7 @@ impl NodeService {
     /// Returns the addresses of the voters in the clusters that this node forwards requests to.
     fn other_role_voter_addresses(&self) -> BTreeSet<String> {
         self.parts.nodes.clusters(|all, _| {
-            self.other_roles().flat_map(|role| all.served_voters(role)).cloned().collect()
+            self.other_roles().flat_map(|role| all.chosen_cluster_voters(role)).cloned().collect()
         })
     }
 
@@ -170,7 +171,7 @@ impl NodeService {
         let mut all: BTreeSet<String> =
             parts.storage.member_names().into_iter().chain(peers).collect();
         all.extend(config.cluster.iter().cloned());
-        if config.joins() {
+        if config.has_join_addresses() {
             all.extend(self.other_role_voter_addresses());
         }
         all

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{DialReport, NodeInfo, Setting};
 use dsync::preamble::Plane as HailPlane;
 use dsync_core::config::Key;
-use dsync_core::released_texts::format_pending;
+use dsync_core::released_texts::pending_upgrade_message;
 
 use super::NodeService;
 use crate::cluster::directory::OwnGreeting;
@@ -45,7 +45,7 @@ impl NodeService {
         let mut problems: Vec<String> =
             self.lasting_problems().into_iter().map(|one| one.what.message).collect();
         if let Some(raft) = parts.storage.raft() {
-            problems.extend(raft.pending_format().await.map(format_pending));
+            problems.extend(raft.pending_format().await.map(pending_upgrade_message));
         }
         // A node that lost its data first receives the log, and only then votes; until then, do not
         // count on it.

@@ -43,10 +43,10 @@ impl NodeService {
         match failed {
             None => Ok(AdminReply::Done(done.join("; "))),
             Some(fault) if done.is_empty() => Err(fault),
-            Some(fault) => {
-                Err(fault
-                    .hint(format!("{}; run it again for the remaining roles", done.join("; "))))
-            }
+            Some(fault) => Err(fault.hint(format!(
+                "{}; run the command again for the remaining roles",
+                done.join("; ")
+            ))),
         }
     }
 
@@ -90,7 +90,7 @@ impl NodeService {
 
     async fn choose_founding_members(&self) -> Result<(Hello, Vec<Founders>), CausedFault> {
         let (parts, me) = (&*self.parts, self.hello_of_mine().await);
-        if !parts.me.config.joins() {
+        if !parts.me.config.has_join_addresses() {
             let text = format!(
                 "{} has no JOIN: its cluster forms automatically from PEER_ADDRESSES",
                 me.node

@@ -78,7 +78,7 @@ impl NodeService {
         if let Some(entry) = parts.nodes.find(given) {
             return Ok(parts.greeter.meet(&entry.address, me).await);
         }
-        if let Some(address) = Address::parse(given).ok().filter(|_| config.joins())
+        if let Some(address) = Address::parse(given).ok().filter(|_| config.has_join_addresses())
             && let Ok(hello) = parts.greeter.meet(&address.to_string(), me).await.hello
         {
             return Ok(parts.greeter.meet(&hello.address, me).await);
@@ -89,10 +89,13 @@ impl NodeService {
         let waiting: Vec<_> =
             others.map(|entry| format!("{} at {}", entry.node, entry.address)).collect();
         let hint = if waiting.is_empty() {
-            let join =
-                if config.joins() { config.join.join(",") } else { config.advertise.clone() };
+            let join = if config.has_join_addresses() {
+                config.join.join(",")
+            } else {
+                config.advertise.clone()
+            };
             format!(
-                "start the node with an empty DATA_DIR, the cluster's secret, and JOIN={join}; or specify its role"
+                "start the node with an empty DATA_DIR, the cluster's secret, and JOIN={join}; if the node has a different role, specify that role"
             )
         } else {
             format!("known nodes that are not members: {}", waiting.join(", "))
@@ -106,8 +109,10 @@ impl NodeService {
     /// the addresses of its potential founders.
     pub(crate) fn peers_in_force(&self) -> Option<Vec<String>> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
-        let raft =
-            parts.storage.raft().filter(|raft| config.joins() || raft.roster().is_edited())?;
+        let raft = parts
+            .storage
+            .raft()
+            .filter(|raft| config.has_join_addresses() || raft.roster().is_edited())?;
         let members = raft.addresses();
         if !members.is_empty() {
             let others = members.into_iter().filter(|(node, _)| *node != config.node_id);
@@ -145,7 +150,7 @@ impl NodeService {
         } else {
             format!("{NAME_PEERS} (JOIN={})", peers.join(","))
         });
-        (config.peers.is_empty() && !config.joins())
+        (config.peers.is_empty() && !config.has_join_addresses())
             .then(|| Problem::warning("DS-RAFT-017", NO_PEERS).fix(fix))
     }
 

@@ -173,7 +173,7 @@ impl NodeService {
             incarnation: me.incarnation,
             version: crate::version::get().to_owned(),
             raft_id: parts.storage.redis().map_or(me.raft_id, RedisLink::data_id),
-            fingerprint: if me.config.joins() { !fingerprint } else { fingerprint },
+            fingerprint: if me.config.has_join_addresses() { !fingerprint } else { fingerprint },
             members,
             initialized: parts.storage.initialized().await,
             cluster: *parts.storage.cluster().borrow(),

@@ -150,8 +150,10 @@ impl NodeService {
             config.seeds().filter(|address| nodes.clusters(|all, _| all.at(address).is_none()));
         let tried: Vec<&str> = config.cluster.iter().chain(unheard).map(String::as_str).collect();
         if tried.is_empty() {
-            let (own, key) =
-                (config.role, if config.joins() { "JOIN" } else { "CLUSTER_ADDRESSES" });
+            let (own, key) = (
+                config.role,
+                if config.has_join_addresses() { "JOIN" } else { "CLUSTER_ADDRESSES" },
+            );
             let text = format!("{me} is a {own} node and has no address of a {role} node");
             let hint =
                 format!("add a {role} node to its {key}, or use a {role} node as the endpoint");
@@ -216,7 +218,7 @@ impl NodeService {
         let parts = &*self.parts;
         let silent = |role| {
             let voters: Vec<String> =
-                parts.nodes.clusters(|all, _| all.served_voters(role).cloned().collect());
+                parts.nodes.clusters(|all, _| all.chosen_cluster_voters(role).cloned().collect());
             let was_tried = voters.iter().all(|address| parts.greeter.has_tried(address));
             (!voters.is_empty() && was_tried && parts.nodes.running(role).is_empty()).then(|| {
                 let what = format!(
@@ -226,6 +228,9 @@ impl NodeService {
                 Problem::failure("DS-WRITE-006", what).fix(format!("start the {role} nodes"))
             })
         };
-        self.other_roles().filter(|_| parts.me.config.joins()).filter_map(silent).collect()
+        self.other_roles()
+            .filter(|_| parts.me.config.has_join_addresses())
+            .filter_map(silent)
+            .collect()
     }
 }

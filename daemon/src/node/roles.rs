@@ -45,7 +45,7 @@ impl Roles {
     async fn info(&self) -> NodeInfo {
         let mut info = self.service_for(None).info().await;
         for other in join_few(self.0.1.iter().map(NodeService::info)).await {
-            info.add_role(other);
+            info.merge_role_info(other);
         }
         info
     }
@@ -64,10 +64,10 @@ impl Roles {
         failures.sort_by_key(|fault| fault.code == Code::Conflict);
         match failures.into_iter().next() {
             Some(fault) if done.is_empty() => Err(fault),
-            Some(fault) if fault.code != Code::Conflict => {
-                Err(fault
-                    .hint(format!("{}; run it again for the remaining roles", done.join("; "))))
-            }
+            Some(fault) if fault.code != Code::Conflict => Err(fault.hint(format!(
+                "{}; run the command again for the remaining roles",
+                done.join("; ")
+            ))),
             _ => Ok(AdminReply::Done(done.join("; "))),
         }
     }
@@ -96,7 +96,9 @@ impl Roles {
                 Ok(AdminReply::Directory(entries.collect()))
             }
             AdminRequest::Init => self.init(until).await,
-            AdminRequest::Accept(_) => Ok(AdminReply::Done("has every role itself".to_owned())),
+            AdminRequest::Accept(_) => Ok(AdminReply::Done(
+                "runs all roles, so it does not forward to another cluster".to_owned(),
+            )),
             _ => return None,
         })
     }

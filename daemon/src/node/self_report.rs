@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dsync_core::config::Store;
-use dsync_core::doctor::restarts::crash_loop;
+use dsync_core::doctor::restarts::detect_crash_loop;
 use dsync_core::doctor::{Condition, Explanation, Fix, NodeLoad, NodeReport, PeerReport, Problem};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
@@ -74,7 +74,7 @@ impl NodeService {
         local_problems.extend(of_certificates.flatten());
         local_problems.extend(parts.counters.refusals.problems());
         let starts = parts.telemetry.recent.starts.get();
-        local_problems.extend(starts.and_then(|starts| crash_loop(starts, since_ms)));
+        local_problems.extend(starts.and_then(|starts| detect_crash_loop(starts, since_ms)));
         local_problems.extend(parts.role.cache().and_then(CacheRole::early_eviction_problem));
         local_problems.extend(parts.telemetry.recent.repeated().map(|(text, lasting)| {
             let what = Explanation::new(format!("this warning is logged repeatedly: {text}")).fix(

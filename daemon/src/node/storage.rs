@@ -132,7 +132,7 @@ impl Storage {
     pub async fn process_greetings(&self, me: &Hello, peers: &[PeerAnswer]) {
         match self {
             Self::Raft(group) => Box::pin(group.step(me, peers)).await,
-            Self::Redis(store) => store.compare_peers(me, peers),
+            Self::Redis(store) => store.check_peers_use_same_store(me, peers),
         }
     }
 

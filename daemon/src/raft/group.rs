@@ -145,7 +145,7 @@ impl RaftGroup {
     }
 
     /// Waits until this node's disk becomes nearly full, or has enough space again.
-    pub async fn space_changed(&self) {
+    pub async fn wait_for_disk_space_change(&self) {
         self.engine.peer_reports().space_changed.notified().await;
     }
 
@@ -314,7 +314,7 @@ impl RaftGroup {
         self.engine.transport().elections().stop_campaigning();
         if self.leadership.borrow().mine {
             // The successor may need the vote of this node, which takes two syncs.
-            let allowance = self.engine.commit_allowance().min(WRITE_TIMEOUT);
+            let allowance = self.engine.extra_commit_timeout().min(WRITE_TIMEOUT);
             self.members.hand_over(within + allowance).await;
             // Once its server stops, it cannot learn what became of the entries that callers wait for.
             let (last, mut applied) = (self.engine.extents().0.index, self.engine.applied());

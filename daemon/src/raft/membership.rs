@@ -409,7 +409,7 @@ fn log_cluster_formation(
     let names: Vec<&str> = members.values().map(|n| n.node.as_str()).collect();
     let members = names.join(", ");
     let (event, dir) = (NodeEvent::ClusterFormed, dir.display());
-    if names.len() == 1 && !me.joins() {
+    if names.len() == 1 && !me.uses_join_list() {
         let why = "this node has no JOIN and no peers: forming a cluster of one node";
         tracing::warn!(%event, %cluster, members, "{why}, new and empty, in DATA_DIR {dir}");
     } else {

@@ -288,7 +288,7 @@ impl<M: Batched> Task<M> {
     fn may_send(&self, in_flight: usize) -> bool {
         let (last, waiting) = (self.last_requests, self.waiting.len());
         let (is_full, last_commit) =
-            (Self::is_full(waiting, self.bytes), self.engine.last_commit());
+            (Self::is_full(waiting, self.bytes), self.engine.last_commit_latency());
         Pipeline { in_flight, last, waiting, is_full, last_commit }.has_room()
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::access::{Member, Right};
-use dsync_core::released_texts::{derived_token, listed_token};
+use dsync_core::released_texts::{derived_token_identity, named_token_identity};
 
 use super::tokens::ValidToken;
 
@@ -72,7 +72,7 @@ pub(super) fn of_client(token: PresentedToken) -> Result<Admission, Refusal> {
             who: known
                 .name
                 .as_ref()
-                .map_or_else(|| derived_token(known.right), listed_token)
+                .map_or_else(|| derived_token_identity(known.right), named_token_identity)
                 .into(),
             prefixes: known.prefixes.clone(),
             token: Some(known),
@@ -99,7 +99,7 @@ pub(super) fn admit(
         // A session can hold locks of many names, and only the gateways check them all.
         (Plane::Client, None) => match of_client(token) {
             Ok(client) if client.prefixes.is_some() => denied(
-                "this token is limited to some names: use it with HTTP, or with a Redis client"
+                "this token is limited to name prefixes: use it with HTTP, or with a Redis client"
                     .to_owned(),
             ),
             admitted => admitted,

@@ -125,11 +125,11 @@ impl Scope {
         }
         let size = Size::of(request);
         // The bytes of a long message stay charged to `MAX_ARRIVING_BYTES` until it is answered.
-        let bytes = work + if size.bytes > LONG { size.overhead } else { size.in_memory() };
+        let bytes = work + if size.bytes > LONG { size.overhead } else { size.memory_bytes() };
         if bytes <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
         }
-        let share = self.memory.requests.share();
+        let share = self.memory.requests.new_reservation();
         if share.try_grow(3 * bytes) {
             Ok(Some(share))
         } else {
@@ -310,7 +310,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
         macro_rules! by {
             ($service:ident, $response:ident, $head:ident, $request:ident) => {
                 Box::pin(async move {
-                    let kept = self.scope.memory.replies.share();
+                    let kept = self.scope.memory.replies.new_reservation();
                     let ask = |request| self.$service(until, $head.clone(), request);
                     let answer = call_within_budget(&kept, $request, until, ask).await;
                     let reply = Box::new(NodeResponse::$response(answer));

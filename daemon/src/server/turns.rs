@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use dsync::transport::time_step;
+use dsync::transport::measure_cpu_time;
 use tokio::sync::Semaphore;
 
 use crate::inbound::memory::Accounts;
@@ -55,14 +55,14 @@ impl Turns {
     ) -> F::Output {
         loop {
             let mut turn = None;
-            let is_costly = in_turn > 0 || memory.is_some_and(|it| it.replies.is_usage_large());
+            let is_costly = in_turn > 0 || memory.is_some_and(|it| it.replies.needs_throttling());
             if is_costly && memory.is_none_or(|it| it.in_flight.load(Ordering::Relaxed) == 0) {
                 (turn, in_turn) = (Some(self.0.acquire().await), in_turn.saturating_sub(1));
                 // Let timers, sockets and all other tasks run first.
                 tokio::task::yield_now().await;
             }
             let (step, cpu_time) =
-                poll_fn(|cx| Poll::Ready(time_step(|| work.as_mut().poll(cx)))).await;
+                poll_fn(|cx| Poll::Ready(measure_cpu_time(|| work.as_mut().poll(cx)))).await;
             if let Poll::Ready(output) = step {
                 return output;
             }

@@ -148,7 +148,7 @@ pub struct Hello {
 impl Hello {
     /// Returns whether the sender's member list comes from `JOIN`.
     #[doc(hidden)]
-    pub fn joins(&self) -> bool {
+    pub fn uses_join_list(&self) -> bool {
         self.fingerprint == !crate::raft::formation::fingerprint(&self.members)
     }
 
@@ -185,7 +185,7 @@ fn check_size(what: &str, bytes: usize, limit: usize) -> Result<(), Fault> {
     if bytes <= limit {
         return Ok(());
     }
-    let text = format!("the {what} of a greeting has {bytes} bytes, the limit is {limit}");
+    let text = format!("the {what} in a node greeting has {bytes} bytes, the limit is {limit}");
     Err(Fault::new(Code::InvalidArgument, text))
 }
 

@@ -108,7 +108,7 @@ fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
 fn expand_min_format(fields: &[Field<'_>]) -> TokenStream {
     let own = fields.iter().filter_map(|Field { name, optional, .. }| {
         let (_, since) = (*optional)?;
-        Some(quote!(::dsync_core::record::since_if_set(&self.#name, #since)))
+        Some(quote!(::dsync_core::record::format_required_by_field(&self.#name, #since)))
     });
     let nested = fields.iter().filter(|field| field.is_nested);
     let nested =

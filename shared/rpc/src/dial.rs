@@ -86,7 +86,7 @@ pub async fn check(net: &Net, address: &str, hello: &ClientHello, limit: Duratio
     if report.class != Class::Dns.as_str()
         && let Some(look_up) = net.look_up(address, within).await
     {
-        report.detail = format!("{}; {}", report.detail, released::format_look_up(&look_up));
+        report.detail = format!("{}; {}", report.detail, released::format_dns_lookup(&look_up));
     }
     report
 }
@@ -345,7 +345,7 @@ mod tests {
             assert_eq!(report.class, Class::Silent.as_str(), "{}", report.detail);
             assert!(report.detail.ends_with("or it hangs"), "{}", report.detail);
             assert_eq!(
-                released::dial_class(&report.detail),
+                released::classify_dial_error(&report.detail),
                 Some(Class::Silent),
                 "{}",
                 report.detail
@@ -366,11 +366,14 @@ mod tests {
             dial_failure(&io::Error::other(name)),
             unresolved("box:1", "at its last known address: no answer within 1 ms".to_owned()),
         ] {
-            assert_eq!(released::dial_class(&detail), Some(class), "{detail}");
+            assert_eq!(released::classify_dial_error(&detail), Some(class), "{detail}");
         }
         for tls in [TlsError::Plain, TlsError::Stranger, TlsError::Refused, TlsError::Clock] {
-            assert!(released::dial_class(tls.as_str()).is_some_and(Class::is_shut), "{tls:?}");
+            assert!(
+                released::classify_dial_error(tls.as_str()).is_some_and(Class::is_shut),
+                "{tls:?}"
+            );
         }
-        assert_eq!(released::dial_class("two nodes are lock-2"), None);
+        assert_eq!(released::classify_dial_error("two nodes are lock-2"), None);
     }
 }

@@ -164,7 +164,7 @@ impl ClientHello {
             match key {
                 "plane" => {
                     let known = Plane::parse(&value)
-                        .ok_or_else(|| rule(format!("there is no plane {value:?}")))?;
+                        .ok_or_else(|| rule(format!("unknown connection plane {value:?}")))?;
                     once(&mut plane, known, key)?;
                 }
                 "id" => once(&mut id, value, key)?,
@@ -391,7 +391,7 @@ fn unescape(value: &str) -> Result<String, Malformed> {
         }
         let digit = |b: Option<u8>| b.and_then(|b| char::from(b).to_digit(16));
         let (Some(high), Some(low)) = (digit(rest.next()), digit(rest.next())) else {
-            return Err(rule("a % without two hexadecimal digits"));
+            return Err(rule("the greeting has a % without two hexadecimal digits"));
         };
         bytes.push(u8::try_from(high * 16 + low).unwrap_or_default());
     }

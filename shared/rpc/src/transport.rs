@@ -37,7 +37,7 @@ use tokio_util::codec::{Decoder, Encoder, Framed, FramedParts};
 pub use self::backpressure::{InFlightLimit, Permit};
 pub use self::inbound_budget::InboundBudget;
 use self::inbound_budget::Share;
-pub use self::step_timer::time_step;
+pub use self::step_timer::measure_cpu_time;
 pub use self::time_slice::run_cooperatively;
 use crate::codec::Inbound;
 use crate::net::Stream;

@@ -134,7 +134,9 @@ impl Differential {
                     let format = redis::cmd("GET")
                         .arg("dsync:{dsync-cache}:format")
                         .query::<u16>(&mut self.connection);
-                    format.is_ok_and(|format| format >= 4).then(|| self.machine.news(Vec::new()))
+                    format
+                        .is_ok_and(|format| format >= 4)
+                        .then(|| self.machine.heartbeat_status(Vec::new()))
                 },
             }),
         }

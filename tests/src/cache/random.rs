@@ -9,7 +9,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::{Expiry, Session};
-use dsync_core::cache::merge::{Merged, can_merge, only_creates};
+use dsync_core::cache::merge::{Merged, can_merge, is_set_if_absent};
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Value, tags_of};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::view::{Member, View, partition_of};
@@ -204,7 +204,7 @@ impl Random {
         let action = Edit { kind, condition, expiry: self.one(&expiries), fence }.into();
         let (by, id) = (self.by(now.serving), self.id());
         let earlier =
-            if can_merge(&action) && !only_creates(&action) { self.one(&[0, 3]) } else { 0 };
+            if can_merge(&action) && !is_set_if_absent(&action) { self.one(&[0, 3]) } else { 0 };
         Command::Write {
             key,
             by,

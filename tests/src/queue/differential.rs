@@ -235,8 +235,8 @@ impl<'a> Differential<'a> {
     pub fn lookups(&self, id: JobId) -> [Query; 4] {
         let queue = || self.queue.clone();
         [
-            Query::awaited(queue(), id.clone(), 1),
-            Query::awaited(queue(), id.clone(), u64::MAX),
+            Query::lookup_awaited_job(queue(), id.clone(), 1),
+            Query::lookup_awaited_job(queue(), id.clone(), u64::MAX),
             Query::Lookup { queue: queue(), id: id.clone(), whole: false },
             Query::Successor { queue: queue(), id },
         ]

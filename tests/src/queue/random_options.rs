@@ -77,8 +77,8 @@ impl Random {
                 Command::Pop { request, max, lease_ms: 150_000, ack, consumer }
             }
             Command::Release { receipts } => match receipts.first().map(|one| one.token % 3) {
-                Some(0) => Command::release_because(receipts, 0, "not here"),
-                Some(1) => Command::release_because(receipts, 600, "not yet"),
+                Some(0) => Command::release_with_reason(receipts, 0, "not here"),
+                Some(1) => Command::release_with_reason(receipts, 600, "not yet"),
                 _ => Command::release(receipts, 600),
             },
             Command::Complete { receipt, .. } | Command::Progress { receipt, .. } => {

@@ -8,7 +8,7 @@ use dsd::raft::{Engine, Leadership, Progress};
 use dsd::roles::lock::LockState;
 use dsync::Client;
 use dsync::api::RaftStatus;
-use dsync_core::released_texts::doctor::differing_member;
+use dsync_core::released_texts::doctor::parse_mismatched_member;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -35,7 +35,7 @@ pub(super) async fn ask_and_compare(
         let said = ask_all(client, nodes, trace).await;
         let states: Vec<_> = said.iter().map(|node| (node.applied, node.state_hash)).collect();
         let mut problems = said.iter().flat_map(|node| &node.problems);
-        let found = problems.find(|problem| differing_member(problem).is_some());
+        let found = problems.find(|problem| parse_mismatched_member(problem).is_some());
         assert!(found.is_none(), "seed {seed}: a node says {found:?}");
         if are_one_state(&states, seed) {
             return said;

@@ -102,7 +102,7 @@ async fn locks_get_three_quarters_of_the_store(nodes: &Nodes) {
         }
     };
     let CacheError::NoRoom(fault) = refusal else { panic!("{refusal:?}") };
-    assert!(fault.message.contains("possible locks"), "{fault}");
+    assert!(fault.message.contains("lock-like keys"), "{fault}");
     assert_eq!(cache.expire("lock/0", HOUR).await.unwrap().map(drop), Some(()), "a renewal fits");
     assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 4 * 3) < 2_000);
     let fenced = cache.clone().fenced(Token(1)).set("new fence", "x").await;

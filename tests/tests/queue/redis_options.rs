@@ -198,7 +198,7 @@ async fn a_new_result_is_kept_although_all_other_ends_would_last_longer() {
     bench.drain();
     bench.push(&["new".to_owned()], &JobOptions::default());
     let (receipt, result) = (bench.pop(1).remove(0).receipt, JobResult(b"5".to_vec()));
-    let query = Query::awaited(bench.queue.clone(), receipt.id.clone(), 0);
+    let query = Query::lookup_awaited_job(bench.queue.clone(), receipt.id.clone(), 0);
     bench.run(Command::ack_with_result(receipt, result.clone()));
     let QueryResult::Lookup(JobLookup::Ended(end)) = bench.ask(query) else { panic!("it is gone") };
     assert_eq!(end.result, Some(result));
@@ -211,7 +211,7 @@ async fn a_request_id_that_is_used_again_finds_no_earlier_result() {
     let push = Command::awaited_push(job("x", again).into(), 77);
     let (_, generation) = bench.run(push.clone()).with_generation();
     let receipt = bench.pop(1).remove(0).receipt;
-    let query = Query::awaited(bench.queue.clone(), receipt.id.clone(), generation);
+    let query = Query::lookup_awaited_job(bench.queue.clone(), receipt.id.clone(), generation);
     bench.run(Command::ack_with_result(receipt, JobResult(b"first".to_vec())));
     bench.run(push);
     bench.run(Command::Purge);

@@ -114,7 +114,7 @@ fn what_no_earlier_queue_command_could_say_is_refused() {
         {
             let basic = queue::Push { is_basic: true, ..push.clone() };
             let refusal = queue::check(&queue::Command::Enqueue(basic)).unwrap_err();
-            assert_eq!(refusal.message, "a basic push does not support job options");
+            assert_eq!(refusal.message, "a format 1 push does not support job options");
             pushes += 1;
         } else if let queue::Command::Finish(ack) = command
             && ack.result.is_some()

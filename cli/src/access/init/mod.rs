@@ -115,7 +115,10 @@ fn change(
                 .hint("continue with --change swap, or remove it with --change forget"))
         }
         (Change::Swap | Change::Forget, None) => {
-            let text = format!("{} contains no other secret", previous_file.display());
+            let text = format!(
+                "no secret rotation is in progress: {} contains no second secret",
+                previous_file.display()
+            );
             Err(Failure::new(Code::Conflict, text).hint("start the change with --change next"))
         }
     }

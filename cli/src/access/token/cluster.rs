@@ -91,7 +91,8 @@ impl Answers {
         } else {
             return Ok(());
         };
-        Err(Failure::new(Code::Timeout, format!("{name} may still be accepted: {why}")).hint(fix))
+        Err(Failure::new(Code::Timeout, format!("token {name} may still be accepted: {why}"))
+            .hint(fix))
     }
 }
 
@@ -241,8 +242,9 @@ pub(super) fn client_setup_hint(entry: &Entry, nodes: &[String], ctx: &Ctx) -> S
 pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
     let again = format!("run `dsctl token revoke {name}`");
-    let unconfirmed =
-        |why: &str| Failure::new(Code::Timeout, format!("{name} may still be accepted: {why}"));
+    let unconfirmed = |why: &str| {
+        Failure::new(Code::Timeout, format!("token {name} may still be accepted: {why}"))
+    };
     match merge_text_on_all_nodes(ClusterTokens::revocation_text(&[token]), ctx).await {
         // Do not revoke a different token with the same name: it may be the replacement, or the
         // file may belong to another cluster.

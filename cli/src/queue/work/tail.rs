@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use dsync_core::work::failure::main_line;
+use dsync_core::work::failure::most_relevant_error_line;
 
 /// How many bytes of stderr are buffered. The limit is large because a long stack trace may follow
 /// the actual error.
@@ -45,7 +45,7 @@ pub(super) fn error_text(ended: &str, tail: &Tail) -> String {
     if !said.contains('\n') {
         return format!("{ended}: {}", tail.text(MESSAGE_BYTES));
     }
-    let why = main_line(&said);
+    let why = most_relevant_error_line(&said);
     format!("{ended}: {why}\n\n{}", tail.text(MESSAGE_BYTES - why.len()))
 }
 

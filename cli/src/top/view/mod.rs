@@ -133,7 +133,7 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
             notes.iter().fold(view.note("").table(table), View::note)
         })
     };
-    with_tabs(tab_with_row_per_role).at_terminal(with_tabs(tab).sections)
+    with_tabs(tab_with_row_per_role).with_terminal_sections(with_tabs(tab).sections)
 }
 
 fn nodes(sample: &Sample) -> &[NodeReply<NodeInfo>] {

@@ -32,7 +32,7 @@ pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken)
             let Some(raft) = service.parts().storage.raft() else {
                 return std::future::pending().await;
             };
-            raft.space_changed().await;
+            raft.wait_for_disk_space_change().await;
         };
         let formed = service.parts().storage.initialized().await;
         let warns = !service.former_peers().is_empty();

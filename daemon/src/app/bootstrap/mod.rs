@@ -140,7 +140,7 @@ impl RaftBase {
                 "DATA_DIR {} is new: this node joins the cluster of its peers, or starts a new one \
                  with them{}",
                 config.data_dir,
-                if config.joins() { " on request" } else { "" }
+                if config.has_join_addresses() { " on request" } else { "" }
             );
         }
         let identity = Arc::new(Mutex::new(identity));

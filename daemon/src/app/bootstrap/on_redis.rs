@@ -94,9 +94,10 @@ pub(super) async fn queues(
     let problems: Problems = Box::new(move || watched.problems());
     // An operator can switch a single node with all roles and `JOIN` to Redis while its peers still
     // use Raft. Assume such a mismatch until the first round of greetings.
-    queues
-        .store_mismatch
-        .store(config.has_all_roles && config.joins(), std::sync::atomic::Ordering::Relaxed);
+    queues.store_mismatch.store(
+        config.has_all_roles && config.has_join_addresses(),
+        std::sync::atomic::Ordering::Relaxed,
+    );
     let store = RedisStore::new(queues.cluster(), problems, link, store, Role::Queue)
         .with_mismatch_flag(
             Arc::clone(&queues.store_mismatch),

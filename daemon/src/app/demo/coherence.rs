@@ -20,7 +20,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     narrator.step("Each node reads a key from its own memory, and the value is never stale");
     let nodes = clients(stage);
     let [first, second, third] = &nodes[..] else {
-        return Err(StepError::new("there are not three cache nodes"));
+        return Err(StepError::new("expected three cache nodes"));
     };
     all_serve(&nodes).await?;
     let blue = first.set(KEY, "blue").await?;
@@ -76,7 +76,7 @@ pub(super) async fn lose_home(stage: &mut Stage, narrator: &mut Narrator) -> Res
     let live = nodes.iter().enumerate().filter(|(at, _)| *at != number);
     let live: Vec<CacheClient> = live.map(|(_, node)| node.clone().timeout(WAIT)).collect();
     let [reader, writer] = &live[..] else {
-        return Err(StepError::new("two nodes should be left"));
+        return Err(StepError::new("expected two cache nodes to be still running"));
     };
     let begun = Instant::now();
     let read = reader.get(KEY).await?;
@@ -94,7 +94,8 @@ pub(super) async fn lose_home(stage: &mut Stage, narrator: &mut Narrator) -> Res
     }
     stage.caches.start_node(number).await.map_err(|error| StepError::new(error.what.message))?;
     all_serve(&nodes).await?;
-    let back = nodes.get(number).ok_or_else(|| StepError::new("the node is not back"))?;
+    let back =
+        nodes.get(number).ok_or_else(|| StepError::new("the killed cache node did not restart"))?;
     let read = back.get(KEY).await?;
     narrator.fact(format_args!("{home} is back with an empty memory, and reads"), text(&read));
     if text(&read) != "red" {

@@ -49,7 +49,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         token(granted.token().0),
     );
     if granted.token() <= first {
-        return Err(StepError::new("the second token is not the larger one"));
+        return Err(StepError::new("bob's fencing token is not greater than alice's"));
     }
     granted.release().await?;
     alice.close().await?;

@@ -45,7 +45,7 @@ pub(super) async fn kill(stage: &mut Stage, narrator: &mut Narrator) -> Result<K
         format_args!("{answered} after the kill"),
     );
     let Some(found) = found else {
-        return Err(StepError::new("carol lost her lock with the leader"));
+        return Err(StepError::new("carol lost her lock when the leader was killed"));
     };
     narrator.fact(
         format_args!("{} knows that {} holds {LOCK}", after.node, found.owner),
@@ -57,7 +57,9 @@ pub(super) async fn kill(stage: &mut Stage, narrator: &mut Narrator) -> Result<K
         .acquire(LOCK, &Acquire::exclusive().wait(Duration::ZERO))
         .await;
     let Err(LockError::WouldBlock { .. }) = &refused else {
-        return Err(StepError::new(format!("carol's lock was given away: {refused:?}")));
+        return Err(StepError::new(format!(
+            "mallory was not refused the lock that carol holds: {refused:?}"
+        )));
     };
     narrator.fact(
         "mallory tries to take it",
@@ -79,7 +81,7 @@ pub(super) async fn restart(
     let Killed { number, name, holder, held } = killed;
     let start = stage.cluster.start_node(number).await;
     start.map_err(|error| StepError::new(error.what.message))?;
-    narrator.fact(format_args!("{name} starts again on its old files"), since(begun));
+    narrator.fact(format_args!("{name} restarts with its existing data"), since(begun));
     let leader = stage.cluster.leader().await?;
     let back = caught_up(stage, number, leader.committed).await?;
     narrator.fact(

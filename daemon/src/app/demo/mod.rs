@@ -158,7 +158,7 @@ async fn open(
     for (name, address) in all.into_iter().flat_map(Cluster::nodes) {
         narrator.fact(format_args!("{name} is listening"), address);
     }
-    narrator.fact("their files, removed at the end", data.path().display());
+    narrator.fact("data directory (removed when the demo ends)", data.path().display());
     for leader in [cluster.leader().await?, queues.leader().await?, caches.leader().await?] {
         narrator.fact(
             format_args!("{} is elected in term {}", leader.node, leader.term),

@@ -37,7 +37,9 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     let leaders = all.iter().filter(|one| one.state == "leader").count();
     let hashes: Vec<u64> = all.iter().map(|one| one.state_hash).collect();
     if leaders != 1 || hashes.windows(2).any(|pair| pair.first() != pair.last()) {
-        return Err(StepError::new("the nodes do not agree"));
+        return Err(StepError::new(
+            "expected exactly one leader and the same state hash on every node",
+        ));
     }
     narrator.say("One leader, and the same state on every node.");
     Ok(())

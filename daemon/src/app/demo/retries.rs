@@ -35,7 +35,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         order.push(id.clone());
         match id.as_str() {
             "poisoned" => {
-                job.nack(None, "the worker fails on it").await?;
+                job.nack(None, "the worker fails the job").await?;
             }
             "later" => {
                 early = (pushed.elapsed() < DELAY).then_some("the delayed job arrived too early");
@@ -50,7 +50,9 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         return Err(StepError::new(why));
     }
     if order != ["urgent", "poisoned", "poisoned", "normal", "later"] {
-        return Err(StepError::new(format!("the order is wrong: {order:?}")));
+        return Err(StepError::new(format!(
+            "the jobs were delivered in the wrong order: {order:?}"
+        )));
     }
     let queue = queue()?;
     let peek = Query::Peek { queue: queue.clone(), state: State::Dead, skip: 0, limit: 10 };

@@ -57,7 +57,7 @@ pub(super) fn check_origin(
 /// limited to name prefixes.
 pub(super) fn is_trusted(state: &HttpState, headers: &HeaderMap) -> bool {
     let access = state.authenticator.admit(token(headers).as_deref());
-    access.is_ok_and(|access| access.caller().admission.sees_all())
+    access.is_ok_and(|access| access.caller().admission.has_no_prefix_limit())
         && check_origin(state, headers, Audience::Private).is_ok()
 }
 
@@ -98,7 +98,7 @@ impl AdmittedRequest {
             access,
             authenticator,
             stop,
-            reply_memory: Some(Arc::new(state.replies.share())),
+            reply_memory: Some(Arc::new(state.replies.new_reservation())),
         };
         Ok(Self { node, body, is_read, _space: space })
     }

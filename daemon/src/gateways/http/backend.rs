@@ -109,7 +109,7 @@ impl Backend for NodeBackend {
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
         let Served { reply, by } =
-            self.admin_at(&NodeRoute::for_directory(), AdminRequest::Directory).await?;
+            self.admin_at(&NodeRoute::for_listing_nodes(), AdminRequest::Directory).await?;
         let AdminReply::Directory(entries) = reply else { return Err(Error::unexpected(&by)) };
         let nodes = entries.into_iter().map(|entry| NodeRef {
             node: Some(entry.node.to_string()),

@@ -73,7 +73,7 @@ async fn pop(mut context: Context) -> Result<Reply> {
     let pop: Pop = context.parameters()?;
     if pop.ack && context.given.field()?.is_some_and(|field| field != "items") {
         return Err(Error::usage(
-            "with ack, field can only be items: otherwise the popped jobs would be lost",
+            "with ack=true, only field=items is allowed: otherwise the popped jobs would be lost",
         ));
     }
     let _permit = permit(&mut context, pop.wait)?;

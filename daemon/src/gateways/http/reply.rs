@@ -190,7 +190,7 @@ impl Reply {
         let Self { status, content, served_by, headers, rollback, body_guard } = self;
         let endless = matches!(content, Content::Events(_));
         let (of, body) = match (content, field) {
-            (Content::Document(document), None) => (JSON, json_line(document.into_whole())),
+            (Content::Document(document), None) => (JSON, json_line(document.into_json())),
             (Content::Document(document), Some(field)) => (TEXT, field_as_text(document, field)?),
             (Content::Bytes(of, bytes), _) => (of, whole(bytes)),
             (Content::Json(of, body), _) => (of, body.boxed_unsync()),
@@ -263,7 +263,7 @@ fn json_line(value: Value) -> Body {
 
 /// One field as text with a line end, so that a shell needs no parser.
 fn field_as_text(document: Document, field: &str) -> Result<Body> {
-    let (kind, mut all) = (document.kind, document.into_whole());
+    let (kind, mut all) = (document.kind, document.into_json());
     match all.get_mut(field).map(Value::take) {
         Some(Value::String(text)) => Ok(whole(text + "\n")),
         Some(Value::Null) => Ok(whole("\n")),

@@ -147,7 +147,7 @@ impl Node {
                 }
                 None => ask(request.clone()).await,
             };
-            if self.reply_memory.as_ref().is_some_and(|share| share.account().is_usage_large()) {
+            if self.reply_memory.as_ref().is_some_and(|share| share.account().needs_throttling()) {
                 // Yield before processing a large reply, so that the server can schedule that work
                 // fairly.
                 tokio::task::yield_now().await;

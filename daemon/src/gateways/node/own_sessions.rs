@@ -147,7 +147,7 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
             let text =
                 format!("{lock} was acquired by another client, whose lease may cover other names");
             Err(CausedFault::new(Code::Denied, text)
-                .hint("a token with a prefix can do this only with locks that it has acquired"))
+                .hint("an access token limited to a prefix can use this operation only on locks that it acquired"))
         }
         // A repetition gets its first answer, although the grant has ended or has a new token since.
         Opener::Nobody if lookup(limited, key).await? != Lookup::Unknown => Ok(None),

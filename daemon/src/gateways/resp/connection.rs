@@ -74,7 +74,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
     let mut connection = Connection {
         wire,
         decoder: Decoder::default(),
-        batch_memory: state.memory.requests.share(),
+        batch_memory: state.memory.requests.new_reservation(),
         session: Session::new(state, caller, gone),
         batch: Batch::default(),
         batch_bytes: 0,
@@ -218,7 +218,8 @@ impl Connection {
     async fn parse_command(&mut self, length: usize) -> io::Result<(Request, Option<Share>)> {
         let bytes =
             self.decoder.arguments(&self.wire.input).count() * ARGUMENT_OVERHEAD_BYTES + 2 * length;
-        let memory = (bytes > UNTRACKED_BYTES_MAX).then(|| self.batch_memory.account().share());
+        let memory =
+            (bytes > UNTRACKED_BYTES_MAX).then(|| self.batch_memory.account().new_reservation());
         if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
             self.run_batch().await?;
             let growing = memory.grow(bytes, usize::MAX, PATIENCE);
@@ -342,7 +343,7 @@ impl Connection {
         }
         let due = *self.due.get_or_insert(now + WHOLE);
         let receiving = async {
-            if length > self.wire.allowance() {
+            if length > self.wire.input_capacity() {
                 let Some(node) = &self.session.node else {
                     return Err("large commands are not allowed before AUTH");
                 };

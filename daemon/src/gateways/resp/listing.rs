@@ -113,7 +113,7 @@ impl<'a> Walk<'a> {
 
 impl Store<'_> {
     pub(super) async fn list(self, db: u8, listing: Listing) -> Result<Reply, Failure> {
-        if let Some(action) = listing.admin_action(db) {
+        if let Some(action) = listing.audit_text_if_admin_only(db) {
             self.node.access.audit(&action);
         }
         let walk = |pattern| Walk::new(self, db, pattern, None);

@@ -64,7 +64,7 @@ impl Session {
     ) -> Self {
         let mut session = Self {
             client: Client::default(),
-            reply_memory: state.memory.replies.share(),
+            reply_memory: state.memory.replies.new_reservation(),
             state,
             node: None,
             ends: false,
@@ -209,7 +209,7 @@ impl Session {
     /// key is changed.
     fn permit(&self, request: &Request) -> Result<(), Reply> {
         if let (Some(node), Request::Listing(db, listing)) = (&self.node, request)
-            && listing.admin_action(*db).is_some()
+            && listing.audit_text_if_admin_only(*db).is_some()
             && node.access.caller().admission.right < Right::Admin
         {
             self.state.authenticator.count_denied();

@@ -234,7 +234,7 @@ impl Store<'_> {
         steps: &[Step],
         watched: Condition,
     ) -> Result<Option<Vec<Reply>>, Failure> {
-        let memory = self.reply_memory.account().share();
+        let memory = self.reply_memory.account().new_reservation();
         let replies = self.apply_steps_with_retries(key, steps, watched, &memory).await;
         if let Some(edit) = plan::stale_value_cleanup(steps, replies.as_ref().err())
             && (watched == Condition::Always || matches!(replies, Ok(Some(_))))
@@ -296,7 +296,7 @@ impl Store<'_> {
                 return Ok(None);
             }
             let planner = if watched == Condition::Always {
-                plan::after_reading_unwatched
+                plan::plan_for_unwatched_key
             } else {
                 plan::after_reading
             };

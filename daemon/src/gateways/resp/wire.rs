@@ -82,7 +82,7 @@ impl Wire {
     /// Removes a command from the input, and frees the memory that it needed.
     pub(super) fn consume(&mut self, bytes: usize) {
         self.input.advance(bytes);
-        if self.input.len() < OWN_BYTES && self.allowance() > OWN_BYTES {
+        if self.input.len() < OWN_BYTES && self.input_capacity() > OWN_BYTES {
             self.input = BytesMut::from(&self.input[..]);
             (self.arriving, self.backlog) = (None, Backlog::default());
         }
@@ -95,7 +95,7 @@ impl Wire {
     }
 
     /// How much input it may have.
-    pub(super) fn allowance(&self) -> usize {
+    pub(super) fn input_capacity(&self) -> usize {
         let arriving = self.arriving.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         OWN_BYTES + arriving + self.backlog.bytes()
     }
@@ -103,10 +103,10 @@ impl Wire {
     /// Gets the memory for a command of this length; false if there is none. Only a connection that has no shared
     /// memory waits for some.
     pub(super) async fn make_room(&mut self, length: usize, budget: &InboundBudget) -> bool {
-        if self.allowance() == OWN_BYTES {
+        if self.input_capacity() == OWN_BYTES {
             self.arriving = budget.space(length + OWN_BYTES).await;
         }
-        self.grow(length.saturating_sub(self.allowance()))
+        self.grow(length.saturating_sub(self.input_capacity()))
     }
 
     fn grow(&mut self, by: usize) -> bool {
@@ -118,7 +118,7 @@ impl Wire {
         if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
             self.input.reserve(READ_BYTES);
         }
-        let most = self.allowance().saturating_sub(self.input.len()).max(1);
+        let most = self.input_capacity().saturating_sub(self.input.len()).max(1);
         let mut room = (&mut self.input).limit(most);
         let read = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx));
         let read = read.or_else(|error| self.tolerate_disconnect(error).and(Ok(0)))?;
@@ -141,7 +141,7 @@ impl Wire {
     fn read_ahead(&mut self, cx: &mut Context<'_>, most: usize) -> io::Result<()> {
         while !self.is_closed
             && self.input.len() < most
-            && (self.input.len() < self.allowance() || self.grow(1))
+            && (self.input.len() < self.input_capacity() || self.grow(1))
             && self.poll_receive(cx)?.is_ready()
         {}
         Ok(())

@@ -43,8 +43,9 @@ impl Core {
         let RaftReply::Committed { last, conflicts } = reply else {
             return Err("unexpected reply".to_owned());
         };
-        let found_there =
-            || conflicts.then(|| "has committed other entries than this node".to_owned());
+        let found_there = || {
+            conflicts.then(|| "has committed log entries that conflict with this node's".to_owned())
+        };
         if let Some(how) = self.find_conflict_with(last).or_else(found_there) {
             self.record_conflict(id, how, 0, None);
         }
@@ -66,7 +67,7 @@ impl Core {
 
     /// Returns whether the committed entries of member `id` are known to conflict with this node's.
     pub(crate) fn conflicts_with(&self, id: RaftId) -> bool {
-        self.peer_reports().contradictions.lock().evidence_of(id).is_some()
+        self.peer_reports().contradictions.lock().conflict_description(id).is_some()
     }
 
     /// Returns the last applied entry. After a crash this can be ahead of the log's committed
@@ -89,7 +90,10 @@ impl Core {
             .zip(self.log().entry_fingerprint(id).stamp)
             .is_some_and(|(theirs, own)| theirs != own)
         {
-            return Some(format!("has another entry {} of term {}", id.index, id.term));
+            return Some(format!(
+                "has different contents in log entry {} of term {}",
+                id.index, id.term
+            ));
         }
         let own = self.peer_reports().terms.lock().find_conflict((id.term, id.index));
         if let Some((term, index)) = own {
@@ -137,7 +141,7 @@ impl Core {
             | RaftCall::Memory
             | RaftCall::Committed(_) => return Ok(()),
         };
-        let known = self.peer_reports().contradictions.lock().evidence_of(from);
+        let known = self.peer_reports().contradictions.lock().conflict_description(from);
         let found =
             || self.log().contradiction(self.last_applied(), vote, committed, other, entries);
         let Some(how) = known.or_else(found) else { return Ok(()) };

@@ -8,7 +8,7 @@ use dsync_core::doctor::{Condition, Explanation};
 use dsync_core::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::raft::replicas::StateHash;
-use dsync_core::released_texts::doctor::state_differs;
+use dsync_core::released_texts::doctor::format_state_mismatch;
 
 use super::Core;
 use crate::raft::divergence::halt::Halt;
@@ -42,7 +42,7 @@ impl Core {
         let (news, own) = (compared.compare(id, theirs), compared.own().collect());
         drop(compared);
         if let Some(index) = news {
-            let problem = state_differs(&self.transport().name_of(id), index);
+            let problem = format_state_mismatch(&self.transport().name_of(id), index);
             tracing::error!("{problem}: `dsctl doctor cluster raft` shows which node to repair");
         }
         own
@@ -74,9 +74,12 @@ impl Core {
         theirs.retain(|other| sent.iter().any(|own| own.index == other.index));
         self.compare(id, &theirs);
         let voters: Vec<RaftId> = self.metrics().membership_config.voter_ids().collect();
-        let outvoted = self.inner.shared.hashes.compared.lock().outvoted_at(&voters);
+        let outvoted =
+            self.inner.shared.hashes.compared.lock().index_differing_from_majority(&voters);
         if let Some(index) = outvoted.filter(|_| self.format().has(Rule::HaltWhenOutvoted)) {
-            self.halt(Halt::Outvoted(format!("their hashes agree at log index {index}")));
+            self.halt(Halt::Outvoted(format!(
+                "the majority's state hashes match each other at log index {index}"
+            )));
         }
         Ok(())
     }
@@ -89,9 +92,9 @@ impl Core {
         let contradictions = self.peer_reports().contradictions.lock();
         let difference = |id: RaftId| {
             let index = compared.differing().find(|(other, _)| *other == id).map(|(_, at)| at);
-            let by_hash = index.map(|index| state_differs(&transport.name_of(id), index));
+            let by_hash = index.map(|index| format_state_mismatch(&transport.name_of(id), index));
             let by_log = || {
-                let how = contradictions.evidence_of(id)?;
+                let how = contradictions.conflict_description(id)?;
                 Some(format!("it does not follow {}, which {how}", transport.name_of(id)))
             };
             let what = Explanation::new(by_hash.or_else(by_log)?);

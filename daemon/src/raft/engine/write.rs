@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync_core::raft::slow_disks::{WRITE_TIMEOUT, commit_allowance};
+use dsync_core::raft::slow_disks::{WRITE_TIMEOUT, extra_commit_timeout};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
@@ -71,12 +71,12 @@ impl Core {
 
     /// Returns the extra time to add to a timeout that covers a commit. On fast disks this is a few
     /// milliseconds.
-    pub fn commit_allowance(&self) -> Duration {
-        commit_allowance(self.last_commit())
+    pub fn extra_commit_timeout(&self) -> Duration {
+        extra_commit_timeout(self.last_commit_latency())
     }
 
     /// Returns how long the last entry took from its proposal until it was applied here.
-    pub fn last_commit(&self) -> Duration {
+    pub fn last_commit_latency(&self) -> Duration {
         Duration::from_millis(self.inner.shared.commit_ms.load(Ordering::Relaxed))
     }
 }

@@ -147,7 +147,9 @@ impl Core {
         if told.is_removed {
             self.removal().cancel();
         } else if is_behind(has, told.kept) && is_apart {
-            self.halt(Halt::OlderCopy(format!("{by} knows later entries of its log")));
+            self.halt(Halt::OlderCopy(format!(
+                "{by} reports that this node's log once had later entries"
+            )));
         } else if lacks_changes && self.leader_time().is_some() {
             let engine = self.clone();
             // Unless it was deposed, a leader has all that was committed. So its majority is that of an earlier time.

@@ -50,7 +50,9 @@ impl fmt::Display for MembershipFix {
         match self {
             Self::Finish(_) => write!(f, "finish the membership change"),
             Self::Remove(_) => write!(f, "remove the old raft ids of replaced members"),
-            Self::Rival(_, rival) => write!(f, "record that {rival} has the name of a voter"),
+            Self::Rival(_, rival) => {
+                write!(f, "record that {rival} uses the same NODE_ID as a voter")
+            }
             Self::Move(_) => write!(f, "record the new addresses of members"),
             Self::Replace(_, hello) => write!(f, "replace the wiped node {}", hello.node),
         }
@@ -197,7 +199,7 @@ impl Members {
             MembershipFix::Rival(id, rival) => {
                 self.engine.intend(&Intent::Rival(*id)).await.map_err(|error| error.to_string())?;
                 Ok(format!(
-                    "{rival} has the name of a living voter: only `dsctl raft replace` admits it"
+                    "{rival} uses the same NODE_ID as a running voter, so it can only join through `dsctl raft replace`"
                 ))
             }
             MembershipFix::Move(members) => {
@@ -260,11 +262,11 @@ impl Members {
         tracing::warn!(node = %hello.node, from, to, "a member lost its data: it joins again");
         let given_up = self.taken_in.begin(hello);
         let caught_up = given_up.run_until_cancelled(self.catch_up(hello)).await;
-        caught_up.ok_or("its data was lost again")??;
+        caught_up.ok_or("the replacement node lost its data again")??;
         let at = self.membership_log_id();
         let mut voters: BTreeSet<RaftId> = self.members().voters.into_keys().collect();
         if !voters.remove(&old) {
-            return Err("it is no longer a voter".to_owned());
+            return Err("the member to replace is no longer a voter".to_owned());
         }
         if self.is_alive(old) {
             return Err("the voter that it would replace is answering again".to_owned());
@@ -306,7 +308,7 @@ impl Members {
                     .to_owned());
             }
             if self.engine.roster().has_removed_node(hello.node.as_str()) {
-                return Err("it is being removed".to_owned());
+                return Err("the node is being removed from the cluster".to_owned());
             }
             if Instant::now() >= until {
                 return Err(why);

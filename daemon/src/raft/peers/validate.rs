@@ -71,7 +71,7 @@ pub(crate) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
         RaftCall::Standing { has, kept, .. } => {
             let place = |of: &LogRange| Some(LogId { term: of.term, index: of.index });
             judge.place("the end of its log", place(has))?;
-            judge.place("the start of its log", place(kept))
+            judge.place("the last committed entry on its disk", place(kept))
         }
         RaftCall::Committed(last) => {
             judge.place("the last committed entry", last.map(|last| last.id))

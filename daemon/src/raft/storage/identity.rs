@@ -314,7 +314,7 @@ impl LogEndFile for Mutex<Identity> {
         let mut identity = self.lock();
         let stored = Stored { log: Some(end), ..identity.stored.clone() };
         if let Err(error) = identity.save(stored) {
-            tracing::warn!(%error, "cannot save the end of the log");
+            tracing::warn!(%error, "cannot record the Raft log's end position in the identity file");
         }
     }
 }

@@ -266,7 +266,7 @@ impl Machine for LockState {
     }
 
     fn largest_use(&self) -> Option<LargestUse> {
-        Some(self.machine.largest_use())
+        Some(self.machine.largest_memory_use())
     }
 
     fn read(from: &mut Source) -> io::Result<LockMachine> {

@@ -62,7 +62,7 @@ pub(super) async fn answer(
             let seen = collect_activity(host, std::slice::from_ref(queue)).await.queues.pop();
             let report =
                 explain_queue(host, queue, group.clone(), seen.unwrap_or_default(), until).await?;
-            Explained::Queue(report.map(QueueReport::for_wire).map(Box::new))
+            Explained::Queue(report.map(QueueReport::split_off_newer_findings).map(Box::new))
         }
         Explain::All { prefixes } => {
             Explained::All(survey(host, prefixes.as_deref(), until).await?)

@@ -271,7 +271,10 @@ fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
 /// Returns the error for a combined request that the node should have split into commands before
 /// passing it to the queue role.
 fn unexpected_combined_request_fault() -> CausedFault {
-    CausedFault::new(Code::Internal, "the request was not split into its commands")
+    CausedFault::new(
+        Code::Internal,
+        "a combined ack-and-pop request reached the queue role without being split",
+    )
 }
 
 /// The fault for a step that leaves the queues as they are in any case.

@@ -76,7 +76,11 @@ impl Pops {
             spawn(async move { pops.run(store, pop).await });
         }
         receiver.await.map_or_else(
-            |_| Err(CausedFault::unknown("the pop was abandoned")),
+            |_| {
+                Err(CausedFault::unknown(
+                    "the task that was executing the pop stopped without a reply",
+                ))
+            },
             Arc::unwrap_or_clone,
         )
     }

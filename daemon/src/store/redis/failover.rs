@@ -150,7 +150,8 @@ impl Failovers {
             return;
         };
         let failure = KnownError::SentinelRefuses.at(address);
-        let text = format!("{failure}, so a failover that it leads can lose 2 s of writes: {why}");
+        let text =
+            format!("{failure}, so a failover led by this Sentinel can lose 2 s of writes: {why}");
         if unheard
             .insert(address.to_owned(), CausedFault::unavailable(&text).because(failure))
             .is_none()

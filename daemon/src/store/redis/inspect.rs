@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync_core::config::Redis;
 use dsync_core::doctor::{RedisClass, RedisObservation};
 use dsync_core::released_texts::doctor::UNSYNCED;
-use dsync_core::released_texts::is_refusal_by_node;
+use dsync_core::released_texts::is_error_from_dsync_node;
 use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
 use redis::RedisError;
@@ -62,7 +62,7 @@ pub(super) fn name(redis: &Redis) -> String {
         return servers.join(",");
     }
     if !redis.sentinels.is_empty() {
-        return format!("the master that {} name", redis.sentinels.join(","));
+        return format!("the master reported by the Sentinels {}", redis.sentinels.join(","));
     }
     format!("{}:{}", redis.host, redis.port)
 }
@@ -167,7 +167,7 @@ pub(super) async fn dsync_node(redis: &Redis) -> Option<(String, String)> {
             first.map_or_else(|| Some((redis.host.clone(), redis.port)), |it| split(it))?;
         let said =
             exchange(connect(redis, &host, port).await.ok()?, b"INFO server\r\n").await.ok()?;
-        let refusal = is_refusal_by_node(&said);
+        let refusal = is_error_from_dsync_node(&said);
         let refusal = refusal.then(|| said.trim_start_matches("-ERR").trim().to_owned());
         Some((format!("{host}:{port}"), refusal.or_else(|| Server::read(&said, &[]).as_dsync())?))
     };
@@ -203,7 +203,7 @@ async fn greet(to: TcpStream) -> Result<(), InspectError> {
             RedisClass::Foreign,
             "the server closed the connection without an answer".to_owned(),
         )),
-        _ if is_refusal_by_node(&first) => Err((RedisClass::Foreign, first)),
+        _ if is_error_from_dsync_node(&first) => Err((RedisClass::Foreign, first)),
         _ if first.starts_with(['-', '+']) => Err((RedisClass::Other, first)),
         _ => Err((RedisClass::Foreign, format!("the server replied {first:?}"))),
     }

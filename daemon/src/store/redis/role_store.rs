@@ -127,7 +127,7 @@ impl RedisStore {
         let found: Vec<Explanation> =
             peers.filter_map(|peer| me.other_store(peer, &self.store)).collect();
         let same = all.saturating_sub(found.len());
-        let agreement = self.agreement.lock().after_round(self.role, same, found.len());
+        let agreement = self.agreement.lock().after_greeting_round(self.role, same, found.len());
         *self.agreement.lock() = agreement;
         self.store_mismatch.store(agreement.must_refuse_requests(), Ordering::Relaxed);
         if found.len() > same {

@@ -72,7 +72,7 @@ pub enum Error {
     #[error("a record has the unknown field {0}")]
     Unknown(u8),
     /// An [`Appendix`] has fields for this position, where there is no record.
-    #[error("there are fields for record {0}, which does not exist")]
+    #[error("the snapshot has optional fields for record {0}, which does not exist")]
     NoRecord(usize),
 }
 

@@ -195,7 +195,7 @@ impl Values {
             let other = if key.is_secret() { "another one" } else { "another file" };
             let message = format!(
                 "{} has no effect here: the environment has {other}, which is used instead; \
-                 change or remove that one",
+                 change or unset that environment variable",
                 key.name()
             );
             self.warn(&given.place, message);

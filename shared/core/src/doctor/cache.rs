@@ -25,12 +25,12 @@ fn room(observed: &Observations, usage: &Usage) -> Check {
     let warn = |text: &str| Check::warn("DS-WRITE-008", text).because(usage.to_string());
     if limit > 0 && fixed >= limit / 100 * NEAR {
         return if evicts {
-            warn("pinned keys (possible locks) and fences are near or above half of the cache")
+            warn("keys that look like locks (set with NX and a TTL) and fencing tokens cannot be evicted, and use about half of the cache or more")
                 .because("above 50 %, new locks that last over an hour can be evicted, and new fences \
                      are refused")
                 .because(format!("above {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
                 .fix(format!(
-                    "{RAISE}; or set fewer small values with NX, and fence fewer different keys in an hour"
+                    "{RAISE}; or set fewer small values with NX, and use fencing tokens on fewer keys per hour"
                 ))
         } else {
             warn("the cache is nearly full, and will refuse writes")

@@ -16,8 +16,10 @@ pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
     let names = list(&group.wiped);
     let lacks = |(node, _): &(&NodeObservation, &RaftObservation)| {
         let dir = node.settings.get("DATA_DIR").map_or(String::new(), |dir| format!(" {dir}"));
-        let said =
-            format!("{}: DATA_DIR{dir} is new, without the data of its old raft id", node.node);
+        let said = format!(
+            "{}: DATA_DIR{dir} is new, and lacks the data that this member had before",
+            node.node
+        );
         group.wiped.contains(&node.node).then_some(said)
     };
     let said = group.nodes.iter().filter_map(lacks).collect::<Vec<_>>().join("; ");
@@ -25,7 +27,7 @@ pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
         format!("{names} lost {} data", if group.wiped.len() == 1 { "its" } else { "their" });
     let check = if led {
         Check::warn("DS-RAFT-013", format!("{text} and is copying it from the leader"))
-            .fix("wait until it votes again: dsctl raft peers; if it does not, dsctl cluster add ADDRESS admits it or says why")
+            .fix("wait until the node is a voter again: dsctl raft peers; if that does not happen, dsctl cluster add ADDRESS adds the node or reports why it cannot")
     } else {
         Check::fail("DS-RAFT-013", format!("{text}, and there is no leader to copy it from")).fix(
             "if DATA_DIR is relative, start them in the folder in which they ran before; else \

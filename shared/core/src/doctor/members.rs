@@ -131,7 +131,10 @@ fn without_a_word(observed: &Observations, group: &Group<'_>) -> Vec<Check> {
         observed.nodes.iter().filter(|node| node.raft.is_empty() && missing.contains(&node.node));
     mute.map(|node| {
         let name = &node.node;
-        let check = Check::fail("DS-RAFT-011", format!("{name} answers, but its Raft does not"));
+        let check = Check::fail(
+            "DS-RAFT-011",
+            format!("{name} is reachable, but does not report its Raft status"),
+        );
         Check { is_vague: true, ..check }
             .at(name)
             .because(format!(

@@ -49,7 +49,10 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
         return all.into_iter().filter(|node| is_odd(node)).map(finding).collect();
     }
     let names: Vec<String> = all.into_iter().map(str::to_owned).collect();
-    let text = format!("the states of {} differ, and none has a majority", list(&names));
+    let text = format!(
+        "the states of {} differ, and no state is shared by a majority of the nodes",
+        list(&names)
+    );
     let fix = format!(
         "start the {role} nodes that are down, and run the doctor again; if all are running, \
          choose the state to keep: {MANUAL}"

@@ -147,7 +147,7 @@ fn slow(probe: &ProbeObservation) -> Option<Check> {
         return Some(
             Check::warn(
                 "DS-WRITE-003",
-                format!("followers acknowledge slowly: the first is {who}"),
+                format!("followers are slow to acknowledge writes: the fastest is {who}"),
             )
             .at(who)
             .because(stages(probe))
@@ -180,7 +180,7 @@ fn stalled(observed: &Observations) -> Vec<Check> {
             let (committed, applied) = raft.map_or((0, 0), |raft| (raft.committed, raft.applied));
             Check::fail("DS-WRITE-004", format!("{} does not apply committed entries", node.node))
                 .at(&node.node)
-                .because(format!("committed {committed}, applied {applied}, twice in a row"))
+                .because(format!("committed index {committed}, applied index {applied}; the node did not catch up between two samples"))
                 .fix(format!("restart {}; nothing is lost", node.node))
         })
         .collect()

@@ -45,9 +45,12 @@ impl Command {
                 spec("lock release", Writer, Kind::Release, Rule::Levels.since())
                     .with_release_priority()
             }
-            Self::Renew { .. } => spec("lock renew", Writer, Kind::Renew, FIRST).renews(),
+            Self::Renew { .. } => {
+                spec("lock renew", Writer, Kind::Renew, FIRST).with_renewal_priority()
+            }
             Self::RenewLevel { .. } => {
-                spec("lock renew", Writer, Kind::Renew, Rule::Levels.since()).renews()
+                spec("lock renew", Writer, Kind::Renew, Rule::Levels.since())
+                    .with_renewal_priority()
             }
             Self::Convert { .. } => spec("lock convert", Writer, Kind::Convert, FIRST),
             Self::Acknowledge { .. } => {

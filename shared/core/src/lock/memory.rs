@@ -66,7 +66,7 @@ impl LockMachine {
     }
 
     /// Returns the part of the lock state that uses the most memory, with advice on reducing it.
-    pub fn largest_use(&self) -> LargestUse {
+    pub fn largest_memory_use(&self) -> LargestUse {
         let replies = self.state.remembered.memory();
         let locks = self.memory() - replies;
         let (part, bytes, fix) = if replies > locks {

@@ -195,7 +195,7 @@ impl Clusters {
     }
 
     /// Returns the last known voter addresses of the cluster chosen for `role`.
-    pub fn served_voters(&self, role: Role) -> impl Iterator<Item = &String> {
+    pub fn chosen_cluster_voters(&self, role: Role) -> impl Iterator<Item = &String> {
         self.served.get(&role).into_iter().flat_map(|served| &served.voters)
     }
 
@@ -229,7 +229,8 @@ impl Clusters {
         }
         let mut voters: Vec<&Greeted> = self.heard.values().filter(is_voter).collect();
         voters.sort_by_key(|one| (one.is_silent, std::cmp::Reverse(one.at_ms)));
-        let unheard = self.served_voters(role).filter(|address| !self.heard.contains_key(*address));
+        let unheard =
+            self.chosen_cluster_voters(role).filter(|address| !self.heard.contains_key(*address));
         Route::Voters(voters.iter().map(|one| &one.address).chain(unheard).cloned().collect())
     }
 
@@ -281,16 +282,17 @@ impl Clusters {
             "stop the nodes of the wrong cluster, move their DATA_DIR away, and set JOIN on them";
         let (what, fix) = match ours {
             _ if all.len() + usize::from(ours.is_some()) < 2 => return None,
-            Some(ours) if own.is_some() => {
-                (format!("its own, {ours}, and {}", describe_clusters(&all)), stop.to_owned())
-            }
+            Some(ours) if own.is_some() => (
+                format!("{ours} (its own cluster) and {}", describe_clusters(&all)),
+                stop.to_owned(),
+            ),
             Some(ours) if our_nodes.is_some() => (
-                format!("{ours}, which it serves, and {}", describe_clusters(&all)),
+                format!("{ours}, to which it forwards requests, and {}", describe_clusters(&all)),
                 format!("{stop}; if the wrong cluster is {ours}, then run {accept}"),
             ),
             Some(ours) => (
                 format!(
-                    "{ours}, which it serves but cannot reach, and {}",
+                    "{ours}, which it has used so far but cannot reach, and {}",
                     describe_clusters(&all)
                 ),
                 format!(

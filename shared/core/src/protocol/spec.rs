@@ -86,7 +86,7 @@ impl Spec {
     /// Sets the priority for a request that extends a lease.
     #[inline]
     #[must_use]
-    pub const fn renews(self) -> Self {
+    pub const fn with_renewal_priority(self) -> Self {
         Self { priority: Priority::Renewal, ..self }
     }
 

@@ -109,7 +109,7 @@ impl Budget {
     /// A failed job needs a few hundred bytes that cannot be trimmed, which can double the size of
     /// a backlog of tiny jobs. Retries are still delivered, so the queue recovers once its workers
     /// succeed.
-    pub fn holds_back(self, machine: &QueueMachine, queue: &Name) -> bool {
+    pub fn suspends_first_deliveries(self, machine: &QueueMachine, queue: &Name) -> bool {
         self.pop_limit(machine, queue) == Some(0)
     }
 
@@ -140,7 +140,8 @@ impl Queue {
     /// Returns the memory that deliveries have added to the queue's jobs, excluding the part that
     /// can be trimmed.
     fn delivery_overhead_bytes(&self) -> u64 {
-        self.order.live.added_memory() + self.order.letters.added_memory()
+        self.order.live.memory_added_by_deliveries()
+            + self.order.letters.memory_added_by_deliveries()
             - self.memory().bytes.errors
     }
 }

@@ -28,7 +28,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         superseded_queue_command!() => check(&command.current()),
         Command::Pop { max, lease_ms, .. } => {
             if *max == 0 {
-                return Err(invalid("a pop cannot ask for 0 jobs", "ask for 1 to 1000"));
+                return Err(invalid("a pop cannot ask for 0 jobs", "ask for 1 to 1000 jobs"));
             }
             check_count("jobs in one pop:", usize::try_from(*max).unwrap_or(usize::MAX))?;
             if *lease_ms == 0 { Ok(()) } else { check_lease(*lease_ms) }
@@ -82,7 +82,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
             check_delay("the delay", *delay_ms).and(check_text("the reason", note))
         }
         Command::Once { command, .. } if matches!(**command, Command::Once { .. }) => {
-            Err(invalid("a Once command contains another one", "use only one"))
+            Err(invalid("Once commands cannot be nested", "remove the inner Once wrapper"))
         }
         Command::Once { command, .. } => check(command),
     }
@@ -138,9 +138,10 @@ fn check_long_delay(what: &str, ms: u64) -> Result<(), Fault> {
 
 fn check_instant(at_ms: Option<u64>) -> Result<(), Fault> {
     match at_ms {
-        Some(at) if at > INSTANT_MAX_MS => {
-            Err(invalid(format!("{at} ms since 1970 is after the year 9999"), "check the unit"))
-        }
+        Some(at) if at > INSTANT_MAX_MS => Err(invalid(
+            format!("{at} ms since 1970 is after the year 9999"),
+            "give the time in milliseconds",
+        )),
         Some(_) | None => Ok(()),
     }
 }
@@ -220,7 +221,7 @@ fn check_limits(limits: &Limits) -> Result<(), Fault> {
     if limits.rate_per_s > 1_000_000 || limits.burst > 1_000_000 {
         return Err(invalid(
             format!("a rate of {} with a burst of {} is too high", limits.rate_per_s, limits.burst),
-            "the limit of both is 1000000",
+            "use at most 1000000 for the rate and for the burst",
         ));
     }
     Ok(())
@@ -231,7 +232,7 @@ fn check_push(push: &Push) -> Result<(), Fault> {
         for item in &push.jobs {
             if item.generation > 0 && push.jobs.len() > 1 {
                 return Err(invalid(
-                    "cannot wait for a push of several jobs",
+                    "cannot wait for a result when pushing several jobs",
                     "push the job on its own",
                 ));
             }
@@ -242,7 +243,7 @@ fn check_push(push: &Push) -> Result<(), Fault> {
     if push.jobs.since() > Format::FIRST
         || push.submissions().any(|one| one.options != JobOptions::default())
     {
-        return Err(invalid("a basic push does not support job options", "remove the options"));
+        return Err(invalid("a format 1 push does not support job options", "remove the options"));
     }
     check_jobs(push.submissions().map(|one| &one.job), check_short_times)
 }
@@ -250,7 +251,7 @@ fn check_push(push: &Push) -> Result<(), Fault> {
 fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
     if *is_late && (receipts.len() != 1 || result.is_some()) {
         return Err(invalid(
-            "a late ack must have exactly one receipt and no result",
+            "an ack after the lease has ended must have exactly one receipt and no result",
             "send a separate ack for each job",
         ));
     }

@@ -11,7 +11,7 @@ impl Queue {
     /// Removes all that is ready, delayed or leased.
     pub(super) fn purge(&mut self, step: &mut Step<'_>) -> u64 {
         if step.format.has(Rule::PurgeKeepsPlaces) && self.group_limit().is_some() {
-            self.keep_leased_places();
+            self.reserve_leased_slots_before_purge();
         }
         let jobs = self.jobs.take_live();
         let mut order = std::mem::take(&mut self.order);

@@ -50,7 +50,7 @@ pub struct QueueFacts {
 }
 
 impl Queue {
-    pub(super) fn facts(
+    pub(super) fn collect_diagnostics(
         &self,
         name: &Name,
         group: Option<&Name>,

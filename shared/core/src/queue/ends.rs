@@ -24,7 +24,7 @@ impl AckedId {
 
     /// Returns whether the job finished without a result and was not cancelled, so that the
     /// remembered id fully describes its outcome.
-    pub(super) const fn is_plain_ack(self) -> bool {
+    pub(super) const fn is_acked_without_result(self) -> bool {
         self.token & HAD_END == 0
     }
 }
@@ -69,7 +69,7 @@ impl Queue {
                     step,
                     &next.job,
                     &next.options,
-                    Carried::generation(generation),
+                    Carried::from_generation(generation),
                 );
             }
             (Exit::Done(result), None) if !is_superseded => (false, result),
@@ -114,7 +114,7 @@ impl Queue {
 
     /// Stores "cancelled" as the final state of an awaited job, so that the callers waiting for it
     /// do not go on to wait for the next job with the same id.
-    pub(super) fn end_generation(&mut self, step: &Step<'_>, no: JobNo) {
+    pub(super) fn record_awaited_job_as_cancelled(&mut self, step: &Step<'_>, no: JobNo) {
         let Some(job) = self.jobs.get(no).filter(|job| job.generation() > 0) else { return };
         let (generation, mut retention_ms) = (job.generation(), None);
         let key = generation_key(job.id.bits(), generation);
@@ -137,13 +137,13 @@ impl Queue {
         });
         if let Some(next) = successor {
             self.discard(step, no, Exit::Replaced);
-            self.insert_job(step, &next.job, &next.options, Carried::generation(generation));
+            self.insert_job(step, &next.job, &next.options, Carried::from_generation(generation));
         }
     }
 
     /// Returns the generation of the job or stored final state with this id, or 0 if there is none.
     /// A job that has no generation yet is assigned `wanted`.
-    pub(super) fn await_job(&mut self, now: u64, id: &JobId, wanted: u64) -> u64 {
+    pub(super) fn get_or_assign_generation(&mut self, now: u64, id: &JobId, wanted: u64) -> u64 {
         let Some(no) = self.order.find(id) else {
             let end = self.extra.ends.get(&id.bits()).filter(|end| end.until_ms > now);
             return end.map_or(0, |end| end.generation);
@@ -160,7 +160,7 @@ impl Queue {
 
     /// Removes the final state stored under an id that a new job reuses. If the old job was
     /// awaited, its final state moves to a key where the waiters can still find it.
-    pub(super) fn displace_stored_end(&mut self, bits: u128) {
+    pub(super) fn detach_final_state_from_id(&mut self, bits: u128) {
         if let Some(end) = self.forget_end(bits).filter(|end| end.generation > 0) {
             let key = generation_key(bits, end.generation);
             self.forget_end(key);
@@ -207,7 +207,7 @@ impl Queue {
 
     /// Frees the id of an acknowledged job for a new one. The ack may still be repeated.
     pub(super) fn forget_done(&mut self, now: u64, id: &JobId) {
-        let Some(done) = self.remove_done(id.into()) else {
+        let Some(done) = self.remove_acked_id(id.into()) else {
             return;
         };
         if done.until_ms > now {

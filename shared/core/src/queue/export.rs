@@ -232,7 +232,7 @@ impl Exported {
         // contain them.
         item.redrive_ttl_ms = if job.ttl_ms == whole_ttl_ms { 0 } else { whole_ttl_ms };
         let was_delivered = options.history.as_ref().is_some_and(|past| past.consumer.is_some());
-        let usual = Standing::usual(job.delay_ms == 0, was_delivered, is_limited);
+        let usual = Standing::infer(job.delay_ms == 0, was_delivered, is_limited);
         item.standing = (options.group.is_some() && !is_dead && self.standing != usual)
             .then_some(self.standing);
         item

@@ -348,7 +348,7 @@ impl Queue {
     }
 
     /// Records the leases of grouped jobs before a purge, so that they keep their slots.
-    pub(super) fn keep_leased_places(&mut self) {
+    pub(super) fn reserve_leased_slots_before_purge(&mut self) {
         for ((until_ms, token, no), ()) in self.order.leases.iter() {
             let Some(job) = self.jobs.get(*no) else { continue };
             if let Some((group, _)) = job.group() {

@@ -26,7 +26,10 @@ impl Queue {
         }
         // Report a job whose result is gone as unknown, because "done" would look like an empty
         // result.
-        if self.done.get(&id.into()).is_some_and(|done| done.until_ms > now && done.is_plain_ack())
+        if self
+            .done
+            .get(&id.into())
+            .is_some_and(|done| done.until_ms > now && done.is_acked_without_result())
         {
             return JobLookup::Ended(JobEnd::REMEMBERED);
         }

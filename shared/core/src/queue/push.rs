@@ -22,18 +22,19 @@ pub(super) struct Carried {
 }
 
 impl Carried {
-    pub(super) fn generation(generation: u64) -> Self {
+    pub(super) fn from_generation(generation: u64) -> Self {
         Self { generation, ..Self::default() }
     }
 }
 
 impl Queue {
     pub(super) fn push(&mut self, step: &mut Step<'_>, push: &Push) -> Outcome {
-        if let (Some(wanted), [item]) = (push.generation(), push.jobs.as_slice()) {
+        if let (Some(wanted), [item]) = (push.awaited_job_generation(), push.jobs.as_slice()) {
             let pushed = self.submit(step, item, false);
             let is_there = pushed.is_accepted() || matches!(pushed, Pushed::Duplicate { .. });
             let id = &item.submission.job.id;
-            let generation = if is_there { self.await_job(step.now_ms, id, wanted) } else { 0 };
+            let generation =
+                if is_there { self.get_or_assign_generation(step.now_ms, id, wanted) } else { 0 };
             return Outcome::Awaited { pushed, generation };
         }
         Outcome::Pushed(push.jobs.iter().map(|one| self.submit(step, one, push.is_basic)).collect())
@@ -130,7 +131,7 @@ impl Queue {
         if let Some(no) = self.order.find(&job.id) {
             let extra = self.jobs.get(no).and_then(|job| job.extra.as_ref());
             if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
-                self.end_generation(step, no);
+                self.record_awaited_job_as_cancelled(step, no);
             }
             let next = Arc::new(Submission { job, options });
             self.change(no, |job| {
@@ -168,7 +169,7 @@ impl Queue {
         self.totals.pushed += 1;
         step.woken = true;
         if !self.extra.ends.is_empty() {
-            self.displace_stored_end(job.id.bits());
+            self.detach_final_state_from_id(job.id.bits());
         }
         let due_ms = self.stored_due(step.time(), job.delay_ms, options.at_ms);
         let new = options.filled(job, self.extra.settings.as_ref());
@@ -191,7 +192,7 @@ impl Queue {
         } else if options.group.is_some() {
             let was_delivered = past.is_some_and(|past| past.consumer.is_some());
             let usual =
-                Standing::usual(due_ms.is_none(), was_delivered, self.group_limit().is_some());
+                Standing::infer(due_ms.is_none(), was_delivered, self.group_limit().is_some());
             self.place_in_group(step, no, carried.standing.unwrap_or(usual));
         }
     }

@@ -71,9 +71,9 @@ impl QueueMachine {
             Query::Fetch { keys, .. } => {
                 QueryResult::Fetched(found.unwrap_or(&Queue::default()).fetch(time, keys))
             }
-            Query::Facts { queue, group, lately_ms } => QueryResult::Facts(
-                found.map(|found| Box::new(found.facts(queue, group.as_ref(), time, *lately_ms))),
-            ),
+            Query::Facts { queue, group, lately_ms } => QueryResult::Facts(found.map(|found| {
+                Box::new(found.collect_diagnostics(queue, group.as_ref(), time, *lately_ms))
+            })),
             Query::Memory(queues) => {
                 let memory = |name| self.queue(name).map(Queue::memory).unwrap_or_default();
                 QueryResult::Memory(queues.iter().take(BATCH_MAX).map(memory).collect())

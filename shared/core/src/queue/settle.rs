@@ -300,7 +300,7 @@ impl Queue {
         // A part of the state, as the next reason is: nodes of two versions must write the same.
         let who = job.rare.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let error = match job.exceeded_limit(until) {
-            Some(limit) => crate::released_texts::time_limit_exceeded(limit),
+            Some(limit) => crate::released_texts::time_limit_message(limit),
             None => format!("the lease{who} ran out"),
         };
         if job.rare.ended.is_none() && step.format.has(Rule::RememberExpiredLease) {

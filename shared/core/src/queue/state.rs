@@ -150,7 +150,7 @@ impl JobsById {
     }
 
     /// Returns the memory that deliveries have added to the jobs.
-    pub(super) const fn added_memory(&self) -> u64 {
+    pub(super) const fn memory_added_by_deliveries(&self) -> u64 {
         self.memory.1
     }
 
@@ -384,7 +384,7 @@ impl Queue {
     }
 
     /// Removes the remembered id of an acknowledged job.
-    pub(super) fn remove_done(&mut self, id: DoneId) -> Option<AckedId> {
+    pub(super) fn remove_acked_id(&mut self, id: DoneId) -> Option<AckedId> {
         let done = self.done.remove(&id)?;
         self.order.done_memory -= id.memory();
         self.order.done.remove(&(done.until_ms, id));
@@ -396,7 +396,7 @@ impl Queue {
         for _ in 0..most {
             let first = self.order.done.first().filter(|((until, _), ())| *until <= now);
             let Some(((_, id), ())) = first else { break };
-            self.remove_done(id.clone());
+            self.remove_acked_id(id.clone());
         }
     }
 

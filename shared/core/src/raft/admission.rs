@@ -54,7 +54,8 @@ impl Admission<'_> {
         let (me, address) = (self.me, answer.address.clone());
         let hello = answer.hello.as_ref().map_err(|why| {
             let text = format!("the leader {} cannot reach {address}: {why}", me.node);
-            Fault::new(Code::Unavailable, text).hint("check that it runs, and its NODE_ADVERTISE")
+            Fault::new(Code::Unavailable, text)
+                .hint("check that the node is running, and that its NODE_ADVERTISE is correct")
         })?;
         let (node, id) = (hello.node.to_string(), hello.raft_id);
         let anew =
@@ -190,7 +191,8 @@ impl Admission<'_> {
         }
         let hellos = peers.iter().filter_map(|peer| peer.hello.as_ref().ok()).chain([self.me]);
         let stays = |hello: &&Hello| voters.iter().any(|node| *node == hello.node.as_str());
-        let is_alone = |hello: &&Hello| count > 1 && hello.members.len() == 1 && !hello.joins();
+        let is_alone =
+            |hello: &&Hello| count > 1 && hello.members.len() == 1 && !hello.uses_join_list();
         let alone = hellos.filter(stays).filter(is_alone);
         advice.extend(alone.map(|hello| format!("{}: {NO_PEERS}; {NAME_PEERS}", hello.node)));
         advice

@@ -61,7 +61,7 @@ pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
     if let Some(member) = initialized(me.role, peers) {
         return Decision::Join(member);
     }
-    if me.joins() {
+    if me.uses_join_list() {
         let silent = peers
             .iter()
             .filter_map(|it| Some(format!("; {}: {}", it.address, it.hello.as_ref().err()?)));
@@ -175,7 +175,10 @@ pub fn find_replacement<'a>(
             ),
         },
         [one, other, ..] => {
-            format!("both {} and {} answer as {node}: stop one", one.address, other.address)
+            format!(
+                "both {} and {} have the NODE_ID {node}: stop one of them",
+                one.address, other.address
+            )
         }
     };
     Err(Fault::new(Code::Conflict, why))
@@ -227,9 +230,9 @@ fn obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
             hello.role, me.role, me.role
         ));
     }
-    if hello.joins() {
+    if hello.uses_join_list() {
         return Some(format!(
-            "{who} at {at} has JOIN: give all nodes the same JOIN, and run `dsctl cluster init`"
+            "{who} at {at} has JOIN set, but this node does not: give all nodes the same JOIN, and run `dsctl cluster init`"
         ));
     }
     if hello.fingerprint != me.fingerprint {

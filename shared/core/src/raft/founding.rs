@@ -69,11 +69,11 @@ pub fn plan(
     if !silent.is_empty() {
         let text = format!("{} cannot reach all addresses of JOIN; {}", me.node, silent.join("; "));
         return Err(Fault::unavailable(text)
-            .hint("nothing was founded; start all of them: one that is down may have data"));
+            .hint("nothing was founded; start every node listed in JOIN: a node that is down may have data of an existing cluster"));
     }
     if planned.is_empty() {
         return Err(conflict_error(
-            "all nodes of JOIN keep their data in Redis".to_owned(),
+            "all nodes listed in JOIN keep their data in Redis".to_owned(),
             "nodes that use Redis need no initialization",
         ));
     }
@@ -96,7 +96,7 @@ fn validate_founders(
             ));
         }
         if hello.fingerprint != me.fingerprint {
-            let its = if hello.joins() {
+            let its = if hello.uses_join_list() {
                 format!("JOIN={}", hello.members.join(","))
             } else {
                 "no JOIN".to_owned()

@@ -121,7 +121,7 @@ impl Comparisons {
 
     /// Returns the log index at which a majority of `voters` agrees on a state hash that differs
     /// from this node's, if any. At a given index, only a minority of the voters can be outvoted.
-    pub fn outvoted_at(&self, voters: &[RaftId]) -> Option<u64> {
+    pub fn index_differing_from_majority(&self, voters: &[RaftId]) -> Option<u64> {
         let differing =
             self.members.iter().filter(|(id, (_, equal))| !equal && voters.contains(id));
         let hashes = differing.map(|(_, (theirs, _))| *theirs).collect::<Vec<_>>();
@@ -168,7 +168,7 @@ impl Contradictions {
     }
 
     /// Returns the description of the log conflict with member `id`, if there is one.
-    pub fn evidence_of(&self, id: RaftId) -> Option<String> {
+    pub fn conflict_description(&self, id: RaftId) -> Option<String> {
         self.0.get(&id).map(|known| known.evidence.clone())
     }
 }
@@ -197,7 +197,10 @@ mod tests {
             |term, t_ms| refused.record_refusal(7, format!("in term {term}"), term, t_ms);
         assert_eq!([call(2, Some(900)), call(2, None), call(2, Some(2_400))], [0, 0, 1_500]);
         assert_eq!([call(3, Some(9_000)), call(3, Some(9_100))], [0, 100]);
-        assert_eq!([7, 8].map(|id| refused.evidence_of(id)), [Some("in term 2".to_owned()), None]);
+        assert_eq!(
+            [7, 8].map(|id| refused.conflict_description(id)),
+            [Some("in term 2".to_owned()), None]
+        );
     }
 
     #[test]
@@ -208,7 +211,7 @@ mod tests {
             for (id, hash) in (2..).zip(theirs) {
                 compared.compare(id, &[at(5, *hash)]);
             }
-            compared.outvoted_at(voters)
+            compared.index_differing_from_majority(voters)
         };
         assert_eq!(outvoted(&[9, 9], &[1, 2, 3]), Some(5));
         for (theirs, voters) in [

@@ -91,7 +91,7 @@ impl CommitStall {
 /// Returns the extra time for a timeout that covers a commit, given how long the last commit took.
 ///
 /// A request may wait for the entries in flight, then for a sync in progress, and then for its own.
-pub fn commit_allowance(last_commit: Duration) -> Duration {
+pub fn extra_commit_timeout(last_commit: Duration) -> Duration {
     last_commit.saturating_mul(4).min(WRITE_TIMEOUT * 2)
 }
 

@@ -22,7 +22,7 @@ impl Agreement {
     /// Returns the new state after a round of greetings in which `same` peers reported this node's
     /// store and `different` peers reported another.
     #[must_use]
-    pub fn after_round(self, role: Role, same: usize, different: usize) -> Self {
+    pub fn after_greeting_round(self, role: Role, same: usize, different: usize) -> Self {
         // A confirmed queue node counts its own vote, so it keeps serving if that produces a tie. A
         // cache node does not, because its cached values could become stale.
         let own_vote = usize::from(self == Self::Confirmed && role == Role::Queue);
@@ -63,7 +63,7 @@ mod tests {
             (Confirmed, 0, 2, Doubted),
         ] {
             assert_eq!(
-                before.after_round(Role::Queue, same, different),
+                before.after_greeting_round(Role::Queue, same, different),
                 after,
                 "{before:?}, {same}, {different}"
             );

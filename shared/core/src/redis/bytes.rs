@@ -24,10 +24,9 @@ pub(crate) struct Bytes<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Bytes<'a> {
     pub(crate) fn take(&mut self, length: usize) -> Read<&'a [u8]> {
-        let (taken, rest) = self
-            .0
-            .split_at_checked(length)
-            .ok_or_else(|| format!("a value in Redis is {length} bytes too short"))?;
+        let (taken, rest) = self.0.split_at_checked(length).ok_or_else(|| {
+            format!("a value in Redis is truncated: cannot read the next {length} bytes")
+        })?;
         self.0 = rest;
         Ok(taken)
     }
@@ -38,7 +37,7 @@ impl<'a> Bytes<'a> {
 
     pub(crate) fn narrow<T: TryFrom<u64>>(&mut self, width: usize) -> Read<T> {
         let number = self.number(width)?;
-        T::try_from(number).map_err(|_| format!("{number} in Redis is too large"))
+        T::try_from(number).map_err(|_| format!("the number {number} stored in Redis is too large"))
     }
 
     /// Reads bytes that are preceded by their length.

@@ -216,7 +216,7 @@ pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
 
 /// Like [`after_reading`], for a key that is not under `WATCH`. Where possible, a rate limiter's
 /// counter is then incremented without a version check, so that it cannot lose a race.
-pub fn after_reading_unwatched(steps: &[Step], held: Held, now_ms: i64) -> Plan {
+pub fn plan_for_unwatched_key(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     plan_rate_limiter(steps, &held, now_ms).unwrap_or_else(|| after_reading(steps, held, now_ms))
 }
 

@@ -116,7 +116,7 @@ pub enum Listing {
 impl Listing {
     /// Returns the audit log text if this command deletes keys across a whole database, which only
     /// an admin may do.
-    pub fn admin_action(&self, db: u8) -> Option<String> {
+    pub fn audit_text_if_admin_only(&self, db: u8) -> Option<String> {
         match self {
             Self::Flush { is_all: true, .. } => Some("FLUSHALL".to_owned()),
             Self::Flush { .. } => Some(format!("FLUSHDB of database {db}")),

@@ -85,7 +85,7 @@ impl Timing {
     fn check(&self) -> Result<(), Fault> {
         let text = match self {
             Self::Cron { expression, zone } if expression.len() + zone.len() > TIMING_MAX => {
-                format!("the expression and its zone are longer than {TIMING_MAX} bytes")
+                format!("the cron expression and its time zone are longer than {TIMING_MAX} bytes")
             }
             Self::Every { interval_ms: ms }
                 if !(1..=INTERVAL_MAX_MS).contains(ms) || ms % 1_000 > 0 =>

@@ -172,7 +172,8 @@ impl ScheduleRequest {
         let ScheduleChange::Put(new) = change else { return Ok(()) };
         if new.next_ms.max(new.last_ms).is_some_and(|at| at > INSTANT_MAX_MS) {
             let text = "the schedule's next or last run is after the year 9999";
-            return Err(Fault::new(Code::InvalidArgument, text).hint("check the unit"));
+            return Err(Fault::new(Code::InvalidArgument, text)
+                .hint("specify the time in milliseconds since 1970"));
         }
         new.schedule.check(name)
     }

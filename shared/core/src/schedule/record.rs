@@ -91,11 +91,11 @@ impl Record {
 
     /// If the schedule forbids overlap, returns the scheduled time of its last job, which must end
     /// before the next one is pushed.
-    pub fn blocking_time_ms(&self) -> Option<u64> {
+    pub fn last_run_ms_if_no_overlap(&self) -> Option<u64> {
         self.last_ms.filter(|_| self.schedule.forbids_overlap())
     }
 
-    /// Removes the job from `firing` if `previous`, the job of [`Self::blocking_time_ms`], is still
+    /// Removes the job from `firing` if `previous`, the job of [`Self::last_run_ms_if_no_overlap`], is still
     /// waiting or running. A dead letter counts as finished, so one failure cannot stop a schedule.
     pub fn skip_if_unfinished(&self, firing: &mut Firing, previous: &JobLookup) {
         if matches!(previous, JobLookup::Present(job) if job.view.state != State::Dead) {

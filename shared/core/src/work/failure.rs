@@ -15,7 +15,7 @@ const TRAILERS: [&str; 2] = ["Node.js v", "(Use `node "];
 /// Returns the one-line summary of an error.
 pub fn summary(error: &str) -> String {
     let stated = error.split_once("\n\n").map(|(first, _)| first);
-    main_line(
+    most_relevant_error_line(
         stated.filter(|line| !line.contains('\n') && !line.trim().is_empty()).unwrap_or(error),
     )
 }
@@ -33,7 +33,7 @@ pub fn last_error_summary(job: &JobView) -> Option<String> {
 
 /// Returns the last line that names an error. Falls back to the last line that is not a stack
 /// frame, and then to the whole text.
-pub fn main_line(output: &str) -> String {
+pub fn most_relevant_error_line(output: &str) -> String {
     let output = without_colours(output);
     let is_no_frame =
         |line: &&str| !line.starts_with([' ', '\t', '#']) && line.contains(char::is_alphabetic);
@@ -105,9 +105,9 @@ mod tests {
             ("", "pydantic.ValidationError: 1 error", "\nUserId\n  Field required"),
             ("ERROR:root:earlier\n", "no space left", "\n"),
         ] {
-            assert_eq!(main_line(&format!("{before}{cause}{after}")), cause);
+            assert_eq!(most_relevant_error_line(&format!("{before}{cause}{after}")), cause);
         }
-        assert_eq!(main_line("\x1b[31mno   user\x1b[0m"), "no user");
+        assert_eq!(most_relevant_error_line("\x1b[31mno   user\x1b[0m"), "no user");
     }
 
     #[test]

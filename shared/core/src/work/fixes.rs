@@ -67,7 +67,7 @@ impl Obstacle {
                 free(holders) + &raise("max-in-flight", (*limit).into())
             }
             Self::RateLimit { .. } => {
-                format!("raise the rate, or remove it: {}", queue("limit", "--rate 0"))
+                format!("raise the rate limit, or remove it: {}", queue("limit", "--rate 0"))
             }
             Self::Group { limit, holders, .. } => format!(
                 "{}wait or, if jobs of a group may run concurrently, {}",
@@ -110,7 +110,9 @@ impl Obstacle {
                 item("dlq redrive", id),
                 item("dlq purge", id)
             ),
-            Self::NotDue { id, .. } => format!("wait, or {}", item("job run", id)),
+            Self::NotDue { id, .. } => {
+                format!("wait, or run the job now with {}", item("job run", id))
+            }
             Self::SchedulePaused { schedule } => item("cron resume", schedule),
             Self::ScheduleOverdue { problem: Some(_), .. } => {
                 "fix that error; the schedule then resumes automatically".to_owned()
@@ -120,7 +122,7 @@ impl Obstacle {
                     .to_owned()
             }
             Self::ScheduleAhead { schedule, .. } => format!(
-                "note its definition ({}); then {}, and add it again",
+                "save the schedule's definition ({}), delete the schedule with {}, and add it again",
                 queue("cron list", "-o json"),
                 item("cron delete", schedule)
             ),

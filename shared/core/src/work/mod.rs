@@ -217,13 +217,13 @@ pub struct QueueReport {
 impl QueueReport {
     /// Moves the findings that older clients cannot decode to `newer_findings`, which they skip.
     #[must_use]
-    pub fn for_wire(mut self) -> Self {
+    pub fn split_off_newer_findings(mut self) -> Self {
         self.newer_findings
             .extend(self.findings.extract_if(.., |it| it.obstacle.is_newer_than_format_4()));
         self
     }
 
-    /// Reverses [`for_wire`](Self::for_wire).
+    /// Reverses [`split_off_newer_findings`](Self::split_off_newer_findings).
     #[must_use]
     pub fn merge_newer_findings(mut self) -> Self {
         self.findings.append(&mut self.newer_findings);

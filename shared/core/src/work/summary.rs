@@ -137,7 +137,7 @@ impl Obstacle {
                 with_prefix(": ", Some(error).filter(|error| !error.is_empty()))
             ),
             Self::LeasesRunOut { expired, delivered, late, lease_ms } => format!(
-                "{expired} of the last {delivered} deliveries repeat a job whose lease of {} ran out: {}",
+                "{expired} of the last {delivered} deliveries were redeliveries of a job whose lease of {} ran out: {}",
                 time(lease_ms),
                 if *late > 0 {
                     "consumers finish after the lease has expired"

@@ -111,7 +111,7 @@ pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error
             .with("largest_token", largest.to_string().into())
             .hint("the lock has passed to somebody else: stop, or acquire it again"),
         CacheError::Superseded { .. } => unchanged(error.to_string(), Reason::Superseded)
-            .hint("use the value once, and do not store it"),
+            .hint("the loaded value may be outdated: use it for this request, but do not cache it"),
         CacheError::TooLarge(fault) => Error::from(fault).because(Reason::TooLarge),
         // A node recognises a retry only until the key is changed again.
         CacheError::Unknown { fault, .. } => Error::from(fault)

@@ -134,7 +134,9 @@ impl Operation for Set {
             return Err(Error::usage("give ttl or keep_ttl, not both"));
         }
         if self.stale_while_loading.is_some() && self.ticket.is_none() {
-            return Err(Error::usage("stale_while_loading needs the ticket of a load"));
+            return Err(Error::usage(
+                "stale_while_loading requires the ticket that a load request returned",
+            ));
         }
         let stale_ms = self.stale_while_loading.map_or(0, human::millis);
         let mut edit = self.fields.edit(self.value, |value| match self.ticket {

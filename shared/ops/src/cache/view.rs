@@ -71,7 +71,7 @@ impl CacheView {
             _ if self.lease_ms.is_some() => {
                 format!("{summary}; the node that answered waits until earlier leases have expired")
             }
-            _ => format!("{summary}; the node that answered is not part of the view"),
+            _ => format!("{summary}; the node that answered is not a member of the cache"),
         }
     }
 }

@@ -70,7 +70,7 @@ async fn ask_node_to_accept_cluster(
         Ok(AdminReply::Done(message)) => Ok(message),
         Ok(_) => Err(Error::unexpected(one.known.label())),
         Err(error) if error.fault.code == Code::Incompatible => {
-            Ok("runs an earlier version, which serves any cluster".to_owned())
+            Ok("runs an earlier version, which forwards requests to any cluster".to_owned())
         }
         Err(error) => Err(error),
     }

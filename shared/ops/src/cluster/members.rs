@@ -188,7 +188,7 @@ fn merge_member_lists(groups: Vec<ClusterMembers>) -> Option<ClusterMembers> {
         if !groups.iter().all(|group| has(&group)) {
             let roles = join_role_names(groups.iter().filter(has));
             advice
-                .push(format!("{node} is a member only as a {roles} node: repeat the command that added or removed it"));
+                .push(format!("{node} is a member for only some of its roles ({roles}): repeat the command that added or removed it"));
         }
     }
     let stuck = pending.and_then(|group| group.stuck.clone());

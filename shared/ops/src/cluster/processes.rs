@@ -88,7 +88,8 @@ impl NodeProcess {
         for problem in roles.iter().flat_map(|(one, _)| one.problems()) {
             // For a node that is down, keep only the first error instead of one per role.
             if problems.iter().all(|known| {
-                info.is_some() && !dsync_core::doctor::is_same_for_roles(known, &problem)
+                info.is_some()
+                    && !dsync_core::doctor::eq_ignoring_roles_and_numbers(known, &problem)
             }) {
                 problems.push(problem);
             }

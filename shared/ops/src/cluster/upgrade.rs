@@ -5,7 +5,7 @@ use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::Code;
 use dsync_core::error::Cause;
 use dsync_core::node::Role;
-use dsync_core::released_texts::format_pending_in;
+use dsync_core::released_texts::parse_pending_upgrade;
 use serde_json::Value;
 
 use super::formats::{UpgradeReport, upgrades};
@@ -87,7 +87,7 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
     }
     if told.is_empty() && refused.is_empty() {
         let whose = args.only.role.map_or_else(String::new, |role| format!("{role} "));
-        let text = format!("no {whose}node that answered supports formats");
+        let text = format!("no {whose}node that answered can report its upgrade status");
         return Err(Error::new(Code::Unavailable, text)
             .hint("the nodes run an earlier version: upgrade them one by one"));
     }
@@ -126,7 +126,7 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
 fn pending(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
     let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let pending = infos.filter_map(|info| {
-        let format = info.problems.iter().find_map(|problem| format_pending_in(problem))?;
+        let format = info.problems.iter().find_map(|problem| parse_pending_upgrade(problem))?;
         Some(Pending { role: info.role, node: &info.node, format })
     });
     pending.collect()

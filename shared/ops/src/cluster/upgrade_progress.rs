@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::Role;
-use dsync_core::released_texts::format_pending;
+use dsync_core::released_texts::pending_upgrade_message;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -101,7 +101,7 @@ impl ClusterUpgrade {
         let item = |one: &Upgrade| RoleUpgrade::of(one, pending_of(one).map(|raise| raise.format));
         let note = |one: &Upgrade| match pending_of(one) {
             Some(Pending { role, node, format }) => {
-                format!("{role}: at {node}, {}.", format_pending(*format))
+                format!("{role}: at {node}, {}.", pending_upgrade_message(*format))
             }
             None => line(one),
         };

@@ -53,7 +53,7 @@ pub fn encode(exit: ExitReport) -> Option<Vec<u8>> {
 fn decode(bytes: &[u8]) -> Option<ExitReport> {
     let ExitNote { departure, reason } = serde_json::from_slice(bytes).ok()?;
     let Some(reason) = Explanation::decode(&reason) else {
-        return Some(released::convert_departure(departure));
+        return Some(released::convert_legacy_exit_report(departure));
     };
     let Departure { node, role, address, ms_ago, .. } = departure;
     Some(ExitReport { node, role, address, ms_ago, reason })

@@ -7,7 +7,7 @@ use dsync_core::doctor::{
     About, Condition, Dial, DialClass, ExitReport, NodeObservation, NodeReport, PeerReport,
     Problem, RaftObservation, UNNAMED,
 };
-use dsync_core::released_texts::{doctor as released, format_pending_in};
+use dsync_core::released_texts::{doctor as released, parse_pending_upgrade};
 
 /// A dial, if its class is one that is known.
 pub fn dial(report: DialReport) -> Option<Dial> {
@@ -77,14 +77,14 @@ fn legacy_node_report(
     node: &NodeObservation,
 ) -> NodeReport {
     let peer = |peer: &PeerView| {
-        let failure = peer.last_error.as_deref().and_then(released::dial_class);
+        let failure = peer.last_error.as_deref().and_then(released::classify_dial_error);
         PeerReport {
             address: peer.address.clone(),
             failure: failure.map(|class| class.as_str().to_owned()),
             look_up: node
                 .dials
                 .get(&peer.address)
-                .and_then(|dial| released::parse_look_up(&dial.detail)),
+                .and_then(|dial| released::parse_dns_lookup(&dial.detail)),
         }
     };
     let peers = info.peers.iter().map(peer).collect();
@@ -92,11 +92,11 @@ fn legacy_node_report(
         return NodeReport { peers, ..released::convert_report(report) };
     }
     let exit = |peer: &PeerView| {
-        let (ms_ago, reason) = released::parse_exit(peer.last_error.as_ref()?)?;
+        let (ms_ago, reason) = released::parse_exit_notice(peer.last_error.as_ref()?)?;
         let node = peer.node.clone().unwrap_or_else(|| UNNAMED.to_owned());
         Some(ExitReport { node, role: info.role, address: peer.address.clone(), ms_ago, reason })
     };
-    let texts = info.problems.iter().filter(|text| format_pending_in(text).is_none());
+    let texts = info.problems.iter().filter(|text| parse_pending_upgrade(text).is_none());
     NodeReport {
         problems: texts
             .map(|text| released::parse_status_problem(text, info.state == "serving"))

@@ -111,8 +111,8 @@ pub(super) fn of_token(
         return of(outcome, name.as_str());
     };
     let what = match session {
-        Some(session) => format!("session {} has no level of {name}", session.0),
-        None => format!("the lease of a level of {name} has ended"),
+        Some(session) => format!("session {} does not hold {name}", session.0),
+        None => format!("one command's lease on the nested lock {name} has ended"),
     };
     Error::new(
         Code::Conflict,
@@ -121,9 +121,9 @@ pub(super) fn of_token(
     .with("holders", holder_fields(current))
     .hint(
         "each command that acquires the lock has a lease of its own: give it a longer --ttl, or \
-             renew it; use --session to select a level",
+             renew it; use --session to select one of the leases",
     )
-    .http_hint("each level has its own lease; use the session parameter to select a level")
+    .http_hint("each nested acquire has its own lease; select one with the session parameter")
 }
 
 /// The grant of a token, if a request with it was refused although it holds the lock.

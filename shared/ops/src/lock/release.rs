@@ -24,7 +24,9 @@ pub struct Release {
     pub token: Option<Token>,
     /// Release the level of this session, as `lock acquire -o json` has printed it
     #[arg(long, value_parser = parse::session, requires = "token")]
-    #[param(about = "Release only the level of this session, as returned by acquire")]
+    #[param(
+        about = "The session id that acquire returned; release only that session's hold on a nested lock"
+    )]
     session: Option<SessionId>,
 }
 
@@ -79,7 +81,7 @@ impl Release {
             error.fault.message =
                 format!("{name} is held by {count} dsctl commands until they exit");
             return Err(
-                error.hint("stop these commands; an expired level does not need to be released")
+                error.hint("stop these commands; a command whose lease has expired does not need to release the lock")
             );
         }
         Err(error)

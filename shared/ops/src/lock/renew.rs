@@ -27,7 +27,9 @@ pub struct Renew {
     pub token: Token,
     /// Renew only the level of this session, as `lock acquire -o json` has printed it
     #[arg(long, value_parser = parse::session)]
-    #[param(about = "Renew only the level of this session, as returned by acquire")]
+    #[param(
+        about = "The session id that acquire returned; renew only that session's hold on a nested lock"
+    )]
     session: Option<SessionId>,
     /// Length of the new lease [default: that of the old one]
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl, allow_hyphen_values = true)]

@@ -71,7 +71,7 @@ impl Due {
         };
         match delay_until(at_ms) {
             far if far > LONG_DELAY_MAX_MS => Err(Error::usage(format!(
-                "the time is {} away, the limit is ten years",
+                "the due time is {} away, but the limit is ten years",
                 human::ms(far)
             ))),
             delay_ms => Ok(Some((delay_ms, Some(at_ms)))),

@@ -65,8 +65,10 @@ impl Confirmed {
     ) -> Result<QueueChange> {
         let Self { queue, confirm } = self;
         if confirm != queue.as_str() {
-            let text =
-                format!("{} says {confirm:?}, but the queue is {queue}", backend.spell("confirm"));
+            let text = format!(
+                "{} {confirm:?} does not match the queue name {queue}",
+                backend.spell("confirm")
+            );
             return Err(Error::usage(text).hint("nothing was removed; repeat the queue's name"));
         }
         let exists = find(backend, &queue).await?.is_some();

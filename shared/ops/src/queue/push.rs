@@ -180,7 +180,7 @@ async fn push(
     let command = match jobs.as_slice() {
         _ if !is_awaited => Command::push_items(jobs),
         [job] => Command::awaited_push(job.clone(), backend.request_id()),
-        _ => return Err(Error::usage("only a push of one job can be awaited")),
+        _ => return Err(Error::usage("awaited requires a batch of exactly one job")),
     };
     let reply = execute_as(backend, queue, command, Call::of(backend), durability).await?;
     if let (Outcome::Pushed(pushed), generation) = reply.outcome.with_generation()

@@ -159,7 +159,7 @@ impl Operation for Release {
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
         let delay_ms = self.delay.map_or(0, human::millis);
         let command = |receipts| match &self.reason {
-            Some(reason) => Command::release_because(receipts, delay_ms, reason),
+            Some(reason) => Command::release_with_reason(receipts, delay_ms, reason),
             None => Command::release(receipts, delay_ms),
         };
         self.of.settle(backend, "release", &command).await

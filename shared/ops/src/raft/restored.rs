@@ -18,7 +18,7 @@ impl Restored {
     /// The answer of a node, for a backup of that log index. It is a text, which clients of every
     /// release can read.
     pub fn report(self, index: u64) -> String {
-        released_texts::restore_reply(index, self.count, &self.item_noun())
+        released_texts::format_restore_reply(index, self.count, &self.item_noun())
     }
 
     /// Reads a [`report`](Self::report); `None` for that of a release that does not count.

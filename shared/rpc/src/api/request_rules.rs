@@ -47,7 +47,8 @@ impl ServiceRequest for LockRequest {
                 lock::RequestKey::Detached(_) => request.command.spec(),
             },
             Self::KeepAlive { .. } => {
-                Spec::new("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST).renews()
+                Spec::new("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST)
+                    .with_renewal_priority()
             }
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
             Self::Events { .. } => read("lock events", Kind::Events, FIRST),
@@ -271,7 +272,7 @@ impl ServiceRequest for QueueRequest {
             return Some(both.pop());
         }
         let Self::Do { queue, command, wait_ms, durability } = self else { return None };
-        let (queue, command) = (queue.clone(), command.earlier()?);
+        let (queue, command) = (queue.clone(), command.to_older_format()?);
         Some(Self::Do { queue, command, wait_ms: *wait_ms, durability: *durability })
     }
 
@@ -344,7 +345,8 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         // A claim that nobody knows of only delays the next one.
         KeyRequest::Load { .. } => Spec::new("cache load", Writer, Kind::Load, Idempotent, FIRST),
         KeyRequest::RenewLoad { .. } => {
-            Spec::new("cache renew-load", Writer, Kind::Load, Idempotent, FIRST).renews()
+            Spec::new("cache renew-load", Writer, Kind::Load, Idempotent, FIRST)
+                .with_renewal_priority()
         }
         // A retry could remove the fence of a later write.
         KeyRequest::ClearFence { .. } => {
@@ -392,7 +394,7 @@ impl ServiceRequest for CacheRequest {
             Self::Lost { .. } => read("cache lost", Kind::LookAtCache, FIRST),
             Self::View => read("cache view", Kind::LookAtCache, FIRST),
             Self::Key(request) => Spec {
-                since: Rule::CacheEdits.since().max(request.store_format()),
+                since: Rule::CacheEdits.since().max(request.min_store_format()),
                 ..key_request_spec(request)
             },
             Self::Usage => read("cache policy", Kind::LookAtCache, Rule::Eviction.since()),

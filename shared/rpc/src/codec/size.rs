@@ -25,7 +25,7 @@ impl Size {
     }
 
     /// Returns the estimated size of the message in memory.
-    pub const fn in_memory(self) -> usize {
+    pub const fn memory_bytes(self) -> usize {
         self.bytes + self.overhead
     }
 }

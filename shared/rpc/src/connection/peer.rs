@@ -121,7 +121,7 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<(), CausedFault>, CallError> {
         if !self.format().has(Rule::ShutdownNotices) {
-            return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
+            return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
         }
         let request = match ShutdownReason::try_from(&exit) {
             Err(fault) => return Ok(Err(fault.into())),
@@ -148,7 +148,7 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<TokenNews, CausedFault>, CallError> {
         if !self.format().has(Rule::ClusterTokens) {
-            return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
+            return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
         }
         let response = self.send_request(PeerRequest::Tokens { news }, limit).await?;
         if let PeerResponse::Tokens(reply) = response { Ok(reply) } else { Err(mismatch()) }
@@ -166,7 +166,7 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<Option<Key>, CausedFault>, CallError> {
         if !self.format().has(Rule::ScanCursorLookup) {
-            return Err(CallError::Unreadable("the peer runs an earlier version".to_owned()));
+            return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
         }
         let response = self.send_request(PeerRequest::ScanCursor { cursor }, limit).await?;
         if let PeerResponse::ScanCursor(reply) = response { Ok(reply) } else { Err(mismatch()) }

@@ -27,7 +27,7 @@ pub enum LockError {
     #[error("deadlock: {}", describe_cycle(.0))]
     Deadlock(Vec<CycleStep>),
     /// An older request holds the lock, or gets it next.
-    #[error("{lock} goes to an older request from {by}")]
+    #[error("an older request from {by} has priority for the lock {lock}")]
     Wounded {
         /// The lock.
         lock: Name,

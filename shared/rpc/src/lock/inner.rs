@@ -153,7 +153,7 @@ impl Inner {
             if let Err(error) = ask(&client, request, client.call_timeout()).await {
                 tracing::debug!(
                     %error,
-                    "could not tell the cluster which stored answers it can delete"
+                    "could not acknowledge lock replies, which the cluster keeps for retries"
                 );
             }
         });
@@ -253,7 +253,7 @@ impl Inner {
         while self.is_valid() {
             match ask(&self.client, request.clone(), self.client.call_timeout()).await {
                 Err(LockError::Fault(fault)) if fault.retryable => {
-                    tracing::debug!(%fault, "retrying in the background");
+                    tracing::debug!(%fault, "a background lock request failed; retrying");
                     tokio::time::sleep(self.lease().retry_after()).await;
                 }
                 Ok(Outcome::Converted(grant)) => {

@@ -317,5 +317,5 @@ impl Session {
 }
 
 fn no_grant() -> LockError {
-    Fault::new(Code::Internal, "granted, but the reply has no lock").into()
+    Fault::new(Code::Internal, "the node reported success but returned no lock grant").into()
 }

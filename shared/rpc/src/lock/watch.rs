@@ -99,7 +99,9 @@ impl Watch {
     async fn fetch_events(&self, from_index: u64, wait_ms: u64) -> Result<EventPage, Fault> {
         let request = LockRequest::Watch { from_index, wait_ms };
         let reply = self.client.lock(request, CallOptions::default()).await?.result?;
-        reply.into_events().ok_or_else(|| Fault::new(Code::Internal, "the reply has no events"))
+        reply.into_events().ok_or_else(|| {
+            Fault::new(Code::Internal, "unexpected reply to a request for lock events")
+        })
     }
 
     async fn fetch_changes(&mut self) -> Result<(), Fault> {

@@ -57,7 +57,7 @@ pub enum QueueError {
         id: JobId,
     },
     /// The change is not possible in the state of the job. Nothing was done.
-    #[error("{queue}: the job {id} cannot be changed in this way: it is {}", .state.as_str())]
+    #[error("{queue}: this operation is not allowed while the job {id} is {}", .state.as_str())]
     WrongState {
         /// The queue.
         queue: Name,

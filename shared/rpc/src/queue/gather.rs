@@ -71,7 +71,9 @@ impl<C: ListCall> Gatherer<C> {
     pub(super) async fn ask(self: &Arc<Self>, item: C::Item) -> Result<C::Answer, QueueError> {
         let (reply, answer) = oneshot::channel();
         self.enqueue([(item, reply)], &Handle::current());
-        answer.await.unwrap_or_else(|_| Err(Fault::unknown("the call was abandoned").into()))
+        answer.await.unwrap_or_else(|_| {
+            Err(Fault::unknown("the task that sends the request ended without a reply").into())
+        })
     }
 
     fn enqueue(self: &Arc<Self>, requests: impl IntoIterator<Item = Request<C>>, runtime: &Handle) {

@@ -202,7 +202,7 @@ impl Queue {
     ) -> Result<Option<Finished>, QueueError> {
         let (begun, mut pause) = (Instant::now(), LOOK_MIN);
         loop {
-            let query = Query::awaited(self.name.clone(), id.clone(), generation);
+            let query = Query::lookup_awaited_job(self.name.clone(), id.clone(), generation);
             let found = find(&self.client, query).await;
             let left = wait.saturating_sub(begun.elapsed());
             match found {

@@ -179,8 +179,9 @@ impl Source {
         let receipts = done.len();
         let request = AckAndPop::request(&self.queue, done, pop, opts.wait);
         let reply = send(&self.client, request.ok_or_else(|| unexpected(pop))?, opts).await?;
-        let (settled, outcome) =
-            reply.into_acks_and_pop(receipts).ok_or_else(|| unexpected(&"to a pop"))?;
+        let (settled, outcome) = reply
+            .into_acks_and_pop(receipts)
+            .ok_or_else(|| unexpected(&"expected the result of a pop"))?;
         match settled {
             Some(settled) => piggybacked.answer(settled),
             None => self.send_acks_separately.store(true, Ordering::Relaxed),

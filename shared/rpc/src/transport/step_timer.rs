@@ -22,7 +22,7 @@ fn cpu_time() -> Duration {
 }
 
 /// Runs `step`, and returns its result and the approximate CPU time that it used.
-pub fn time_step<T>(step: impl FnOnce() -> T) -> (T, Duration) {
+pub fn measure_cpu_time<T>(step: impl FnOnce() -> T) -> (T, Duration) {
     let begun = Instant::now();
     let recent = SAMPLE.get().filter(|(at, _)| begun.saturating_duration_since(*at) < RESOLUTION);
     let sample = recent.unwrap_or_else(|| (begun, cpu_time()));
@@ -42,8 +42,8 @@ mod tests {
     #[test]
     fn only_the_time_on_the_processor_counts() {
         let long = Duration::from_millis(100);
-        assert!(time_step(|| std::thread::park_timeout(long)).1 < long / 2);
+        assert!(measure_cpu_time(|| std::thread::park_timeout(long)).1 < long / 2);
         let end = cpu_time() + long;
-        assert!(time_step(|| while cpu_time() < end {}).1 > long / 2);
+        assert!(measure_cpu_time(|| while cpu_time() < end {}).1 > long / 2);
     }
 }

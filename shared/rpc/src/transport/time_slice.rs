@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
-use super::time_step;
+use super::measure_cpu_time;
 
 /// The CPU time that counts as one operation in tokio's cooperative budget, chosen so that a task's
 /// budget lasts about a millisecond.
@@ -38,7 +38,7 @@ pub(crate) fn consume_budget_for_bytes(bytes: usize) {
 pub async fn run_cooperatively<F: Future + ?Sized>(mut work: Pin<&mut F>) -> F::Output {
     poll_fn(|cx| {
         drop(ready!(poll_proceed(cx)));
-        let (step, cpu_time) = time_step(|| work.as_mut().poll(cx));
+        let (step, cpu_time) = measure_cpu_time(|| work.as_mut().poll(cx));
         consume_budget(cpu_time.as_nanos() / OPERATION.as_nanos());
         step
     })

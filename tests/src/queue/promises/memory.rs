@@ -34,7 +34,7 @@ impl Bounded for InMachine {
 
     fn admits(&self, queue: &Name, command: &Command) -> bool {
         if matches!(command, Command::Pop { .. }) {
-            return !BUDGET.holds_back(&self.0, queue);
+            return !BUDGET.suspends_first_deliveries(&self.0, queue);
         }
         !command.spec().needs_disk_space || BUDGET.admits(&self.0, queue, command.is_follow_up(), 0)
     }

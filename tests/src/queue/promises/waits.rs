@@ -25,7 +25,7 @@ impl Ledger {
 impl Waiter {
     /// Looks once. True: it goes on waiting.
     pub(super) fn look(&self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
-        let query = Query::awaited(site.queue.clone(), self.id.clone(), self.generation);
+        let query = Query::lookup_awaited_job(site.queue.clone(), self.id.clone(), self.generation);
         let QueryResult::Lookup(found) = site.ask(query) else { panic!("no lookup") };
         let lineage = self.lineage.or_else(|| ledger.lineage_of(&self.id));
         let own = || ledger.pushes.iter().filter(|(_, entry)| Some(entry.lineage) == lineage);

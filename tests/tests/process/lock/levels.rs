@@ -35,7 +35,7 @@ async fn the_late_release_of_an_inner_level_leaves_the_outer_one() {
         dsctl lock release a --token $t > /dev/null; dsctl lock show a || echo free $?";
     let (out, errors) = said(&cluster, text).await;
     assert_eq!(out, "late 73\nstranger 75\nfree 66\n");
-    assert!(errors.contains("the lease of a level of a has ended"), "{errors}");
+    assert!(errors.contains("one command's lease on the nested lock a has ended"), "{errors}");
 
     let text = "dsctl lock run r -- bash -ec '
         t=$(dsctl lock acquire r --ttl 2s -o token); levels r 1
@@ -158,5 +158,5 @@ async fn the_cluster_holds_the_rest_however_long_the_lease_is() {
         dsctl lock acquire x || echo inner $?";
     let (out, errors) = said(&cluster, text).await;
     assert_eq!(out, "1\nrefused 77\ninner 75\n");
-    assert!(errors.contains("its command has ended: wait for"), "{errors}");
+    assert!(errors.contains("acquired the lock has ended: wait for"), "{errors}");
 }

@@ -305,7 +305,8 @@ async fn a_node_with_the_name_of_a_living_voter_gets_its_seat_only_by_command() 
     copy.spawn();
     finding(&cluster, &cluster.endpoints(), "DS-NET-006").await;
     drop(
-        timeout(LONG / 4, cluster.nodes[real].until_logged("has the name of a living voter")).await,
+        timeout(LONG / 4, cluster.nodes[real].until_logged("same NODE_ID as a running voter"))
+            .await,
     );
     dsctl::run(&others, &["cluster", "members"]).await.expect(0);
     let has_its_seat = async |cluster: &Cluster| {

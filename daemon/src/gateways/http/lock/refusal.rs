@@ -24,7 +24,9 @@ pub(super) fn without_names(outcome: &Outcome, what: &str) -> Option<Error> {
 
 /// The lease of a grant or of a request has ended.
 pub(super) fn expired(what: &str) -> Error {
-    let text = format!("{what}: the lease has ended, and nothing is held or waited for any more");
+    let text = format!(
+        "{what}: the lease has ended, so the session no longer holds or waits for any lock"
+    );
     Error::new(Code::SessionExpired, text).hint("acquire the lock again")
 }
 
@@ -38,7 +40,8 @@ pub(super) fn partly_lost(what: &str) -> Error {
 
 /// A repetition asks for a ticket, and the first request, which still waits, has not.
 pub(super) fn has_no_ticket(what: &str) -> Error {
-    let text = format!("the request for {what} is still waiting and has no ticket");
+    let text =
+        format!("the request for {what} is still waiting, but no ticket can be issued to poll it");
     still_queued(Error::new(Code::Unavailable, text).retryable())
 }
 

@@ -105,7 +105,7 @@ async fn overview(context: Context) -> Result<Reply> {
     drop(
         tokio::time::timeout(
             MEMORY_TIMEOUT,
-            dsync_ops::queue::add_memory(&context.backend, listed),
+            dsync_ops::queue::fill_in_memory_usage(&context.backend, listed),
         )
         .await,
     );

@@ -21,7 +21,7 @@ use dsync_core::name::Name;
 use dsync_core::queue::{PAYLOAD_MAX, Settings};
 use dsync_core::work::refusals::Refused;
 use dsync_ops::documents::ids::hex_id;
-use dsync_ops::parameters::{AtMost, has_more_values};
+use dsync_ops::parameters::{AtMost, exceeds_value_count};
 use dsync_ops::queue::service::{details, if_supported};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
@@ -70,7 +70,7 @@ impl Call<'_> {
     fn parameters<P: DeserializeOwned>(&self) -> Result<P> {
         let body = if self.body.is_empty() { b"{}" } else { self.body };
         // Values in unknown fields count too, because serde buffers them while it parses an entry.
-        if has_more_values(body, VALUES_MAX) {
+        if exceeds_value_count(body, VALUES_MAX) {
             let text = format!("the request has more than {VALUES_MAX} values");
             return Err(Kind::InvalidParameter.because(text));
         }

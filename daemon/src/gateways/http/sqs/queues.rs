@@ -2,7 +2,7 @@
 
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Limits, Query, QueryResult, Settings, SettingsChange, Stats};
-use dsync_ops::queue::service::{adjust, details, execute, find, if_supported, query};
+use dsync_ops::queue::service::{details, execute, find, if_supported, query, update_settings};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ async fn configure(
     current: Option<Settings>,
 ) -> Result<()> {
     call.forget_settings();
-    Ok(adjust(&call.backend, queue, change, (&Limits::default(), current)).await?)
+    Ok(update_settings(&call.backend, queue, change, (&Limits::default(), current)).await?)
 }
 
 /// If the queue is there as it is asked for, nothing is written: so applications that always begin with this need no admin.

@@ -175,7 +175,9 @@ impl<M: Machine> AnyMachine for M {
     }
 
     fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState> {
-        let state = state.downcast().map_err(|_| io::Error::other("a state of another machine"))?;
+        let state = state.downcast().map_err(|_| {
+            io::Error::other("the state belongs to a different type of state machine")
+        })?;
         Ok(Box::new(self.replace(index, *state)))
     }
 

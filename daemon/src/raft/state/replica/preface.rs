@@ -46,7 +46,7 @@ pub(super) fn read_preface(from: &mut Source) -> io::Result<(Format, (u64, usize
     }
     let (format, empty): (Format, [[u8; EMPTY_STATE.len() / 2]; 2]) = from.decode("snapshot")?;
     if first.1 != 0 || empty.as_flattened() != EMPTY_STATE {
-        return Err(invalid("its beginning is damaged"));
+        return Err(invalid("the snapshot's format header is damaged"));
     }
     // Stop reading if the format is unsupported, because the remaining layout is unknown.
     Ok((format, if format.check().is_ok() { from.decode("snapshot")? } else { (0, 0) }))

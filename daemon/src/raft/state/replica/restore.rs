@@ -74,7 +74,11 @@ impl Restoring {
         let mut pieces = Chunks::default();
         while pieces.len() < bytes {
             match from.take(bytes - pieces.len())? {
-                [] => return Err(invalid("it ends in the pieces of a backup")),
+                [] => {
+                    return Err(invalid(
+                        "the snapshot is truncated within the data of an unfinished restore",
+                    ));
+                }
                 piece => pieces.push(Bytes::copy_from_slice(piece)),
             }
         }

@@ -114,7 +114,7 @@ fn seen(text: &str) -> Result<VecMap<RaftId, LogRange>, String> {
         Some((next()?, LogRange { term: next()?, index: next()? }))
     };
     let all: Option<_> = text.split(',').map(one).collect();
-    all.ok_or_else(|| format!("its seen: {text:?}"))
+    all.ok_or_else(|| format!("invalid value for seen: {text:?}"))
 }
 
 fn parse_terms(text: &str) -> Result<Terms, String> {
@@ -122,7 +122,9 @@ fn parse_terms(text: &str) -> Result<Terms, String> {
     let all = text
         .split(',')
         .map(|part| part.split_once(':').and_then(|(term, index)| hex(term).zip(hex(index))));
-    all.collect::<Option<_>>().map(Terms).ok_or_else(|| format!("its terms: {text:?}"))
+    all.collect::<Option<_>>()
+        .map(Terms)
+        .ok_or_else(|| format!("invalid value for terms: {text:?}"))
 }
 
 #[cfg(test)]

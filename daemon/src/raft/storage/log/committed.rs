@@ -72,7 +72,7 @@ impl Memory {
                 let own = self.range(&(theirs.id.index..)).next().map(entry_to_peer);
                 own.is_some_and(|own| own.id == theirs.id && own != **theirs)
             })?;
-            Some(format!("has another entry {} of term {}", id.index, id.term))
+            Some(format!("has different contents in log entry {} of term {}", id.index, id.term))
         })
     }
 

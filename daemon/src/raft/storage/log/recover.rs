@@ -308,7 +308,7 @@ impl Replay {
     fn apply(&mut self, found: &ParsedRecord<'_>) -> Result<Option<u64>, String> {
         let unusable = |error: Unusable| error.to_string();
         match found.kind {
-            Kind::Head => return Err("a segment header in the middle".to_owned()),
+            Kind::Head => return Err("unexpected segment header after the first record".to_owned()),
             Kind::Entries => {
                 let entries: Vec<peer::Entry> = record::decode(found.payload)?;
                 let highest = entries.iter().map(|entry| entry.id.index).max();

@@ -34,7 +34,7 @@ impl SnapshotData {
                 Ok((Self::InMemory(bytes), piece))
             }
             Self::Received(..) => {
-                Err(io::Error::other("cannot send a snapshot that is not published yet"))
+                Err(io::Error::other("cannot send a received snapshot before it is installed"))
             }
             Self::OnDisk { mut file, in_place } => {
                 let read = move || {

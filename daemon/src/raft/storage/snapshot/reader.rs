@@ -33,7 +33,10 @@ impl Stored {
         stored.verify()?;
         let header = stored.read_header()?;
         if header.name() != name {
-            return Err(stored.damage_error(format!("it holds {}", header.name())));
+            return Err(stored.damage_error(format!(
+                "its header does not match its file name: the header is for {}",
+                header.name()
+            )));
         }
         stored.meta = header.meta().map_err(|error| stored.damage_error(error))?;
         Ok(stored)

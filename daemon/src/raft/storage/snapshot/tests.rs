@@ -95,7 +95,7 @@ fn a_damaged_newest_is_refused_even_if_an_older_is_there() {
     }
     fs.put(&newest, &bytes);
     let error = open(&fs).current().unwrap_err().to_string();
-    assert!(error.contains("it holds snap-0000000000000006"), "{error}");
+    assert!(error.contains("the header is for snap-0000000000000006"), "{error}");
 }
 
 #[test]

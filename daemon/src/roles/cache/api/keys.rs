@@ -173,9 +173,9 @@ impl Cache {
         match why {
             WaitError::NoLease => {
                 let opened = Box::pin(self.open_session(key)).await;
-                Attempt::Again(
-                    opened.err().unwrap_or_else(|| "this node has just opened a lease".to_owned()),
-                )
+                Attempt::Again(opened.err().unwrap_or_else(|| {
+                    "this node first had to open a new session with the key's home node".to_owned()
+                }))
             }
             WaitError::NoGrant => {
                 Attempt::Again("the key's home node did not grant access".to_owned())
@@ -261,8 +261,10 @@ impl Cache {
         if let Action::Edit(edit) = &op.action
             && let EditKind::Fill { ticket: 0, .. } = edit.kind
         {
-            let full =
-                CausedFault::new(Code::LimitReached, "the cache was full when the load began");
+            let full = CausedFault::new(
+                Code::LimitReached,
+                "cannot store the loaded value: the cache was full when the load began",
+            );
             return Err(CausedFault { retryable: true, ..full }.hint("see `dsctl cache policy`"));
         }
         count(&self.shared.counters.writes);

@@ -143,7 +143,9 @@ impl Cache {
                 }
             }
             if Instant::now() >= until {
-                return Err(self.unavailable("the load could not be claimed in time"));
+                return Err(
+                    self.unavailable("timed out acquiring the right to load the missing key")
+                );
             }
         }
         // A full cache must not keep its users from their data.

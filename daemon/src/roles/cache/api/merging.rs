@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use dsync::api::Changed;
-use dsync_core::cache::merge::{Group, only_creates, outcome_of_creation};
+use dsync_core::cache::merge::{Group, is_set_if_absent, outcome_of_set_if_absent};
 use dsync_core::cache::op::{Key, Op};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -77,7 +77,7 @@ impl WriteQueues {
         };
         while let Some((weak, caller)) = waiting.pop_front() {
             let Some(queued) = weak.upgrade() else { continue };
-            if only_creates(&queued.op.action) {
+            if is_set_if_absent(&queued.op.action) {
                 creators.push_back((queued, caller));
             } else if let Some(write) = &mut next {
                 if !write.group.join(&queued.op) {
@@ -167,7 +167,7 @@ impl Cache {
                 () = all_callers_gone => continue,
             };
             let refusal = if let Attempt::Done(Changed { outcome, version }) = attempt {
-                outcome_of_creation(outcome, version)
+                outcome_of_set_if_absent(outcome, version)
                     .map(|outcome| Attempt::Done(Changed { outcome, version }))
             } else {
                 None

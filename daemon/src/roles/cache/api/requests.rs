@@ -49,7 +49,7 @@ impl CacheRole {
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
         let format = if let CacheRequest::Key(request) = &request {
-            request.store_format()
+            request.min_store_format()
         } else {
             request.spec().since
         };
@@ -350,13 +350,13 @@ pub(crate) fn admit(request: &CacheRequest) -> Result<(), CausedFault> {
         KeyRequest::Load { lease_ms: 0, .. } => {
             return Err(CausedFault::new(
                 Code::InvalidArgument,
-                "the lease of a load must be at least 1 ms",
+                "the lease for loading a key must be at least 1 ms",
             ));
         }
         KeyRequest::Load { lease_ms, .. } | KeyRequest::RenewLoad { lease_ms, .. }
             if *lease_ms > LOAD_LEASE_MAX_MS =>
         {
-            let text = "the lease of a load must not be longer than an hour";
+            let text = "the lease for loading a key must not be longer than an hour";
             return Err(CausedFault::new(Code::InvalidArgument, text)
                 .hint("use a shorter lease and renew it"));
         }

@@ -93,7 +93,7 @@ impl BackingStore {
     /// duration of the last commit, and is zero with Redis.
     pub fn extra_commit_timeout(&self) -> std::time::Duration {
         match self {
-            Self::Raft(backing) => backing.engine().commit_allowance(),
+            Self::Raft(backing) => backing.engine().extra_commit_timeout(),
             Self::Redis(_) => std::time::Duration::ZERO,
         }
     }

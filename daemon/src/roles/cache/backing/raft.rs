@@ -236,7 +236,8 @@ impl RaftBacking {
         let within = until.saturating_duration_since(Instant::now());
         let look = |BackingState { machine, .. }: &BackingState| {
             let stamps = self.beats.lock().stamps.for_view(machine.view(), noted_in.unwrap_or(0));
-            let news = (machine.format().has(Rule::HeartbeatNews)).then(|| machine.news(stamps));
+            let news = (machine.format().has(Rule::HeartbeatNews))
+                .then(|| machine.heartbeat_status(stamps));
             (machine.view().clone(), machine.serving(), news)
         };
         let (view, serving, news) = self.engine().read(within, look).await.map_err(read_fault)?;

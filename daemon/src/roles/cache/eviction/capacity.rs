@@ -244,14 +244,14 @@ fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
         return CausedFault { retryable: true, ..fault };
     }
     pinned_keys_error(&format!(
-        "the cache is full: {pinned} of {limit} bytes are used by possible locks and fences"
+        "the cache is full: {pinned} of {limit} bytes are used by lock-like keys (small values set with NX) and fencing tokens"
     ))
 }
 
 /// Returns the error for a new lock or fence that would exceed the pinned share of the cache.
 pub(crate) fn pinned_limit_error() -> CausedFault {
     pinned_keys_error(
-        "cannot add a lock or fence: possible locks and fences use at least half of the cache",
+        "cannot store another lock or fencing token: lock-like keys (small values set with NX) and fencing tokens use at least half of the cache",
     )
 }
 

@@ -89,7 +89,8 @@ impl Cache {
     pub(crate) fn resume_removals(&self) {
         let (shared, news) = (&*self.shared, self.last_store_state());
         for removal in &news.removals {
-            let is_mine = removal.worker(&shared.active.read().view) == Some(&shared.me.node);
+            let is_mine =
+                removal.responsible_node(&shared.active.read().view) == Some(&shared.me.node);
             if is_mine
                 && self.serves().is_some()
                 && shared.removals.running.lock().insert(removal.id)

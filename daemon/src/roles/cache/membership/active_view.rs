@@ -70,7 +70,7 @@ impl ActiveView {
             Some("this node has no lease, so it serves no keys")
         } else {
             Some(
-                "the cache nodes are waiting for the leases of earlier runs and of failed nodes \
+                "the cache nodes are waiting for the leases of restarted or failed nodes \
                  to expire",
             )
         }

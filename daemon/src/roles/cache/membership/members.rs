@@ -325,7 +325,7 @@ impl Members {
             let Some(skip) = members.skip().await else { return };
             if members.done(Command::TakeOver { epoch, skip }).await == Some(true) {
                 members.cache.shared.notifier.ring(Event::TookOver(epoch));
-                tracing::info!(epoch, "this node serves as a home");
+                tracing::info!(epoch, "this node now serves its share of the cache keys");
             }
         };
         spawn(taking);

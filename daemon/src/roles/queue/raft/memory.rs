@@ -88,7 +88,7 @@ impl RaftQueues {
 
     pub(super) fn is_delivery_suspended(&self, queue: &Name) -> bool {
         let budget = self.memory_budget();
-        self.engine().peek(|state| budget.holds_back(&state.machine, queue))
+        self.engine().peek(|state| budget.suspends_first_deliveries(&state.machine, queue))
     }
 
     /// Trims stored job results and errors whenever this node is the leader and memory is low.

@@ -33,7 +33,10 @@ impl RaftQueues {
                 && self.engine().peek(|state| state.machine.has_instants())
                 && let Err(fault) = self.set_clock(Instant::now() + BUDGET).await
             {
-                tracing::debug!("cannot set the time of day: {}", fault.message);
+                tracing::debug!(
+                    "cannot synchronise the queue clock with the wall clock: {}",
+                    fault.message
+                );
             }
         }
     }

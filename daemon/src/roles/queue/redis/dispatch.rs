@@ -123,7 +123,11 @@ impl Dispatch {
         let (size, submitted) = (command.size(), Instant::now());
         let job = Job { command, size, durability, submitted, deadline, reply };
         self.ask(queue, DispatchRequest::Do(job))?;
-        answer.await.unwrap_or_else(|_| Err(CausedFault::unknown("the command was abandoned")))
+        answer.await.unwrap_or_else(|_| {
+            Err(CausedFault::unknown(
+                "the task that sends commands to Redis stopped without a reply",
+            ))
+        })
     }
 
     /// Checks a queue, and continues as long as it has pending leases, delays or expiring jobs.

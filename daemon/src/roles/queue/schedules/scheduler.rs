@@ -148,7 +148,7 @@ impl<H: ScheduleHost> Round<'_, H> {
         let (times, Some(mut firing)) = first.await? else {
             return self.swap(name, current.0, encode(&current.1)?).await.map(drop);
         };
-        if let Some(time_ms) = current.1.blocking_time_ms() {
+        if let Some(time_ms) = current.1.last_run_ms_if_no_overlap() {
             current.1.skip_if_unfinished(&mut firing, &self.look_up_job(name, time_ms).await?);
         }
         for _ in 0..JOBS_PER_ROUND {

@@ -194,7 +194,10 @@ impl RedisLink {
             asked.await.map_err(|error| classify(&up.met.address, &error).fault)?;
         if number != up.met.store.to_string() {
             let failure = KnownError::Silent.at(&up.met.address);
-            return Err(unavailable(failure, "is a different store now"));
+            return Err(unavailable(
+                failure,
+                "now has a different store id: its data was lost or replaced",
+            ));
         }
         let place = self.shared.redis.in_words();
         let last_used = self.shared.last_used.as_ref();

@@ -105,7 +105,7 @@ impl RedisLink {
             && let Ok(up) = self.up()
             && let Err(error) = format::forget(&mut up.met.wire.clone(), &fields).await
         {
-            tracing::debug!(%error, "cannot delete outdated announcements yet");
+            tracing::debug!(%error, "cannot yet delete outdated records of the nodes' supported formats from Redis");
         }
     }
 
@@ -158,6 +158,6 @@ async fn tell(connection: &mut RedisConnection, me: &Announcement) {
     // If Redis is full, this succeeds later; until then, the node counts as one without an
     // announcement.
     if let Err(error) = format::announce(connection, me).await {
-        tracing::debug!(%error, "cannot announce the format");
+        tracing::debug!(%error, "cannot record this node's supported format in Redis");
     }
 }

@@ -133,7 +133,7 @@ impl RedisLink {
                 if server.runs.keys().any(|run| !known.contains_key(run))
                     && let Err(error) = format::forget_fenced(&mut connection).await
                 {
-                    tracing::debug!(%error, "cannot reset the format fence after a master restarted");
+                    tracing::debug!(%error, "cannot block nodes that use earlier formats again after a Redis master restarted");
                 }
                 up.note(server);
                 true

@@ -430,7 +430,8 @@ impl Sim {
                 let others = self.beats.values().filter(|beat| beat.member.node != from.node);
                 let beats = others.cloned().chain(before).collect();
                 let stamp = |(node, beat): (&Name, _)| (node.clone(), hash_of(0, &(&run, beat)));
-                let news = Some(self.backing.news(self.beats.iter().map(stamp).collect()));
+                let news =
+                    Some(self.backing.heartbeat_status(self.beats.iter().map(stamp).collect()));
                 let seen =
                     HeartbeatReply { view, serving: self.backing.serving(), run, beats, news };
                 What::Seen { count, sent, seen }

@@ -315,7 +315,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "DS-RAFT-017",
         Raft,
         26,
-        "every member has peers in its file",
+        "every member's configuration lists other nodes",
         "The node was the only one when it was started, and others were added since. If it loses \
          its disk, and no member reaches it in the first second after its start, it founds a \
          second cluster, which grants the same locks. Give it JOIN in place of \

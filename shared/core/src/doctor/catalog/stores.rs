@@ -199,7 +199,7 @@ pub(super) const CHECKS: &[Entry] = &[
         57,
         "the cache has free space or can evict keys",
         "The cache is nearly full and cannot evict: its policy is to refuse writes, or pinned \
-         keys (possible locks) and fences use half of it, or the maxmemory of its Redis is below \
+         keys (small values set with NX and a TTL) and fences use half of it, or the maxmemory of its Redis is below \
          CACHE_MEMORY_BYTES. `dsctl cache policy` shows the figures.",
     ),
     check(

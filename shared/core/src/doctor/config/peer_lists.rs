@@ -156,7 +156,9 @@ fn differs(group: &[&Node], node: &Node, difference: &Difference) -> Check {
     }
     if node.own.len() > 1 {
         let own = list(&node.own);
-        check = check.because(format!("one of {own} is {id} itself: it may be in its own list"));
+        check = check.because(format!(
+            "one of {own} is {id} itself: a node may list its own address in PEER_ADDRESSES"
+        ));
     }
     check.fix(difference.fix(&format!("in {file}"), str::to_owned))
 }

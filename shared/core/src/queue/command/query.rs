@@ -168,7 +168,7 @@ impl Query {
     /// Builds the query with which a caller polls for a job to finish. `generation` distinguishes
     /// jobs that reuse an id, and 0 matches any of them.
     #[doc(hidden)]
-    pub fn awaited(queue: Name, id: JobId, generation: u64) -> Self {
+    pub fn lookup_awaited_job(queue: Name, id: JobId, generation: u64) -> Self {
         if generation == 0 {
             Self::Lookup { queue, id, whole: false }
         } else {

@@ -61,7 +61,7 @@ pub enum Standing {
 impl Standing {
     /// Infers the status of a job that was pushed without one. `is_limited` is whether the queue
     /// has a group limit.
-    pub const fn usual(is_due: bool, was_delivered: bool, is_limited: bool) -> Self {
+    pub const fn infer(is_due: bool, was_delivered: bool, is_limited: bool) -> Self {
         if was_delivered && is_limited {
             Self::Begun
         } else if was_delivered || is_due {
@@ -150,7 +150,7 @@ impl Push {
 
     /// Returns the [`PushItem::generation`] of the pushed job, if the caller will wait for that
     /// job.
-    pub(in crate::queue) fn generation(&self) -> Option<u64> {
+    pub(in crate::queue) fn awaited_job_generation(&self) -> Option<u64> {
         self.jobs.first().map(|item| item.generation).filter(|generation| *generation > 0)
     }
 
@@ -234,7 +234,7 @@ impl Command {
 
     /// Like [`Self::release`], but records `reason` for the next consumer.
     #[doc(hidden)]
-    pub fn release_because(receipts: Vec<Receipt>, delay_ms: u64, reason: &str) -> Self {
+    pub fn release_with_reason(receipts: Vec<Receipt>, delay_ms: u64, reason: &str) -> Self {
         let note = crate::text::abridged(&format!("released: {reason}"), crate::queue::ERROR_MAX);
         Self::Postpone(Postpone { receipts, delay_ms, note })
     }

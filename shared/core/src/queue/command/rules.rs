@@ -85,7 +85,7 @@ impl Command {
             Self::Nack { .. } => settle("queue nack", FIRST).with_release_priority(),
             Self::Reject { .. } => settle("queue reject", FIRST).with_release_priority(),
             Self::Release { .. } => settle("queue release", FIRST).with_release_priority(),
-            Self::Extend { .. } => settle("queue extend", FIRST).renews(),
+            Self::Extend { .. } => settle("queue extend", FIRST).with_renewal_priority(),
             // `GiveBack` keeps the normal priority, so that it cannot overtake the pop that it
             // undoes.
             Self::GiveBack { .. } => settle("queue give-back", FIRST),
@@ -171,7 +171,7 @@ impl Command {
     pub fn for_format(&self, format: Format) -> Option<Self> {
         let mut command = None::<Self>;
         while command.as_ref().unwrap_or(self).spec().since > format {
-            command = Some(command.as_ref().unwrap_or(self).earlier()?);
+            command = Some(command.as_ref().unwrap_or(self).to_older_format()?);
         }
         command
     }
@@ -180,7 +180,7 @@ impl Command {
     /// replaces queue defaults, which did not exist before format 3, with fixed values.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no earlier form")]
     #[doc(hidden)]
-    pub fn earlier(&self) -> Option<Self> {
+    pub fn to_older_format(&self) -> Option<Self> {
         match self.current().into_owned() {
             Self::Enqueue(push) if push.is_follow_up => {
                 Some(Self::Enqueue(Push { is_follow_up: false, ..push }))

@@ -55,7 +55,7 @@ impl Command {
     }
 
     /// Applies [`Self::into_current`] to a slice, cloning it only if a command needs conversion.
-    pub(in crate::queue) fn all_current(commands: &[Self]) -> Cow<'_, [Self]> {
+    pub(in crate::queue) fn upgrade_legacy_commands(commands: &[Self]) -> Cow<'_, [Self]> {
         if commands.iter().any(|command| command.plain().is_superseded()) {
             commands.iter().cloned().map(Self::into_current).collect()
         } else {

@@ -28,7 +28,7 @@ pub struct Calls<'a> {
 impl<'a> Calls<'a> {
     /// Commands for a queue, while that format is active.
     pub fn new(format: Format, queue: &'a Name, commands: &'a [Command]) -> Self {
-        let (left, outcomes) = (Command::all_current(commands), Vec::new());
+        let (left, outcomes) = (Command::upgrade_legacy_commands(commands), Vec::new());
         Self {
             format,
             queue,

@@ -44,7 +44,7 @@ pub struct ScriptResult {
 /// # Errors
 /// A reply that the script never sends; the text is for the log. It is unknown what the call did.
 pub fn decode(commands: &[Command], reply: Reply) -> Result<ScriptResult, String> {
-    decode_piece(&Command::all_current(commands), reply).map(|(done, _)| done)
+    decode_piece(&Command::upgrade_legacy_commands(commands), reply).map(|(done, _)| done)
 }
 
 /// The same, and the rest of the last command with an outcome, if it has left dead letters to move.
@@ -282,7 +282,8 @@ fn push(
     let all = letters.iter().map(|letter| pushed(*letter, limit, larger));
     let all: Vec<Pushed> = all.collect::<Read<_>>()?;
     let is_whole = letters.len() == command.items();
-    let is_awaited = matches!(command, Command::Enqueue(push) if push.generation().is_some());
+    let is_awaited =
+        matches!(command, Command::Enqueue(push) if push.awaited_job_generation().is_some());
     let awaited = all.first().filter(|_| is_awaited).map(|one| (one.clone(), next_number(larger)));
     if is_whole && letters.contains(&b'm') && !all.iter().any(Pushed::is_accepted) {
         return Ok(Outcome::LimitReached(NO_MEMORY.to_owned()));

@@ -84,7 +84,14 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_at(Format::LATEST, queue, &Command::all_current(commands), None, now_ms, None)
+    encode_at(
+        Format::LATEST,
+        queue,
+        &Command::upgrade_legacy_commands(commands),
+        None,
+        now_ms,
+        None,
+    )
 }
 
 /// Encodes commands for that active format. `resumed`: they are the remainder of an earlier call,

@@ -43,7 +43,9 @@ pub fn decode_beats(reply: Reply) -> Read<Vec<Heartbeat>> {
         let incarnation = incarnation.text()?;
         Ok(Heartbeat {
             node,
-            incarnation: incarnation.parse().map_err(|_| format!("incarnation {incarnation:?}"))?,
+            incarnation: incarnation.parse().map_err(|_| {
+                format!("a heartbeat in Redis has an invalid incarnation: {incarnation:?}")
+            })?,
             address: address.text()?,
             age_ms: age.count()?,
         })

@@ -154,7 +154,7 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         let all = answers.into_iter().map(|(_, answer)| decode_memory(answer));
         return all.collect::<Read<_>>().map(QueryResult::Memory);
     }
-    let (now, answer) = answers.pop().ok_or("no answer")?;
+    let (now, answer) = answers.pop().ok_or("Redis returned no answer to the query")?;
     match query {
         Query::Stats { queue } => {
             let stats = answer.option().map(|answer| stats(queue.clone(), answer));

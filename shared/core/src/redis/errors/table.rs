@@ -45,7 +45,7 @@ pub(super) const KNOWN: &[Entry] = &[
         "DS-REDIS-017",
         &[],
         &[],
-        "is watched by a Sentinel that the node cannot follow",
+        "is monitored by a Sentinel whose failover events the node cannot subscribe to",
         "check that this Sentinel is running, that the nodes can reach it, and that they are \
          allowed to SUBSCRIBE",
     ),
@@ -63,7 +63,7 @@ pub(super) const KNOWN: &[Entry] = &[
         "DS-REDIS-001",
         &[],
         &[],
-        "is being replaced",
+        "is being replaced as master in a failover",
         "wait for the new master; if the failover does not finish, check the Sentinel log and the \
          replica being promoted: Sentinel gives up after its failover-timeout",
     ),

@@ -3,7 +3,7 @@ use super::{Meaning, Script, ScriptCall, recognise};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
 use crate::cache::op::{Condition, Outcome, Value};
-use crate::resp::plan::{Held, Plan, after_reading, after_reading_unwatched, without_reading};
+use crate::resp::plan::{Held, Plan, after_reading, plan_for_unwatched_key, without_reading};
 use crate::resp::reply::Reply;
 use crate::resp::step::Step;
 
@@ -64,15 +64,15 @@ fn a_counter_that_returns_its_time_loses_no_race() {
         (held("4", Some(500)), 2, 60_000),
         (held("0", Some(500)), 2, 500),
     ] {
-        let plan = after_reading_unwatched(&steps, read, 0);
+        let plan = plan_for_unwatched_key(&steps, read, 0);
         assert_eq!(plan.edit, Some(increment(2, Expiry::AfterIfNone(60_000))));
         assert_eq!(reply(plan, Outcome::Number(sum)), pair(sum, left));
     }
-    let renewed = after_reading_unwatched(&call(EXPRESS, "1 900"), held("4", Some(500)), 0);
+    let renewed = plan_for_unwatched_key(&call(EXPRESS, "1 900"), held("4", Some(500)), 0);
     assert_eq!(renewed.edit, Some(increment(1, Expiry::After(900))));
     assert_eq!(reply(renewed, Outcome::Number(5)), pair(5, 900));
 
-    let endless = after_reading_unwatched(&[Step::Add(2), Step::TimeLeft(1)], held("4", None), 0);
+    let endless = plan_for_unwatched_key(&[Step::Add(2), Step::TimeLeft(1)], held("4", None), 0);
     assert_eq!(endless.edit, Some(increment(2, Expiry::Kept)));
     let replies = endless.replies(Some(Outcome::Number(8))).unwrap().unwrap();
     assert_eq!(Reply::Array(replies), pair(8, -1));
@@ -91,7 +91,7 @@ fn a_watched_counter_keeps_its_condition_and_is_no_lock() {
 #[test]
 fn a_refund_after_the_window_is_forgotten_if_the_script_says_so() {
     for (steps, sum) in [(call(EXPRESS, "0 60000"), 1), (call(FLEXIBLE, "1 60"), 0)] {
-        let plan = after_reading_unwatched(&steps, held("-1", None), 0);
+        let plan = plan_for_unwatched_key(&steps, held("-1", None), 0);
         assert_eq!(reply(plan, Outcome::Set), pair(sum, 60_000));
     }
 }

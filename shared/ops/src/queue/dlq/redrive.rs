@@ -95,7 +95,7 @@ impl DeadLetters {
             return self.redrive_or_purge_matching(backend, action, command).await;
         }
         if self.skip > 0 {
-            return Err(Error::usage("skip requires kind or error"));
+            return Err(Error::usage("the skip parameter requires a kind or error filter"));
         }
         for id in &mut self.ids {
             *id = django_id::resolve(backend, &self.queue, id).await?;

@@ -148,7 +148,7 @@ const fn rule(change: &JobChange, state: State) -> &'static str {
         (JobChange::ForceRelease { .. }, State::Leased) => {
             "the current delivery has a different receipt"
         }
-        (JobChange::ForceRelease { .. }, _) => "no consumer has it",
+        (JobChange::ForceRelease { .. }, _) => "it is not leased to a consumer",
         (_, State::Dead) => "a dead letter can only be redriven or purged",
         (JobChange::Reschedule { .. }, State::Delayed) => "it waits for another job of its group",
         (JobChange::Cancel | JobChange::Reschedule { .. }, _) => "it must be ready or delayed",

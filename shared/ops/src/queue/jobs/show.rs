@@ -188,7 +188,8 @@ pub(in crate::queue) async fn until_ended(
     let (until, mut pause) = (Instant::now() + wait, FIRST_PAUSE);
     loop {
         backend.renew_time();
-        let lookup = Query::awaited(queue.clone(), id.clone(), generation.map_or(0, |one| one.0));
+        let lookup =
+            Query::lookup_awaited_job(queue.clone(), id.clone(), generation.map_or(0, |one| one.0));
         let found = fetch_status(backend, queue, id, lookup).await;
         let goes_on = match &found {
             Ok(job) => !job.has_ended(),
