@@ -235,10 +235,7 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
             rejected_connections::record_wrong_protocol(
                 counters, from, protocol, has_secret, has_resp,
             );
-            Refusal::new(
-                "foreign",
-                format!("the client uses an unsupported protocol ({protocol:?})"),
-            )
+            Refusal::new("foreign", format!("unsupported protocol ({protocol:?})"))
         }
         Ok((None, _) | (_, HandshakeResult::Gone)) => return None,
         Err(_) => {

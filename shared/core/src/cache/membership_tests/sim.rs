@@ -430,10 +430,9 @@ impl Sim {
                 let others = self.beats.values().filter(|beat| beat.member.node != from.node);
                 let beats = others.cloned().chain(before).collect();
                 let stamp = |(node, beat): (&Name, _)| (node.clone(), hash_of(0, &(&run, beat)));
-                let news =
-                    Some(self.backing.heartbeat_status(self.beats.iter().map(stamp).collect()));
-                let seen =
-                    HeartbeatReply { view, serving: self.backing.serving(), run, beats, news };
+                let status = self.backing.heartbeat_status(self.beats.iter().map(stamp).collect());
+                let (serving, news) = (self.backing.serving(), Some(status));
+                let seen = HeartbeatReply { view, serving, run, beats, news };
                 What::Seen { count, sent, seen }
             }
             What::Do(command) => match self.execute_command(&command) {
