@@ -114,12 +114,12 @@ const OWNERS: [Owner; 9] = [
             "sync_data(",
         ],
         owners: &[
-            "daemon/src/raft/log",
-            "daemon/src/raft/snapshot",
-            "daemon/src/raft/identity",
-            "daemon/src/raft/fs",
+            "daemon/src/raft/storage/log",
+            "daemon/src/raft/storage/snapshot",
+            "daemon/src/raft/storage/identity",
+            "daemon/src/raft/storage/fs",
             // What a cache node has and its memory does not.
-            "daemon/src/roles/cache/journal",
+            "daemon/src/roles/cache/local/journal",
             // The drawn name of NODE_ID=auto, and what a dev cluster leaves.
             "daemon/src/app/config.rs",
             "daemon/src/app/dev.rs",

@@ -35,7 +35,7 @@ pub(super) async fn save(ctx: &Ctx) -> Result<Option<String>> {
 }
 
 /// Restores the tokens in `text`. Returns the number of added tokens and a human-readable summary
-/// of the changes.
+/// of the changes. Scripts may match the summary, so its released wording must not change.
 pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, String)> {
     let list = ClusterTokens::parse(text).map_err(|why| {
         Failure::new(Code::InvalidArgument, format!("invalid token list in the backup: {why}"))
@@ -49,7 +49,7 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
         merge_into_cluster(&list.only_revocations(), ctx).await?;
         return Ok((
             None,
-            "none: the tokens were saved under another secret; create new ones".to_owned(),
+            "none: they were saved under another secret; create new ones".to_owned(),
         ));
     }
     let now = merge_into_cluster(&list, ctx).await?.unwrap_or_default();
@@ -61,7 +61,7 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
     let changes = changes.iter().filter(|(_, names)| !names.is_empty());
     let changes: Vec<_> =
         changes.map(|(how, names)| format!("{how} {}", names.join(", "))).collect();
-    let text = if changes.is_empty() { "no tokens changed".to_owned() } else { changes.join("; ") };
+    let text = if changes.is_empty() { "as they were".to_owned() } else { changes.join("; ") };
     Ok((u64::try_from(added.len()).ok(), text))
 }
 

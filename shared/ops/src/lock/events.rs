@@ -131,10 +131,7 @@ impl Answer for LockEvent {
             }
             Details::Revoke { name, token, by, grace_ms, .. } => {
                 let within = human::ms(*grace_ms);
-                format!(
-                    "{name}  token {} must be released within {within} for an older request from {by}",
-                    token.0
-                )
+                format!("{name}  token {}, wanted by the older {by}, within {within}", token.0)
             }
             Details::SessionExpired { session, owner } => {
                 format!("session {} of {owner}", session.0)
