@@ -21,7 +21,7 @@ pub(crate) fn main() -> ExitCode {
     let raw: Vec<_> = std::env::args_os().collect();
     let (line, matches) = aliases::parse(&raw);
     let parsed = matches.and_then(|matches| {
-        Ok((Cli::from_arg_matches(&matches)?, policy::subject_and_empty_args(&matches)))
+        Ok((Cli::from_arg_matches(&matches)?, policy::find_resource_and_blank_args(&matches)))
     });
     let (cli, (subject, empty)) = match parsed {
         Ok(parsed) => parsed,

@@ -30,7 +30,7 @@ impl Backend for Ctx {
         if crate::settings::process_vars("DSYNC_JOB_ID").is_some()
             && let QueueRequest::Do { command, .. } = &mut request
         {
-            command.mark_follow_up();
+            command.mark_push_from_running_job();
         }
         let is_remembered = request.rules().known_for() >= RETRY_BY_HAND;
         let options = self.options(self.settings.timeout + call.wait, None);
@@ -49,7 +49,7 @@ impl Backend for Ctx {
     async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
         let route = self.route_to(node);
         let options = self.options(EACH, route.target.clone());
-        into_served(client(self, &route).call(request, &options).await?)
+        into_served_reply(client(self, &route).call(request, &options).await?)
     }
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
@@ -71,7 +71,7 @@ impl Backend for Ctx {
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
         let options = self.options(limit, route.admin_target());
-        into_served(client(self, route).call(request, &options).await?)
+        into_served_reply(client(self, route).call(request, &options).await?)
     }
 
     fn route_to(&self, node: &NodeRef) -> NodeRoute {
@@ -120,10 +120,10 @@ impl Backend for Ctx {
 }
 
 fn served<T>(answer: crate::error::Result<Answer<T>>) -> Result<Served<T>> {
-    into_served(answer.map_err(error)?.into())
+    into_served_reply(answer.map_err(error)?.into())
 }
 
-fn into_served<T>(answer: NodeAnswer<T>) -> Result<Served<T>> {
+fn into_served_reply<T>(answer: NodeAnswer<T>) -> Result<Served<T>> {
     Ok(Served { reply: answer.result?, by: answer.served_by })
 }
 

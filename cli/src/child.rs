@@ -143,7 +143,7 @@ fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>
     let socket =
         options.group.then(|| Guardian::prepare(&mut starting)).transpose().map_err(no_guardian)?;
     if options.group {
-        system::ignore_terminal_stops(&mut starting);
+        system::ignore_sigttin_and_sigttou(&mut starting);
     }
     system::before_exec(&mut starting, options.group, options.deadline);
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
@@ -326,7 +326,7 @@ impl Child {
 
     /// Kills all that the command has started, however deep: it may have ended before them. Without
     /// a group of its own nothing is killed, as `--foreground` promises.
-    fn kill_leftovers(&self) {
+    fn kill_leftover_processes(&self) {
         if let Some(guardian) = &self.guardian {
             self.kill_group();
             process_tree::kill_all(|| process_tree::descendants(guardian.pid));
@@ -351,7 +351,7 @@ impl Child {
     /// Kills the command and all that it has started, and says so if somebody there cannot be killed.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::KILL);
-        self.kill_leftovers();
+        self.kill_leftover_processes();
     }
 }
 
@@ -411,7 +411,7 @@ mod tests {
         child.wait().await.unwrap();
         // A group is there as long as anyone is in it.
         assert!(child.test().is_ok());
-        child.kill_leftovers();
+        child.kill_leftover_processes();
         while child.test().is_ok() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -29,18 +29,18 @@ thread_local! {
 /// one signal.
 const DUPLICATE_WINDOW: Duration = Duration::from_millis(300);
 
-fn record_received(signal: Signal) {
+fn record_signal_received(signal: Signal) {
     RECEIVED.with_borrow_mut(|all| all.insert(signal.as_raw(), Instant::now()));
 }
 
 /// Raises in `dsctl` a signal that a guardian process received, unless `dsctl` received it too. A
 /// duplicate SIGTERM would abort running jobs.
-pub(crate) async fn raise_unless_duplicate(signal: Signal) {
+pub(crate) async fn raise_signal_unless_received(signal: Signal) {
     let reported = Instant::now();
     tokio::time::sleep(DUPLICATE_WINDOW).await;
     let last = RECEIVED.with_borrow(|all| all.get(&signal.as_raw()).copied());
     if last.is_none_or(|last| last + DUPLICATE_WINDOW < reported) {
-        record_received(signal);
+        record_signal_received(signal);
         kill_process(getpid(), signal).unwrap_or_default();
     }
 }
@@ -112,7 +112,7 @@ impl Signals {
             std::task::Poll::Pending
         })
         .await;
-        record_received(one);
+        record_signal_received(one);
         if ENDING.contains(&one) && (one != Signal::HUP || self.ended_by.is_none()) {
             self.ended_by = Some(one);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::access::{Right, token_hint};
+use dsync_core::access::{Right, token_creation_hint};
 use dsync_core::{Code, Fault};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -45,7 +45,7 @@ fn refused(ctx: &Ctx, endpoint: &str, head: &str, body: &str) -> Failure {
     let why = problem.get("detail").and_then(|why| why.as_str()).or(line);
     let why = format!("{endpoint}: {}", why.unwrap_or("the node runs an older version"));
     if is_text && ctx.settings.access.is_none() && head.split(' ').nth(1) == Some("400") {
-        return Failure::new(Code::Denied, why).hint(token_hint(Right::Reader, &[]));
+        return Failure::new(Code::Denied, why).hint(token_creation_hint(Right::Reader, &[]));
     }
     Failure::new(Code::NotFound, why)
 }

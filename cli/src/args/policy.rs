@@ -43,7 +43,7 @@ pub(crate) enum Subject {
 
 /// Returns the queue or lock that the command operates on, and the display names of all arguments
 /// that were given an empty value.
-pub(crate) fn subject_and_empty_args(matches: &ArgMatches) -> (Subject, Vec<String>) {
+pub(crate) fn find_resource_and_blank_args(matches: &ArgMatches) -> (Subject, Vec<String>) {
     let (mut path, mut own) = (Vec::new(), matches);
     while let Some((name, sub)) = own.subcommand() {
         path.push(name);

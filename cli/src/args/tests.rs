@@ -118,7 +118,7 @@ fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
                 assert!(
                     with("")
                         .ok()
-                        .is_none_or(|it| !policy::subject_and_empty_args(&it).1.is_empty()),
+                        .is_none_or(|it| !policy::find_resource_and_blank_args(&it).1.is_empty()),
                     "{own}: word {at}"
                 );
                 assert!(with("--froce").is_err(), "{own}: word {at}");

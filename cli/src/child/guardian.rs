@@ -30,7 +30,7 @@ use tokio::task::JoinHandle;
 
 use super::process_tree::{self, Process};
 use super::system::die_with_parent;
-use crate::signals::raise_unless_duplicate;
+use crate::signals::raise_signal_unless_received;
 
 /// The guardian's process name and command line. They must not contain "dsctl". Otherwise `pkill
 /// dsctl` would kill the guardian too.
@@ -106,7 +106,7 @@ impl Guardian {
         Ok(Self { pid, command, has_children: true, reports: socket.try_into()?, raise_task: None })
     }
 
-    async fn next_report(&mut self) -> Option<i32> {
+    async fn read_guardian_report(&mut self) -> Option<i32> {
         // Deliver a pending signal before reporting the command's exit. Otherwise a worker that was
         // told to stop would take its next job.
         if let Some(raise_task) = &mut self.raise_task {
@@ -123,13 +123,13 @@ impl Guardian {
     /// # Cancel safety
     /// Cancel safe, because each report is written and read in one piece.
     pub(super) async fn next_status(&mut self) -> ExitStatus {
-        while let Some(report) = self.next_report().await {
+        while let Some(report) = self.read_guardian_report().await {
             if report & SIGNALLED == 0 {
                 self.has_children = report & HAS_CHILDREN != 0;
                 return ExitStatus::from_raw(report & !HAS_CHILDREN);
             }
             if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
-                self.raise_task = Some(tokio::spawn(raise_unless_duplicate(signal)));
+                self.raise_task = Some(tokio::spawn(raise_signal_unless_received(signal)));
             }
         }
         // The socket is closed, so the guardian was killed. The command must not outlive it.
@@ -150,7 +150,7 @@ struct GuardianProcess<'a> {
 impl GuardianProcess<'_> {
     /// Supervises the command until no descendant is left that the guardian could kill.
     fn run(&self) {
-        self.send_report(self.command.as_raw_pid());
+        self.send_report_to_parent(self.command.as_raw_pid());
         close_all_except([self.socket.as_raw_fd(), self.signals.as_raw_fd()]);
         loop {
             let mut events = [&self.socket, &self.signals].map(|fd| PollFd::new(fd, PollFlags::IN));
@@ -165,7 +165,7 @@ impl GuardianProcess<'_> {
         }
     }
 
-    fn send_report(&self, number: i32) {
+    fn send_report_to_parent(&self, number: i32) {
         // Write errors can be ignored: if `dsctl` has died, the next poll detects the closed
         // socket.
         rustix::io::write(self.socket, &number.to_ne_bytes()).unwrap_or_default();
@@ -188,7 +188,7 @@ impl GuardianProcess<'_> {
         if let Some(status) = command_status {
             // The command may have signalled its parent just before it ended.
             self.forward_signals();
-            self.send_report(status | if has_children { HAS_CHILDREN } else { 0 });
+            self.send_report_to_parent(status | if has_children { HAS_CHILDREN } else { 0 });
         }
         has_children
     }
@@ -212,7 +212,7 @@ impl GuardianProcess<'_> {
             if lineage.any(|one| one.parent == getpid().as_raw_pid()) {
                 kill_process(self.dsctl, signal).unwrap_or_default();
             } else {
-                self.send_report(SIGNALLED | signal.as_raw());
+                self.send_report_to_parent(SIGNALLED | signal.as_raw());
             }
         }
     }

@@ -42,7 +42,7 @@ pub(super) fn termination_signal(status: ExitStatus) -> Option<Signal> {
 impl Child {
     /// Returns whether the command was told to stop or died of a signal. If it exited on its own,
     /// its background processes keep running by default.
-    pub(crate) fn was_stopped(&self, status: ExitStatus) -> bool {
+    pub(crate) fn was_signaled_to_stop(&self, status: ExitStatus) -> bool {
         // Many programs reload their configuration on HUP instead of exiting.
         let was_asked =
             self.stop_signal.is_some_and(|signal| signal != Signal::HUP || !status.success());
@@ -58,17 +58,17 @@ impl Child {
     /// Waits briefly for helper processes that exit together with the command.
     async fn wait_briefly_for_leftovers_to_exit(&self) {
         let begun = Instant::now();
-        while self.leftovers().is_some() && begun.elapsed() < SETTLE_TIME {
+        while self.leftover_processes().is_some() && begun.elapsed() < SETTLE_TIME {
             sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 
     /// Sends TERM to the process group of a command that has exited on its own, if processes are
-    /// still running after [`SETTLE_TIME`]. The caller must then call [`Self::stop_leftovers`].
-    pub(crate) async fn ask_leftovers_to_stop(&mut self) {
+    /// still running after [`SETTLE_TIME`]. The caller must then call [`Self::stop_leftover_processes`].
+    pub(crate) async fn send_term_to_leftover_processes(&mut self) {
         self.wait_briefly_for_leftovers_to_exit().await;
-        if let Some(leftovers) = self.leftovers() {
-            self.report_leftovers("stopping", &leftovers);
+        if let Some(leftovers) = self.leftover_processes() {
+            self.report_leftover_processes("stopping", &leftovers);
             self.warned.stopping_leftovers = true;
             self.signal(Signal::TERM);
         }
@@ -76,12 +76,12 @@ impl Child {
 
     /// Warns if a failed command has left processes running. `lease` is the message's word for the
     /// resource that they no longer hold, such as "lock".
-    pub(crate) async fn warn_of_leftovers(&self, status: ExitStatus, lease: &str) {
+    pub(crate) async fn warn_about_leftover_processes(&self, status: ExitStatus, lease: &str) {
         if status.success() {
             return;
         }
         self.wait_briefly_for_leftovers_to_exit().await;
-        if let Some(leftovers) = self.leftovers() {
+        if let Some(leftovers) = self.leftover_processes() {
             self.out.note_aside(format!(
                 "{} failed and left {} running without the {lease}; use --stop-leftovers to stop them",
                 self.label,
@@ -90,7 +90,7 @@ impl Child {
         }
     }
 
-    fn report_leftovers(&self, verb: &str, leftovers: &[Process]) {
+    fn report_leftover_processes(&self, verb: &str, leftovers: &[Process]) {
         let code = self.status.and_then(|status| termination_signal(status).and(status.code()));
         let why = code.map(|code| format!(" with exit code {code}, which usually means a signal"));
         let (label, why, leftovers) =
@@ -102,7 +102,11 @@ impl Child {
 
     /// Asks the leftover processes to exit, and kills them after `grace`, or as soon as `is_lost`
     /// returns true.
-    pub(crate) async fn stop_leftovers(&self, grace: Duration, is_lost: impl Fn() -> bool) {
+    pub(crate) async fn stop_leftover_processes(
+        &self,
+        grace: Duration,
+        is_lost: impl Fn() -> bool,
+    ) {
         let (begun, mut asked) = (Instant::now(), BTreeSet::new());
         let guardian = self.guardian.as_ref().map(|guardian| guardian.pid.as_raw_pid());
         let mut note = Some(format!(
@@ -110,7 +114,7 @@ impl Child {
             human::ms(human::millis(grace))
         ));
         while let Some(leftovers) =
-            self.leftovers().filter(|_| begun.elapsed() < grace && !is_lost())
+            self.leftover_processes().filter(|_| begun.elapsed() < grace && !is_lost())
         {
             // Send TERM only once, and only to orphans, because a live parent may forward it. Many
             // programs treat a second TERM as "exit immediately".
@@ -124,7 +128,7 @@ impl Child {
                 };
                 if is_due && asked.insert(orphan.id) {
                     if asked.len() == 1 && !self.warned.stopping_leftovers {
-                        self.report_leftovers("stopping", &leftovers);
+                        self.report_leftover_processes("stopping", &leftovers);
                     }
                     orphan.send(Signal::TERM);
                     orphan.send(Signal::CONT);
@@ -135,18 +139,18 @@ impl Child {
             }
             sleep(EXIT_POLL_INTERVAL).await;
         }
-        let Some(leftovers) = self.leftovers() else { return };
-        self.report_leftovers("killing", &leftovers);
-        self.kill_leftovers();
+        let Some(leftovers) = self.leftover_processes() else { return };
+        self.report_leftover_processes("killing", &leftovers);
+        self.kill_leftover_processes();
         let killed = Instant::now();
-        while self.leftovers().is_some() && killed.elapsed() < KILL_TIMEOUT {
+        while self.leftover_processes().is_some() && killed.elapsed() < KILL_TIMEOUT {
             sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 
     /// Returns the command's leftover processes, or `None` if there are none. The list is empty if
     /// `/proc` is unavailable.
-    fn leftovers(&self) -> Option<Vec<Process>> {
+    fn leftover_processes(&self) -> Option<Vec<Process>> {
         let guardian = self.guardian.as_ref().filter(|guardian| guardian.has_children)?;
         // A scan of `/proc` can miss a process that forks and exits during the scan. Check the
         // guardian instead, which stays alive as long as any descendant does.

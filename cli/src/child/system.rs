@@ -49,7 +49,7 @@ pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: O
 /// one of its processes uses it from the background. The command is in another process group, so it
 /// would keep running without lease renewals. The command gets the signal dispositions that dsctl
 /// inherited.
-pub(super) fn ignore_terminal_stops(command: &mut Command) {
+pub(super) fn ignore_sigttin_and_sigttou(command: &mut Command) {
     static INHERITED: OnceLock<[(libc::c_int, libc::sighandler_t); 2]> = OnceLock::new();
     // SAFETY: signal takes plain numbers, and is async-signal-safe. dsctl has no handlers for these two.
     unsafe {

@@ -47,7 +47,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let covers = |scope| plan.scope == Scope::Cluster || plan.scope == scope;
     let (mut reach, mut met) = meet_endpoints(ctx).await;
     meet_those_told_of(ctx, &mut reach, &mut met).await;
-    let met = split_by_role(ctx, met).await;
+    let met = split_multi_role_nodes(ctx, met).await;
     let begun = Instant::now();
     let writes_redis = plan.writes && covers(Scope::Redis);
     let views = join_all(met.iter().map(|one| observe_node(ctx, one, writes_redis))).await;
@@ -99,7 +99,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
 
 /// Splits each node that runs all roles into one entry per role, so that each role is examined like
 /// a separate node.
-async fn split_by_role(ctx: &Ctx, met: Vec<ReachedNode>) -> Vec<ReachedNode> {
+async fn split_multi_role_nodes(ctx: &Ctx, met: Vec<ReachedNode>) -> Vec<ReachedNode> {
     let (with_all, mut nodes): (Vec<_>, Vec<_>) =
         met.into_iter().partition(|one| one.info.has_all_roles());
     let roles = with_all.iter().flat_map(|one| Role::ALL.map(|role| (one, role)));

@@ -44,7 +44,7 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
             AdminRequest::RoleProbe(ProbeRequest { role, within_ms: human::millis(within) });
         let fault = match one.route.ask(ctx, request, within + WAY_BACK).await {
             Ok(AdminReply::RoleProbe(report)) => report.into_fault(),
-            Ok(AdminReply::Probed(fault)) => fault.map(released::convert_probe_fault),
+            Ok(AdminReply::Probed(fault)) => fault.map(released::convert_legacy_probe_fault),
             _ => return None,
         };
         Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE })

@@ -78,7 +78,7 @@ fn pid_namespace_id() -> Option<String> {
 
 /// Returns the processes of the script that started `dsctl`, nearest ancestor first. The list is
 /// empty if `dsctl` was started interactively.
-fn calling_script() -> Vec<Process> {
+fn parent_script_processes() -> Vec<Process> {
     let all: Vec<_> = self_and_ancestors().collect();
     let own = all.first().map(|own| own.arguments()).unwrap_or_default();
     let wrappers = all.iter().take_while(|one| one.arguments().ends_with(&own)).count();
@@ -98,7 +98,7 @@ fn calling_script() -> Vec<Process> {
 /// Builds the session description for `lock acquire`. If `is_shared` is set, several commands form
 /// one owner and any of them may release the lock, so no script is recorded.
 pub(super) fn session_description(is_shared: bool) -> String {
-    let script = if is_shared { Vec::new() } else { calling_script() };
+    let script = if is_shared { Vec::new() } else { parent_script_processes() };
     let script: Vec<_> = script.iter().map(|one| format!("{}@{}", one.id, one.started)).collect();
     match pid_namespace_id().filter(|_| !script.is_empty()) {
         Some(namespace) => format!("{DESCRIPTION_PREFIX} for {namespace} {}", script.join(" ")),
@@ -119,10 +119,10 @@ pub(super) enum OtherHolder {
 ///
 /// Returns `None` if the recorded script is an ancestor of this process, has exited or is not
 /// visible from here, or if `dsctl` was started interactively.
-pub(super) fn holder_unless_calling_script(description: &str) -> Option<OtherHolder> {
+pub(super) fn find_holder_outside_own_script(description: &str) -> Option<OtherHolder> {
     let words: Vec<_> = description.split(' ').collect();
     match words.as_slice() {
-        _ if calling_script().is_empty() => None,
+        _ if parent_script_processes().is_empty() => None,
         [DESCRIPTION_PREFIX, "for", namespace, recorded @ ..]
             if pid_namespace_id().as_deref() == Some(*namespace) =>
         {

@@ -72,7 +72,7 @@ impl Release {
             && self.owner.is_none()
             && let Some(other) = session(ctx, grant.session)
                 .await?
-                .and_then(|it| calling_script::holder_unless_calling_script(&it.meta))
+                .and_then(|it| calling_script::find_holder_outside_own_script(&it.meta))
         {
             return Err(held_by_other_error(name, grant, other));
         }

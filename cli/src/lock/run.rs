@@ -218,18 +218,18 @@ async fn supervise(
             status = child.wait() => {
                 let status = status?;
                 if ending == ChildEnd::No {
-                    if was_stopped(&mut child, status, signals).await {
+                    if was_signaled_to_stop(&mut child, status, signals).await {
                         stop_leftovers_under_lock(ctx, &child, held, &renewer, grace).await;
                     } else if args.stop_leftovers {
-                        child.ask_leftovers_to_stop().await;
+                        child.send_term_to_leftover_processes().await;
                         stop_leftovers_under_lock(ctx, &child, held, &renewer, grace).await;
                     } else {
-                        child.warn_of_leftovers(status, "lock").await;
+                        child.warn_about_leftover_processes(status, "lock").await;
                     }
                     return Ok(child::exit_of(status));
                 }
                 // Processes that the command started may have ignored TERM, or not received it.
-                child.stop_leftovers(Duration::ZERO, || true).await;
+                child.stop_leftover_processes(Duration::ZERO, || true).await;
                 // Stdout belongs to the command.
                 let lost = lost(&lease_state).on_stderr();
                 return Err(if child.is_out_of_reach() {
@@ -256,11 +256,15 @@ async fn supervise(
 /// Returns whether the command was told to stop or died of a signal. Checks for a pending signal
 /// first, because systemd signals dsctl and the command together, and the command's exit may be
 /// noticed earlier.
-async fn was_stopped(child: &mut Child, status: ExitStatus, signals: &mut Signals) -> bool {
+async fn was_signaled_to_stop(
+    child: &mut Child,
+    status: ExitStatus,
+    signals: &mut Signals,
+) -> bool {
     if let Ok(signal) = timeout(SIGNAL_LAG, signals.next_ending()).await {
         child.pass_on(signal);
     }
-    child.was_stopped(status)
+    child.was_signaled_to_stop(status)
 }
 
 /// Stops the command's leftover processes while the locks are still held. A script exits
@@ -277,7 +281,7 @@ async fn stop_leftovers_under_lock(
         let state = renewer.now().until(held, grace, now);
         state.lost.is_some() || state.revoked.is_some() || now >= state.lease.deadline()
     };
-    child.stop_leftovers(deadline::grace(renewer.now().lease, grace), is_lost).await;
+    child.stop_leftover_processes(deadline::grace(renewer.now().lease, grace), is_lost).await;
 }
 
 /// The next step at `now`, and when to check again. Pure.

@@ -31,13 +31,14 @@ pub(super) trait Watched {
 /// Prints the locks and then streams their events, until the reader of stdout goes away. After the
 /// first listing has succeeded, requests are retried through any outage.
 pub(super) async fn follow(ctx: &Ctx, mut watched: impl Watched) -> Result<Exit> {
-    let (mut next, mut in_outage) = (print_next_page(ctx, None, &mut watched).await?, false);
+    let (mut next, mut in_outage) =
+        (print_state_or_next_events(ctx, None, &mut watched).await?, false);
     loop {
         // A watch runs until it is stopped, so the time limit applies to each page.
         ctx.renew_time();
         ctx.extend(SLICE);
         let result = tokio::select! {
-            result = print_next_page(ctx, next, &mut watched) => result,
+            result = print_state_or_next_events(ctx, next, &mut watched) => result,
             () = ctx.out.unread() => return Ok(Exit::Done),
         };
         match result {
@@ -58,7 +59,7 @@ fn is_outage(failure: &Failure) -> bool {
 
 /// Prints one page of events starting at index `from`, or the current state if `from` is `None`.
 /// Returns the value of `from` for the next call.
-async fn print_next_page(
+async fn print_state_or_next_events(
     ctx: &Ctx,
     from: Option<u64>,
     watched: &mut impl Watched,

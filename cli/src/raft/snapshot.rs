@@ -117,7 +117,7 @@ async fn copy_to(draft: &Path, route: NodeRoute, ctx: &Ctx) -> Result<(u64, Stri
 
 /// Fails within the normal timeout if the Raft group has no majority. Without this check, the
 /// snapshot request would fail only after its much longer timeout.
-async fn check_majority(route: &NodeRoute, ctx: &Ctx) -> Result<()> {
+async fn check_raft_majority_available(route: &NodeRoute, ctx: &Ctx) -> Result<()> {
     ctx.renew_time();
     match ctx.admin_at(route, AdminRequest::RaftProbe).await {
         Err(error) if matches!(error.fault.code, Code::Unavailable | Code::Timeout) => {
@@ -137,7 +137,7 @@ pub(crate) async fn stream_snapshot(
     mut route: NodeRoute,
     ctx: &Ctx,
 ) -> Result<(u64, String)> {
-    check_majority(&route, ctx).await?;
+    check_raft_majority_available(&route, ctx).await?;
     let (mut id, mut offset) = (0_u64, 0_u64);
     let bar = progress::bytes(&ctx.out, 0, "saving".to_owned());
     loop {

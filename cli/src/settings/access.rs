@@ -10,7 +10,7 @@ use dsync::secure::{
 };
 use dsync_core::Code;
 use dsync_core::access::Right;
-use dsync_core::access::token_hint;
+use dsync_core::access::token_creation_hint;
 use dsync_core::text;
 use serde::{Deserialize, Serialize};
 
@@ -169,7 +169,7 @@ fn read_secret(file: &Path) -> Result<String> {
         Failure::new(Code::Denied, text)
             .hint(format!(
                 "run dsctl as a user that can read it; or, {}",
-                token_hint(Right::Writer, &[])
+                token_creation_hint(Right::Writer, &[])
             ))
             .exit(Exit::Config)
     })

@@ -10,7 +10,7 @@ pub(super) fn budget(configured: Option<u64>) -> u64 {
     let system = rustix::system::sysinfo();
     let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
     let machine = (u64::try_from(machine).unwrap_or(u64::MAX), "the machine".to_owned());
-    let lowest = lowest_limit(|file| std::fs::read_to_string(file).ok());
+    let lowest = lowest_memory_limit(|file| std::fs::read_to_string(file).ok());
     let (allowed, source) = lowest.filter(|(limit, _)| *limit < machine.0).unwrap_or(machine);
     let budget = configured.unwrap_or_else(|| default_budget(allowed));
     let (budget_mib, allowed_mib) = (budget >> 20, allowed >> 20);
@@ -29,7 +29,7 @@ pub(super) fn budget(configured: Option<u64>) -> u64 {
 
 /// Returns the lowest memory limit in this process's cgroup files and `/proc/meminfo`, and the file
 /// it was read from.
-fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, String)> {
+fn lowest_memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, String)> {
     let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     // In a container with lxcfs, only /proc/meminfo shows the limit.
     let files = cgroup_limit_files(&cgroups).into_iter().chain([PathBuf::from("/proc/meminfo")]);
@@ -90,7 +90,7 @@ mod tests {
                     _ => "max\n",
                 }))
             };
-            assert_eq!(lowest_limit(read), Some((1 << 20, file.to_owned())));
+            assert_eq!(lowest_memory_limit(read), Some((1 << 20, file.to_owned())));
         }
     }
 }

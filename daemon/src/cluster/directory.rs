@@ -45,7 +45,7 @@ impl Nodes {
     }
 
     /// Calls `work` with the cluster information from other nodes' greetings, and the current time.
-    pub fn clusters<T>(&self, work: impl FnOnce(&mut Clusters, u64) -> T) -> T {
+    pub fn with_clusters<T>(&self, work: impl FnOnce(&mut Clusters, u64) -> T) -> T {
         work(&mut self.clusters.lock(), self.now_ms())
     }
 
@@ -53,7 +53,7 @@ impl Nodes {
     pub fn running(&self, role: Role) -> Vec<(Greeted, Instant)> {
         // Round up, so that an earlier event in the same millisecond does not compare as later.
         let since = |one: &Greeted| self.started + Duration::from_millis(one.since_ms + 1);
-        self.clusters(|all, now| {
+        self.with_clusters(|all, now| {
             all.running(now, role).map(|one| (one.clone(), since(one))).collect()
         })
     }
@@ -117,9 +117,9 @@ impl Nodes {
     /// Like [`Self::list`], but if a running voter and another process have the same name, returns
     /// the voter's address. A node started from a copied configuration file must not receive
     /// requests meant for that voter.
-    pub fn list_preferring_voters(&self) -> Vec<DirectoryEntry> {
+    pub fn list_preferring_voter_addresses(&self) -> Vec<DirectoryEntry> {
         let meant = |one: DirectoryEntry| DirectoryEntry {
-            address: self.clusters(|all, now| all.resolve_address(now, &one)),
+            address: self.with_clusters(|all, now| all.resolve_address(now, &one)),
             ..one
         };
         self.list().into_iter().map(meant).collect()
@@ -151,7 +151,7 @@ impl Nodes {
     pub fn find(&self, target: &str) -> Option<DirectoryEntry> {
         let at_address = self.list().into_iter().filter(|e| e.address == target);
         let (exact, others): (Vec<_>, Vec<_>) = self
-            .list_preferring_voters()
+            .list_preferring_voter_addresses()
             .into_iter()
             .partition(|e| e.node.as_str() == target || e.address == target);
         let mut alike = others.into_iter().filter(|e| same_node(e.node.as_str(), target));

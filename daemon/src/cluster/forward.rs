@@ -150,7 +150,7 @@ impl Forwarder {
         if role == self.role {
             self.nodes.own_cluster()
         } else {
-            self.nodes.clusters(|all, _| all.served(role))
+            self.nodes.with_clusters(|all, _| all.served(role))
         }
     }
 

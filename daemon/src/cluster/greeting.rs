@@ -133,7 +133,7 @@ impl Greeter {
 
     /// Returns whether `address` is still being greeted and at least one greeting to it has
     /// finished, successfully or not.
-    pub fn has_tried(&self, address: &str) -> bool {
+    pub fn has_attempted_greeting(&self, address: &str) -> bool {
         self.inner.slots.lock().contains_key(address)
     }
 
@@ -209,7 +209,7 @@ impl Greeter {
             }
             Err(why) => {
                 if let Some((_, last)) = &slot.hello {
-                    self.inner.nodes.clusters(|all, _| all.record_no_response(&last.address));
+                    self.inner.nodes.with_clusters(|all, _| all.record_no_response(&last.address));
                 }
                 slot.connection = None;
                 slot.error = Some(why);
@@ -288,7 +288,7 @@ impl Greeter {
     /// Processes a validated greeting in either direction.
     pub fn heard(&self, hello: &Hello) {
         self.inner.ended.heard(hello);
-        self.inner.nodes.clusters(|all, now| all.record_greeting(now, hello));
+        self.inner.nodes.with_clusters(|all, now| all.record_greeting(now, hello));
         let itself = DirectoryEntry {
             node: hello.node.clone(),
             role: hello.role,

@@ -89,7 +89,7 @@ pub(crate) trait NodeAccess: Send + Sync {
     fn count_refusal(&self);
 
     /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
-    fn find_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>>;
+    fn find_key_for_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>>;
 
     /// Returns the state of the cache, or `None` if this is not a cache node.
     fn cache_state(&self) -> Option<CacheState>;
@@ -114,7 +114,7 @@ pub(crate) trait Authenticator: Send + Sync {
     fn record_auth_failure(&self, refusal: &Refusal);
 
     /// Counts a request for which an authenticated caller lacks permission.
-    fn count_denied(&self);
+    fn record_permission_denied(&self);
 
     /// Records a refusal for the doctor. `caller` is `None` if the caller was not authenticated.
     fn record_refusal(&self, caller: Option<&Caller>, refused: Refused<'_>);

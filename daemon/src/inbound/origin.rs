@@ -97,7 +97,7 @@ pub(crate) fn is_from_browser(headers: &HeaderMap) -> bool {
 
 /// Adds headers that forbid other sites to embed the response. They are needed because browsers
 /// send no `Sec-Fetch-Site` to another machine over plain HTTP.
-pub(crate) fn forbid_embedding(response: &mut HeaderMap) {
+pub(crate) fn forbid_cross_site_embedding(response: &mut HeaderMap) {
     response.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     response.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
 }

@@ -39,7 +39,7 @@ pub(crate) fn out_of_memory_fault(what: &str) -> CausedFault {
 /// A request whose reply is charged to the memory budget.
 pub(crate) trait Budgeted: ServiceRequest<Reply: Serialize> {
     /// Returns the request id if the reply holds the only copy of jobs that have left their queue.
-    fn irreplaceable_reply_id(&self) -> Option<u128> {
+    fn request_id_if_reply_is_only_copy(&self) -> Option<u128> {
         None
     }
 }
@@ -48,7 +48,7 @@ impl Budgeted for LockRequest {}
 impl Budgeted for CacheRequest {}
 impl Budgeted for AdminRequest {}
 impl Budgeted for QueueRequest {
-    fn irreplaceable_reply_id(&self) -> Option<u128> {
+    fn request_id_if_reply_is_only_copy(&self) -> Option<u128> {
         let Self::Do { command: Command::Pop { request, ack: true, .. }, .. } = self else {
             return None;
         };
@@ -57,7 +57,7 @@ impl Budgeted for QueueRequest {
 }
 
 /// Executes `request` with `ask`, and charges the memory of the reply to `kept`.
-pub(crate) async fn call_within_budget<'a, R: Budgeted>(
+pub(crate) async fn call_within_reply_memory_budget<'a, R: Budgeted>(
     kept: &Share,
     request: R,
     until: Instant,
@@ -89,7 +89,10 @@ pub(crate) async fn call_within_budget<'a, R: Budgeted>(
             kept.join(&reserved);
             return answer;
         }
-        if request.irreplaceable_reply_id().is_some_and(|id| kept.try_exempt_from_budget(id)) {
+        if request
+            .request_id_if_reply_is_only_copy()
+            .is_some_and(|id| kept.try_exempt_from_budget(id))
+        {
             return answer;
         }
         let answer = lost(answer, if is_read { Effect::None } else { Effect::Unknown });

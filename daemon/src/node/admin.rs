@@ -96,8 +96,9 @@ impl NodeService {
         }
         let config = &self.parts.me.config;
         let configured = config.peers.iter().chain(&config.cluster).any(|a| a == target);
-        (configured || self.parts.greeter.has_tried(target)).then(|| target.to_owned()).ok_or_else(
-            || {
+        (configured || self.parts.greeter.has_attempted_greeting(target))
+            .then(|| target.to_owned())
+            .ok_or_else(|| {
                 let known = self.parts.nodes.list();
                 let names: Vec<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
                 CausedFault::new(
@@ -108,8 +109,7 @@ impl NodeService {
                         names.join(", ")
                     ),
                 )
-            },
-        )
+            })
     }
 
     /// The leader, if it is another node that can read the request.
@@ -190,7 +190,7 @@ impl NodeService {
             AdminRequest::Ping => Ok(AdminReply::Pong),
             AdminRequest::NodeInfo => Ok(AdminReply::Node(Box::new(self.info().await))),
             AdminRequest::Directory => {
-                Ok(AdminReply::Directory(parts.nodes.list_preferring_voters()))
+                Ok(AdminReply::Directory(parts.nodes.list_preferring_voter_addresses()))
             }
             AdminRequest::RaftStatus => {
                 let me = self.hello_of_mine().await;
@@ -238,7 +238,7 @@ impl NodeService {
             AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
             AdminRequest::Init => Box::pin(self.init(until)).await,
             AdminRequest::Found(of) => Box::pin(self.create_cluster(of.role, until)).await,
-            AdminRequest::Accept(of) => Box::pin(self.switch_to_running_cluster(of.role)).await,
+            AdminRequest::Accept(of) => Box::pin(self.route_role_to_running_cluster(of.role)).await,
             AdminRequest::Tokens(change) => Box::pin(self.update_tokens(change.list)).await,
             AdminRequest::Formats => self.upgrade().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,

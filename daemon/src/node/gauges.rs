@@ -42,7 +42,7 @@ pub async fn watch(
 
 /// Computes the queue and lock metrics on each scrape, so that they cost nothing on a node that is
 /// not scraped.
-pub async fn serve_scrapes(service: NodeService) {
+pub async fn update_metrics_on_each_scrape(service: NodeService) {
     let Parts { role, telemetry, security, me, .. } = service.parts();
     let (metrics, mut scrapes) =
         (&telemetry.metrics.work, telemetry.metrics.work.subscribe_to_scrapes());

@@ -19,7 +19,7 @@ impl NodeService {
         let parts = &*self.parts;
         let first = self.greet().await;
         self.exchange_tokens().await;
-        let (me, mut answers) = self.greet_reported_nodes().await.unwrap_or(first);
+        let (me, mut answers) = self.greet_untried_addresses().await.unwrap_or(first);
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;
             let listed = if config.has_join_addresses() {
@@ -67,7 +67,7 @@ impl NodeService {
     /// Runs up to [`EXTRA_ROUNDS_MAX`] more rounds of greetings while some known addresses have not
     /// been tried, because those nodes must be asked before a cluster is founded or chosen. Returns
     /// the last round's result, or `None` if no round was needed.
-    pub(super) async fn greet_reported_nodes(&self) -> Option<(Hello, Vec<PeerAnswer>)> {
+    pub(super) async fn greet_untried_addresses(&self) -> Option<(Hello, Vec<PeerAnswer>)> {
         let mut last = None;
         for _ in 0..EXTRA_ROUNDS_MAX {
             let (me, cluster) =
@@ -76,7 +76,7 @@ impl NodeService {
                 .extra_addresses_to_greet(&me)
                 .into_iter()
                 .chain(cluster)
-                .all(|address| self.parts.greeter.has_tried(&address))
+                .all(|address| self.parts.greeter.has_attempted_greeting(&address))
             {
                 break;
             }
@@ -120,7 +120,7 @@ impl NodeService {
             parts.me.config.seeds().cloned().chain(self.former_peers()).collect();
         for role in self.other_roles().chain([me.role]) {
             let reported = parts.nodes.of_role(role).into_iter().take(REPORTED_NODES_MAX);
-            parts.nodes.clusters(|all, now| {
+            parts.nodes.with_clusters(|all, now| {
                 // Skip nodes of another cluster. Greeting them would keep the two clusters in
                 // contact after the misconfiguration was fixed.
                 let is_foreign = |address: &str| {
@@ -158,7 +158,7 @@ impl NodeService {
 
     /// Returns the addresses of the voters in the clusters that this node forwards requests to.
     fn other_role_voter_addresses(&self) -> BTreeSet<String> {
-        self.parts.nodes.clusters(|all, _| {
+        self.parts.nodes.with_clusters(|all, _| {
             self.other_roles().flat_map(|role| all.chosen_cluster_voters(role)).cloned().collect()
         })
     }

@@ -159,7 +159,7 @@ impl NodeHandler for NodeService {
         self.parts.telemetry.metrics.untimed_requests(kind, Outcome(Err(Code::InvalidArgument)), 1);
     }
 
-    async fn find_scan_cursor(&self, cursor: u64) -> Option<Key> {
+    async fn find_key_for_scan_cursor(&self, cursor: u64) -> Option<Key> {
         super::scan_cursors::find(&self.parts, cursor).await
     }
 

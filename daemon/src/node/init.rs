@@ -102,7 +102,7 @@ impl NodeService {
             join_few(parts.me.config.join.iter().map(|address| parts.greeter.meet(address, &me)))
                 .await;
         // The nodes in `JOIN` may know of members that are not listed, so greet those too.
-        self.greet_reported_nodes().await;
+        self.greet_untried_addresses().await;
         let member = |role| {
             let (voter, _) = parts
                 .nodes
@@ -111,7 +111,7 @@ impl NodeService {
                 .find(|(it, _)| it.standing == Standing::Voter)?;
             Some(format!("{} at {}", voter.node, voter.address))
         };
-        let plan = founding::plan(&me, &answers, member)?;
+        let plan = founding::plan_new_clusters(&me, &answers, member)?;
         Ok((me, plan))
     }
 }

@@ -118,7 +118,7 @@ impl NodeService {
             let others = members.into_iter().filter(|(node, _)| *node != config.node_id);
             return Some(others.map(|(_, address)| address).collect());
         }
-        let voters = parts.nodes.clusters(|all, now| all.voters(now, config.role, None));
+        let voters = parts.nodes.with_clusters(|all, now| all.voters(now, config.role, None));
         if !voters.is_empty() {
             return Some(
                 voters.into_iter().filter(|address| *address != config.advertise).collect(),

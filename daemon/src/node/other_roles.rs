@@ -36,14 +36,17 @@ impl ServedFile {
     pub fn load(fs: &dyn Fs, config: &NodeConfig, nodes: &Nodes) -> Self {
         let path = Path::new(&config.data_dir).join(FILE);
         match read_all(fs, &path).map(|bytes| Clusters::decode(&String::from_utf8_lossy(&bytes))) {
-            Ok(Some(read)) => nodes.clusters(|all, _| *all = read),
+            Ok(Some(read)) => nodes.with_clusters(|all, _| *all = read),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Ok(None) | Err(_) => tracing::warn!(
                 "{} cannot be read: this node will use the first cluster that it finds for each role",
                 path.display()
             ),
         }
-        Self { text: Mutex::new(nodes.clusters(|all, _| all.encode())), choosing: <_>::default() }
+        Self {
+            text: Mutex::new(nodes.with_clusters(|all, _| all.encode())),
+            choosing: <_>::default(),
+        }
     }
 }
 
@@ -62,7 +65,7 @@ impl NodeService {
     pub(super) fn update_forwarding_targets(&self) -> io::Result<()> {
         let (parts, supports_cluster_pinning) = (&*self.parts, self.supports_cluster_pinning());
         let mut stored = parts.served.text.lock();
-        let text = parts.nodes.clusters(|all, now| {
+        let text = parts.nodes.with_clusters(|all, now| {
             self.other_roles().for_each(|role| all.refresh(now, role, supports_cluster_pinning));
             all.encode()
         });
@@ -80,14 +83,14 @@ impl NodeService {
         let (nodes, supports_cluster_pinning) =
             (&self.parts.nodes, self.supports_cluster_pinning());
         let way = || {
-            nodes.clusters(|all, now| {
+            nodes.with_clusters(|all, now| {
                 (all.served(role), all.route_for(now, role, supports_cluster_pinning))
             })
         };
         let mut found = way();
         if supports_cluster_pinning && matches!(found, (None, Route::Voters(_))) {
             let _turn = self.parts.served.choosing.lock().await;
-            Box::pin(self.greet_reported_nodes()).await;
+            Box::pin(self.greet_untried_addresses()).await;
             // Save the chosen cluster before sending it the first request. If saving fails, the
             // next round of greetings retries.
             drop(self.update_forwarding_targets());
@@ -129,7 +132,7 @@ impl NodeService {
     fn unreachable_role_fault(&self, role: Role, last: Option<CausedFault>) -> CausedFault {
         let (me, config, nodes) = (&self.parts.me.name, &self.parts.me.config, &self.parts.nodes);
         if let Some(Problem { what, .. }) =
-            nodes.clusters(|all, now| all.multiple_clusters_problem(now, role, None))
+            nodes.with_clusters(|all, now| all.detect_multiple_clusters(now, role, None))
         {
             let fix = what.fix.unwrap_or_default();
             return CausedFault::unavailable(format!(
@@ -141,13 +144,14 @@ impl NodeService {
         if let Some(last) = last {
             return last;
         }
-        if let Some(cluster) = nodes.clusters(|all, _| all.served(role)) {
+        if let Some(cluster) = nodes.with_clusters(|all, _| all.served(role)) {
             return CausedFault::unavailable(format!(
                 "{me} does not know any voter of its {role} cluster {cluster}"
             ));
         }
-        let unheard =
-            config.seeds().filter(|address| nodes.clusters(|all, _| all.at(address).is_none()));
+        let unheard = config
+            .seeds()
+            .filter(|address| nodes.with_clusters(|all, _| all.at(address).is_none()));
         let tried: Vec<&str> = config.cluster.iter().chain(unheard).map(String::as_str).collect();
         if tried.is_empty() {
             let (own, key) = (
@@ -166,7 +170,7 @@ impl NodeService {
     }
 
     /// Switches this node to forward `role` requests to the only running cluster of that role.
-    pub(super) async fn switch_to_running_cluster(
+    pub(super) async fn route_role_to_running_cluster(
         &self,
         role: Role,
     ) -> Result<AdminReply, CausedFault> {
@@ -180,8 +184,8 @@ impl NodeService {
         let (me, heard) = (self.hello_of_mine().await, parts.nodes.running(role));
         let again = join_few(heard.iter().map(|(one, _)| parts.greeter.meet(&one.address, &me)));
         let (answers, _) = tokio::join!(again, self.greet());
-        self.greet_reported_nodes().await;
-        let (cluster, is_new) = parts.nodes.clusters(|all, now| {
+        self.greet_untried_addresses().await;
+        let (cluster, is_new) = parts.nodes.with_clusters(|all, now| {
             answers
                 .iter()
                 .filter(|answer| answer.hello.is_err())
@@ -201,11 +205,10 @@ impl NodeService {
     /// Returns a failure for each role for which this node knows of more than one cluster.
     pub(super) fn split_cluster_problems(&self) -> Vec<Problem> {
         let (nodes, own) = (&self.parts.nodes, self.parts.me.config.role);
-        nodes.clusters(|all, now| {
-            let of_others = self
-                .other_roles()
-                .filter_map(|role| all.multiple_clusters_problem(now, role, None));
-            all.multiple_clusters_problem(now, own, nodes.own_cluster())
+        nodes.with_clusters(|all, now| {
+            let of_others =
+                self.other_roles().filter_map(|role| all.detect_multiple_clusters(now, role, None));
+            all.detect_multiple_clusters(now, own, nodes.own_cluster())
                 .into_iter()
                 .chain(of_others)
                 .collect()
@@ -217,9 +220,11 @@ impl NodeService {
     pub(super) fn unreachable_role_problems(&self) -> Vec<Problem> {
         let parts = &*self.parts;
         let silent = |role| {
-            let voters: Vec<String> =
-                parts.nodes.clusters(|all, _| all.chosen_cluster_voters(role).cloned().collect());
-            let was_tried = voters.iter().all(|address| parts.greeter.has_tried(address));
+            let voters: Vec<String> = parts
+                .nodes
+                .with_clusters(|all, _| all.chosen_cluster_voters(role).cloned().collect());
+            let was_tried =
+                voters.iter().all(|address| parts.greeter.has_attempted_greeting(address));
             (!voters.is_empty() && was_tried && parts.nodes.running(role).is_empty()).then(|| {
                 let what = format!(
                     "no {role} node answers this node; the voters were last seen at {}",

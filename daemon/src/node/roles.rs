@@ -30,7 +30,8 @@ impl Roles {
         Self(Arc::new((first, others)))
     }
 
-    /// Returns the service for `role`, falling back to the first role.
+    /// Returns the service for `role`. If no role is given or this process does not run it, returns
+    /// the first service in the list.
     pub fn service_for(&self, role: impl Into<Option<Role>>) -> &NodeService {
         let ((first, others), role) = (&*self.0, role.into());
         others.iter().find(|one| Some(one.parts.me.config.role) == role).unwrap_or(first)
@@ -92,7 +93,8 @@ impl Roles {
             // for those of the other roles. So list all roles only if the request names one.
             AdminRequest::Directory if role.is_some() => {
                 self.all().for_each(|one| one.parts.nodes.merge([one.entry_of_mine()]));
-                let entries = self.all().flat_map(|one| one.parts.nodes.list_preferring_voters());
+                let entries =
+                    self.all().flat_map(|one| one.parts.nodes.list_preferring_voter_addresses());
                 Ok(AdminReply::Directory(entries.collect()))
             }
             AdminRequest::Init => self.init(until).await,
@@ -181,8 +183,8 @@ impl NodeHandler for Roles {
         self.service_for(Role::Cache).count_refusal();
     }
 
-    async fn find_scan_cursor(&self, cursor: u64) -> Option<Key> {
-        self.service_for(Role::Cache).find_scan_cursor(cursor).await
+    async fn find_key_for_scan_cursor(&self, cursor: u64) -> Option<Key> {
+        self.service_for(Role::Cache).find_key_for_scan_cursor(cursor).await
     }
 
     fn cache_state(&self) -> Option<CacheState> {

@@ -56,7 +56,7 @@ impl Storage {
         }
     }
 
-    /// Returns whether the Raft group has a leader, or Redis is usable.
+    /// Returns whether this node sees a Raft leader, or Redis is usable.
     pub fn is_available(&self) -> bool {
         match self {
             Self::Raft(group) => group.has_leader(),

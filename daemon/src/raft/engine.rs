@@ -104,7 +104,7 @@ impl<M: Machine> Engine<M> {
     ///
     /// # Errors
     /// [`ProposeError::NotLeader`] if this node is loading a snapshot or a backup.
-    pub fn peek_unless_loading<R>(
+    pub fn read_state_unless_loading<R>(
         &self,
         look: impl FnOnce(&mut M) -> R,
     ) -> Result<R, ProposeError> {

@@ -77,7 +77,7 @@ impl Security {
         list: &str,
         may_create: bool,
     ) -> Result<TokenReport, CausedFault> {
-        let (more, (before, _)) = (parse(list)?, self.tokens.cluster_list());
+        let (more, (before, _)) = (parse(list)?, self.tokens.cluster_tokens_and_digest());
         let after = before.merged(&more);
         if after.has_tokens_not_in(&before) && !may_create {
             let text = "cluster-wide tokens need format 4, but the upgrade is not finished";
@@ -89,10 +89,12 @@ impl Security {
         // Skip the write for a plain listing. A node that cannot write must still list its tokens,
         // because otherwise none could be revoked.
         if !more.is_empty() {
-            self.store_tokens().await?;
+            self.persist_tokens_if_changed().await?;
         }
-        let (list, accepted) =
-            (self.tokens.cluster_list().0.print(), self.tokens.unrevoked_tokens().print());
+        let (list, accepted) = (
+            self.tokens.cluster_tokens_and_digest().0.print(),
+            self.tokens.unrevoked_tokens().print(),
+        );
         Ok(TokenReport { list, accepted })
     }
 
@@ -105,7 +107,7 @@ impl Security {
         if !news.list.is_empty() {
             self.tokens.merge(&parse(&news.list)?);
         }
-        let (list, digest) = self.tokens.cluster_list();
+        let (list, digest) = self.tokens.cluster_tokens_and_digest();
         let list = if digest == news.digest { String::new() } else { list.print() };
         Ok(TokenNews { digest, list })
     }
@@ -114,7 +116,10 @@ impl Security {
     /// next round of greetings.
     pub async fn exchange_tokens(self: &Arc<Self>, peers: &[PeerConnection]) {
         let with = async |peer: &PeerConnection| {
-            let asking = TokenNews { digest: self.tokens.cluster_list().1, list: String::new() };
+            let asking = TokenNews {
+                digest: self.tokens.cluster_tokens_and_digest().1,
+                list: String::new(),
+            };
             let answer = self
                 .merge_peer_tokens(&peer.tokens(asking, PEER_TIMEOUT).await.ok()?.ok()?)
                 .ok()?;
@@ -132,7 +137,7 @@ impl Security {
     pub(super) async fn reload_and_store_tokens(self: &Arc<Self>) {
         let (mut changes, mut has_failed) = (self.tokens.changes(), false);
         loop {
-            let failure = self.store_tokens().await.err();
+            let failure = self.persist_tokens_if_changed().await.err();
             if let Some(fault) = failure.as_ref().filter(|_| !has_failed) {
                 tracing::warn!("{}", fault.message);
             }
@@ -142,16 +147,18 @@ impl Security {
         }
     }
 
-    async fn store_tokens(self: &Arc<Self>) -> Result<(), CausedFault> {
+    async fn persist_tokens_if_changed(self: &Arc<Self>) -> Result<(), CausedFault> {
         // Use `try_lock`, because the lock is held while the file is being written.
         let is_stored = self.tokens.stored.try_lock().is_some_and(|stored| {
-            stored.as_ref().is_none_or(|(_, digest)| *digest == self.tokens.cluster_list().1)
+            stored
+                .as_ref()
+                .is_none_or(|(_, digest)| *digest == self.tokens.cluster_tokens_and_digest().1)
         });
         if is_stored {
             return Ok(());
         }
         let this = Arc::clone(self);
-        let written = tokio::task::spawn_blocking(move || this.write_tokens()).await;
+        let written = tokio::task::spawn_blocking(move || this.write_tokens_file()).await;
         written.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
             CausedFault::new(
                 Code::Internal,
@@ -160,10 +167,10 @@ impl Security {
         })
     }
 
-    fn write_tokens(&self) -> io::Result<()> {
+    fn write_tokens_file(&self) -> io::Result<()> {
         let mut stored = self.tokens.stored.lock();
         let Some((dir, on_disk)) = &mut *stored else { return Ok(()) };
-        let (list, digest) = self.tokens.cluster_list();
+        let (list, digest) = self.tokens.cluster_tokens_and_digest();
         RealFs.create_dir_all(dir)?;
         replace(&RealFs, dir, FILE, list.print().as_bytes())?;
         *on_disk = digest;

@@ -85,12 +85,12 @@ impl Tokens {
     /// Returns the fingerprints and names of the unrevoked named tokens, and the error from the
     /// last read of the file, if any. Returns `None` if there is neither a file nor a cluster list.
     pub(super) fn status(&self) -> Option<((String, String), Option<String>)> {
-        let has_list = self.file.is_some() || !self.cluster_list().0.is_empty();
+        let has_list = self.file.is_some() || !self.cluster_tokens_and_digest().0.is_empty();
         has_list.then(|| (self.listed.borrow().marks(), self.failure.lock().clone()))
     }
 
     /// Returns the cluster's token list and its digest.
-    pub(super) fn cluster_list(&self) -> (Arc<ClusterTokens>, u128) {
+    pub(super) fn cluster_tokens_and_digest(&self) -> (Arc<ClusterTokens>, u128) {
         let lists = self.lists.lock();
         (Arc::clone(&lists.cluster), lists.digest)
     }

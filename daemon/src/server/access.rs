@@ -26,7 +26,7 @@ use crate::roles::cache::{CacheState, Hit, TOGETHER};
 use crate::security::{Admission, Security};
 
 /// Estimates the extra memory needed to process the keys of `request` concurrently.
-fn memory_for_keys(request: &CacheRequest) -> usize {
+fn estimate_multi_key_memory(request: &CacheRequest) -> usize {
     const EACH: usize = 4 * 1024;
     let keys = if let CacheRequest::Get { keys, .. } = request {
         keys.len()
@@ -79,7 +79,7 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         let handle = |head, request| self.handler.cache(call, head, request);
         Box::pin(self.scope.answer(
             Some(Role::Cache),
-            memory_for_keys(&request),
+            estimate_multi_key_memory(&request),
             head,
             request,
             handle,
@@ -114,8 +114,8 @@ impl<N: NodeHandler> NodeAccess for NodeService<N> {
         self.handler.count_refusal();
     }
 
-    fn find_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>> {
-        Box::pin(self.handler.find_scan_cursor(cursor))
+    fn find_key_for_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>> {
+        Box::pin(self.handler.find_key_for_scan_cursor(cursor))
     }
 
     fn cache_state(&self) -> Option<CacheState> {
@@ -191,7 +191,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
         note_refusal(&self.counters, &self.log_throttle, self.address, refusal);
     }
 
-    fn count_denied(&self) {
+    fn record_permission_denied(&self) {
         count(&self.counters.denied);
     }
 

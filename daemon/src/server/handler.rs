@@ -98,7 +98,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     fn count_refusal(&self) {}
 
     /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
-    fn find_scan_cursor(&self, _cursor: u64) -> impl Future<Output = Option<Key>> + Send {
+    fn find_key_for_scan_cursor(&self, _cursor: u64) -> impl Future<Output = Option<Key>> + Send {
         std::future::ready(None)
     }
 

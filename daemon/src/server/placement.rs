@@ -70,7 +70,7 @@ impl Placement {
     }
 
     /// Returns whether the connection's thread will be chosen again as soon as its task yields.
-    pub(super) fn is_moving(&self) -> bool {
+    pub(super) fn is_thread_move_pending(&self) -> bool {
         self.0.as_ref().is_some_and(|state| state.must_move.load(Ordering::Relaxed))
     }
 
@@ -86,7 +86,7 @@ impl Placement {
     /// Dropping the future ends the connection.
     pub(super) async fn run<N, P>(self, shared: &Shared<N, P>, serving: Serving, names_role: bool) {
         let Some(state) = &self.0 else { return serving.await };
-        let mut unfinished = self.clone().run_until_move(serving).await;
+        let mut unfinished = self.clone().run_until_thread_move(serving).await;
         while let Some(serving) = unfinished {
             state.must_move.store(false, Ordering::Relaxed);
             let role = state.affinity.lock().role();
@@ -94,7 +94,7 @@ impl Placement {
             let permit =
                 thread.filter(|_| !names_role).and_then(|it| it.clients.try_acquire().ok());
             state.has_moved.store(true, Ordering::Relaxed);
-            let running = self.clone().run_until_move(serving);
+            let running = self.clone().run_until_thread_move(serving);
             unfinished = match thread.filter(|_| names_role || permit.is_some()) {
                 Some(thread) => {
                     AbortOnDropHandle::new(thread.runtime.spawn(running)).await.ok().flatten()
@@ -106,10 +106,14 @@ impl Placement {
 
     /// Polls `serving` until the connection must move, and returns the unfinished future. Returns
     /// `None` if the connection has ended.
-    async fn run_until_move(self, mut serving: Serving) -> Option<Serving> {
+    async fn run_until_thread_move(self, mut serving: Serving) -> Option<Serving> {
         let has_ended = poll_fn(|cx| {
-            let has_ended = !self.is_moving() && serving.as_mut().poll(cx).is_ready();
-            if has_ended || self.is_moving() { Poll::Ready(has_ended) } else { Poll::Pending }
+            let has_ended = !self.is_thread_move_pending() && serving.as_mut().poll(cx).is_ready();
+            if has_ended || self.is_thread_move_pending() {
+                Poll::Ready(has_ended)
+            } else {
+                Poll::Pending
+            }
         });
         (!has_ended.await).then_some(serving)
     }

@@ -17,7 +17,7 @@ use dsync::peer::{PeerRequest, PeerResponse};
 use dsync::preamble::Plane;
 use dsync::transport::run_cooperatively;
 use dsync::transport::serve::{Answered, Service};
-use dsync_core::access::token_hint;
+use dsync_core::access::token_creation_hint;
 use dsync_core::error::CausedFault;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::logs::NodeEvent;
@@ -37,7 +37,9 @@ use super::placement::Placement;
 use crate::gateways::resp;
 use crate::inbound::memory::{Accounts, Share};
 use crate::inbound::refusals::{LONGER_LEASE_HINT, Mistake, Named, is_refusal};
-use crate::inbound::replies::{UNCOUNTED_BYTES_MAX, call_within_budget, out_of_memory_fault};
+use crate::inbound::replies::{
+    UNCOUNTED_BYTES_MAX, call_within_reply_memory_budget, out_of_memory_fault,
+};
 use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
 use crate::telemetry::ADMIN;
 
@@ -84,7 +86,10 @@ impl Scope {
         }
         count(&self.counters.denied);
         let text = format!("this needs a token with role {needs}; the token used has role {has}");
-        let hint = token_hint(needs, self.caller.admission.prefixes.as_deref().unwrap_or_default());
+        let hint = token_creation_hint(
+            needs,
+            self.caller.admission.prefixes.as_deref().unwrap_or_default(),
+        );
         Err(CausedFault::new(Code::Denied, text).hint(hint))
     }
 
@@ -101,7 +106,7 @@ impl Scope {
         );
     }
 
-    fn track_conversion(&self, request: &NodeRequest) {
+    fn track_lock_conversion(&self, request: &NodeRequest) {
         if let NodeRequest::Lock { request: LockRequest::Do(request), .. } = request
             && let (RequestKey::Detached(_), Command::Convert { wait_ms: 1.., .. }) =
                 (request.key, &request.command)
@@ -191,7 +196,7 @@ impl Scope {
         let span = if is_local { Span::none() } else { self.placement.node_span() };
         // Forwarding may open a connection to the leader, which stays on the thread that opens it. Only HTTP waits
         // for the move, because in other protocols a later request could overtake this one.
-        if self.placement.is_moving() && self.protocol == "http" {
+        if self.placement.is_thread_move_pending() && self.protocol == "http" {
             tokio::task::yield_now().await;
         }
         let (what, id) = (role.map_or("admin", Role::as_str), Some(head.request_id));
@@ -312,7 +317,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
                 Box::pin(async move {
                     let kept = self.scope.memory.replies.new_reservation();
                     let ask = |request| self.$service(until, $head.clone(), request);
-                    let answer = call_within_budget(&kept, $request, until, ask).await;
+                    let answer = call_within_reply_memory_budget(&kept, $request, until, ask).await;
                     let reply = Box::new(NodeResponse::$response(answer));
                     Answered {
                         reply,
@@ -321,7 +326,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
                 })
             };
         }
-        self.scope.track_conversion(&request);
+        self.scope.track_lock_conversion(&request);
         match *request {
             NodeRequest::Lock { head, request } => by!(lock, Lock, head, request),
             NodeRequest::Admin { head, request } => by!(admin, Admin, head, request),

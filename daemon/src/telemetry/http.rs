@@ -3,7 +3,7 @@
 //! This server has its own listener and limits, so that it answers while the main port is full or
 //! not yet open.
 
-use dsync_core::access::{Right, token_hint};
+use dsync_core::access::{Right, token_creation_hint};
 use dsync_core::doctor::{Explanation, Fix};
 use std::convert::Infallible;
 use std::io;
@@ -259,7 +259,7 @@ impl Pages {
 fn denied() -> Page {
     let why = format!(
         "a token is required: send Authorization: Bearer TOKEN; {}\n",
-        token_hint(Right::Reader, &[])
+        token_creation_hint(Right::Reader, &[])
     );
     let how = (header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     with(page(StatusCode::UNAUTHORIZED, why), how)
@@ -268,7 +268,7 @@ fn denied() -> Page {
 fn page(status: StatusCode, text: impl Into<Bytes>) -> Page {
     let mut page = Response::new(Full::new(text.into()));
     *page.status_mut() = status;
-    origin::forbid_embedding(page.headers_mut());
+    origin::forbid_cross_site_embedding(page.headers_mut());
     with(page, (header::CONTENT_TYPE, TEXT))
 }
 

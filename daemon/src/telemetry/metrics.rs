@@ -428,7 +428,7 @@ impl Metrics {
 
 /// Merges several encoded metrics pages. The text format requires all series of a metric to be
 /// grouped under a single description.
-pub(super) fn merge_pages(pages: &[String]) -> String {
+pub(super) fn merge_metrics_pages(pages: &[String]) -> String {
     let mut metrics: VecMap<&str, Vec<&str>> = VecMap::new();
     for page in pages {
         let (mut help, mut is_new) = ("", false);

@@ -99,7 +99,7 @@ impl Telemetry {
             return self.metrics.encode();
         }
         let pages = self.roles.iter().map(|(_, one)| one.encode());
-        Ok(metrics::merge_pages(&pages.collect::<Result<Vec<_>, _>>()?))
+        Ok(metrics::merge_metrics_pages(&pages.collect::<Result<Vec<_>, _>>()?))
     }
 }
 

@@ -213,7 +213,7 @@ impl WorkMetrics {
 
     /// Adds one series to each metric family, because empty families are omitted from the output.
     #[cfg(test)]
-    pub(super) fn add_sample_series(&self) {
+    pub(super) fn add_placeholder_series(&self) {
         for family in [&self.depth, &self.memory, &self.consumers, &self.warning] {
             family.get_or_create(&Labels::new()).set(1);
         }

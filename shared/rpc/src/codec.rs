@@ -42,7 +42,7 @@ mod size;
 pub use self::reply::Reply;
 pub use self::size::Size;
 use crate::api::ReplyFields;
-use crate::transport::time_slice::consume_budget_for_bytes;
+use crate::transport::time_slice::consume_coop_budget_for_bytes;
 
 /// Maximum frame size from and to clients.
 pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
@@ -221,7 +221,7 @@ fn frame(from: &mut BytesMut, max: usize) -> io::Result<Option<Frame>> {
 fn body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> {
     let body = from.get(HEADER..HEADER + frame.length);
     let body = body.ok_or_else(|| bad("a frame is truncated".to_owned()))?;
-    consume_budget_for_bytes(body.len());
+    consume_coop_budget_for_bytes(body.len());
     if crc32c::crc32c(body) == frame.checksum {
         Ok(body)
     } else {
@@ -337,7 +337,7 @@ fn put<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutE
     to.put_bytes(0, HEADER);
     let error = match postcard::serialize_with_flavor(item, Into { to, size: 0, max }) {
         Ok(size) if size <= max => {
-            consume_budget_for_bytes(size);
+            consume_coop_budget_for_bytes(size);
             if let Some((header, body)) =
                 to.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<HEADER>)
             {

@@ -39,7 +39,10 @@ impl Random {
     /// Commands of one call, of any format.
     pub fn latest_commands(&mut self, now: u64) -> Vec<Command> {
         let mut commands = self.commands_of_format4(now);
-        commands.iter_mut().filter(|_| self.chance(30)).for_each(Command::mark_follow_up);
+        commands
+            .iter_mut()
+            .filter(|_| self.chance(30))
+            .for_each(Command::mark_push_from_running_job);
         if self.chance(5) {
             // The stores choose different jobs, so errors are trimmed all at once.
             let trims = [Trim::Results { count: 1_000, keep: 0 }, Trim::Errors { count: 1_000 }];

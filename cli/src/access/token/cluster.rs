@@ -122,11 +122,12 @@ async fn ask_node(
 /// # Errors
 /// Fails if the request succeeded on no node. The code is `Conflict` if the nodes have no cluster
 /// secret, and `Incompatible` if they run an earlier version.
-pub(crate) async fn merge_on_all_nodes(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
-    merge_text_on_all_nodes(if more.is_empty() { String::new() } else { more.print() }, ctx).await
+pub(crate) async fn merge_tokens_on_all_nodes(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
+    merge_token_text_on_all_nodes(if more.is_empty() { String::new() } else { more.print() }, ctx)
+        .await
 }
 
-async fn merge_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answers> {
+async fn merge_token_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answers> {
     ctx.renew_time();
     let (nodes, mut all) = (processes(ctx).await?, Answers::default());
     let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
@@ -161,7 +162,7 @@ async fn merge_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answers> {
 /// Returns the unrevoked tokens of the responding nodes, sorted by name, and the stored list, which
 /// records who created each token and when.
 pub(super) async fn list(ctx: &Ctx) -> Result<(TokenList, ClusterTokens)> {
-    let all = merge_on_all_nodes(&ClusterTokens::default(), ctx).await?;
+    let all = merge_tokens_on_all_nodes(&ClusterTokens::default(), ctx).await?;
     if !all.failures.is_empty() {
         ctx.out.note(&format!("could not get the token list from {}", all.failed_node_names()));
     }
@@ -174,7 +175,7 @@ pub(super) async fn list(ctx: &Ctx) -> Result<(TokenList, ClusterTokens)> {
 pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let name = entry.name.clone();
     check_name(&name).map_err(Failure::usage)?;
-    let before = merge_on_all_nodes(&ClusterTokens::default(), ctx).await?;
+    let before = merge_tokens_on_all_nodes(&ClusterTokens::default(), ctx).await?;
     if let Some(node) = before.outdated_nodes().first() {
         let text = format!("{node} runs an earlier version, and would not accept the token");
         return Err(
@@ -200,8 +201,11 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let creation =
         (entry.revocation(), Creation { at_s: crate::output::human::since_1970().as_secs(), by });
     let settings = client_setup_hint(&entry, &before.addresses, ctx);
-    let all =
-        merge_on_all_nodes(&ClusterTokens::of([entry], []).with_creations([creation]), ctx).await?;
+    let all = merge_tokens_on_all_nodes(
+        &ClusterTokens::of([entry], []).with_creation_records([creation]),
+        ctx,
+    )
+    .await?;
     let late = if all.failures.is_empty() {
         String::new()
     } else {
@@ -245,7 +249,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
     let unconfirmed = |why: &str| {
         Failure::new(Code::Timeout, format!("token {name} may still be accepted: {why}"))
     };
-    match merge_text_on_all_nodes(ClusterTokens::revocation_text(&[token]), ctx).await {
+    match merge_token_text_on_all_nodes(ClusterTokens::revocation_text(&[token]), ctx).await {
         // Do not revoke a different token with the same name: it may be the replacement, or the
         // file may belong to another cluster.
         Ok(all) if all.accepted.entries().any(|one| one.name == *name) => {
@@ -314,7 +318,7 @@ fn warn_about_tokens_created_by(name: &str, revoked: &[&Entry], list: &ClusterTo
 
 /// Revokes every token called `name`, including tokens from a node's `TOKENS_FILE`.
 pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
-    let before = merge_on_all_nodes(&ClusterTokens::default(), ctx).await?;
+    let before = merge_tokens_on_all_nodes(&ClusterTokens::default(), ctx).await?;
     let tokens: Vec<&Entry> = before.accepted.entries().filter(|one| one.name == name).collect();
     let Some(first) = tokens.first() else {
         // Revocations do not record the token's name, so the user may be retrying a revocation that
@@ -327,7 +331,7 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
         return Err(Failure::new(Code::NotFound, text)
             .hint("run `dsctl token list` to see the existing tokens"));
     };
-    let sent = merge_text_on_all_nodes(ClusterTokens::revocation_text(&tokens), ctx).await;
+    let sent = merge_token_text_on_all_nodes(ClusterTokens::revocation_text(&tokens), ctx).await;
     warn_about_tokens_created_by(name, &tokens, &before.list, ctx);
     if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
         ctx.out.note(&format!(

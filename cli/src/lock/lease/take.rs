@@ -198,7 +198,7 @@ async fn acquire(
         None => drive(waiter, wait).await,
     };
     let end = end.map_err(|mut failure| {
-        if wait.is_confirming() {
+        if wait.is_confirming_grants() {
             // An earlier run may depend on the grant, so it is not released.
             failure.fault.effect = Effect::Unknown;
         }

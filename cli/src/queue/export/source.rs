@@ -118,7 +118,8 @@ impl<'a> Source<'a> {
                 if let Some(job) =
                     job.filter(|job| with_dead || job.details.view.state != State::Dead)
                 {
-                    let next = self.fetch_successor(&job.details, job.is_leaving()).await?;
+                    let next =
+                        self.fetch_next_job_with_same_id(&job.details, job.is_leaving()).await?;
                     if job.details.has_successor && next.is_none() {
                         // The successor has replaced the job in the meantime, so fetch this id
                         // again.
@@ -139,7 +140,7 @@ impl<'a> Source<'a> {
 
     /// Fetches the job that is queued to run after `job` under the same id, if any. `is_leaving`
     /// means that `job` itself is omitted from the export.
-    async fn fetch_successor(
+    async fn fetch_next_job_with_same_id(
         &self,
         job: &JobDetails,
         is_leaving: bool,
@@ -177,7 +178,7 @@ impl<'a> Source<'a> {
             let scan = Query::Scan { queue: self.queue.clone(), state, cursor, whole: true };
             let (items, after) = query(self.ctx, scan, read).await?.found;
             for job in items {
-                let next = self.fetch_successor(&job, job.is_cancelled).await?;
+                let next = self.fetch_next_job_with_same_id(&job, job.is_cancelled).await?;
                 if !job.is_cancelled {
                     self.job(export::submission_from_details(job))?;
                 }

@@ -310,14 +310,15 @@ async fn watch_over(
     };
     let grace = match ended {
         End::Itself(status) => {
-            if child.was_stopped(status) || failed_during_shutdown(child, status, &mut stage).await
+            if child.was_signaled_to_stop(status)
+                || failed_during_shutdown(child, status, &mut stage).await
             {
-                child.stop_leftovers(args.grace, is_lost).await;
+                child.stop_leftover_processes(args.grace, is_lost).await;
             } else if args.stop_leftovers {
-                child.ask_leftovers_to_stop().await;
-                child.stop_leftovers(args.grace, is_lost).await;
+                child.send_term_to_leftover_processes().await;
+                child.stop_leftover_processes(args.grace, is_lost).await;
             } else {
-                child.warn_of_leftovers(status, "job's lease").await;
+                child.warn_about_leftover_processes(status, "job's lease").await;
             }
             return Ok(ended);
         }
@@ -346,7 +347,7 @@ async fn watch_over(
         child.kill();
         child.wait().await?;
     }
-    child.stop_leftovers(grace.saturating_sub(asked.elapsed()), is_lost).await;
+    child.stop_leftover_processes(grace.saturating_sub(asked.elapsed()), is_lost).await;
     Ok(ended)
 }
 

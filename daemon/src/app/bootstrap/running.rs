@@ -322,7 +322,9 @@ impl StartedRole {
         let _runtime = self.runtime.as_ref().map(|runtime| runtime.handle.enter());
         let _span = self.span().entered();
         spawn(greet::keep_greeting(self.service.clone(), until.clone()));
-        spawn(until.clone().run_until_cancelled_owned(gauges::serve_scrapes(self.service.clone())));
+        spawn(until.clone().run_until_cancelled_owned(gauges::update_metrics_on_each_scrape(
+            self.service.clone(),
+        )));
         spawn(gauges::watch(self.service.clone(), self.leadership.clone(), until.clone()));
     }
 

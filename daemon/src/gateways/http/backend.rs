@@ -93,7 +93,7 @@ impl Backend for NodeBackend {
         if self.is_follow_up
             && let QueueRequest::Do { command, .. } = &mut request
         {
-            command.mark_follow_up();
+            command.mark_push_from_running_job();
         }
         self.send(request, call.id).await
     }

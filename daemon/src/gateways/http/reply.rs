@@ -22,7 +22,7 @@ use super::problem::{Problem, Result};
 use super::rollback::Rollback;
 use crate::gateways::node::Node;
 use crate::inbound::memory::Share;
-use crate::inbound::origin::forbid_embedding;
+use crate::inbound::origin::forbid_cross_site_embedding;
 
 /// Content types.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -285,7 +285,7 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // Values and payloads are the users', so a browser must not take one for a page.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    forbid_embedding(headers);
+    forbid_cross_site_embedding(headers);
     if let Ok(id) = HeaderValue::try_from(hex_id(request_id)) {
         headers.insert(REQUEST_ID, id);
     }

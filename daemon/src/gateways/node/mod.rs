@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use self::limited::{Confined, Limited};
 use self::scope::NameScope;
 use crate::inbound::memory::Share;
-use crate::inbound::replies::call_within_budget;
+use crate::inbound::replies::call_within_reply_memory_budget;
 use crate::inbound::{Authenticator, NodeAccess};
 
 /// Time limit of a request, not counting its `wait`.
@@ -108,7 +108,7 @@ impl Node {
     pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), CausedFault> {
         match self.prefixes() {
             Some(prefixes) if !scope.is_within(prefixes) => {
-                self.authenticator.count_denied();
+                self.authenticator.record_permission_denied();
                 let names = prefixes.join(", ");
                 let text = format!("this token is only for names that begin with {names}");
                 let hint = "use a name with an allowed prefix, or a token that covers this name: `dsctl token create --help`";
@@ -143,7 +143,7 @@ impl Node {
             let ask = move |request: R| request.ask(&*self.access, until, head.clone());
             let answer = match &self.reply_memory {
                 Some(reply_memory) => {
-                    call_within_budget(reply_memory, request.clone(), until, ask).await
+                    call_within_reply_memory_budget(reply_memory, request.clone(), until, ask).await
                 }
                 None => ask(request.clone()).await,
             };

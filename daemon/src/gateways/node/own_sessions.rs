@@ -143,7 +143,7 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
     match opener {
         Opener::Caller => Ok(None),
         Opener::Other => {
-            limited.node.authenticator.count_denied();
+            limited.node.authenticator.record_permission_denied();
             let text =
                 format!("{lock} was acquired by another client, whose lease may cover other names");
             Err(CausedFault::new(Code::Denied, text)

@@ -141,7 +141,7 @@ impl Connection {
                 Frame::Skip(length) => self.wire.consume(length),
                 Frame::TooLong(length, refusal) => {
                     self.wire.consume(length);
-                    let request = self.session.refuse_oversized(refusal);
+                    let request = self.session.refuse_oversized_command(refusal);
                     Box::pin(self.batch_or_execute(request, 0, None)).await?;
                 }
                 Frame::Partial(_) if !self.batch.is_empty() => Box::pin(self.run_batch()).await?,

@@ -128,7 +128,7 @@ impl Session {
     }
 
     /// Refuses a command that was too long to be read.
-    pub(super) fn refuse_oversized(&mut self, refusal: Reply) -> Request {
+    pub(super) fn refuse_oversized_command(&mut self, refusal: Reply) -> Request {
         if let Reply::Error(why) = &refusal {
             refusals::record_refusal(
                 &*self.state.authenticator,
@@ -194,7 +194,7 @@ impl Session {
         match &self.node {
             Some(node) => command
                 .allow(node.access.caller().admission.right)
-                .inspect_err(|_| self.state.authenticator.count_denied()),
+                .inspect_err(|_| self.state.authenticator.record_permission_denied()),
             None if command.kind == Kind::Entry => Ok(()),
             None => Err(not_authenticated()),
         }
@@ -212,7 +212,7 @@ impl Session {
             && listing.audit_text_if_admin_only(*db).is_some()
             && node.access.caller().admission.right < Right::Admin
         {
-            self.state.authenticator.count_denied();
+            self.state.authenticator.record_permission_denied();
             let why =
                 "like FLUSHDB, deleting keys by a pattern without a prefix requires an admin token";
             return Err(Failure::Denied(why.to_owned()).reply());

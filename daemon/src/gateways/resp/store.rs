@@ -164,7 +164,7 @@ impl Store<'_> {
 
     pub(super) async fn change(mut self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
         let mut within = ANSWER_TIMEOUT;
-        if abandoned::should_finish(&edit) && self.caller.is_gone() {
+        if abandoned::should_finish_without_caller(&edit) && self.caller.is_gone() {
             // The cache finishes this change without its caller, so only allow time for forwarding
             // it to a cache node.
             let is_cache = self.node.access.cache_state().is_some();

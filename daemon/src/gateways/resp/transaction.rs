@@ -70,7 +70,7 @@ impl Queue {
             .grow_to(self.bytes.saturating_sub(OWN_BYTES).next_multiple_of(OWN_BYTES), common)
     }
 
-    fn record_stale_keys(&mut self, request: Request, common: &Common) {
+    fn record_keys_to_evict(&mut self, request: Request, common: &Common) {
         let Request::Keys(command) = request else { return };
         for (key, _) in
             command.steps.into_iter().filter(|(_, step)| step.replaces_or_removes_value())
@@ -123,7 +123,7 @@ impl Transaction {
             queue.db = db;
         }
         if queue.is_spoiled {
-            queue.record_stale_keys(request, common);
+            queue.record_keys_to_evict(request, common);
             return Reply::Status("QUEUED");
         }
         let steps = if let Request::Keys(command) = &request { command.steps.len() } else { 1 };
@@ -132,7 +132,7 @@ impl Transaction {
             (queue.is_spoiled, queue.bytes, queue.stale_keys) = (true, 0, Some(Vec::new()));
             queue.backlog = Backlog::default();
             for request in std::mem::take(&mut queue.requests).into_iter().chain([request]) {
-                queue.record_stale_keys(request, common);
+                queue.record_keys_to_evict(request, common);
             }
             return Reply::error(format!(
                 "not enough memory for this transaction: the limit is {BACKLOG_EACH} bytes each"

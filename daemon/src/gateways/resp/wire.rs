@@ -121,14 +121,14 @@ impl Wire {
         let most = self.input_capacity().saturating_sub(self.input.len()).max(1);
         let mut room = (&mut self.input).limit(most);
         let read = ready!(pin!(self.stream.read_buf(&mut room)).poll(cx));
-        let read = read.or_else(|error| self.tolerate_disconnect(error).and(Ok(0)))?;
+        let read = read.or_else(|error| self.mark_gone_on_disconnect_error(error).and(Ok(0)))?;
         self.common.traffic.add([read, 0]);
         self.is_closed = read == 0;
         Poll::Ready(Ok(()))
     }
 
     /// Marks the client as gone if `error` indicates a disconnect. Returns any other error.
-    fn tolerate_disconnect(&self, error: io::Error) -> io::Result<()> {
+    fn mark_gone_on_disconnect_error(&self, error: io::Error) -> io::Result<()> {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         if ![BrokenPipe, ConnectionReset, UnexpectedEof].contains(&error.kind()) {
             return Err(error);
@@ -224,7 +224,8 @@ impl Wire {
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !(self.is_closed && self.gone.is_cancelled()) {
-            ready!(self.poll_write(cx)).or_else(|error| self.tolerate_disconnect(error))?;
+            ready!(self.poll_write(cx))
+                .or_else(|error| self.mark_gone_on_disconnect_error(error))?;
         }
         self.common.traffic.add([0, std::mem::take(&mut self.sent)]);
         self.output.clear();

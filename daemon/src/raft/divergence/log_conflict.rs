@@ -46,7 +46,7 @@ impl Core {
         let found_there = || {
             conflicts.then(|| "has committed log entries that conflict with this node's".to_owned())
         };
-        if let Some(how) = self.find_conflict_with(last).or_else(found_there) {
+        if let Some(how) = self.find_log_conflict(last).or_else(found_there) {
             self.record_conflict(id, how, 0, None);
         }
         Ok(())
@@ -59,14 +59,14 @@ impl Core {
         theirs: Option<Landmark>,
     ) -> RaftReply {
         let conflicts = self
-            .find_conflict_with(theirs)
+            .find_log_conflict(theirs)
             .map(|how| self.record_conflict(from, how, 0, None))
             .is_some();
         RaftReply::Committed { last: self.last_committed(), conflicts }
     }
 
     /// Returns whether the committed entries of member `id` are known to conflict with this node's.
-    pub(crate) fn conflicts_with(&self, id: RaftId) -> bool {
+    pub(crate) fn has_log_conflict_with(&self, id: RaftId) -> bool {
         self.peer_reports().contradictions.lock().conflict_description(id).is_some()
     }
 
@@ -82,7 +82,7 @@ impl Core {
         Some(self.log().entry_fingerprint(last))
     }
 
-    fn find_conflict_with(&self, committed: Option<Landmark>) -> Option<String> {
+    fn find_log_conflict(&self, committed: Option<Landmark>) -> Option<String> {
         let Landmark { id, stamp } = committed?;
         // A local entry with the same id as a committed entry must be identical to it, even if this
         // node does not know of the commit yet.

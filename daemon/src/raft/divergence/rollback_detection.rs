@@ -354,7 +354,7 @@ impl Core {
     fn majority_continued_without(&self, without: RaftId) -> bool {
         let serves =
             self.is_in_contact_with_majority() && self.leader().is_none_or(|(id, _)| id != without);
-        (serves || self.conflicts_with(without)) && !self.is_alone()
+        (serves || self.has_log_conflict_with(without)) && !self.is_alone()
     }
 
     /// Reports to one member; returns the connection to it.

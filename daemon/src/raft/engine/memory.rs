@@ -78,7 +78,7 @@ impl Core {
 
     /// Returns the error with which new work is refused while memory is full.
     pub fn out_of_memory(&self) -> CausedFault {
-        let LargestUse { what, fix } = self.largest_use();
+        let LargestUse { what, fix } = self.largest_memory_use();
         let limit = mib(self.memory().limit);
         let text = format!(
             "the memory of the nodes is full: {what}, and the limit for this role is {limit} MiB"
@@ -86,8 +86,8 @@ impl Core {
         CausedFault::new(Code::LimitReached, text).hint(fix)
     }
 
-    fn largest_use(&self) -> LargestUse {
-        let largest = self.inner.shared.machine.lock().machine.largest_use();
+    fn largest_memory_use(&self) -> LargestUse {
+        let largest = self.inner.shared.machine.lock().machine.largest_memory_use();
         match largest {
             Some(LargestUse { what, fix }) => {
                 LargestUse { what, fix: format!("{fix}; or {ADD_MEMORY}") }
@@ -137,7 +137,7 @@ impl Core {
             of_this_node @ (Shortage::Smaller | Shortage::Outgrown) => of_this_node,
         };
         let [used, own, limit] = [usage.used, usage.own, usage.limit].map(mib);
-        let LargestUse { what, fix } = self.largest_use();
+        let LargestUse { what, fix } = self.largest_memory_use();
         let full = |how| {
             format!("its memory is {how}: {what}, and the limit for this role is {limit} MiB")
         };

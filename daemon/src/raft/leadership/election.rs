@@ -133,7 +133,7 @@ impl Elections {
     }
 
     /// Returns whether this node is a candidate in `term` and still has vote requests in flight.
-    pub(crate) fn awaits_votes(&self, term: u64) -> bool {
+    pub(crate) fn has_vote_requests_in_flight(&self, term: u64) -> bool {
         let inner = self.inner.lock();
         inner.round.as_ref().is_some_and(|it| !it.pre && it.term == term && it.in_flight > 0)
     }

@@ -21,7 +21,7 @@ pub(crate) async fn transfer_leadership_on_slow_disk(engine: Core) {
         }
         let flushed = engine.log().status().flushed.map_or(0, |id| id.index());
         let (committed, queued_bytes) = (engine.reached().committed, engine.log().queued_bytes());
-        if !lag.should_hand_over(engine.uptime(), committed, flushed, queued_bytes) {
+        if !lag.should_transfer_leadership(engine.uptime(), committed, flushed, queued_bytes) {
             continue;
         }
         let matched = engine.metrics().replication.unwrap_or_default();

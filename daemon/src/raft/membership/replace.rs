@@ -115,7 +115,7 @@ impl Members {
         }
         let (members, roster) = (self.members(), self.engine.roster());
         let mut rivals = self
-            .nodes_with_voter_names()
+            .non_voters_sharing_voter_name()
             .into_iter()
             .filter(|one| one.is_proven && !roster.is_rival(one.id));
         if let Some(rival) = rivals.next().filter(|_| self.engine.format().has(Rule::Rivals)) {
@@ -145,7 +145,7 @@ impl Members {
     }
 
     /// Returns the running nodes that share a voter's name but are not voters in their own log.
-    fn nodes_with_voter_names(&self) -> Vec<Namesake> {
+    fn non_voters_sharing_voter_name(&self) -> Vec<Namesake> {
         let (transport, voters) = (self.engine.transport(), self.voters());
         let running = transport.nodes().running(self.role);
         let others = running.into_iter().filter(|(one, _)| one.standing == Standing::Waiting);
@@ -178,7 +178,7 @@ impl Members {
                  stop the voter, and run dsctl raft replace {node}"
             )))
         };
-        self.nodes_with_voter_names().into_iter().filter(is_rival).map(problem).collect()
+        self.non_voters_sharing_voter_name().into_iter().filter(is_rival).map(problem).collect()
     }
 
     async fn apply_membership_fix(&self, what: &MembershipFix) -> Result<String, String> {

@@ -220,7 +220,7 @@ impl RaftService {
         }
         let leads = matches!(call, RaftCall::Append { .. } | RaftCall::Snapshot { .. });
         if (leads || matches!(call, RaftCall::Vote { .. })) && self.engine.is_alone() {
-            return Err(internal("this node is the only voter in its log"));
+            return Err(internal("refused: this node is the only voter of its Raft group"));
         }
         if matches!(call, RaftCall::Append { prev: Some(prev), .. } if prev.index > 0) {
             self.engine.check_if_empty(from).await.map_err(internal)?;

@@ -64,7 +64,7 @@ impl Hashes {
 
     /// Drops the state that is queued for hashing, and blocks until any running hash has finished,
     /// so that their memory is released.
-    pub(crate) fn release_frozen_states(&self, in_place: bool) {
+    pub(crate) fn release_states_held_for_hashing(&self, in_place: bool) {
         let waiting = self.work.lock().next.take();
         drop(waiting);
         if !in_place {

@@ -174,7 +174,8 @@ impl Shared {
 
     fn apply(&self, entry: Entry) -> io::Result<()> {
         let id = entry.log_id;
-        let _snapshot_guard = replica::ends_restore(&entry).then(|| self.snapshot_lock.lock());
+        let _snapshot_guard =
+            replica::is_last_restore_entry(&entry).then(|| self.snapshot_lock.lock());
         // Locked until the position is written too, so that a snapshot always sees both.
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
@@ -200,7 +201,7 @@ impl Shared {
                         response
                     }
                 };
-                if replica::starts_with_origin(&data) {
+                if replica::starts_with_origin_record(&data) {
                     self.origin_term.store(term, Ordering::Relaxed);
                 }
                 let mut time = self.time.lock();
@@ -268,7 +269,7 @@ impl Shared {
             let mut machine = self.machine.lock();
             (machine.take_state(index), machine.machine.reader())
         };
-        self.hashes.release_frozen_states(self.in_place);
+        self.hashes.release_states_held_for_hashing(self.in_place);
         drop(former);
         let read = replica::read(snapshot.into_source(), reader)?;
         let mut machine = self.machine.lock();
@@ -388,7 +389,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            let applied = if replica::ends_restore(&entry) {
+            let applied = if replica::is_last_restore_entry(&entry) {
                 // The last piece of a large backup takes seconds. Heartbeats must not wait for it.
                 self.run_blocking(|machine| machine.apply(entry)).await
             } else {

@@ -32,7 +32,7 @@ pub(crate) use self::preface::check_format;
 use self::preface::{preface, read_preface};
 pub use self::restore::Piece;
 use self::restore::{Backup, PieceRef, RANDOM_BITS, Restoring, is_piece};
-pub(crate) use self::restore::{ends_restore, restore_id};
+pub(crate) use self::restore::{is_last_restore_entry, restore_id};
 
 /// What a log entry has, followed by it. Append only: the variant's number is stored on disk.
 #[derive(Serialize, Deserialize)]
@@ -71,7 +71,7 @@ pub(crate) fn with_origin(origin: Origin, entry: Vec<u8>) -> Result<Vec<u8>, Pro
 }
 
 /// Returns whether [`with_origin`] has prepended an [`Origin`] record to this log entry.
-pub(crate) fn starts_with_origin(entry: &[u8]) -> bool {
+pub(crate) fn starts_with_origin_record(entry: &[u8]) -> bool {
     matches!(postcard::take_from_bytes(entry), Ok((Kind::Origin, _)))
 }
 
@@ -207,7 +207,7 @@ impl Replica {
                 Some(first)
                     if first.counts_from_clock() && self.format.has(Rule::TermFollowsClock) =>
                 {
-                    self.machine.raise_counters(origin);
+                    self.machine.advance_monotonic_counters(origin);
                 }
                 Some(_) => {}
             }

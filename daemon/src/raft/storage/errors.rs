@@ -49,7 +49,7 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
     }
 }
 
-fn explain_in_use(what: &str) -> Explanation {
+fn explain_data_dir_in_use(what: &str) -> Explanation {
     Explanation::new(format!("{what} {IN_USE}"))
         .of(Condition::DataDirInUse)
         .advise(Fix::start("stop that one, or set another DATA_DIR"))
@@ -67,7 +67,7 @@ impl IdentityError {
             |dir: &Path, what: &str| Explanation::new(format!("DATA_DIR {} {what}", dir.display()));
         match self {
             Self::Io { doing, path, source } => explain_file_error(doing, path, source),
-            Self::InUse(dir) => explain_in_use(&format!("DATA_DIR {}", dir.display())),
+            Self::InUse(dir) => explain_data_dir_in_use(&format!("DATA_DIR {}", dir.display())),
             Self::Foreign { path, names } => {
                 of_dir(path, &format!("is not a data directory of dsync, it contains {names}"))
                     .advise(Fix::start("set DATA_DIR to an empty or new directory"))
@@ -142,7 +142,7 @@ impl LogError {
                 format!("has format {format} at byte {offset}, this version reads format {known}"),
             )
             .advise(NEWER),
-            Self::InUse { path } => explain_in_use(&path.display().to_string()),
+            Self::InUse { path } => explain_data_dir_in_use(&path.display().to_string()),
             Self::TooLarge { index, size, max } => Explanation::new(format!(
                 "entry {index} has {size} bytes, the limit of the log is {max}: send smaller commands"
             )),

@@ -426,7 +426,7 @@ impl Home {
         let live = |node: &Name| self.sessions.lock().live(node);
         let entry = keys.entries.entry(key.clone()).or_default();
         let effects = step(entry, &mut keys.numbers, &live);
-        if entry.may_be_written() {
+        if entry.may_have_write_in_flight() {
             keys.recent.remove(key);
         }
         if entry.is_empty() {

@@ -205,7 +205,7 @@ impl CacheRole {
         let (cache, shared) = (&self.cache, &*self.cache.shared);
         shared.journal.close();
         while (shared.table.dirty() > 0 && self.has_lease())
-            || (shared.abandoned.has_unfinished() && self.state().cannot_serve.is_none())
+            || (shared.abandoned.has_unfinished_changes() && self.state().cannot_serve.is_none())
         {
             cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -175,7 +175,7 @@ impl Cache {
         for work in work {
             match work {
                 Work::Ask { key, request, right, session } => {
-                    self.request_line(key, request, right, session);
+                    self.request_key_access_from_home(key, request, right, session);
                 }
                 Work::Write { key, id, change: Change::Apply(change), session }
                     // A batch reply omits the value, so the write id must identify it. In older
@@ -293,11 +293,11 @@ impl Cache {
             Answered::Done(_) | Answered::NotDone(_) => WriteResult::Fenced,
             Answered::Unknown => WriteResult::Unknown,
         };
-        self.complete_line_write(&key, id, written);
+        self.complete_cache_line_write(&key, id, written);
     }
 
     /// Reports the result of write `id` to the key's cache line.
-    pub(crate) fn complete_line_write(
+    pub(crate) fn complete_cache_line_write(
         &self,
         key: &Key,
         id: u64,

@@ -29,7 +29,7 @@ impl LockRole {
         self.engine().peek(|LockState { machine, .. }| {
             let is_held = |lock: &Name, token| machine.validate(lock.as_str(), token).is_some();
             for lock in command.lock_names().into_iter().flatten().filter(|it| is_held(it, token)) {
-                self.skipped.lock().record_blocked(machine.now_ms(), lock, token, is_held);
+                self.skipped.lock().record_blocked_request(machine.now_ms(), lock, token, is_held);
             }
         });
     }
@@ -37,7 +37,7 @@ impl LockRole {
     /// Returns the findings about locks that clients repeatedly fail to acquire, warnings first.
     /// `only` selects a single lock. Locks with waiters are excluded, because they get a different
     /// finding.
-    pub(super) fn skipped_lock_findings(
+    pub(super) fn diagnose_failed_acquires(
         &self,
         machine: &LockMachine,
         now: u64,

@@ -54,7 +54,7 @@ impl LockRole {
             }
             LockRequest::Skipped { lock } => {
                 let look = |state: &LockState| {
-                    self.skipped_lock_findings(&state.machine, now, lock.as_ref())
+                    self.diagnose_failed_acquires(&state.machine, now, lock.as_ref())
                 };
                 self.engine().read(within, look).await.map(LockReply::Skipped).map_err(read_fault)
             }
@@ -91,7 +91,7 @@ impl LockRole {
             Ok(Ok(outcome)) => Lookup::Done(outcome),
             _ => self
                 .engine()
-                .peek_unless_loading(|state| state.machine.lookup(&key))
+                .read_state_unless_loading(|state| state.machine.lookup(&key))
                 .map_err(read_fault)?,
         }))
     }
@@ -122,7 +122,7 @@ impl LockRole {
                 explain_lock(&lock.aged(age), first.first())
             };
             let skipped = self
-                .skipped_lock_findings(machine, now, None)
+                .diagnose_failed_acquires(machine, now, None)
                 .into_iter()
                 .map(|(_, finding)| finding);
             let findings: Vec<_> = awaited.into_iter().filter_map(finding).chain(skipped).collect();
@@ -172,7 +172,7 @@ impl LockRole {
             let now = self.engine().leader_time().map_or(0, |(_, t)| t);
             let (status, change) = self
                 .engine()
-                .peek_unless_loading(|state| state.holding(of.0, of.1, now))
+                .read_state_unless_loading(|state| state.holding(of.0, of.1, now))
                 .map_err(read_fault)?;
             if !same(&status) || Instant::now() >= until {
                 return Ok(status);

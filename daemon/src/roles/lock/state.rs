@@ -265,7 +265,7 @@ impl Machine for LockState {
         self.machine.memory()
     }
 
-    fn largest_use(&self) -> Option<LargestUse> {
+    fn largest_memory_use(&self) -> Option<LargestUse> {
         Some(self.machine.largest_memory_use())
     }
 
@@ -301,7 +301,7 @@ impl Machine for LockState {
 
     /// Raises the machine's counters but leaves the base of event ids unchanged, so that watches
     /// continue across a failover.
-    fn raise_counters(&mut self, origin: Origin) {
+    fn advance_monotonic_counters(&mut self, origin: Origin) {
         self.machine.begin(origin);
     }
 

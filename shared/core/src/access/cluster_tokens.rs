@@ -60,7 +60,10 @@ impl ClusterTokens {
 
     /// Adds creation records for tokens in this list.
     #[must_use]
-    pub fn with_creations(mut self, all: impl IntoIterator<Item = (Revocation, Creation)>) -> Self {
+    pub fn with_creation_records(
+        mut self,
+        all: impl IntoIterator<Item = (Revocation, Creation)>,
+    ) -> Self {
         for (token, creation) in all {
             // Keep the earliest record, so that the order of merges does not matter.
             if self.entries.contains_key(&token)
@@ -98,17 +101,17 @@ impl ClusterTokens {
             .map(|(at, line)| Entry::parse(line).map_err(|why| format!("line {}: {why}", at + 1)));
         let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
         Ok(Self::of(entries, text.lines().filter_map(parse_revocation))
-            .with_creations(text.lines().filter_map(Creation::parse)))
+            .with_creation_records(text.lines().filter_map(Creation::parse)))
     }
 
     /// Serializes the list. Equal lists produce identical text.
     pub fn print(&self) -> String {
-        let mut text = self.print_tokens();
+        let mut text = self.format_token_list();
         text.extend(self.creations.iter().map(|(token, creation)| creation.line(*token)));
         text
     }
 
-    fn print_tokens(&self) -> String {
+    fn format_token_list(&self) -> String {
         let revoked = self.revoked.iter().copied().collect();
         TokenList { entries: self.entries().cloned().collect(), revoked }.print()
     }
@@ -136,7 +139,7 @@ impl ClusterTokens {
 
     /// Returns a hash of the tokens and revocations. Older nodes compute the same hash.
     pub fn digest(&self) -> u128 {
-        xxhash_rust::xxh3::xxh3_128(self.print_tokens().as_bytes())
+        xxhash_rust::xxh3::xxh3_128(self.format_token_list().as_bytes())
     }
 
     /// Returns the tokens that are not revoked, including expired ones.
@@ -159,8 +162,9 @@ impl ClusterTokens {
     #[must_use]
     pub fn merged(&self, other: &Self) -> Self {
         let entries = self.entries().chain(other.entries()).cloned();
-        Self::of(entries, self.revoked.union(&other.revoked).copied())
-            .with_creations(self.creations.clone().into_iter().chain(other.creations.clone()))
+        Self::of(entries, self.revoked.union(&other.revoked).copied()).with_creation_records(
+            self.creations.clone().into_iter().chain(other.creations.clone()),
+        )
     }
 
     /// Merges this list with the contents of `TOKENS_FILE`, and returns the tokens that are not

@@ -5,7 +5,7 @@ use super::Right;
 use crate::text::shell_word;
 
 /// Returns a hint that explains how to create a token with `right`, limited to `prefixes`.
-pub fn token_hint(right: Right, prefixes: &[String]) -> String {
+pub fn token_creation_hint(right: Right, prefixes: &[String]) -> String {
     let prefixes: Vec<String> =
         prefixes.iter().map(|prefix| format!(" --prefix {}", shell_word(prefix))).collect();
     format!(

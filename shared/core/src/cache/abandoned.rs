@@ -17,7 +17,7 @@ use super::item::{Expiry, Item};
 use super::op::{Condition, Op, Value};
 
 /// Returns whether a node should finish this edit even if its caller goes away.
-pub fn should_finish(edit: &Edit) -> bool {
+pub fn should_finish_without_caller(edit: &Edit) -> bool {
     edit.deletes() || edit.replaces()
 }
 

@@ -144,7 +144,7 @@ pub enum Command {
 
 impl Command {
     /// Returns the priority and ordering key with which this command is queued.
-    pub fn queue_position(&self) -> (Priority, OrderKey) {
+    pub fn priority_and_order_key(&self) -> (Priority, OrderKey) {
         let (priority, key) = match self {
             Self::Write { key, write, .. } => {
                 (write.op().map_or(Priority::Work, |op| op.action.priority()), key)
@@ -401,7 +401,7 @@ impl WritePayload {
 
     /// Returns how many version numbers this write skips if it changes the key: one for each
     /// earlier change that was merged into it.
-    pub(super) fn skipped_versions(&self) -> u64 {
+    pub(super) fn skipped_version_count(&self) -> u64 {
         if let Self::Merged(merged) = self { merged.earlier.into() } else { 0 }
     }
 

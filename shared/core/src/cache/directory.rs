@@ -319,7 +319,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
 
     /// Returns whether a write of the key may currently reach the backing store. If so, the home
     /// must drop its cached copy of the item and stop answering [`HomeEffect::Read`] from it.
-    pub fn may_be_written(&self) -> bool {
+    pub fn may_have_write_in_flight(&self) -> bool {
         matches!(self.holders, Holders::Exclusive(..))
             || !self.unfenced.is_empty()
             || self.executing().is_some()

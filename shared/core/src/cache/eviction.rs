@@ -130,7 +130,7 @@ impl Usage {
 
 /// Returns whether `action` looks like the acquisition of a long-lived lock that the store will
 /// leave evictable, because pinned data has reached [`PINNED_PERCENT`] of the limit.
-pub fn is_stored_unpinned(usage: &Usage, key: &Key, action: &Action) -> bool {
+pub fn is_unpinned_lock_write(usage: &Usage, key: &Key, action: &Action) -> bool {
     let Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) } = action else {
         return false;
     };

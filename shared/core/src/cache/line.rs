@@ -304,11 +304,11 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
 
     /// True while the backing store has not replied to this write.
     pub fn awaits_write(&self, id: u64) -> bool {
-        self.pending_write() == Some(id)
+        self.pending_write_id() == Some(id)
     }
 
     /// Returns the id of the write that is waiting for the backing store's reply, if any.
-    pub fn pending_write(&self) -> Option<u64> {
+    pub fn pending_write_id(&self) -> Option<u64> {
         self.writing.as_ref().map(|writing| writing.id)
     }
 

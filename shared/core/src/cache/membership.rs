@@ -194,7 +194,7 @@ impl Membership {
 
     /// When [`tick`](Self::tick) should be called next.
     pub fn next_tick(&self) -> Option<u64> {
-        let due = self.asked_at.map_or(self.takeover_time(), |at| at + self.pause());
+        let due = self.asked_at.map_or(self.earliest_safe_takeover_time(), |at| at + self.pause());
         let waits = self.current && self.is_member() && !self.leaving;
         (waits && !self.taken_over).then_some(due)
     }
@@ -226,7 +226,7 @@ impl Membership {
     }
 
     /// Returns the earliest time by which all nodes are known to have stopped using earlier views.
-    fn takeover_time(&self) -> u64 {
+    fn earliest_safe_takeover_time(&self) -> u64 {
         if self.served == Some(self.view.epoch) {
             return 0;
         }
@@ -309,7 +309,7 @@ impl Membership {
         if self.taken_over || asked || !self.current || !self.is_member() || self.leaving {
             return;
         }
-        if now >= self.takeover_time() {
+        if now >= self.earliest_safe_takeover_time() {
             self.asked_at = Some(now);
             actions.push(MembershipAction::TakeOver(self.view.epoch));
         }

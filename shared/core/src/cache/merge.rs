@@ -96,7 +96,7 @@ pub fn can_merge(action: &Action) -> bool {
 
 /// Returns whether `write` is the id of a merged write whose last change has the id `change`. If
 /// so, both have the same outcome.
-pub(super) const fn is_last_change_of(write: u128, change: u128) -> bool {
+pub(super) const fn merged_write_ends_with(write: u128, change: u128) -> bool {
     write >> 64 == change << 64 >> 64
 }
 
@@ -110,7 +110,7 @@ pub struct Group {
     parts: Vec<(u128, i64)>,
 }
 
-fn id_and_increment(op: &Op, kind: Option<Kind>) -> (u128, i64) {
+fn request_id_and_counter_delta(op: &Op, kind: Option<Kind>) -> (u128, i64) {
     (op.request, if let Some(Kind::Add(by, _)) = kind { by } else { 0 })
 }
 
@@ -118,7 +118,7 @@ impl Group {
     /// Creates a group that contains only `first`.
     pub fn new(first: Op) -> Self {
         let kind = merge_kind(&first.action);
-        Self { parts: vec![id_and_increment(&first, kind)], kind, last: first }
+        Self { parts: vec![request_id_and_counter_delta(&first, kind)], kind, last: first }
     }
 
     /// Adds a change to the group. Returns false if it cannot be merged and needs its own write.
@@ -139,7 +139,7 @@ impl Group {
         if together.is_none() || is_repeated || self.parts.len() >= MERGED_MAX {
             return false;
         }
-        self.parts.push(id_and_increment(op, own));
+        self.parts.push(request_id_and_counter_delta(op, own));
         (self.kind, self.last) = (together, op.clone());
         true
     }

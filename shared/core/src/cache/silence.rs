@@ -25,7 +25,7 @@ impl Stamps {
 
     /// Returns the stamps of all nodes in `view`, which must have been read first. `term` is this
     /// leader's current term.
-    pub fn for_view(&self, view: &View, term: u64) -> Vec<(Name, u64)> {
+    pub fn stamps_of_nodes_in_view(&self, view: &View, term: u64) -> Vec<(Name, u64)> {
         let stamp = |one: &Member| (one.node.clone(), hash_of(0, &(term, self.0.get(&one.node))));
         view.members.iter().chain(&view.silent).map(stamp).collect()
     }

@@ -105,14 +105,17 @@ impl<T> Lanes<T> {
     /// Adds a command. Earlier commands with the same key and a lower priority are promoted to its
     /// lane, so that it does not overtake them.
     pub fn push(&mut self, priority: Priority, key: OrderKey, item: T) {
-        let mut lanes = self.lanes_from(priority);
+        let mut lanes = self.lanes_at_or_below_priority(priority);
         if let Some(lane) = lanes.next() {
             lanes.for_each(|slower| lane.promote_from(key, slower));
             lane.push(key, item);
         }
     }
 
-    fn lanes_from(&mut self, priority: Priority) -> impl Iterator<Item = &mut Lane<T>> {
+    fn lanes_at_or_below_priority(
+        &mut self,
+        priority: Priority,
+    ) -> impl Iterator<Item = &mut Lane<T>> {
         self.0
             .iter_mut()
             .zip(Priority::ALL)
@@ -141,7 +144,7 @@ impl<T> Lanes<T> {
 
     /// Removes and returns the next command with at least `min_priority`.
     pub fn pop(&mut self, min_priority: Priority) -> Option<T> {
-        let mut lanes = self.lanes_from(self.next_lane(min_priority)?);
+        let mut lanes = self.lanes_at_or_below_priority(self.next_lane(min_priority)?);
         let lane = lanes.next()?;
         lanes.filter(|slower| !slower.items.is_empty()).for_each(|slower| slower.overtakes += 1);
         lane.overtakes = 0;

@@ -94,7 +94,7 @@ pub trait OptionalFields {
     fn set_optional_fields(&mut self, tagged: TaggedFields) -> Result<()>;
 
     /// Returns the approximate encoded size of the optional fields, in bytes.
-    fn optional_size(&self) -> usize {
+    fn optional_fields_size(&self) -> usize {
         let size = |tagged: TaggedFields| tagged.0.iter().map(|field| field.bytes.len() + 4).sum();
         self.optional_fields().map_or(0, size)
     }

@@ -58,7 +58,7 @@ fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));
     let strangers = names(&others.concat());
-    let (text, fix) = if strayed && node.peers().is_empty() && !node.uses_join() {
+    let (text, fix) = if strayed && node.peers().is_empty() && !node.has_join_setting() {
         let addresses: Vec<String> = first.iter().map(|(node, _)| node.address.clone()).collect();
         (
             format!("{} has no PEER_ADDRESSES, and has formed a cluster of its own", node.node),

@@ -63,7 +63,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
     for check in &observed.of_containers {
         merge(&mut checks, check.clone());
     }
-    security::explain_certificates(observed, &mut checks);
+    security::refine_certificate_findings(observed, &mut checks);
     fixes::complete(observed, &mut checks);
     root_cause::inherit_fixes(observed, &mut checks);
     checks

@@ -18,13 +18,13 @@ pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
             Subject::Group(_) | Subject::Queue(_) | Subject::Lock(_) | Subject::Whole => None,
         };
         let Some((container, fix)) = container.zip(check.fix.clone()) else {
-            check.fix = fix_for_supervisor(observed, check).or(check.fix.take());
+            check.fix = adapt_advice_to_supervisor(observed, check).or(check.fix.take());
             continue;
         };
         let action = if matches!(check.subject, Subject::Store(_)) {
-            action_for_redis_container(&fix, container)
+            adapt_advice_to_redis_container(&fix, container)
         } else {
-            action_for_node_container(check, &fix, container, all)
+            adapt_advice_to_node_container(check, &fix, container, all)
         };
         if let Some(action) = action {
             check.fix = Some(Fix { action, kind: FixKind::Complete, ..fix });
@@ -51,7 +51,7 @@ fn supervisor_of(observed: &Observations, name: &str) -> Option<Supervisor> {
 
 /// Returns the check's fix adapted to systemd or Kubernetes. Returns `None` if the node's
 /// supervisor is unknown or the fix needs no change.
-fn fix_for_supervisor(observed: &Observations, check: &Check) -> Option<Fix> {
+fn adapt_advice_to_supervisor(observed: &Observations, check: &Check) -> Option<Fix> {
     let (Subject::Node(name), Some(fix)) = (&check.subject, &check.fix) else { return None };
     let (apply, commands) = match supervisor_of(observed, name)? {
         Supervisor::Systemd { unit } => (
@@ -80,7 +80,7 @@ fn fix_for_supervisor(observed: &Observations, check: &Check) -> Option<Fix> {
 }
 
 /// Returns the fix's action adapted to a node in a container, or `None` if it needs no change.
-fn action_for_node_container(
+fn adapt_advice_to_node_container(
     check: &mut Check,
     fix: &Fix,
     container: &ContainerObservation,
@@ -100,7 +100,7 @@ fn action_for_node_container(
 }
 
 /// The settings of a Redis in a container are arguments of its command, and its port is not published.
-fn action_for_redis_container(fix: &Fix, container: &ContainerObservation) -> Option<String> {
+fn adapt_advice_to_redis_container(fix: &Fix, container: &ContainerObservation) -> Option<String> {
     let service = &container.service;
     match &fix.kind {
         // Started with that setting, Redis loads only its append-only file, which is old or missing.

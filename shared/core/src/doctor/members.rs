@@ -35,11 +35,11 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     let is_founder = |node: &NodeObservation| {
         let is_small = is_whole && group.voters.len() <= node.peers().len();
         group.voters.contains(&node.node)
-            && outside.iter().any(|other| !other.uses_join() && has(other, node))
+            && outside.iter().any(|other| !other.has_join_setting() && has(other, node))
             && (lacks(node) || is_small)
     };
     let founders = group.nodes.iter().map(|(node, _)| *node);
-    let founders = founders.filter(|node| !node.uses_join() && is_founder(node));
+    let founders = founders.filter(|node| !node.has_join_setting() && is_founder(node));
     let founders: Vec<&NodeObservation> = founders.collect();
     // A whole cluster has not left a latecomer out by mistake.
     let is_complete = group.voters.len() >= 3 && outside.len() < group.voters.len();

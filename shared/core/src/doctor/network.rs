@@ -121,7 +121,7 @@ fn of_its_peers(observed: &Observations, node: &NodeObservation) -> Vec<Check> {
             if let Some(name) = dial.node.as_deref()
                 && let Some(other) = at.insert(name, peer)
                 && !is_twin(observed, name)
-                && !node.uses_join()
+                && !node.has_join_setting()
             {
                 let text = format!("{} lists {name} twice", node.node);
                 found.push(
@@ -154,7 +154,7 @@ fn of_a_peer_that_answers(
 ) -> Option<Check> {
     let name = dial.node.as_deref()?;
     if name == node.node {
-        return (!is_twin(observed, name) && !node.uses_join()).then(|| {
+        return (!is_twin(observed, name) && !node.has_join_setting()).then(|| {
             Check::fail("DS-NET-005", format!("{name} has itself in PEER_ADDRESSES"))
                 .at(name)
                 .because(format!("{peer} in PEER_ADDRESSES of {name} leads back to {name}"))

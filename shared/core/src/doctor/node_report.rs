@@ -54,8 +54,10 @@ impl Problem {
         let is_silent = *kind == KnownError::Silent;
         let what =
             what.into().of(if is_silent { Condition::StoreSilent } else { Condition::Other });
-        let problem =
-            Self::failure(kind.check_id(), what.fix(super::redis::fix_for_error(*kind, server)));
+        let problem = Self::failure(
+            kind.check_id(),
+            what.fix(super::redis::suggest_fix_for_redis_error(*kind, server)),
+        );
         // Losing one Sentinel is only a warning, because the node can still serve requests.
         Self { is_failure: *kind != KnownError::SentinelRefuses, ..problem.about(About::Store) }
     }

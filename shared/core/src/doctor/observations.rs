@@ -240,7 +240,7 @@ impl NodeObservation {
 
     /// Returns whether the node sets `JOIN`. If so, its configured address lists need not match the
     /// cluster's members.
-    pub(super) fn uses_join(&self) -> bool {
+    pub(super) fn has_join_setting(&self) -> bool {
         !self.addresses("JOIN").is_empty()
     }
 

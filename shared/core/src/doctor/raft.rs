@@ -83,7 +83,7 @@ impl<'a> Group<'a> {
     }
 
     fn awaits_init(&self) -> bool {
-        self.forming() && self.nodes.iter().all(|(node, _)| node.uses_join())
+        self.forming() && self.nodes.iter().all(|(node, _)| node.has_join_setting())
     }
 
     pub(super) fn missing(&self) -> Vec<String> {
@@ -216,7 +216,7 @@ fn enough(group: &Group<'_>) -> Option<Check> {
         return Some(Check::pass("DS-RAFT-003", format!("{all} {} nodes vote", group.role)));
     }
     let (first, _) = group.nodes.first()?;
-    let masked = first.peers().is_empty() && !first.uses_join();
+    let masked = first.peers().is_empty() && !first.has_join_setting();
     let nodes = if all == 1 { "node is" } else { "nodes are" };
     let text = format!(
         "only {all} {} {nodes} configured to vote: losing one stops the service",

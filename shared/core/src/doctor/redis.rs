@@ -149,13 +149,14 @@ fn refused(at: &str, known: KnownError, said: &str) -> Check {
     let check =
         Check::fail(known.check_id(), format!("Redis at {at} {}: {said}", known.description()));
     // "No answer" is marked as vague, so that any more specific finding about the server wins.
-    Check { is_vague: known == KnownError::Silent, ..check }.fix(fix_for_error(known, at))
+    Check { is_vague: known == KnownError::Silent, ..check }
+        .fix(suggest_fix_for_redis_error(known, at))
 }
 
 /// Returns the fix for a known error of the Redis at `server`.
-pub(super) fn fix_for_error(known: KnownError, server: &str) -> Fix {
+pub(super) fn suggest_fix_for_redis_error(known: KnownError, server: &str) -> Fix {
     if known == KnownError::Evicts {
-        return config_set_fix(server, "maxmemory-policy", "noeviction");
+        return suggest_redis_config_set(server, "maxmemory-policy", "noeviction");
     }
     let is_in_redis = matches!(
         known,
@@ -232,11 +233,11 @@ fn disk(redis: &RedisObservation) -> RedisFinding {
         "DS-REDIS-009",
         format!("the Redis at {} cannot write to its disk", redis.address),
     )
-    .fix(fix_for_error(KnownError::DiskFull, &redis.address));
+    .fix(suggest_fix_for_redis_error(KnownError::DiskFull, &redis.address));
     Some((check, why))
 }
 
-fn config_set_fix(at: &str, name: &str, value: &str) -> Fix {
+fn suggest_redis_config_set(at: &str, name: &str, value: &str) -> Fix {
     let action = format!("{} CONFIG SET {name} {value}", redis_cli(at));
     Fix::new(FixKind::RedisSetting { name: name.to_owned(), value: value.to_owned() }, action)
 }
@@ -248,19 +249,22 @@ fn keeping(redis: &RedisObservation) -> RedisFinding {
             "DS-REDIS-011",
             format!("the Redis at {at} evicts data when its memory is full"),
         )
-        .fix(fix_for_error(KnownError::Evicts, at));
+        .fix(suggest_fix_for_redis_error(KnownError::Evicts, at));
         return Some((check, format!("maxmemory_policy:{policy}")));
     }
     if is_aof_fsync_disabled(redis) {
         let text = format!("the Redis at {at} does not flush its append-only file");
-        let check =
-            Check::warn("DS-REDIS-010", text).fix(config_set_fix(at, "appendfsync", "everysec"));
+        let check = Check::warn("DS-REDIS-010", text).fix(suggest_redis_config_set(
+            at,
+            "appendfsync",
+            "everysec",
+        ));
         return Some((check, "appendfsync no".to_owned()));
     }
     (redis.aof == Some(false)).then(|| {
         let check =
             Check::warn("DS-REDIS-010", format!("the Redis at {at} keeps no append-only file"))
-                .fix(config_set_fix(at, "appendonly", "yes"));
+                .fix(suggest_redis_config_set(at, "appendonly", "yes"));
         (check, "aof_enabled:0".to_owned())
     })
 }

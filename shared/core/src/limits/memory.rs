@@ -147,7 +147,7 @@ impl Usage {
 
     /// Returns whether `more` additional bytes fit within the limit plus the margin for accepted
     /// work.
-    pub const fn fits_within_margin(self, more: u64) -> bool {
+    pub const fn fits_limit_plus_margin(self, more: u64) -> bool {
         self.used.saturating_add(more) <= self.limit.saturating_add(self.margin())
     }
 

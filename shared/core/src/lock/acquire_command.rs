@@ -117,7 +117,7 @@ impl Acquire {
             Requester::Owner { owner, .. } => owner.as_str().len(),
             Requester::Take { line, .. } => line.len() * 19,
         };
-        wants + session + requester + self.optional_size()
+        wants + session + requester + self.optional_fields_size()
     }
 }
 

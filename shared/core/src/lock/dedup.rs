@@ -11,7 +11,7 @@ use crate::name::Name;
 /// their list of holders. Otherwise a client that polls a semaphore would fill the memory.
 const WHOLE_REFUSALS_MAX: usize = 1_000;
 
-const fn refusal_holders_mut(outcome: &mut Outcome) -> Option<&mut Vec<Holder>> {
+const fn lock_holders_in_refusal_mut(outcome: &mut Outcome) -> Option<&mut Vec<Holder>> {
     if let Outcome::WouldBlock { holders, delay: None } | Outcome::NotHolder { current: holders } =
         outcome
     {
@@ -94,7 +94,7 @@ impl LockMachine {
     /// again. A refusal may lose its list of holders; see [`WHOLE_REFUSALS_MAX`].
     pub(super) fn remember(&mut self, now_ms: u64, key: RequestKey, mut outcome: Outcome) {
         if self.omits_holders_from_stored_refusals()
-            && let Some(holders) = refusal_holders_mut(&mut outcome)
+            && let Some(holders) = lock_holders_in_refusal_mut(&mut outcome)
         {
             *holders = Vec::new();
         }
@@ -106,7 +106,7 @@ impl LockMachine {
     fn with_current_holders(&self, request: &Request, mut outcome: Outcome) -> Outcome {
         if self.omits_holders_from_stored_refusals()
             && let Some(holders) =
-                refusal_holders_mut(&mut outcome).filter(|holders| holders.is_empty())
+                lock_holders_in_refusal_mut(&mut outcome).filter(|holders| holders.is_empty())
         {
             let names = request.command.locks().unwrap_or_default().into_iter();
             let names = names.filter_map(|name| Name::parse("lock", name).ok());

@@ -35,7 +35,7 @@ impl Ticket {
 
 /// Estimates the memory use of a list and the names in its items. Each name counts in full, because
 /// names are not shared after the state is loaded from a snapshot.
-fn list_bytes<T>(items: &[T], names: impl Fn(&T) -> u64) -> u64 {
+fn estimate_list_memory<T>(items: &[T], names: impl Fn(&T) -> u64) -> u64 {
     allocated(size_of_val(items)) + items.iter().map(names).sum::<u64>()
 }
 
@@ -44,13 +44,13 @@ pub(super) fn outcome_bytes(outcome: &Outcome) -> u64 {
     let step_bytes =
         |it: &CycleStep| name_bytes(&it.waiter) + name_bytes(&it.lock) + name_bytes(&it.holder);
     let list = if let Outcome::Granted(grants) | Outcome::Taken { grants, .. } = outcome {
-        list_bytes(grants, |grant| name_bytes(&grant.lock))
+        estimate_list_memory(grants, |grant| name_bytes(&grant.lock))
     } else if let Outcome::WouldBlock { holders, .. } | Outcome::NotHolder { current: holders } =
         outcome
     {
-        list_bytes(holders, |holder| name_bytes(&holder.owner))
+        estimate_list_memory(holders, |holder| name_bytes(&holder.owner))
     } else if let Outcome::Deadlock(steps) = outcome {
-        list_bytes(steps, step_bytes)
+        estimate_list_memory(steps, step_bytes)
     } else {
         0
     };

@@ -268,7 +268,7 @@ impl Clusters {
 
     /// Returns a problem if this node knows of more than one cluster of `role`. `own` is the
     /// cluster that this node is a member of, if it has that role.
-    pub fn multiple_clusters_problem(
+    pub fn detect_multiple_clusters(
         &self,
         now_ms: u64,
         role: Role,
@@ -405,7 +405,7 @@ mod tests {
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1"), "b has lost its disk");
         assert!(
             clusters
-                .multiple_clusters_problem(100, LOCK, None)
+                .detect_multiple_clusters(100, LOCK, None)
                 .unwrap()
                 .what
                 .summary
@@ -425,10 +425,10 @@ mod tests {
             "during an upgrade"
         );
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some(""));
-        assert!(clusters.multiple_clusters_problem(100, LOCK, None).is_some());
+        assert!(clusters.detect_multiple_clusters(100, LOCK, None).is_some());
         clusters.record_no_response("stray:1");
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1"));
-        assert!(clusters.multiple_clusters_problem(100, LOCK, None).is_none());
+        assert!(clusters.detect_multiple_clusters(100, LOCK, None).is_none());
     }
 
     #[test]

@@ -101,7 +101,7 @@ impl Spec {
     /// lower priority.
     #[doc(hidden)]
     #[must_use]
-    pub const fn with_release_priority_for_size(self, bytes: usize) -> Self {
+    pub const fn prioritized_if_small(self, bytes: usize) -> Self {
         if bytes > 4_096 {
             Self { priority: Priority::LargeRelease, ..self }
         } else {

@@ -37,7 +37,7 @@ impl Budget {
     }
 
     /// Returns whether `used` exceeds the limit by more than a quarter.
-    pub const fn is_overrun(self, used: u64) -> bool {
+    pub const fn is_far_over_limit(self, used: u64) -> bool {
         used.saturating_sub(self.0) > self.0 / 4
     }
 
@@ -116,7 +116,7 @@ impl Budget {
     /// Limits pops while memory is too low to deliver new jobs. Returns how many jobs a pop may
     /// take to reach the next retries (0 if none is found), or `None` if no limit applies.
     pub fn pop_limit(self, machine: &QueueMachine, queue: &Name) -> Option<u32> {
-        let own = machine.queue(queue).filter(|_| self.is_overrun(machine.memory()))?;
+        let own = machine.queue(queue).filter(|_| self.is_far_over_limit(machine.memory()))?;
         let can_trim = machine.format().has(Rule::TrimHistory);
         let growth = |queue: &Queue| {
             queue.delivery_overhead_bytes()

@@ -160,7 +160,7 @@ pub enum Command {
     Progress {
         /// Receipt of the delivery.
         receipt: Receipt,
-        /// Any text of at most 1 KiB.
+        /// The progress report, at most 1 KiB.
         text: String,
     },
     /// Changes one job.

@@ -81,7 +81,7 @@ impl Footprint {
 /// Finds the queue and category that use the most memory. Results and errors are considered only if
 /// `can_trim` is false.
 #[doc(hidden)]
-pub fn largest_use<'a>(
+pub fn find_largest_memory_use<'a>(
     queues: impl IntoIterator<Item = (&'a Name, &'a Footprint)>,
     can_trim: bool,
 ) -> Option<LargestUse> {

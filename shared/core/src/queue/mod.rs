@@ -157,7 +157,7 @@ pub use diagnostics::QueueFacts;
 pub use id::{ID_MAX, JobId, Receipt};
 pub use limits::{DEDUP_MS, Limits, Overflow};
 pub use machine::{Applied, Batch, Dropped, QueueMachine, Request};
-pub use memory::{Discarded, Footprint, QueueMemory, largest_use};
+pub use memory::{Discarded, Footprint, QueueMemory, find_largest_memory_use};
 pub use outcome::*;
 pub use partition::{PARTITIONS, partition_of};
 pub(crate) use query::{JOBS_PAGE, QUEUES_PAGE};

@@ -157,7 +157,7 @@ impl JobsById {
     fn add_to_memory_usage(&mut self, no: JobNo, job: &Job) {
         let (pushed, added) = job.memory();
         self.memory = (self.memory.0 + pushed, self.memory.1 + added);
-        if let bytes @ 1.. = job.long_error_bytes() {
+        if let bytes @ 1.. = job.trimmable_error_bytes() {
             self.long_errors.insert(no);
             self.long_error_bytes += bytes;
         }
@@ -167,7 +167,7 @@ impl JobsById {
         let (pushed, added) = job.memory();
         self.memory = (self.memory.0.saturating_sub(pushed), self.memory.1.saturating_sub(added));
         if self.long_errors.remove(&no) {
-            self.long_error_bytes -= job.long_error_bytes();
+            self.long_error_bytes -= job.trimmable_error_bytes();
         }
     }
 

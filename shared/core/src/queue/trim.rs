@@ -48,7 +48,7 @@ impl Trim {
 impl Job {
     /// Returns the memory that shortening the job's errors would free. This is 0 if and only if
     /// shortening would not change them.
-    pub(super) fn long_error_bytes(&self) -> u64 {
+    pub(super) fn trimmable_error_bytes(&self) -> u64 {
         let Some((last, earlier)) = self.rare.errors.split_last() else { return 0 };
         let of_earlier: u64 = earlier.iter().map(|error| 48 + allocated(error.len())).sum();
         of_earlier + count(last.len().saturating_sub(SHORT_ERROR_BYTES))

@@ -31,7 +31,7 @@ fn conflict_error(text: String, hint: &str) -> Fault {
 /// # Errors
 /// `Conflict` if there is no cluster to create, or the nodes disagree. `Unavailable` if an address
 /// does not answer.
-pub fn plan(
+pub fn plan_new_clusters(
     me: &Hello,
     answers: &[PeerAnswer],
     member: impl Fn(Role) -> Option<String>,
@@ -172,7 +172,7 @@ mod tests {
             format: Format::LATEST,
         };
         let answers: Vec<_> = hellos.into_iter().map(answer).collect();
-        let plan = plan(&lock("b"), &answers, |role| {
+        let plan = plan_new_clusters(&lock("b"), &answers, |role| {
             member.filter(|_| role == Role::Lock).map(str::to_owned)
         })?;
         Ok(plan

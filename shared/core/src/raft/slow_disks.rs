@@ -38,7 +38,12 @@ impl OpenElection {
     ///
     /// `since_vote` counts from the end of the vote's sync, because the sync alone can outlast the
     /// election timeout.
-    pub fn may_restart(self, since_vote: Duration, awaits_votes: bool, timeout: Duration) -> bool {
+    pub fn may_start_new_election(
+        self,
+        since_vote: Duration,
+        awaits_votes: bool,
+        timeout: Duration,
+    ) -> bool {
         !awaits_votes && since_vote >= timeout * self.backoff
     }
 }
@@ -56,7 +61,7 @@ impl LeaderLag {
     ///
     /// Such a commit proves that the followers are a majority with faster disks. If all disks stall
     /// together, nothing is committed, and an election would not help.
-    pub fn should_hand_over(
+    pub fn should_transfer_leadership(
         &mut self,
         now: Duration,
         committed: u64,
@@ -117,9 +122,9 @@ mod tests {
         assert!(OpenElection::from_terms(5, 5).is_none());
         for (term, wait) in [(6, 300), (7, 600), (8, 1_200), (9, 2_400), (99, 2_400)] {
             let election = OpenElection::from_terms(term, 5).unwrap();
-            assert!(!election.may_restart(ms(wait - 1), false, ms(300)));
-            assert!(election.may_restart(ms(wait), false, ms(300)));
-            assert!(!election.may_restart(ms(wait), true, ms(300)));
+            assert!(!election.may_start_new_election(ms(wait - 1), false, ms(300)));
+            assert!(election.may_start_new_election(ms(wait), false, ms(300)));
+            assert!(!election.may_start_new_election(ms(wait), true, ms(300)));
         }
     }
 
@@ -137,7 +142,12 @@ mod tests {
             let mut lag = LeaderLag::default();
             (0..60).find(|second| {
                 let (committed, flushed) = positions(*second);
-                lag.should_hand_over(Duration::from_secs(*second), committed, flushed, queued_bytes)
+                lag.should_transfer_leadership(
+                    Duration::from_secs(*second),
+                    committed,
+                    flushed,
+                    queued_bytes,
+                )
             })
         };
         assert_eq!(first_handover(1, |second| (second + 1, 0)), Some(3), "its disk hangs");

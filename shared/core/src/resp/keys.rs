@@ -1,6 +1,6 @@
 //! Maps Redis keys (arbitrary bytes in one of 16 databases) to cache keys (strings).
 //!
-//! In database 0, a key that the cache accepts is itself, unless it begins with `~`. Other such keys are `~DB:KEY`.
+//! In database 0, a key that the cache accepts is itself, unless it begins with `~`. Other text keys are `~DB:KEY`.
 //! All remaining ones are `~DB=` and their bytes in hexadecimal, which keeps their order and their prefixes.
 //! A key whose name would be too long is shortened to a prefix, `#` and the key's SHA-256.
 

@@ -88,7 +88,7 @@ impl Tally {
 
     /// Returns whether pushes exceeded deliveries in both periods, so that a single large batch
     /// does not count as growth.
-    pub(super) fn is_growing(&self) -> bool {
+    pub(super) fn is_backlog_growing(&self) -> bool {
         [self.earlier, self.current].iter().all(|period| period.pushed > period.delivered)
     }
 }

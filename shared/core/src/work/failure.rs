@@ -41,13 +41,14 @@ pub fn most_relevant_error_line(output: &str) -> String {
     let unboxed = output.lines().map(|line| line.trim_start().strip_prefix("| ").unwrap_or(line));
     let mut lines =
         unboxed.filter(is_no_frame).filter(|line| !TRAILERS.iter().any(|it| line.starts_with(it)));
-    let line = lines.clone().rfind(|line| names_an_error(line)).or_else(|| lines.next_back());
+    let line =
+        lines.clone().rfind(|line| looks_like_error_line(line)).or_else(|| lines.next_back());
     abridged(&line.unwrap_or(&output).split_whitespace().collect::<Vec<_>>().join(" "), SUMMARY_MAX)
 }
 
 /// Returns whether the line looks like `TypeError: …`, `PHP Fatal error: …`, `app.NotFound: …` or
 /// `… (RuntimeError)`.
-fn names_an_error(line: &str) -> bool {
+fn looks_like_error_line(line: &str) -> bool {
     const MARKS: [&str; 7] =
         ["error: ", "error [", "error)", "exception:", "fatal:", "panic:", "panicked at"];
     let class = line.split(':').next().unwrap_or_default();

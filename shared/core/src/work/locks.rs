@@ -26,7 +26,7 @@ pub fn explain_lock(lock: &LockView, first: Option<&HolderDetails>) -> Option<Fi
         first_waiter: waiter.owner.clone(),
         waited_ms,
     };
-    Some(obstacle.warning_if(
+    Some(obstacle.into_finding(
         is_long && first.is_some_and(|first| first.note.is_none() && first.hold_left_ms.is_none()),
     ))
 }

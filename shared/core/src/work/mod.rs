@@ -295,7 +295,7 @@ impl Obstacle {
         }
     }
 
-    const fn warning_if(self, is_warning: bool) -> Finding {
+    const fn into_finding(self, is_warning: bool) -> Finding {
         Finding { obstacle: self, is_warning }
     }
 }

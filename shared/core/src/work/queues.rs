@@ -23,7 +23,7 @@ const POLL_MS: u64 = 5_000;
 const SCHEDULE_FINDINGS_MAX: usize = 20;
 
 /// Returns whether `count` is at least `PATTERN_MIN` and at least a fifth of `all`.
-const fn is_frequent(count: u64, all: u64) -> bool {
+const fn is_significant_fraction(count: u64, all: u64) -> bool {
     count >= PATTERN_MIN && count.saturating_mul(5) >= all
 }
 
@@ -111,22 +111,22 @@ pub fn explain_schedule(
 ) -> Option<Finding> {
     let schedule = name.to_string();
     if record.is_paused {
-        return Some(Obstacle::SchedulePaused { schedule }.warning_if(false));
+        return Some(Obstacle::SchedulePaused { schedule }.into_finding(false));
     }
     let next = record.next_ms?;
     let (for_ms, problem) = (now_ms.saturating_sub(next), record.problem.clone());
     if for_ms > GRACE_MS || problem.is_some() {
-        return Some(Obstacle::ScheduleOverdue { schedule, for_ms, problem }.warning_if(true));
+        return Some(Obstacle::ScheduleOverdue { schedule, for_ms, problem }.into_finding(true));
     }
     let soon = now_ms + GRACE_MS;
     let is_ahead = next > soon && next > calendar(soon)?;
     is_ahead
-        .then(|| Obstacle::ScheduleAhead { schedule, next_in_ms: next - now_ms }.warning_if(true))
+        .then(|| Obstacle::ScheduleAhead { schedule, next_in_ms: next - now_ms }.into_finding(true))
 }
 
 fn not_due_finding(job: &JobDetails) -> Finding {
     let (id, due_ms, attempts) = (job.view.id.to_string(), job.view.time_ms, job.view.attempts);
-    Obstacle::NotDue { id, due_ms, attempts }.warning_if(false)
+    Obstacle::NotDue { id, due_ms, attempts }.into_finding(false)
 }
 
 fn to_holder(job: &JobDetails) -> Holder {
@@ -155,7 +155,7 @@ impl QueueChecker<'_> {
 
     /// Returns the warning threshold for waiting behind running jobs. By default it is higher if
     /// the queue's jobs are known to take long.
-    fn busy_threshold_ms(&self) -> u64 {
+    fn busy_warning_threshold_ms(&self) -> u64 {
         let usual = self.activity.tally.longest_run_ms.saturating_mul(3);
         self.facts.warn_after_ms.unwrap_or(WARN_AFTER_MS.max(usual))
     }
@@ -166,7 +166,7 @@ impl QueueChecker<'_> {
         let waiting = self.stats.ready + self.facts.waiting_for_group;
         let waited = self.stats.oldest_ms.map(|oldest| for_ms.unwrap_or(oldest));
         let is_forgotten = waited.is_some_and(|waited| waited >= self.warning_threshold_ms());
-        Some(Obstacle::Paused { reason, by, for_ms, waiting }.warning_if(is_forgotten))
+        Some(Obstacle::Paused { reason, by, for_ms, waiting }.into_finding(is_forgotten))
     }
 
     /// Returns the reason why ready jobs are not being delivered, or `None` if no job is ready.
@@ -174,23 +174,23 @@ impl QueueChecker<'_> {
         let Self { facts, stats, activity } = self;
         let (waiting, oldest_ms) = (stats.ready, stats.oldest_ms?);
         if is_memory_full {
-            return Some(Obstacle::MemoryFull { waiting }.warning_if(true));
+            return Some(Obstacle::MemoryFull { waiting }.into_finding(true));
         }
         let holders: Vec<Holder> = facts.leased.iter().map(to_holder).collect();
         // A shrinking backlog is healthy, unless the operator has set how long jobs may wait.
-        let is_growing =
-            activity.tally.is_growing() && activity.asked_ms_ago < self.busy_threshold_ms();
+        let is_growing = activity.tally.is_backlog_growing()
+            && activity.asked_ms_ago < self.busy_warning_threshold_ms();
         let is_late = |age: u64, still_ms: u64| {
             let waited = self.age_excluding_delay(age);
-            age.min(still_ms) >= self.busy_threshold_ms()
-                || waited >= self.busy_threshold_ms()
+            age.min(still_ms) >= self.busy_warning_threshold_ms()
+                || waited >= self.busy_warning_threshold_ms()
                     && (is_growing || facts.warn_after_ms.is_some())
         };
         let is_held_long = is_late(oldest_ms, activity.delivered_ms_ago);
         let limit = stats.limits.max_in_flight;
         if limit > 0 && stats.leased >= u64::from(limit) {
             return Some(
-                Obstacle::InFlightLimit { limit, waiting, holders }.warning_if(is_held_long),
+                Obstacle::InFlightLimit { limit, waiting, holders }.into_finding(is_held_long),
             );
         }
         let last = activity.consumers.first();
@@ -207,13 +207,13 @@ impl QueueChecker<'_> {
                 waiting.saturating_mul(rate.per_ms) / u64::from(rate.jobs.max(1)) > 3 * HOUR_MS;
             let is_warning =
                 is_late(oldest_ms, if is_slow { activity.delivered_ms_ago } else { 0 });
-            return Some(Obstacle::RateLimit { rate, waiting, oldest_ms }.warning_if(is_warning));
+            return Some(Obstacle::RateLimit { rate, waiting, oldest_ms }.into_finding(is_warning));
         }
         // A job's age includes its delay, so cap the age at the time since the last empty pop.
         let age = oldest_ms.min(activity.drained_ms_ago);
         let is_known = activity.tally.longest_run_ms > 0 || activity.asked_ms_ago >= FIRST_RUN_MS;
         let is_warning = is_late(age, if is_known { activity.asked_ms_ago } else { 0 });
-        Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.warning_if(is_warning))
+        Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.into_finding(is_warning))
     }
 
     /// Estimates how long a ready job has waited by subtracting the push delay from its age. A job
@@ -230,13 +230,15 @@ impl QueueChecker<'_> {
         let waited = self.age_excluding_delay(oldest_ms);
         let is_warning = for_ms.min(waited) >= self.facts.warn_after_ms.unwrap_or(usual);
         let (last, unused_queues) = (last.map(|last| last.name.clone()), Vec::new());
-        Obstacle::NoConsumer { for_ms, waiting, last, unused_queues }.warning_if(is_warning)
+        Obstacle::NoConsumer { for_ms, waiting, last, unused_queues }.into_finding(is_warning)
     }
 
     fn check_group_limit(&self) -> Option<Finding> {
         let QueueFacts { first_waiting, group, in_group, settings, .. } = self.facts;
         let is_stalled = |job: &JobDetails| match job.view.state {
-            State::Leased => job.leased_for_ms.is_some_and(|ms| ms >= self.busy_threshold_ms()),
+            State::Leased => {
+                job.leased_for_ms.is_some_and(|ms| ms >= self.busy_warning_threshold_ms())
+            }
             State::Delayed => {
                 job.view.time_ms >= self.warning_threshold_ms()
                     || u64::from(job.view.attempts) >= PATTERN_MIN
@@ -252,7 +254,7 @@ impl QueueChecker<'_> {
             waiting: self.facts.waiting_for_group,
             holders: in_group.iter().map(to_holder).collect(),
         };
-        Some(obstacle.warning_if(is_warning))
+        Some(obstacle.into_finding(is_warning))
     }
 
     /// Reports a leased job whose consumer is inactive. A consumer with a long lease may be silent
@@ -264,8 +266,9 @@ impl QueueChecker<'_> {
             let for_ms = silence.min(holder.leased_for_ms);
             let is_overdue =
                 for_ms >= holder.left_ms.min(HOUR_MS) || self.facts.warn_after_ms.is_some();
-            (for_ms >= self.busy_threshold_ms().max(POLL_MS) && holder.left_ms >= WARN_AFTER_MS)
-                .then(|| Obstacle::SilentConsumer { for_ms, holder }.warning_if(is_overdue))
+            (for_ms >= self.busy_warning_threshold_ms().max(POLL_MS)
+                && holder.left_ms >= WARN_AFTER_MS)
+                .then(|| Obstacle::SilentConsumer { for_ms, holder }.into_finding(is_overdue))
         })
     }
 
@@ -282,13 +285,15 @@ impl QueueChecker<'_> {
             < expired.min(if self.live_job_count() == 0 { 1 } else { STREAK });
         // A crash cannot cause a late acknowledgement, so warn even if only 1% of deliveries are
         // affected.
-        let is_too_short = is_frequent(late.min(expired), delivered / 20);
+        let is_too_short = is_significant_fraction(late.min(expired), delivered / 20);
         let lease_ms = tally.expired_lease_ms;
         let default =
             self.facts.settings.and_then(|all| all.lease_ms).filter(|_| self.live_job_count() == 0);
         let was_raised = default.unwrap_or(0).max(tally.last_lease_ms) > lease_ms;
-        ((is_frequent(expired, delivered) && is_ongoing || is_too_short) && !was_raised)
-            .then(|| Obstacle::LeasesRunOut { expired, delivered, late, lease_ms }.warning_if(true))
+        ((is_significant_fraction(expired, delivered) && is_ongoing || is_too_short) && !was_raised)
+            .then(|| {
+                Obstacle::LeasesRunOut { expired, delivered, late, lease_ms }.into_finding(true)
+            })
     }
 
     fn check_dead_letters(&self) -> Option<Finding> {
@@ -299,8 +304,8 @@ impl QueueChecker<'_> {
         let is_latest_outcome = (self.warning_threshold_ms()..self.activity.done_ms_ago)
             .contains(&last.time_ms)
             && !self.is_barely_used();
-        let is_warning = is_frequent(lately, lately + done)
-            || is_frequent(dead, dead + self.stats.totals.acked)
+        let is_warning = is_significant_fraction(lately, lately + done)
+            || is_significant_fraction(dead, dead + self.stats.totals.acked)
             || is_latest_outcome;
         let obstacle = Obstacle::JobsDie {
             dead,
@@ -313,7 +318,7 @@ impl QueueChecker<'_> {
                 .map(|it| failure::masked_summary(it))
                 .filter(|it| !it.is_empty()),
         };
-        Some(obstacle.warning_if(is_warning))
+        Some(obstacle.into_finding(is_warning))
     }
 
     fn check_dead_letter_limit(&self) -> Option<Finding> {
@@ -322,7 +327,7 @@ impl QueueChecker<'_> {
         let are_many = usize::try_from(dead).unwrap_or(usize::MAX) >= DEAD_MAX / 10 * 8;
         let is_near = are_many || oldest_ms >= DEAD_MS / 10 * 9;
         (is_near || dropped > 0 && dead > 0)
-            .then(|| Obstacle::DeadLetterLimit { dead, oldest_ms, dropped }.warning_if(is_near))
+            .then(|| Obstacle::DeadLetterLimit { dead, oldest_ms, dropped }.into_finding(is_near))
     }
 
     fn check_failure_streak(&self) -> Option<Finding> {
@@ -330,7 +335,7 @@ impl QueueChecker<'_> {
         (in_a_row >= PATTERN_MIN
             && self.live_job_count() > 0
             && self.activity.tally.recent_counts().delivered > 0)
-            .then(|| Obstacle::JobsFail { in_a_row, error }.warning_if(in_a_row >= STREAK))
+            .then(|| Obstacle::JobsFail { in_a_row, error }.into_finding(in_a_row >= STREAK))
     }
 
     fn check_job_limit(&self) -> Option<Finding> {
@@ -343,20 +348,20 @@ impl QueueChecker<'_> {
         // briefly.
         let is_full = self.live_job_count() >= if loses_jobs { limit - limit / 10 } else { limit };
         (limit > 0 && is_full)
-            .then(|| Obstacle::Full { limit, drops_oldest, refused }.warning_if(loses_jobs))
+            .then(|| Obstacle::Full { limit, drops_oldest, refused }.into_finding(loses_jobs))
     }
 
     /// Reports pushes that collide with a dead letter's id. This is a warning, because such pushes
     /// add no job for as long as the dead letter exists.
     fn check_dead_letter_id_collisions(&self) -> Option<Finding> {
         let (count, id) = self.activity.dead_duplicates.clone().filter(|_| self.stats.dead > 0)?;
-        Some(Obstacle::DeadDuplicates { count, id }.warning_if(true))
+        Some(Obstacle::DeadDuplicates { count, id }.into_finding(true))
     }
 
     /// Reports pushes that were ignored as duplicates. This is never a warning, because producers
     /// set ids in order to deduplicate.
     fn check_duplicates(&self) -> Option<Finding> {
         let (in_a_row, id) = self.activity.tally.duplicates.clone();
-        (in_a_row > 0).then(|| Obstacle::Duplicates { in_a_row, id }.warning_if(false))
+        (in_a_row > 0).then(|| Obstacle::Duplicates { in_a_row, id }.into_finding(false))
     }
 }

@@ -39,7 +39,7 @@ pub struct SkippedLocks(BTreeMap<Name, Tries>);
 impl SkippedLocks {
     /// Records a request that was blocked by the grant with `token`. `is_held` returns whether a
     /// grant still exists.
-    pub fn record_blocked(
+    pub fn record_blocked_request(
         &mut self,
         now: u64,
         lock: &Name,
@@ -85,7 +85,7 @@ impl SkippedLocks {
         let (owner, token) = (holder.owner.clone(), holder.token.0.to_string());
         let obstacle =
             Obstacle::LockSkipped { owner, token, held_ms, tries: tries.count, last_ms_ago };
-        is_pattern.then(|| obstacle.warning_if(is_warning))
+        is_pattern.then(|| obstacle.into_finding(is_warning))
     }
 }
 
@@ -100,9 +100,9 @@ mod tests {
         let name = |text: &str| Name::parse("lock", text).unwrap();
         let (lock, token, mut skipped) = (name("nightly"), Token(1), SkippedLocks::default());
         for at in tries {
-            skipped.record_blocked(at * 1_000, &lock, token, |_, _| true);
+            skipped.record_blocked_request(at * 1_000, &lock, token, |_, _| true);
             for other in 2..2_000 {
-                skipped.record_blocked(
+                skipped.record_blocked_request(
                     at * 1_000,
                     &name(&other.to_string()),
                     Token(other),

@@ -26,7 +26,7 @@ fn describe_dead_letter_limit(dead: u64, oldest_ms: u64, dropped: u64) -> String
 }
 
 /// Returns `words` followed by `value`, or an empty string if `value` is `None`.
-fn with_prefix(words: &str, value: Option<impl fmt::Display>) -> String {
+fn prefix_if_some(words: &str, value: Option<impl fmt::Display>) -> String {
     value.map(|value| format!("{words}{value}")).unwrap_or_default()
 }
 
@@ -51,11 +51,13 @@ impl Obstacle {
     pub fn summary(&self) -> String {
         let jobs = |count: &u64| format_waiting_count(*count, "job");
         let time = |ms: &u64| duration(*ms);
-        let first = |holders: &[Holder]| with_prefix("; ", holders.first());
+        let first = |holders: &[Holder]| prefix_if_some("; ", holders.first());
         match self {
             Self::Paused { reason, by, for_ms, waiting } => {
-                let (by, since) =
-                    (with_prefix(" by ", by.as_ref()), with_prefix(" for ", for_ms.map(duration)));
+                let (by, since) = (
+                    prefix_if_some(" by ", by.as_ref()),
+                    prefix_if_some(" for ", for_ms.map(duration)),
+                );
                 format!(
                     "{}: the queue has been paused{since}{by} (reason: {reason})",
                     jobs(waiting)
@@ -78,8 +80,8 @@ impl Obstacle {
                     } else {
                         format!(" for at least {}", time(for_ms))
                     },
-                    with_prefix("; the last one was ", last.as_ref()),
-                    with_prefix("; consumers are polling queues that never had a job: ", names)
+                    prefix_if_some("; the last one was ", last.as_ref()),
+                    prefix_if_some("; consumers are polling queues that never had a job: ", names)
                 )
             }
             Self::Busy { waiting, oldest_ms, is_growing, holders } => format!(
@@ -127,14 +129,14 @@ impl Obstacle {
                 "the queue has {}; the last one died {} ago ({cause}){}",
                 counted(*dead, "dead job"),
                 time(last_ms_ago),
-                with_prefix(": ", error.as_ref())
+                prefix_if_some(": ", error.as_ref())
             ),
             Self::DeadLetterLimit { dead, oldest_ms, dropped } => {
                 describe_dead_letter_limit(*dead, *oldest_ms, *dropped)
             }
             Self::JobsFail { in_a_row, error } => format!(
                 "the last {in_a_row} deliveries have all failed{}",
-                with_prefix(": ", Some(error).filter(|error| !error.is_empty()))
+                prefix_if_some(": ", Some(error).filter(|error| !error.is_empty()))
             ),
             Self::LeasesRunOut { expired, delivered, late, lease_ms } => format!(
                 "{expired} of the last {delivered} deliveries were redeliveries of a job whose lease of {} ran out: {}",
@@ -173,7 +175,7 @@ impl Obstacle {
                 format!(
                     "schedule {schedule} is overdue by {}{}",
                     time(for_ms),
-                    with_prefix(": ", problem.as_ref())
+                    prefix_if_some(": ", problem.as_ref())
                 )
             }
             Self::ScheduleAhead { schedule, next_in_ms } => format!(
@@ -183,7 +185,7 @@ impl Obstacle {
             ),
             Self::LockHeld { owner, held_ms, waiters, first_waiter, waited_ms, .. } => format!(
                 "{owner} has held the lock{}, and {}, for up to {}; {first_waiter} is next",
-                with_prefix(" for ", held_ms.map(duration)),
+                prefix_if_some(" for ", held_ms.map(duration)),
                 format_waiting_count(*waiters, "request"),
                 time(waited_ms)
             ),

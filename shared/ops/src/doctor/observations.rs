@@ -89,7 +89,7 @@ fn legacy_node_report(
     };
     let peers = info.peers.iter().map(peer).collect();
     if let Some(AdminReply::SelfReport(report)) = reply {
-        return NodeReport { peers, ..released::convert_report(report) };
+        return NodeReport { peers, ..released::convert_legacy_report(report) };
     }
     let exit = |peer: &PeerView| {
         let (ms_ago, reason) = released::parse_exit_notice(peer.last_error.as_ref()?)?;

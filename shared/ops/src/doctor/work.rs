@@ -23,13 +23,13 @@ pub async fn observe(backend: &dyn Backend, nodes: &[&NodeInfo]) -> WorkObservat
     backend.renew_time();
     let serves = |role| nodes.iter().any(|node| node.role == role && node.state == "serving");
     let (queues, locks) = tokio::join!(
-        run_survey(serves(Role::Queue), find_stuck_queues(backend)),
-        run_survey(serves(Role::Lock), find_stuck_locks(backend))
+        run_survey_with_timeout(serves(Role::Queue), find_stuck_queues(backend)),
+        run_survey_with_timeout(serves(Role::Lock), find_stuck_locks(backend))
     );
     WorkObservation { queues, locks }
 }
 
-async fn run_survey(
+async fn run_survey_with_timeout(
     is_served: bool,
     survey: impl Future<Output = Result<Survey>>,
 ) -> Option<std::result::Result<Survey, String>> {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::view::View;
 
-/// A condition that keeps a queue, job or lock from making progress.
+/// A condition that delays work or needs attention in a queue, job or lock.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Obstacle {
     /// A machine-readable name, such as `paused`, `no_consumer` or `in_flight_limit`. Later

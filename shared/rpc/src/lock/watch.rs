@@ -16,7 +16,7 @@ const POLL_MS: u64 = 5_000;
 /// Pause before a retry during an outage.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// A grant or a release of a watched lock.
+/// The start or the end of a grant of a watched lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Change {

@@ -33,7 +33,7 @@ pub(super) async fn ask(
 ) -> Result<(Outcome, Durability), QueueError> {
     dsync_core::queue::check(&command)?;
     if super::follow_up::is_called_from_job() {
-        command.mark_follow_up();
+        command.mark_push_from_running_job();
     }
     let wait_ms = millis(opts.wait);
     let request =

@@ -233,7 +233,7 @@ impl Queue {
         self.change(id, JobChange::Cancel).await
     }
 
-    /// Makes a delayed job ready.
+    /// Ends a job's delay. The job becomes ready, or waits for a slot if its group is full.
     ///
     /// # Errors
     /// Returns `WrongState` if the job is leased, dead, or waiting for its group. For other errors,

@@ -317,7 +317,7 @@ impl fmt::Display for TlsError {
 }
 
 impl TlsError {
-    /// Classifies the error of an encrypted connection. Returns `None` if it has another cause.
+    /// Classifies the error of an encrypted connection, or returns `None` if it is not recognized.
     #[expect(clippy::wildcard_enum_match_arm, reason = "rustls has more errors than advice is for")]
     pub fn of(error: &io::Error) -> Option<Self> {
         let error = error.get_ref()?.downcast_ref::<Error>()?;

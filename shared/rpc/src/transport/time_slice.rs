@@ -19,7 +19,7 @@ const OPERATION: Duration = Duration::from_micros(8);
 /// The number of encoded or decoded bytes that count as one operation in the budget.
 const OPERATION_BYTES: usize = 2 * 1024;
 
-fn consume_budget(operations: u128) {
+fn consume_coop_budget(operations: u128) {
     let mut cx = Context::from_waker(Waker::noop());
     for _ in (0..operations).take_while(|_| has_budget_remaining()) {
         if let Poll::Ready(operation) = poll_proceed(&mut cx) {
@@ -29,8 +29,8 @@ fn consume_budget(operations: u128) {
 }
 
 /// Charges the encoding or decoding of `bytes` bytes to the task's cooperative budget.
-pub(crate) fn consume_budget_for_bytes(bytes: usize) {
-    consume_budget(u128::try_from(bytes / OPERATION_BYTES).unwrap_or(u128::MAX));
+pub(crate) fn consume_coop_budget_for_bytes(bytes: usize) {
+    consume_coop_budget(u128::try_from(bytes / OPERATION_BYTES).unwrap_or(u128::MAX));
 }
 
 /// Runs `work`, and charges the CPU time of each poll to the task's cooperative budget. Yields
@@ -39,7 +39,7 @@ pub async fn run_cooperatively<F: Future + ?Sized>(mut work: Pin<&mut F>) -> F::
     poll_fn(|cx| {
         drop(ready!(poll_proceed(cx)));
         let (step, cpu_time) = measure_cpu_time(|| work.as_mut().poll(cx));
-        consume_budget(cpu_time.as_nanos() / OPERATION.as_nanos());
+        consume_coop_budget(cpu_time.as_nanos() / OPERATION.as_nanos());
         step
     })
     .await
@@ -59,7 +59,7 @@ mod tests {
         let (counted, seen) = (Arc::clone(&done), Arc::clone(&done));
         let costly = tokio::spawn(async move {
             let step = async || {
-                consume_budget_for_bytes(1 << 20);
+                consume_coop_budget_for_bytes(1 << 20);
                 counted.fetch_add(1, SeqCst);
             };
             let steps = (0..10).map(async |_| run_cooperatively(pin!(step())).await);

@@ -36,7 +36,8 @@ impl Bounded for InMachine {
         if matches!(command, Command::Pop { .. }) {
             return !BUDGET.suspends_first_deliveries(&self.0, queue);
         }
-        !command.spec().needs_disk_space || BUDGET.admits(&self.0, queue, command.is_follow_up(), 0)
+        !command.spec().needs_disk_space
+            || BUDGET.admits(&self.0, queue, command.is_push_from_running_job(), 0)
     }
 }
 
@@ -109,7 +110,7 @@ impl Run<'_> {
         let (queue, mut push) =
             (self.any_queue(), Command::basic_push(vec![job(&self.now.to_string(), payload)]));
         if is_follow_up {
-            push.mark_follow_up();
+            push.mark_push_from_running_job();
         }
         let is_created = self.send(&queue, push) == Some(Outcome::Pushed(vec![Pushed::Created]));
         self.unfinished += u64::from(is_created);
@@ -142,7 +143,7 @@ impl Run<'_> {
 
     fn trim(&mut self) {
         let used = self.store.used(BUDGET);
-        assert!(!BUDGET.is_overrun(used), "{used} bytes are in use");
+        assert!(!BUDGET.is_far_over_limit(used), "{used} bytes are in use");
         let found = self.store.ask(&[Query::Memory(self.queues.clone())], self.now).pop();
         let Some(QueryResult::Memory(found)) = found else { panic!("{found:?}") };
         let queues: Vec<_> = self.queues.iter().cloned().zip(found).collect();

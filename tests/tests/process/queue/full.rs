@@ -210,7 +210,7 @@ async fn a_backlog_of_small_chains_drains_after_an_outage(cluster: &Cluster) {
         assert!(!jobs.is_empty(), "{left} jobs are not delivered");
         if let parents @ 1.. = jobs.iter().filter(|job| job.payload[0] == 1).count() {
             let mut follow_ups = push(0, parents);
-            follow_ups.mark_follow_up();
+            follow_ups.mark_push_from_running_job();
             queue.try_do(follow_ups, Duration::ZERO, None).await.unwrap();
         }
         queue.ack(receipts(&jobs)).await;

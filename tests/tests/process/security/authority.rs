@@ -406,7 +406,7 @@ async fn a_node_says_when_its_certificate_expires() {
     config.security =
         Given { secret: Some(Secret::new(SECRET.print())), tls: Some(tls), ..Given::default() };
     let security = Security::open(&config).unwrap().unwrap();
-    assert_eq!((security.seconds_left().unwrap() + 3_600) / 86_400, 3);
+    assert_eq!((security.seconds_until_certificate_expiry().unwrap() + 3_600) / 86_400, 3);
     let problem = security.expiry().unwrap();
     assert!(
         problem.what.summary.contains(&format!("expires at {}", params.not_after.date())),

@@ -62,7 +62,7 @@ fn mark_outcome_unknown(mut error: Error) -> Error {
 async fn wait_for_conversion(backend: &NodeBackend, verb: &Convert) -> Result<Outcome> {
     let waiter = NodeWaiter::new(backend);
     let mut pending = WaitGuard::new(backend, waiter.blocking_wait_limits(verb.wait));
-    let _rollback = pending.withdraw_on_token_invalidation();
+    let _rollback = pending.token_invalidation_guard();
     if let Some((session, lease)) = verb.lease(backend, waiter.now()).await? {
         pending.wait.keep_renewing(session, lease);
     }

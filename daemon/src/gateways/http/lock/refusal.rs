@@ -60,7 +60,7 @@ pub(super) fn still_queued(mut error: Error) -> Error {
         return error;
     }
     error.fault.effect = Effect::Unknown;
-    error.hint("retry with the same Idempotency-Key: the request was not withdrawn")
+    error.hint("retry with the same Idempotency-Key: the lock may still be granted")
 }
 
 #[cfg(test)]

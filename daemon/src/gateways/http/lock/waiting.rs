@@ -108,7 +108,7 @@ impl<'a> WaitGuard<'a> {
     ///
     /// This applies even with an idempotency key, because a conversion has no short lease that
     /// would end it. A withdrawal never undoes a completed conversion.
-    pub(super) fn withdraw_on_token_invalidation(&self) -> Rollback {
+    pub(super) fn token_invalidation_guard(&self) -> Rollback {
         let (backend, key) = (self.backend.clone(), RequestKey::Detached(self.backend.id));
         Rollback::by(async move {
             if backend.node.token_invalidated().now_or_never().is_some() {

@@ -17,11 +17,13 @@ impl PeerNetwork {
     /// backs off by not sending its pre-votes; openraft tries again after another random timeout.
     pub(super) fn may_campaign(&self, term: u64) -> bool {
         let timeout = Duration::from_millis(self.transport.timers().election_min_ms);
-        let awaits_votes = self.transport.elections().awaits_votes(term.saturating_sub(1));
+        let awaits_votes =
+            self.transport.elections().has_vote_requests_in_flight(term.saturating_sub(1));
         let open = self.log.election_in_progress();
         !self.transport.elections().is_stopping()
-            && open
-                .is_none_or(|(election, since)| election.may_restart(since, awaits_votes, timeout))
+            && open.is_none_or(|(election, since)| {
+                election.may_start_new_election(since, awaits_votes, timeout)
+            })
     }
 
     pub(super) async fn request_vote(

@@ -52,7 +52,7 @@ pub trait Machine: Send + 'static {
         0
     }
     /// Describes the largest consumer of the memory that cannot be trimmed.
-    fn largest_use(&self) -> Option<LargestUse> {
+    fn largest_memory_use(&self) -> Option<LargestUse> {
         None
     }
     /// Reads a snapshot.
@@ -87,7 +87,7 @@ pub trait Machine: Send + 'static {
     /// Raises the counters that must never repeat, such as fencing tokens, to the starting value in
     /// a new leader's `origin`. Implementations may only change state that is included in
     /// snapshots.
-    fn raise_counters(&mut self, origin: Origin) {
+    fn advance_monotonic_counters(&mut self, origin: Origin) {
         Machine::begin(self, origin);
     }
 }
@@ -109,7 +109,7 @@ pub(crate) trait AnyMachine: Send + 'static {
     fn weight(&self) -> u64;
     fn memory(&self) -> u64;
     fn trimmable_memory(&self) -> u64;
-    fn largest_use(&self) -> Option<LargestUse>;
+    fn largest_memory_use(&self) -> Option<LargestUse>;
     /// Replaces the state with an empty one, and returns the old state.
     fn take_state(&mut self, index: u64) -> AnyState;
     /// [`Machine::read`]
@@ -121,7 +121,7 @@ pub(crate) trait AnyMachine: Send + 'static {
     fn now_ms(&self) -> u64;
     fn set_format(&mut self, format: Format);
     fn begin(&mut self, origin: Origin);
-    fn raise_counters(&mut self, origin: Origin);
+    fn advance_monotonic_counters(&mut self, origin: Origin);
 }
 
 impl<M: Machine> AnyMachine for M {
@@ -153,8 +153,8 @@ impl<M: Machine> AnyMachine for M {
         Machine::trimmable_memory(self)
     }
 
-    fn largest_use(&self) -> Option<LargestUse> {
-        Machine::largest_use(self)
+    fn largest_memory_use(&self) -> Option<LargestUse> {
+        Machine::largest_memory_use(self)
     }
 
     fn take_state(&mut self, index: u64) -> AnyState {
@@ -193,7 +193,7 @@ impl<M: Machine> AnyMachine for M {
         Machine::begin(self, origin);
     }
 
-    fn raise_counters(&mut self, origin: Origin) {
-        Machine::raise_counters(self, origin);
+    fn advance_monotonic_counters(&mut self, origin: Origin) {
+        Machine::advance_monotonic_counters(self, origin);
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct PieceRef<'a> {
 }
 
 /// True if the entry has the last piece of a backup.
-pub(crate) fn ends_restore(entry: &Entry) -> bool {
+pub(crate) fn is_last_restore_entry(entry: &Entry) -> bool {
     let EntryPayload::Normal(Proposal { data, .. }) = &entry.payload else { return false };
     is_piece(data)
         && matches!(

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use dsync::api::Changed;
 use dsync::peer::CacheCall;
-use dsync_core::cache::abandoned::{WriteStep, next_write_step, removal, should_finish};
+use dsync_core::cache::abandoned::{
+    WriteStep, next_write_step, removal, should_finish_without_caller,
+};
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
@@ -98,7 +100,7 @@ impl Abandoned {
     }
 
     /// Returns whether any abandoned change is still in progress.
-    pub(crate) fn has_unfinished(&self) -> bool {
+    pub(crate) fn has_unfinished_changes(&self) -> bool {
         self.unfinished.load(Ordering::Relaxed) > 0
     }
 }
@@ -127,9 +129,9 @@ impl Cache {
     pub(crate) fn accept(&self, key: Key, op: Op) -> AcceptedChange<'_> {
         let edit = op.action.edit();
         if !edit.deletes() {
-            self.shared.table.count_use(&key);
+            self.shared.table.record_key_access(&key);
         }
-        let will_finish = should_finish(&edit)
+        let will_finish = should_finish_without_caller(&edit)
             && self.shared.backing.format().has(Rule::DurableRemovals)
             && self.shared.active.read().unavailable_reason(self.now()).is_none();
         let known = if let Condition::Version(version) = edit.condition {
@@ -140,7 +142,7 @@ impl Cache {
         let number = self.shared.abandoned.accepted.fetch_add(1, Ordering::Relaxed);
         let unfinished = will_finish.then(|| Unfinished {
             number,
-            earlier_write: self.shared.table.pending_write(&key),
+            earlier_write: self.shared.table.pending_write_id(&key),
             known,
             bound: None,
             attempts: None,
@@ -190,7 +192,12 @@ impl Cache {
     }
 
     /// Finishes a change without its caller. Returns `None` if the node has given up.
-    async fn finish_abandoned(&self, key: &Key, mut op: Op, unfinished: Unfinished) -> Option<()> {
+    async fn finish_abandoned_change(
+        &self,
+        key: &Key,
+        mut op: Op,
+        unfinished: Unfinished,
+    ) -> Option<()> {
         let Unfinished { number, earlier_write, known, bound, attempts } = unfinished;
         let (state, mut bound) =
             (&self.shared.abandoned, bound.unwrap_or_else(|| self.read_store_version()));
@@ -284,11 +291,12 @@ impl Cache {
         until: Instant,
     ) -> Result<Changed, CausedFault> {
         let waits = || caller.strong_count() > 0;
-        let changed = self.change_while_wanted(&key, removal(&op, known), until, &waits).await?;
+        let changed =
+            self.change_key_until_cancelled(&key, removal(&op, known), until, &waits).await?;
         if !(matches!(changed.outcome, Outcome::Unmet(_)) && waits()) {
             return Ok(changed);
         }
-        self.change_while_wanted(&key, op, until, &waits).await
+        self.change_key_until_cancelled(&key, op, until, &waits).await
     }
 
     /// Awaits `change`. If it stalls, also starts to read the store's version into `bound`.
@@ -320,7 +328,7 @@ impl AcceptedChange<'_> {
             };
         };
         if let Some(fault) = timed_out {
-            return Err(add_background_notice(fault, is_write));
+            return Err(add_background_retry_notice(fault, is_write));
         }
         let result = if is_write {
             cache.read_store_version_if_slow(bound, pin!(cache.change(&self.key, op, until))).await
@@ -336,7 +344,7 @@ impl AcceptedChange<'_> {
             cache.read_store_version_if_slow(bound, attempts.insert(Box::pin(deleting))).await
         };
         *attempts = None;
-        if cache.shared.abandoned.has_unfinished()
+        if cache.shared.abandoned.has_unfinished_changes()
             && matches!(result, Ok(Changed { outcome: Outcome::Set, .. }))
         {
             cache.shared.abandoned.cancel_writes_up_to(&self.key, *number);
@@ -348,7 +356,7 @@ impl AcceptedChange<'_> {
                     && !cache.is_leaving()
                     && !(is_write && fault.effect == Effect::None) =>
             {
-                Err(add_background_notice(fault, is_write))
+                Err(add_background_retry_notice(fault, is_write))
             }
             result => {
                 self.unfinished = None;
@@ -365,7 +373,7 @@ fn is_unfenced_write(op: &Op) -> bool {
 }
 
 /// Extends `fault` to say that the node will finish the change in the background.
-fn add_background_notice(fault: CausedFault, is_write: bool) -> CausedFault {
+fn add_background_retry_notice(fault: CausedFault, is_write: bool) -> CausedFault {
     let work = if is_write { "replacing the old value" } else { "deleting the key" };
     let message = format!("{}; the node continues {work} in the background", fault.message);
     CausedFault { message, effect: Effect::Unknown, retryable: false, ..fault }
@@ -387,7 +395,7 @@ impl Drop for AcceptedChange<'_> {
             cache.shared.abandoned.register_write(&key, number);
         }
         spawn(async move {
-            if !has_capacity || cache.finish_abandoned(&key, op, rest).await.is_none() {
+            if !has_capacity || cache.finish_abandoned_change(&key, op, rest).await.is_none() {
                 tracing::warn!(
                     %key,
                     "could not finish an interrupted write or delete: the key may keep its old value"

@@ -91,7 +91,7 @@ impl Cache {
         // lease only learns of them while the read is waiting.
         let before = self.last_store_state();
         loop {
-            let got = self.get_ignoring_removals(key, max_stale_ms, until).await?;
+            let got = self.get_possibly_invalidated(key, max_stale_ms, until).await?;
             let is_covered =
                 |news: &News| is_removed(news, key.as_str(), got.value.as_ref(), got.version);
             if matches!(got.from, Source::Stale(_))
@@ -104,7 +104,7 @@ impl Cache {
     }
 
     /// Reads a key without checking whether a pending removal covers its value.
-    async fn get_ignoring_removals(
+    async fn get_possibly_invalidated(
         &self,
         key: &Key,
         max_stale_ms: Option<u64>,
@@ -247,11 +247,11 @@ impl Cache {
         op: Op,
         until: Instant,
     ) -> impl Future<Output = Result<Changed, CausedFault>> {
-        self.change_while_wanted(key, op, until, &|| true)
+        self.change_key_until_cancelled(key, op, until, &|| true)
     }
 
     /// Like [`Self::change`], but starts no further attempt once `is_wanted` returns false.
-    pub(crate) async fn change_while_wanted(
+    pub(crate) async fn change_key_until_cancelled(
         &self,
         key: &Key,
         op: Op,

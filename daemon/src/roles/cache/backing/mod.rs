@@ -61,10 +61,14 @@ impl BackingStore {
     ///
     /// # Cancel safety
     /// Like [`ask`](Self::ask).
-    pub async fn ask_batch(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
+    pub async fn send_request_batch(
+        &self,
+        requests: &[StoreRequest],
+        until: Instant,
+    ) -> Vec<BatchReply> {
         match self {
-            Self::Raft(backing) => Box::pin(backing.ask_batch(requests, until)).await,
-            Self::Redis(backing) => Box::pin(backing.ask_batch(requests, until)).await,
+            Self::Raft(backing) => Box::pin(backing.send_request_batch(requests, until)).await,
+            Self::Redis(backing) => Box::pin(backing.send_request_batch(requests, until)).await,
         }
     }
 

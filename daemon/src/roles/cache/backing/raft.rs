@@ -235,7 +235,11 @@ impl RaftBacking {
         let before = self.beats.lock().note(heartbeat, Instant::now());
         let within = until.saturating_duration_since(Instant::now());
         let look = |BackingState { machine, .. }: &BackingState| {
-            let stamps = self.beats.lock().stamps.for_view(machine.view(), noted_in.unwrap_or(0));
+            let stamps = self
+                .beats
+                .lock()
+                .stamps
+                .stamps_of_nodes_in_view(machine.view(), noted_in.unwrap_or(0));
             let news = (machine.format().has(Rule::HeartbeatNews))
                 .then(|| machine.heartbeat_status(stamps));
             (machine.view().clone(), machine.serving(), news)

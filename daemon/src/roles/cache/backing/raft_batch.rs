@@ -26,8 +26,8 @@ fn has_writes(requests: &[StoreRequest]) -> bool {
 }
 
 impl RaftBacking {
-    /// See [`BackingStore::ask_batch`](super::BackingStore::ask_batch).
-    pub(super) async fn ask_batch(
+    /// See [`BackingStore::send_request_batch`](super::BackingStore::send_request_batch).
+    pub(super) async fn send_request_batch(
         &self,
         requests: &[StoreRequest],
         until: Instant,

@@ -171,8 +171,8 @@ impl RedisBacking {
         result.map(|(result, _)| result)
     }
 
-    /// See [`BackingStore::ask_batch`](super::BackingStore::ask_batch).
-    pub(super) async fn ask_batch(
+    /// See [`BackingStore::send_request_batch`](super::BackingStore::send_request_batch).
+    pub(super) async fn send_request_batch(
         &self,
         requests: &[StoreRequest],
         until: Instant,
@@ -202,7 +202,7 @@ impl RedisBacking {
         for request in requests {
             let call = encode(self.fenced(request).as_ref().unwrap_or(request), self.limit);
             if let StoreRequest::Do(write) = request {
-                writes.push(self.writes.send(self, run, write.queue_position(), call));
+                writes.push(self.writes.send(self, run, write.priority_and_order_key(), call));
             } else {
                 reads.push(call);
             }
@@ -318,7 +318,7 @@ impl RedisBacking {
     ) -> Result<(Reply, String), CausedFault> {
         let mut call = encode(request, self.limit);
         if let (Some(run), StoreRequest::Do(write @ Command::Write { .. })) = (wanted, request) {
-            match self.writes.send(self, run, write.queue_position(), call).await {
+            match self.writes.send(self, run, write.priority_and_order_key(), call).await {
                 Some(told) => return told,
                 None => call = encode(request, self.limit),
             }

@@ -141,7 +141,7 @@ impl Batched for BackingState {
     }
 
     fn place(command: &Command) -> (Priority, OrderKey) {
-        command.queue_position()
+        command.priority_and_order_key()
     }
 
     fn is_new_work(command: &Command) -> bool {

@@ -11,7 +11,7 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::eviction::{
-    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, is_stored_unpinned,
+    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, is_unpinned_lock_write,
     sample, victims,
 };
 use dsync_core::cache::op::{Key, Op, Outcome};
@@ -86,7 +86,9 @@ impl Cache {
     /// is inferred from the last known usage.
     pub(crate) fn count_unpinned_lock_write(&self, key: &Key, op: &Op, outcome: Outcome) {
         if outcome == Outcome::Set
-            && self.last_usage().is_some_and(|usage| is_stored_unpinned(&usage, key, &op.action))
+            && self
+                .last_usage()
+                .is_some_and(|usage| is_unpinned_lock_write(&usage, key, &op.action))
         {
             count(&self.shared.counters.unpinned);
         }

@@ -2,7 +2,7 @@
 //! trip to the backing store.
 //!
 //! Such an item is as safe as a shared copy at a node: it is dropped before the key
-//! [may be written](dsync_core::cache::directory::Entry::may_be_written), when it expires, and with
+//! [may be written](dsync_core::cache::directory::Entry::may_have_write_in_flight), when it expires, and with
 //! its epoch.
 
 use dsync_core::cache::cost;

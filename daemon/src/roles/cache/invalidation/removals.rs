@@ -245,8 +245,10 @@ impl RunningRemoval {
             request: rand::random(),
             action: Action::Delete { condition: Condition::Version(version) },
         };
-        let changed =
-            self.cache.change_while_wanted(&key, op, until, &|| self.is_listed_in_store()).await?;
+        let changed = self
+            .cache
+            .change_key_until_cancelled(&key, op, until, &|| self.is_listed_in_store())
+            .await?;
         Ok(changed.outcome == Outcome::Deleted(true))
     }
 }

@@ -169,7 +169,7 @@ impl CacheRole {
 impl Cache {
     /// Returns whether the store may record which keys clients are loading. Always true with Redis,
     /// because a node learns of a format change late, while the scripts see it immediately.
-    fn store_may_track_loads(&self) -> bool {
+    fn store_may_track_key_loads(&self) -> bool {
         self.shared.backing.format().has(Rule::CacheLoads)
             || self.shared.backing.store() == Store::Redis
     }
@@ -189,7 +189,7 @@ impl Cache {
             return Ok(deleted.load(Ordering::Relaxed));
         }
         let listings = scope.covering_selectors();
-        if self.store_may_track_loads() {
+        if self.store_may_track_key_loads() {
             // First, so that a value is either refused or listed, whenever its load ends.
             for of in &listings {
                 self.run(Command::Invalidating(of.clone()), Instant::now() + BUDGET).await?;
@@ -217,7 +217,7 @@ impl Cache {
             let _turn = self.shared.removals.pages.acquire().await;
             // Not the caller's time: deletions that it cuts short would take effect, and not be counted.
             let until = end.min(Instant::now() + BUDGET);
-            let query = if self.store_may_track_loads() {
+            let query = if self.store_may_track_key_loads() {
                 Query::KeysAndExpired { of: of.clone(), after }
             } else {
                 Query::Keys { of: of.clone(), after, limit: PAGE_MAX }

@@ -309,8 +309,8 @@ impl Table {
     }
 
     /// Returns the id of the in-flight write of the key's cache line, if any.
-    pub(crate) fn pending_write(&self, key: &Key) -> Option<u64> {
-        self.shard(key).lock().store.peek(key)?.pending_write()
+    pub(crate) fn pending_write_id(&self, key: &Key) -> Option<u64> {
+        self.shard(key).lock().store.peek(key)?.pending_write_id()
     }
 
     /// The stored value of a key, whether it may be read or not.
@@ -357,7 +357,7 @@ impl Table {
     }
 
     /// Records a use of `key`, so that eviction considers writes as well as reads.
-    pub(crate) fn count_use(&self, key: &Key) {
+    pub(crate) fn record_key_access(&self, key: &Key) {
         self.shard(key).lock().store.note_access(key);
     }
 

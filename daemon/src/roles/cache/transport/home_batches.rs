@@ -47,7 +47,13 @@ enum Requester {
 
 impl Cache {
     /// Requests access to `key` from its home node, on behalf of the key's cache line.
-    pub(crate) fn request_line(&self, key: Key, request: u64, right: Right, session: Session) {
+    pub(crate) fn request_key_access_from_home(
+        &self,
+        key: Key,
+        request: u64,
+        right: Right,
+        session: Session,
+    ) {
         let call = HomeCall::Line(key.clone(), session, right);
         let requester = Requester::Line { key, request, session, sent: self.now() };
         self.enqueue_home_call(QueuedHomeCall { epoch: session.epoch, call, requester });
@@ -165,7 +171,7 @@ impl Cache {
             let reply = tokio::select! {
                 biased;
                 reply = shared.peers.call(&home.address, home.incarnation, call, until) => reply,
-                () = wait_until_abandoned(requesters) => return None,
+                () = wait_until_requesters_gone(requesters) => return None,
             };
             match reply {
                 Ok(CacheAnswer::Answers { answers, rest }) => {
@@ -236,7 +242,7 @@ impl Cache {
 }
 
 /// Completes when all remaining requesters have stopped waiting. Cache lines never stop.
-async fn wait_until_abandoned(requesters: &mut [Option<Requester>]) {
+async fn wait_until_requesters_gone(requesters: &mut [Option<Requester>]) {
     for requester in requesters.iter_mut().flatten() {
         match requester {
             Requester::Change(caller, _) => caller.closed().await,

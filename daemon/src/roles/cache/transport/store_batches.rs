@@ -47,7 +47,7 @@ impl Cache {
             // Batch by priority. A reply waits for the slowest request in its batch, and new work
             // must not delay the renewal of a lock.
             let (lane, size) = if let StoreRequest::Do(write) = &request {
-                (Some(write.queue_position().0), write.size())
+                (Some(write.priority_and_order_key().0), write.size())
             } else {
                 (None, key.as_str().len())
             };
@@ -77,7 +77,7 @@ impl Cache {
     async fn run_store_batch(self, requests: Vec<StoreRequest>, store_ops: Vec<(Key, StoreOp)>) {
         let (sent, begun) = (self.now(), Instant::now());
         let until = begun + ANSWER + self.shared.backing.extra_commit_timeout();
-        let replies = self.shared.backing.ask_batch(&requests, until).await;
+        let replies = self.shared.backing.send_request_batch(&requests, until).await;
         drop(requests);
         let replies = replies.into_iter().chain(std::iter::repeat(Err(Effect::Unknown)));
         let mut work = Vec::new();
@@ -116,7 +116,8 @@ impl Cache {
             }
             (StoreOp::Execute { epoch, request, change }, StoreReply::Done(done)) => {
                 if self.shared.backing.format().has(Rule::DerivedWriteIds)
-                    && let Some(recent) = written_item(&change.op.action, &done, sent, self.now())
+                    && let Some(recent) =
+                        reconstruct_written_item(&change.op.action, &done, sent, self.now())
                 {
                     home.cache_recent_item(*epoch, key, recent);
                 }
@@ -132,7 +133,11 @@ impl Cache {
             ) => {
                 let item = Item { version, value: change.op.action.value().cloned() };
                 let until = ttl_ms.map(|ttl| sent + ttl);
-                self.complete_line_write(key, *id, WriteResult::Done { item, outcome, until });
+                self.complete_cache_line_write(
+                    key,
+                    *id,
+                    WriteResult::Done { item, outcome, until },
+                );
                 Some(Vec::new())
             }
             _ => None,
@@ -155,7 +160,7 @@ impl Cache {
 
 /// Reconstructs the stored item from the request if possible, because batch replies to writes may
 /// omit the value.
-fn written_item(
+fn reconstruct_written_item(
     action: &Action,
     result: &CommandResult,
     sent: u64,

@@ -66,7 +66,10 @@ impl RaftQueues {
         queue: &Name,
         until: Instant,
     ) -> Result<bool, CausedFault> {
-        if !self.memory_budget().is_overrun(self.engine().peek(|state| state.machine.memory())) {
+        if !self
+            .memory_budget()
+            .is_far_over_limit(self.engine().peek(|state| state.machine.memory()))
+        {
             return Ok(true);
         }
         Box::pin(self.trim(until)).await?;
@@ -75,7 +78,11 @@ impl RaftQueues {
 
     /// While a lack of memory holds back new jobs, returns a copy of the pop that takes only enough
     /// jobs to reach the next retries. Otherwise returns `None`.
-    pub(super) fn limit_pop(&self, queue: &Name, command: &Command) -> Option<Box<Command>> {
+    pub(super) fn shrink_pop_if_memory_low(
+        &self,
+        queue: &Name,
+        command: &Command,
+    ) -> Option<Box<Command>> {
         let Command::Pop { max: wanted, .. } = command else { return None };
         let budget = self.memory_budget();
         let limit = self.engine().peek(|state| budget.pop_limit(&state.machine, queue))?;
@@ -130,7 +137,7 @@ impl RaftQueues {
             let begun = Instant::now();
             if self.is_memory_low()
                 && self.engine().leader_time().is_some()
-                && let Err(fault) = self.sweep_all().await
+                && let Err(fault) = self.sweep_all_queues().await
             {
                 tracing::debug!(
                     "cannot remove the expired ids of finished jobs: {}",
@@ -141,7 +148,7 @@ impl RaftQueues {
         }
     }
 
-    async fn sweep_all(&self) -> Result<(), CausedFault> {
+    async fn sweep_all_queues(&self) -> Result<(), CausedFault> {
         let mut after = None;
         loop {
             let page = Query::Queues { prefix: String::new(), after, limit: 100 };

@@ -127,15 +127,14 @@ impl RaftQueues {
                     Box::pin(self.set_clock(until)).await?;
                 }
                 // Read the flag from the original request: converting to an older format drops it.
-                let is_follow_up =
-                    matches!(request, QueueRequest::Do { command, .. } if command.is_follow_up());
+                let is_follow_up = matches!(request, QueueRequest::Do { command, .. } if command.is_push_from_running_job());
                 let admit = || self.admit_push(queue, command.size(), is_follow_up);
                 let _pending = spec.needs_disk_space.then(admit).transpose()?;
                 let wait = Duration::from_millis(*wait_ms);
                 if matches!(command, Command::Pop { .. }) && !self.admit_pop(queue, until).await? {
                     return Ok(Box::pin(memory::memory_full_pop_reply(wait, until)).await);
                 }
-                let smaller = self.limit_pop(queue, command);
+                let smaller = self.shrink_pop_if_memory_low(queue, command);
                 let command = smaller.as_deref().unwrap_or(command);
                 let id = self.knows_once().then_some(id);
                 let done = self.service.execute_command(queue, command, id, wait, until);

@@ -6,7 +6,8 @@ use dsync_core::format::{Format, Rule};
 use dsync_core::memory::LargestUse;
 use dsync_core::priority_queue::{OrderKey, Priority};
 use dsync_core::queue::{
-    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot, largest_use,
+    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
+    find_largest_memory_use,
 };
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
@@ -100,8 +101,11 @@ impl Machine for QueueState {
         self.machine.trimmable_memory()
     }
 
-    fn largest_use(&self) -> Option<LargestUse> {
-        largest_use(self.machine.footprints(), self.machine.format().has(Rule::TrimHistory))
+    fn largest_memory_use(&self) -> Option<LargestUse> {
+        find_largest_memory_use(
+            self.machine.footprints(),
+            self.machine.format().has(Rule::TrimHistory),
+        )
     }
 
     fn read(from: &mut Source) -> io::Result<QueueMachine> {

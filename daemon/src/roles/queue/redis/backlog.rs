@@ -77,7 +77,7 @@ impl Backlog {
             items = touches.saturating_add(items);
             jobs.push(job);
         }
-        jobs.sort_by_key(|job| (Kind::of(&job.command), job.command.is_follow_up()));
+        jobs.sort_by_key(|job| (Kind::of(&job.command), job.command.is_push_from_running_job()));
         jobs
     }
 }

@@ -250,7 +250,7 @@ impl Task {
             }
             let least = if held.is_empty() { Priority::Work } else { Priority::Release };
             if in_flight.len() < IN_FLIGHT && self.plain.has_pending(least) {
-                let (ready, waits) = self.next_calls(least);
+                let (ready, waits) = self.take_next_redis_calls(least);
                 in_flight.extend(ready.into_iter().map(|admitted| self.call(admitted)));
                 held.extend(waits);
                 continue;
@@ -298,7 +298,7 @@ impl Task {
 
     /// Takes the next batch of commands. Returns the calls that can be sent now, and a future for
     /// the commands that must wait for [`Window`] capacity.
-    fn next_calls(
+    fn take_next_redis_calls(
         &mut self,
         least: Priority,
     ) -> (Vec<Admitted>, Option<BoxFuture<'static, Admitted>>) {

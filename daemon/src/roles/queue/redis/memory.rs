@@ -8,7 +8,9 @@ use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::memory::LargestUse;
 use dsync_core::name::Name;
-use dsync_core::queue::{BATCH_MAX, Budget, Query, QueryResult, QueueMemory, largest_use};
+use dsync_core::queue::{
+    BATCH_MAX, Budget, Query, QueryResult, QueueMemory, find_largest_memory_use,
+};
 use dsync_core::redis::errors::KnownError;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -102,7 +104,7 @@ impl RedisQueues {
         let Some((used, budget)) = self.redis_memory() else { return Ok(()) };
         let work: u64 = queues.iter().map(|(_, memory)| memory.bytes.work()).sum();
         let footprints = queues.iter().map(|(name, memory)| (name, &memory.bytes));
-        last.largest = largest_use(footprints, true).filter(|_| work > used / 8);
+        last.largest = find_largest_memory_use(footprints, true).filter(|_| work > used / 8);
         let plan = budget.plan_trim(used, &queues);
         if !plan.is_empty() {
             self.service.trim(plan, until).await?;

@@ -1,4 +1,4 @@
-//! Limits how long schedule evaluation runs without a pause. It shares a thread with Raft
+//! Limits how long schedule evaluation runs without a pause. It may share a thread with Raft
 //! heartbeats, and after an outage all schedules are due at once.
 
 use std::cell::Cell;
@@ -26,7 +26,7 @@ pub(super) struct Budget(Arc<Mutex<usize>>);
 pub(super) struct Share(Mutex<Budget>);
 
 impl Budget {
-    pub(super) fn handle_for_queue(&self) -> Share {
+    pub(super) fn new_queue_share(&self) -> Share {
         Share(Mutex::new(self.clone()))
     }
 }
@@ -59,7 +59,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn long_pieces_do_not_follow_each_other_and_another_queue_need_not_wait_for_all() {
         let budget = Budget::default();
-        let (behind, on_time) = (budget.handle_for_queue(), budget.handle_for_queue());
+        let (behind, on_time) = (budget.new_queue_share(), budget.new_queue_share());
         let long = |steps: &Cell<usize>| {
             steps.set(STEPS_MAX);
             Instant::now()

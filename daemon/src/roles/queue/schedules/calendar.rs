@@ -72,7 +72,10 @@ fn unknown_zone_fault(zone: &str) -> CausedFault {
 }
 
 /// Runs the checks that apply only to new schedules. Stored schedules keep working as before.
-pub(super) fn check_new_timing(timing: &Timing, format: Format) -> Result<(), CausedFault> {
+pub(super) fn validate_new_schedule_timing(
+    timing: &Timing,
+    format: Format,
+) -> Result<(), CausedFault> {
     let Timing::Cron { expression, zone } = timing else { return Ok(()) };
     // The time zone library uses this name for unknown zones, and treats it as UTC.
     if zone.eq_ignore_ascii_case("Etc/Unknown") {
@@ -100,7 +103,7 @@ const FIELDS: [(&str, &str, &str); 5] = [
 ];
 
 /// Rewrites each `N/step` in a cron field as `N-last/step`.
-fn add_range_to_steps(field: &str, last: &str) -> String {
+fn make_cron_step_ranges_explicit(field: &str, last: &str) -> String {
     let is_value =
         |text: &str| !text.is_empty() && text.chars().all(|one| one.is_ascii_alphanumeric());
     let parts = field.split(',').map(|part| match part.split_once('/') {
@@ -171,7 +174,7 @@ fn parse(expression: &str, open_steps: bool) -> Result<Cron, CausedFault> {
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
     let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
     let closed = |(field, (.., last)): (&&str, (_, _, &str))| {
-        if open_steps { add_range_to_steps(field, last) } else { (*field).to_owned() }
+        if open_steps { make_cron_step_ranges_explicit(field, last) } else { (*field).to_owned() }
     };
     let closed: Vec<String> = fields.iter().zip(FIELDS).map(closed).collect();
     parser.parse(&closed.join(" ")).map_err(|error| {
@@ -272,7 +275,7 @@ mod tests {
         times("/5 * * * *", "UTC").unwrap_err();
         let check = |expression: &str, zone: &str, format| {
             let timing = Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() };
-            check_new_timing(&timing, Format(format)).err().map(|fault| fault.code)
+            validate_new_schedule_timing(&timing, Format(format)).err().map(|fault| fault.code)
         };
         assert_eq!(check("0/5 * * * *", "UTC", 3), Some(Code::Incompatible));
         assert_eq!([check("0/5 * * * *", "UTC", 4), check("*/5 * * * *", "UTC", 3)], [None; 2]);

@@ -10,7 +10,7 @@ use dsync_core::schedule::{
 };
 use tokio::time::Instant;
 
-use super::calendar::{Times, check_new_timing, text};
+use super::calendar::{Times, text, validate_new_schedule_timing};
 use super::{ScheduleHost, decode, encode, records, swap};
 
 /// Executes a request at this node.
@@ -28,7 +28,7 @@ pub(in crate::roles::queue) async fn answer(
         host.check_capacity(queue)?;
     }
     if let ScheduleRequest::Change { change: ScheduleChange::Put(new), .. } = request {
-        check_new_timing(&new.schedule.timing, host.format())?;
+        validate_new_schedule_timing(&new.schedule.timing, host.format())?;
     }
     let reply = match request {
         ScheduleRequest::List { after } => {

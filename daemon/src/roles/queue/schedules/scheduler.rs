@@ -52,7 +52,7 @@ pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
                         host.clone(),
                         queue.clone(),
                         now_ms,
-                        budget.handle_for_queue(),
+                        budget.new_queue_share(),
                     ));
                     tasks.push(async move { (task.await, queue) });
                 }
@@ -209,7 +209,7 @@ impl<H: ScheduleHost> Round<'_, H> {
             metrics.schedule_times(ScheduleEvent::Missed, missed);
         }
         if let Some(time_ms) = firing.skipped_ms {
-            self.report_skip(name, time_ms);
+            self.report_skipped_run(name, time_ms);
         }
         if let Some(time) = firing.time_ms.map(text) {
             tracing::info!(%queue, schedule = %name, time, "a schedule has pushed its job");
@@ -245,7 +245,7 @@ impl<H: ScheduleHost> Round<'_, H> {
         swap(self.host, self.queue, wanted, 0, Instant::now() + ATTEMPT).await
     }
 
-    fn report_skip(&self, name: &JobId, time_ms: u64) {
+    fn report_skipped_run(&self, name: &JobId, time_ms: u64) {
         let (queue, time) = (self.queue, text(time_ms));
         tracing::info!(%queue, schedule = %name, time, "skipped a scheduled run: the previous job is unfinished");
         self.host.service().metrics.schedule_times(ScheduleEvent::Skipped, 1);

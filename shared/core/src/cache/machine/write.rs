@@ -10,7 +10,7 @@ use crate::cache::eviction::{
 use crate::cache::item::{Expiry, Item};
 use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
-use crate::cache::merge::{Merged, is_last_change_of};
+use crate::cache::merge::{Merged, merged_write_ends_with};
 use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::removal::covers;
@@ -43,7 +43,7 @@ impl BackingMachine {
         };
         let id = match known.last {
             Some((last, _))
-                if self.format.has(Rule::MergedWrites) && is_last_change_of(last, id) =>
+                if self.format.has(Rule::MergedWrites) && merged_write_ends_with(last, id) =>
             {
                 last
             }
@@ -56,12 +56,12 @@ impl BackingMachine {
             WriteDecision::Take { .. } if self.depends_on_removed_value(key, &edit) => {
                 Some(Outcome::BeingRemoved)
             }
-            WriteDecision::Take { .. } if self.is_exempt_from_remove(key, &edit) => {
+            WriteDecision::Take { .. } if self.is_remove_of_protected_value(key, &edit) => {
                 Some(Outcome::Unmet(Some(known.item.version)))
             }
             WriteDecision::Take { mut changed, outcome } => {
                 if let Some(item) = &mut changed {
-                    item.version = item.version.saturating_add(write.skipped_versions());
+                    item.version = item.version.saturating_add(write.skipped_version_count());
                 }
                 match self.take(key, &edit, changed, (id, outcome)) {
                     Ok(outcome) => outcome,
@@ -88,7 +88,7 @@ impl BackingMachine {
 
     /// Returns whether `edit` is a `Remove` that must keep the current value, because the value is
     /// too new or is not evictable.
-    fn is_exempt_from_remove(&self, key: &Key, edit: &Edit) -> bool {
+    fn is_remove_of_protected_value(&self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
         let is_evictable = self.policy == Some(Policy::Evict)
             && (self.format.has(Rule::EvictOutdatedPins) || !self.records.traits(key).is_lock)

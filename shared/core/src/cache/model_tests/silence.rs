@@ -104,8 +104,10 @@ impl Model for Setup {
             }
             Act::Read => {
                 let term = if *self == Self::StampsWithoutTerm { 0 } else { world.term };
-                world.answer =
-                    Some((last.epoch, last.leaders[leader].for_view(&view(last.epoch), term)));
+                world.answer = Some((
+                    last.epoch,
+                    last.leaders[leader].stamps_of_nodes_in_view(&view(last.epoch), term),
+                ));
             }
             Act::Observe => {
                 let (epoch, stamps) = world.answer.take()?;

@@ -299,7 +299,7 @@ impl Setup {
         let sessions = home.sessions.clone();
         let live = |node: &Node| sessions.get(node).copied();
         let mut todo: VecDeque<_> = step(&mut home.entry, &mut home.numbers, &live).into();
-        home.recent.take_if(|_| home.entry.may_be_written());
+        home.recent.take_if(|_| home.entry.may_have_write_in_flight());
         while let Some(effect) = todo.pop_front() {
             let message = match effect {
                 HomeEffect::Revoke { from: node, session, id, upto, take } => {

@@ -113,10 +113,10 @@ fn encode_write(key: &Key, by: &Writer, id: WriteId, write: &WritePayload, limit
     };
     let (kind, own_number, stale_ms) = match (&edit.kind, put) {
         (_, Some(version)) => (b'P', version, 0),
-        (EditKind::Set(_), None) => (b'S', write.skipped_versions(), 0),
+        (EditKind::Set(_), None) => (b'S', write.skipped_version_count(), 0),
         (EditKind::Store(_), None) => (b'O', 0, 0),
         (EditKind::Delete, None) => (b'D', 0, 0),
-        (EditKind::Increment(_), None) => (b'I', write.skipped_versions(), 0),
+        (EditKind::Increment(_), None) => (b'I', write.skipped_version_count(), 0),
         (EditKind::Remove { up_to, if_evictable }, None) => {
             (if *if_evictable { b'E' } else { b'R' }, *up_to, 0)
         }

@@ -272,14 +272,14 @@ fn trim_summary_to_redis_error(mut what: Explanation) -> Explanation {
 }
 
 /// Fills in the cause and hint of a probe error from a format 3 node by parsing its message.
-pub fn convert_probe_fault(fault: crate::Fault) -> CausedFault {
+pub fn convert_legacy_probe_fault(fault: crate::Fault) -> CausedFault {
     let advice = || split_cause_and_advice(&fault.message).1.map(str::to_owned);
     let (cause, hint) = (super::cause_of(&fault).map(Box::new), fault.hint.clone().or_else(advice));
     CausedFault { hint, cause, ..fault.into() }
 }
 
 /// Converts a problem reported by a format 3 node.
-fn convert_problem(problem: NodeProblem) -> Problem {
+fn convert_legacy_problem(problem: NodeProblem) -> Problem {
     let NodeProblem { check, about, is_failure, cause, fix: text, since_ms } = problem;
     let mut what = parse_explanation(&cause);
     if !text.is_empty() {
@@ -300,10 +300,10 @@ fn convert_problem(problem: NodeProblem) -> Problem {
 }
 
 /// Converts the report of a format 3 node.
-pub fn convert_report(report: SelfReport) -> NodeReport {
+pub fn convert_legacy_report(report: SelfReport) -> NodeReport {
     NodeReport {
         supervisor: None,
-        problems: report.problems.into_iter().map(convert_problem).collect(),
+        problems: report.problems.into_iter().map(convert_legacy_problem).collect(),
         exits: report.departures.into_iter().map(convert_legacy_exit_report).collect(),
         ..NodeReport::default()
     }

@@ -37,8 +37,8 @@ pub(super) fn elsewhere(
 ) -> Option<Check> {
     // A member that uses JOIN takes its peers from the Raft log, so it has no list to correct.
     let has_no_list =
-        node.uses_join() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
-    let key = if node.uses_join() { "JOIN" } else { "PEER_ADDRESSES" };
+        node.has_join_setting() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
+    let key = if node.has_join_setting() { "JOIN" } else { "PEER_ADDRESSES" };
     if has_no_list || !dial.class.is_nobody() || exit_reason::of(observed, peer, peer).is_some() {
         return None;
     }
@@ -160,7 +160,7 @@ pub(super) fn agreement(observed: &Observations) -> Vec<Check> {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let nodes = observed.nodes.iter().filter(|node| node.role == role);
         let nodes: Vec<&NodeObservation> =
-            nodes.filter(|node| !is_found_by_redis(node) && !node.uses_join()).collect();
+            nodes.filter(|node| !is_found_by_redis(node) && !node.has_join_setting()).collect();
         let members = |node: &&NodeObservation| Members {
             own: vec![node.node.clone()],
             peers: node.peers().iter().filter_map(|peer| member(observed, node, peer)).collect(),

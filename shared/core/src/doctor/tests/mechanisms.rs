@@ -319,5 +319,5 @@ fn a_problem_keeps_its_finding_on_the_way_through_a_released_node() {
     let near = Problem::warning("DS-NET-019", "it is full").fix(Fix::restart("raise MAX_CLIENTS"));
     let problems = vec![silent, evicts, near, Problem::name_taken("a", "h:1")];
     let report = NodeReport { problems, ..NodeReport::default() };
-    assert_eq!(released::convert_report(report.clone().into()), report);
+    assert_eq!(released::convert_legacy_report(report.clone().into()), report);
 }

@@ -146,7 +146,7 @@ impl Wait {
             return Next::Call(call);
         }
         let renew_at = match (self.lease, self.renewal) {
-            (Some(lease), Renewal::NotBefore(earliest)) if self.is_undecided() => {
+            (Some(lease), Renewal::NotBefore(earliest)) if self.is_awaiting_grant() => {
                 let due = lease.renew_at().max(earliest);
                 if due <= now {
                     self.renewal = Renewal::Sent(now);
@@ -209,10 +209,10 @@ impl Wait {
             (Stage::Confirm(..), Reply::Valid(false)) => self.end(End::PartlyLost),
             (Stage::Confirm(grants, _), Reply::Outcome(Outcome::Renewed { expires_in_ms, .. })) => {
                 let ttl = Duration::from_millis(expires_in_ms);
-                self.on_confirmed(grants, Lease { confirmed: sent, ttl }, now);
+                self.on_grants_confirmed(grants, Lease { confirmed: sent, ttl }, now);
             }
             (Stage::Confirm(grants, _), Reply::KeptAlive(Some(ttl))) => {
-                self.on_confirmed(grants, Lease { confirmed: sent, ttl }, now);
+                self.on_grants_confirmed(grants, Lease { confirmed: sent, ttl }, now);
             }
             (Stage::Confirm(..), _) => self.end(End::Lapsed),
             // The reply does not match the current stage, so retry the call after a delay.
@@ -276,11 +276,11 @@ impl Wait {
     }
 
     /// Returns whether the locks were granted and are being confirmed.
-    pub const fn is_confirming(&self) -> bool {
+    pub const fn is_confirming_grants(&self) -> bool {
         matches!(self.stage, Stage::Confirm(..))
     }
 
-    const fn is_undecided(&self) -> bool {
+    const fn is_awaiting_grant(&self) -> bool {
         matches!(self.stage, Stage::Ask | Stage::AskAgain | Stage::Poll)
     }
 
@@ -361,7 +361,7 @@ impl Wait {
         !grants.is_empty() && (self.wants.is_empty() || are_same)
     }
 
-    fn on_confirmed(&mut self, grants: Vec<Grant>, lease: Lease, now: Duration) {
+    fn on_grants_confirmed(&mut self, grants: Vec<Grant>, lease: Lease, now: Duration) {
         if lease.left(now).is_zero() {
             return self.end(End::Lapsed);
         }

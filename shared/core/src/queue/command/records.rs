@@ -172,9 +172,9 @@ impl Push {
     pub(super) fn size(&self) -> usize {
         let size = |item: &PushItem| {
             let one = &item.submission;
-            item.optional_size() + if self.is_basic { one.job.size() } else { one.size() }
+            item.optional_fields_size() + if self.is_basic { one.job.size() } else { one.size() }
         };
-        self.jobs.iter().map(size).sum::<usize>() + self.optional_size()
+        self.jobs.iter().map(size).sum::<usize>() + self.optional_fields_size()
     }
 
     /// Calls `part` with each field that identifies this push. `is_follow_up` is excluded, because
@@ -190,7 +190,7 @@ impl Push {
 impl Command {
     /// Marks a push as [a follow-up](Push::is_follow_up). Other commands are unchanged.
     #[doc(hidden)]
-    pub const fn mark_follow_up(&mut self) {
+    pub const fn mark_push_from_running_job(&mut self) {
         if let Self::Enqueue(push) = self {
             push.is_follow_up = true;
         }
@@ -198,7 +198,7 @@ impl Command {
 
     /// Returns whether this command is a push sent by a running job.
     #[doc(hidden)]
-    pub fn is_follow_up(&self) -> bool {
+    pub fn is_push_from_running_job(&self) -> bool {
         matches!(self.plain(), Self::Enqueue(push) if push.is_follow_up)
     }
 

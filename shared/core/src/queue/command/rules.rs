@@ -79,7 +79,7 @@ impl Command {
             }
             // These refer to one delivery, and receipts are never reused.
             Self::Finish(ack) => {
-                settle("queue ack", ack.since()).with_release_priority_for_size(ack.optional_size())
+                settle("queue ack", ack.since()).prioritized_if_small(ack.optional_fields_size())
             }
             Self::Ack { .. } => settle("queue ack", FIRST).with_release_priority(),
             Self::Nack { .. } => settle("queue nack", FIRST).with_release_priority(),
@@ -105,8 +105,9 @@ impl Command {
             Self::Once { .. } => {
                 Spec::new("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since()).unaudited()
             }
-            Self::Complete { result, .. } => settle("queue ack", Rule::JobResults.since())
-                .with_release_priority_for_size(result.0.len()),
+            Self::Complete { result, .. } => {
+                settle("queue ack", Rule::JobResults.since()).prioritized_if_small(result.0.len())
+            }
             Self::Progress { .. } => settle("queue progress", Rule::JobResults.since()),
             Self::ChangeJob { change, .. } => change.spec(),
             Self::Configure { .. } => {
@@ -388,7 +389,7 @@ impl Command {
         } else if let Self::Enqueue(push) = self {
             push.size()
         } else if let Self::Finish(ack) = self {
-            ack.optional_size()
+            ack.optional_fields_size()
         } else if let Self::SwapSchedule(swap) | Self::Fire(Fire { swap, .. }) = self {
             let record = swap.new.as_ref().map_or(0, |new| new.definition.len());
             swap.name.as_str().len() + record + swap.job.as_ref().map_or(0, Submission::size)

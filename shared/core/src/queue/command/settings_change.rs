@@ -43,22 +43,22 @@ impl SettingsChange {
     /// Returns an update with the settings that differ between `old` and `new`. The update also
     /// creates the queue if necessary.
     pub fn between(old: &Settings, new: &Settings) -> Self {
-        fn if_changed<T: PartialEq + Copy>(old: T, new: T) -> Option<T> {
+        fn new_value_if_changed<T: PartialEq + Copy>(old: T, new: T) -> Option<T> {
             (old != new).then_some(new)
         }
         Self {
             creates: true,
-            rate: if_changed(old.rate, new.rate)
+            rate: new_value_if_changed(old.rate, new.rate)
                 .map(|rate| (rate.map_or(0, Rate::per_second), rate)),
-            lease_ms: if_changed(old.lease_ms, new.lease_ms),
-            max_attempts: if_changed(old.max_attempts, new.max_attempts),
-            backoff: if_changed(old.backoff, new.backoff),
-            retention_ms: if_changed(old.retention_ms, new.retention_ms),
-            max_per_group: if_changed(old.max_per_group, new.max_per_group),
-            sqs_delay_s: if_changed(old.sqs.delay_s, new.sqs.delay_s),
-            sqs_wait_s: if_changed(old.sqs.wait_s, new.sqs.wait_s),
-            sqs_ttl_s: if_changed(old.sqs.ttl_s, new.sqs.ttl_s),
-            sqs_message_bytes: if_changed(old.sqs.message_bytes, new.sqs.message_bytes),
+            lease_ms: new_value_if_changed(old.lease_ms, new.lease_ms),
+            max_attempts: new_value_if_changed(old.max_attempts, new.max_attempts),
+            backoff: new_value_if_changed(old.backoff, new.backoff),
+            retention_ms: new_value_if_changed(old.retention_ms, new.retention_ms),
+            max_per_group: new_value_if_changed(old.max_per_group, new.max_per_group),
+            sqs_delay_s: new_value_if_changed(old.sqs.delay_s, new.sqs.delay_s),
+            sqs_wait_s: new_value_if_changed(old.sqs.wait_s, new.sqs.wait_s),
+            sqs_ttl_s: new_value_if_changed(old.sqs.ttl_s, new.sqs.ttl_s),
+            sqs_message_bytes: new_value_if_changed(old.sqs.message_bytes, new.sqs.message_bytes),
             ..Self::default()
         }
     }

@@ -19,7 +19,7 @@ type Sequence = VecDeque<usize>;
 pub(super) fn sort_for_export(mut all: Vec<(Counted, Option<u64>)>) -> Vec<JobKey> {
     // After this sort, a smaller index means an earlier push.
     all.sort_unstable_by_key(|(job, _)| job.number);
-    let order = Merge::new(&all).run(build_sequences(&all));
+    let order = Merge::new(&all).run(split_by_priority_and_state(&all));
     let mut take = |at| {
         Some(JobKey(std::mem::take(
             &mut all.get_mut(at).map(|(job, _): &mut (Counted, _)| job)?.key.0,
@@ -30,7 +30,7 @@ pub(super) fn sort_for_export(mut all: Vec<(Counted, Option<u64>)>) -> Vec<JobKe
 
 /// Splits the jobs into ordered sequences: one per priority (highest first), one for the delayed
 /// jobs, and one for the dead letters.
-fn build_sequences(all: &[(Counted, Option<u64>)]) -> Vec<Sequence> {
+fn split_by_priority_and_state(all: &[(Counted, Option<u64>)]) -> Vec<Sequence> {
     let mut priorities = BTreeMap::<_, (Sequence, Vec<_>, Sequence)>::new();
     let (mut delayed, mut dead) = (Vec::new(), Vec::new());
     for (at, (job, position)) in all.iter().enumerate() {
@@ -103,7 +103,7 @@ impl<'a> Merge<'a> {
             }
             let mut heads = sequences.iter().filter_map(|sequence| sequence.front().copied());
             let first = heads.clone().next();
-            let Some(next) = heads.find(|at| self.can_write_next(*at)).or(first) else {
+            let Some(next) = heads.find(|at| self.can_export_job_next(*at)).or(first) else {
                 return self.order;
             };
             self.write(next);
@@ -116,7 +116,7 @@ impl<'a> Merge<'a> {
 
     /// Returns whether the job can be written next without forcing an earlier job of its group to
     /// be written out of sequence.
-    fn can_write_next(&self, at: usize) -> bool {
+    fn can_export_job_next(&self, at: usize) -> bool {
         let members = self.group_of(at).and_then(|group| self.groups.get(group));
         members.and_then(|members| members.bound.front()).is_none_or(|first| *first >= at)
     }

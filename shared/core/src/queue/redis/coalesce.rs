@@ -39,7 +39,7 @@ pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
         }
         let (kind, items) = (Kind::of(command), command.items().max(1));
         let once = matches!(command, Command::Once { .. });
-        let is_follow_up = command.is_follow_up();
+        let is_follow_up = command.is_push_from_running_job();
         let joins = |run: &Run| {
             (run.kind, run.once, run.is_follow_up) == (kind, once, is_follow_up)
                 && kind != Kind::Single

@@ -229,7 +229,7 @@ impl Client {
             }
             Some(Err(_)) | None => {}
         }
-        if self.wait.is_confirming() {
+        if self.wait.is_confirming_grants() {
             self.confirming_since.get_or_insert(world.now);
         }
         loop {
