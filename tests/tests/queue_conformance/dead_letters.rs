@@ -56,7 +56,7 @@ pub(crate) async fn dead_letters_are_filtered_by_kind_and_error(place: &Deployme
     add_dead_letters(&it, 3_000..3_002, "mailing", "KeyError: order").await;
     for (filter, count, more) in [
         (&["--error", "KeyError: order #"][..], 5, false),
-        (&["--error", "order 2001"], 1, false),
+        (&["--error", "ORDER 2001"], 1, false),
         (&["--error", "KeyError", "--kind", "mail"], 3, false),
         (&["--error", "KeyError", "--max", "4"], 4, true),
         (&["--error", "in handler"], 0, false),

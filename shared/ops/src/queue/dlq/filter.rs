@@ -16,7 +16,7 @@ pub(super) struct Filter {
     /// Only dead letters of this kind: their header `kind`, or the name of their Django or Celery task
     #[arg(long)]
     kind: Option<String>,
-    /// Only dead letters whose last error has this text in its summary line
+    /// Only dead letters whose last error has this text in its summary line, ignoring case
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
 }
@@ -33,10 +33,13 @@ impl Filter {
         // Accept the error text as `dlq list` prints it and as the web page shows it, with `#` in
         // place of numbers, because users copy it from either.
         let has_error = |text: &String| {
-            let error = error_summary_or_cause(job);
-            error.contains(text)
-                || without_numbers(&error).contains(text)
-                || failure::last_error_summary(job).is_some_and(|summary| summary.contains(text))
+            let (error, wanted) = (error_summary_or_cause(job), text.to_lowercase());
+            let forms = [
+                without_numbers(&error),
+                error,
+                failure::last_error_summary(job).unwrap_or_default(),
+            ];
+            forms.iter().any(|form| form.to_lowercase().contains(&wanted))
         };
         (self.kind.is_none() || self.kind == kind::job_kind(job))
             && self.error.as_ref().is_none_or(has_error)
