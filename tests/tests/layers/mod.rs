@@ -37,7 +37,7 @@ fn no_import_closes_a_circle() {
 fn a_store_is_no_raft_group() {
     for file in sources().iter().filter(|file| file.path.starts_with("daemon/src/store/")) {
         for path in paths(&file.product).iter().filter(|path| is_within(path, "raft")) {
-            assert!(is_within(path, "raft::fs"), "{} uses crate::{path}", file.path);
+            assert!(is_within(path, "raft::storage::fs"), "{} uses crate::{path}", file.path);
         }
     }
 }

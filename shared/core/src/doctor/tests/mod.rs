@@ -252,7 +252,7 @@ fn queues_that_were_not_all_checked() {
         (
             QueuesObservation { audited: 100, more: true, ..QueuesObservation::default() },
             Status::Pass,
-            "more",
+            "the remaining queues",
         ),
         (
             QueuesObservation { audited: 3, late: late.clone(), ..QueuesObservation::default() },
