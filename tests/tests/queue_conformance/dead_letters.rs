@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use dsync_tests::process::Run;
 use futures::future::try_join_all;
 use serde_json::Value;
@@ -93,4 +94,14 @@ pub(crate) async fn dsctl_accepts_the_result_id_of_a_django_task(place: &Deploym
     assert_eq!(dsctl(place, "job cancel", &[&result_id("b")]).await.ok()["id"], result_id("b"));
     let refused = dsctl(place, "job cancel", &[&result_id("no-task")]).await.json();
     assert_eq!(refused["error"]["code"], "not_found");
+}
+
+pub(crate) async fn a_celery_task_with_large_arguments_is_found_by_its_name(place: &Deployment) {
+    let it = Library::of(place);
+    let message =
+        format!(r#"{{"body": "{}", "headers": {{"task": "shop.mail"}}}}"#, "A".repeat(9_000));
+    it.producer.push(job("large", &BASE64_STANDARD.encode(message))).await.unwrap();
+    it.take("large").await.reject("failed").await.unwrap();
+    assert_eq!(dsctl(place, "dlq redrive", &["--kind", "shop.pay"]).await.ok()["jobs"], 0);
+    assert_eq!(dsctl(place, "dlq redrive", &["--kind", "shop.mail"]).await.ok()["jobs"], 1);
 }

@@ -84,5 +84,5 @@ suite! {
         jobs_that_were_fetched_ahead_go_back_in_order
         a_handler_that_returns_after_seeing_a_stop_is_not_acknowledged;
     dead_letters: the_library_manages_dead_letters_and_pauses dead_letters_are_filtered_by_kind_and_error
-        dsctl_accepts_the_result_id_of_a_django_task;
+        dsctl_accepts_the_result_id_of_a_django_task a_celery_task_with_large_arguments_is_found_by_its_name;
 }

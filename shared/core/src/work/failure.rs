@@ -9,8 +9,8 @@ use crate::text::abridged;
 
 /// Maximum size of a summary.
 const SUMMARY_MAX: usize = 240;
-/// Prefixes of the boilerplate lines that Node.js prints after a failure.
-const TRAILERS: [&str; 2] = ["Node.js v", "(Use `node "];
+/// Prefixes of the boilerplate lines that Node.js and our Django backend add to a failure.
+const TRAILERS: [&str; 3] = ["Node.js v", "(Use `node ", "ran from 2"];
 
 /// Returns the one-line summary of an error.
 pub fn summary(error: &str) -> String {
@@ -104,6 +104,11 @@ mod tests {
             ("throw x\n^\n", "declined", "\n(Use `node --trace-uncaught ...`)\n\nNode.js v20.20.2"),
             ("+ Exception Group Traceback:\n    | ", "ValueError: x", "\n    +---"),
             ("", "pydantic.ValidationError: 1 error", "\nUserId\n  Field required"),
+            (
+                "",
+                "its process ended with KILL",
+                "\nran from 2027-01-01T17:50:43Z to 2027-01-01T17:50:44Z",
+            ),
             ("ERROR:root:earlier\n", "no space left", "\n"),
         ] {
             assert_eq!(most_relevant_error_line(&format!("{before}{cause}{after}")), cause);

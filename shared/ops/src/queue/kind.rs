@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use dsync_core::queue::{JobView, PEEK_BYTES};
+use dsync_core::queue::JobView;
 use dsync_core::text::abridged;
 use serde::Deserialize as _;
 
@@ -12,11 +12,10 @@ const KIND_MAX: usize = 200;
 /// The payload of every Django task begins with these bytes.
 pub(super) const DJANGO_PAYLOAD_PREFIX: &[u8] = b"{\"task\":";
 
-/// Decodes the start of the payload if it is a base64-encoded JSON object, which is how Celery
+/// Decodes a payload, or its start, if it is a base64-encoded JSON object, which is how Celery
 /// sends its messages over SQS.
 pub(super) fn decode_celery_envelope(payload: &[u8]) -> Option<String> {
-    let beginning = payload.get(..PEEK_BYTES).unwrap_or(payload);
-    let bytes = BASE64_STANDARD.decode(beginning).ok().filter(|it| it.starts_with(b"{\""))?;
+    let bytes = BASE64_STANDARD.decode(payload).ok().filter(|it| it.starts_with(b"{\""))?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
@@ -24,6 +23,14 @@ pub(super) fn job_kind(job: &JobView) -> Option<String> {
     let stated = job.headers.iter().find(|(name, _)| name == KIND_HEADER);
     let kind = stated.map(|(_, kind)| kind.clone()).or_else(|| task_name(&job.payload))?;
     Some(abridged(&kind, KIND_MAX))
+}
+
+/// Returns whether the task name lies beyond the truncated payload. Celery puts the name after the
+/// arguments.
+pub(super) fn needs_whole_payload(job: &JobView) -> bool {
+    super::peek::is_truncated(job)
+        && job_kind(job).is_none()
+        && decode_celery_envelope(&job.payload).is_some()
 }
 
 /// Extracts the task name from a Celery or Django payload.
@@ -49,7 +56,7 @@ mod tests {
         let celery =
             format!(r#"{{"body": "W10=", "headers": {{"task": "shop.pay", "a": "{rest}"}}}}"#);
         assert_eq!(
-            task_name(BASE64_STANDARD.encode(celery).as_bytes()).as_deref(),
+            task_name(&BASE64_STANDARD.encode(celery).as_bytes()[..4096]).as_deref(),
             Some("shop.pay")
         );
         assert_eq!(task_name(br#"{"task":"shop.mail","args":["cut"#).as_deref(), Some("shop.mail"));

@@ -1,10 +1,12 @@
 //! Finds jobs by a text. There is no index, so one request looks at a bounded number of them.
 
 use dsync_core::name::Name;
-use dsync_core::queue::{JobView, State};
+use dsync_core::queue::{JobLookup, JobView, Query, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::jobs::send_lookup;
+use super::kind::needs_whole_payload;
 use super::peek::{JobSummary, Peek, StateArg};
 use super::service::get;
 use crate::view::View;
@@ -18,11 +20,13 @@ const PAGE: u32 = 100;
 const MATCHES: usize = 50;
 
 /// Shows `look` up to 1 000 jobs in a state, while it returns true. Returns where to go on, if jobs may remain.
+/// With `needs_kinds`, a job's whole payload is fetched if its kind cannot be determined otherwise.
 pub(super) async fn look_through(
     backend: &dyn Backend,
     queue: &Name,
     state: State,
     mut skip: u32,
+    needs_kinds: bool,
     mut look: impl FnMut(&JobView) -> bool + Send,
 ) -> Result<Option<u32>> {
     let end = skip.saturating_add(LOOKED_AT);
@@ -32,8 +36,16 @@ pub(super) async fn look_through(
             // An empty state is not the same as a missing queue.
             return get(backend, queue).await.map(|_| None);
         }
-        for job in &jobs {
-            if !look(job) {
+        for mut job in jobs {
+            if needs_kinds && needs_whole_payload(&job) {
+                backend.renew_time();
+                let lookup =
+                    Query::Lookup { queue: queue.clone(), id: job.id.clone(), whole: true };
+                if let JobLookup::Present(whole) = send_lookup(backend, lookup).await? {
+                    job.payload = whole.view.payload;
+                }
+            }
+            if !look(&job) {
                 return Ok(Some(skip));
             }
             skip += 1;
@@ -75,7 +87,8 @@ impl Operation for Search {
             }
             has_room
         };
-        let next = look_through(backend, &self.queue, self.state.into(), self.skip, look).await?;
+        let next =
+            look_through(backend, &self.queue, self.state.into(), self.skip, false, look).await?;
         Ok(QueueJobMatches { items, queue: self.queue.into(), next })
     }
 }

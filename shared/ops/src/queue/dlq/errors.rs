@@ -42,7 +42,7 @@ impl Operation for Errors {
                 .push(job.id.to_string());
             true
         };
-        let next = look_through(backend, &self.queue, State::Dead, self.skip, look).await?;
+        let next = look_through(backend, &self.queue, State::Dead, self.skip, false, look).await?;
         let mut items: Vec<_> = groups
             .into_iter()
             .map(|((job_kind, error), ids)| QueueErrorGroup { job_kind, error, ids })

@@ -13,7 +13,7 @@ use crate::{Backend, Error, Parameters, Result};
 /// Conditions that a dead letter must all meet.
 #[derive(Debug, Args, Parameters)]
 pub(super) struct Filter {
-    /// Only dead letters of this kind: their header `kind`, or the name of their Django or Celery task
+    /// Only dead letters of this kind: their header `kind`, or the full name of their Django or Celery task
     #[arg(long)]
     kind: Option<String>,
     /// Only dead letters whose last error has this text in its summary line, ignoring case
@@ -68,7 +68,9 @@ impl Filter {
                 wants_more = !self.matches(job) || accept(job);
                 wants_more
             };
-            match look_through(backend, queue, State::Dead, skip, visit).await? {
+            match look_through(backend, queue, State::Dead, skip, self.kind.is_some(), visit)
+                .await?
+            {
                 Some(next) if wants_more && !backend.is_paged() => skip = next,
                 next => return Ok(next),
             }

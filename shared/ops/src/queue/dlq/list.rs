@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dsync_core::name::Name;
-use dsync_core::queue::{JobView, State};
+use dsync_core::queue::{JobView, PEEK_BYTES, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -46,7 +46,8 @@ impl Operation for List {
         let accept = |job: &JobView| {
             let fits = u32::try_from(matches.len()).is_ok_and(|count| count < max);
             if fits {
-                matches.push(job.clone());
+                let payload = job.payload.iter().copied().take(PEEK_BYTES).collect();
+                matches.push(JobView { payload, ..job.clone() });
             }
             fits
         };
