@@ -80,6 +80,24 @@ def test_postponing_uses_no_attempt(queue: str, dsync: Client, tmp_path: Path) -
     assert fresh(result).return_value == 1
 
 
+def test_a_task_is_postponed_by_at_least_a_second(queue: str, dsync: Client, tmp_path: Path) -> None:
+    result = with_options("waits_for", queue).enqueue(str(tmp_path / "file"), delay=-0.5)
+    default_task_backend.drain(queue)  # It would never return if the task were ready again immediately.
+    assert fresh(result).status == "READY"
+
+
+def test_an_explicit_default_does_not_change_the_unique_key(queue: str) -> None:
+    divides = with_options("divides", queue)
+    assert divides.enqueue(6).id == divides.enqueue(6, by=1).id != divides.enqueue(6, by=2).id
+
+
+def test_a_failed_task_is_redriven_by_its_result_id(queue: str) -> None:
+    result = with_options("flaky", queue).enqueue("reject")
+    default_task_backend.drain(queue)
+    assert [default_task_backend.redrive(result.id) for _ in range(2)] == [True, False]
+    assert fresh(result).status == "READY"
+
+
 def test_the_immediate_backend_runs_tasks_with_options() -> None:
     with override_settings(TASKS={"default": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"}}):
         results = [with_options("syncs", "default").enqueue(7, "key") for _ in range(2)]

@@ -34,7 +34,7 @@ def syncs(customer: int, note: str = "") -> int:
 
 @task(takes_context=True)
 @task_options(max_attempts=1)
-async def waits_for(context: TaskContext, file: str) -> int:
+async def waits_for(context: TaskContext, file: str, delay: float = 3600) -> int:
     if not Path(file).exists():
-        raise Postpone(3600)
+        raise Postpone(delay)
     return int(context.attempt)
