@@ -69,6 +69,13 @@ def handle(job: Job) -> object:
         re.match(r"(a+)+$", "a" * 64 + "b")
     while job.text.startswith("/") and not os.path.exists(job.text):
         time.sleep(0.05)
+    if "error" in job.headers:
+        raise ValueError(job.headers["error"])
+    if job.text == "late":
+        time.sleep((job.time_limit or 0) + 0.2)
+        return "late"
+    while job.text == "give-up" and not job.timed_out:
+        time.sleep(0.05)
     if "then" in job.headers:
         # As the kernel does when memory runs out: to one process, or to all of a container.
         for pid in (os.getppid(), os.getpid())[job.headers["then"] != "kill all" :]:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import signal
 import threading
+import time
+from collections.abc import Callable
 
-from support import LEASE, AsyncCase, Case, awaited
+from proxy import Proxy
+from support import LEASE, LONG, AsyncCase, Case, aside, awaited
 
 from dsync_client import Client, Job
-from dsync_client.aio import AsyncJob
+from dsync_client.aio import AsyncClient, AsyncJob
 
 
 def fail(message: str, depth: int = 0) -> None:
@@ -76,6 +79,50 @@ class Shutdowns(AsyncCase):
         self.queue.push("x", max_attempts=1)
         await self.aio.queue(self.name).work(handle, stop=stop)
         self.assertEqual(self.counts(), {"ready": 1})
+
+
+class OutcomesInOutages(Case):
+    def cut_off(self, proxy: Proxy, receipt: str) -> None:
+        proxy.down()
+        # The nodes keep the lease, as they do when the whole cluster is down.
+        self.client.ask("POST", f"/v1/queue/extend/{self.name}", {"receipt": receipt, "lease_ms": LEASE * 1000})
+
+    def test_an_outcome_is_retried_after_the_lease_has_expired_locally(self) -> None:
+        stop, finished = threading.Event(), threading.Semaphore(0)
+        self.addCleanup(stop.set)
+
+        def work(proxy: Proxy) -> None:
+            def handle(job: Job) -> None:
+                self.cut_off(proxy, job.receipt)
+                finished.release()
+
+            Client(proxy.address, timeout=1).queue(self.name).work(handle, lease=4, stop=stop)
+
+        async def work_async(proxy: Proxy) -> None:
+            async def handle(job: AsyncJob) -> None:
+                self.cut_off(proxy, job.receipt)
+                finished.release()
+
+            queue = AsyncClient(proxy.address, timeout=1).queue(self.name)
+            task = asyncio.ensure_future(queue.work(handle, lease=4, concurrency=1))
+            await asyncio.to_thread(stop.wait)
+            task.cancel()
+
+        proxies = [self.proxy() for _ in range(3)]
+        workers: list[Callable[[], None]] = [
+            lambda: work(proxies[0]),
+            lambda: work(proxies[1]),
+            lambda: asyncio.run(work_async(proxies[2])),
+        ]
+        # A job with its own time limit is acknowledged directly, not with the next pop.
+        for worker, time_limit in zip(workers, (None, LEASE, None)):
+            self.queue.push("x", time_limit=time_limit)
+            aside(worker)
+            self.assertTrue(finished.acquire(timeout=LONG))
+        time.sleep(6)
+        for proxy in proxies:
+            proxy.up()
+        self.until(lambda: self.counts() == {"acked": 3})
 
 
 class Outages(Case):

@@ -7,6 +7,7 @@ import signal
 import time
 
 from pool_case import PoolCase
+from support import LONG
 
 from dsync_client import NewJob
 from dsync_client._pool import place
@@ -38,6 +39,47 @@ class Successors(PoolCase):
         self.assertEqual(self.counts(), {"leased": 2, "ready": 1})
         (self.folder / "go").touch()
         self.until(lambda: self.counts() == {"acked": 3})
+
+
+class TimeLimits(PoolCase):
+    def test_an_overdue_job_is_killed_before_its_retry_which_runs_alone(self) -> None:
+        self.queue.push(str(self.folder / "go"), max_attempts=1)
+        self.start("--threads", "2", "--lease", "10")
+        _, first = self.begun()
+        self.queue.push("sleep", time_limit=2, max_attempts=2, backoff=0.01)
+        self.assertEqual(self.begun(), ("sleep", first))
+        _, second = self.begun()
+        self.assertRaises(ProcessLookupError, os.kill, first, 0)
+        self.assertNotEqual(self.begun()[1], second)
+        (self.folder / "go").touch()
+        self.until(lambda: self.counts() == {"acked": 1, "dead": 1, "failed": 2})
+
+    def test_a_late_return_succeeds_unless_the_handler_noticed_the_limit(self) -> None:
+        # This job keeps the process alive, however late the others return.
+        self.queue.push("sleep")
+        self.start("--threads", "3")
+        self.begun()
+        self.queue.push_many(NewJob(text, id=text, time_limit=1, max_attempts=1) for text in ("late", "give-up"))
+        self.assertEqual(self.queue.result("late", wait=LONG), b"late")
+        self.until(lambda: [job["id"] for job in self.jobs("dead")] == ["give-up"])
+
+
+class MemoryLimit(PoolCase):
+    def test_oversized_processes_take_no_jobs_and_do_not_accumulate(self) -> None:
+        self.start("--threads", "6", "--max-memory-per-process", "1MiB")
+        pids = set()
+        for name in ("first", "second"):
+            self.queue.push(str(self.folder / name))
+            pids.add(self.begun()[1])
+            self.queue.push("none")
+            self.begun()
+            self.logs("MiB of memory")
+            self.assertEqual(len(pids), 1 if name == "first" else 2)
+        self.queue.push("text")
+        time.sleep(IDLE + 1)
+        self.assertLessEqual(self.counts().get("acked", 0), 2)
+        (self.folder / "first").touch()
+        self.assertNotIn(self.begun()[1], pids)
 
 
 class ProcessLimit(PoolCase):
@@ -82,6 +124,16 @@ class Shutdowns(PoolCase):
             os.killpg(child, signal.SIGTERM)
             self.ended()
             self.assertEqual(self.counts(), {"ready": 1})
+
+    def test_a_failure_uses_an_attempt_if_only_the_supervisor_was_signalled(self) -> None:
+        self.queue.push(str(self.folder / "go"), headers={"error": "card declined"}, max_attempts=1)
+        self.start()
+        self.begun()
+        self.pool.terminate()
+        self.logs("stopping")
+        (self.folder / "go").touch()
+        self.ended()
+        self.assertEqual(self.counts(), {"dead": 1, "failed": 1})
 
     def test_a_job_that_signals_its_own_process_uses_an_attempt(self) -> None:
         self.queue.push("term-and-fail", max_attempts=1)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from proxy import Seen
 from support import LEASE, AsyncCase, awaited
 
-from dsync_client import Error, NewJob
+from dsync_client import Client, Error, NewJob
 
 
 class QueueAdmin(AsyncCase):
@@ -37,6 +38,7 @@ class QueueAdmin(AsyncCase):
         for selection in ({}, {"ids": "a", "all": True}, {"ids": [], "kind": "mail"}, {"error": "user", "all": True}):
             self.assertRaisesRegex(ValueError, "exactly one", dead.purge, **selection)
         self.assertRaises(Error, dead.purge, error="")
+        self.assertRaises(Error, dead.redrive, error="")
         self.assertRaises(ValueError, dead.list, max=0)
         self.assertEqual(len(dead.list()), 1)
 
@@ -56,6 +58,15 @@ class QueueAdmin(AsyncCase):
         self.assertEqual(len({one.id for one in dead.list(error="user", max=250)}), 250)
         self.assertEqual((dead.redrive(kind="bill", error="declined"), dead.purge(error="user")), (2, 1010))
         self.assertEqual([one.id for one in dead.list()], ["c"])
+
+    def test_a_filtered_redrive_moves_a_job_once_even_if_it_fails_again(self) -> None:
+        def fail_again(_: Seen) -> None:
+            if jobs := self.queue.pop(10, lease=LEASE):
+                self.queue.reject(jobs, "no such user")
+
+        self.add_dead(map(str, range(1010)))
+        dead = Client(self.proxy(fail_again).address).queue(self.name).dead_letters
+        self.assertEqual(dead.redrive(error="user"), 1010)
 
     @awaited
     async def test_the_asyncio_queue_has_the_same_calls(self) -> None:
