@@ -68,7 +68,7 @@ fn push_lines(text: &mut String, lines: &str) {
 fn draw_within_width(table: &Table, color: bool, width: usize) -> String {
     let (narrow, left_out) = fit::apply_display_rules(table, width, human_cell);
     if narrow.rows.is_empty() || fit::table_width(&narrow, human_cell) <= width {
-        let note = format!("\n(hidden columns: {}; `-o yaml` shows all)", left_out.join(", "));
+        let note = format!("\n(too wide: {}; `-o yaml` shows all)", left_out.join(", "));
         return draw(&narrow, color) + if left_out.is_empty() { "" } else { &note };
     }
     let (whole, _) = fit::apply_display_rules(table, usize::MAX, human_cell);
