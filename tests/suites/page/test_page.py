@@ -84,7 +84,7 @@ class Views(PageTest):
         self.show(node, "locks/nothing", "This lock is free")
         self.show(node, "queues/nothing", "There is no queue of this name")
         self.show(node, "queues/mails?job=nothing", "no such job")
-        self.show(node, "queues/..", "a browser cannot ask for the name ..")
+        self.show(node, "queues/..", "a browser cannot request the name ..")
         self.show(node, "nothing", "No such view")
         with node.opener.open(node.page) as answer:
             assert answer.read().startswith(b"This is a dsync node")
@@ -150,7 +150,7 @@ class Acts(PageTest):
         self.act("Cancel job later", "Cancel the job", "Job later is cancelled")
         self.act("Pause mails", "Pause", "mails is paused")
         assert counts() == [5, 0, 0, "maintenance"]
-        self.act("Resume mails", "Resume", "mails delivers again")
+        self.act("Resume mails", "Resume", "mails is resumed")
         self.page.click("Schedules")
         self.act("Run now yearly", "Run now", "A job of yearly was pushed")
         assert counts() == [6, 0, 0, None]

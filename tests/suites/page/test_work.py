@@ -69,7 +69,7 @@ class Findings(PageTest):
         assert "dsctl queue resume second" in page.text()
         assert page.value("document.querySelectorAll('.finding[open]').length") == 1
         page.click("Open the queue to resume it")
-        self.act("Resume second", "Resume", "second delivers again")
+        self.act("Resume second", "Resume", "second is resumed")
         self.show(node, "queues/single")
         self.open_fix("max-in-flight limit")
         page.click("Open the job to release")

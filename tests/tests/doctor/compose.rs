@@ -112,7 +112,7 @@ async fn broken_files_are_told_by_what_dsd_would_refuse() {
     for (from, to, id, node, says) in [
         ("NODE_ID: b, ", "", "DS-DOCK-021", "b", "NODE_ID is required"),
         ("NODE_TYPE: lock", "NODE_TYPE: locks", "DS-DOCK-021", "a", "is not a node type"),
-        ("  NODE_TYPE: lock\n", "", "DS-DOCK-021", "a", "NODE_TYPE says what"),
+        ("  NODE_TYPE: lock\n", "", "DS-DOCK-021", "a", "NODE_TYPE is required"),
         (
             "CLUSTER_SECRET: ${SECRET}",
             "LOG_LEVEL: info",

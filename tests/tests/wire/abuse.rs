@@ -253,7 +253,7 @@ async fn strays_get_a_readable_answer() {
         (b"INFO\r\n", "-ERR this is dsd node-1"),
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "\u{15}\u{3}\u{1}"),
         (b"SSH-2.0-OpenSSH_9.6\r\n", "DSYNC/1 ERR malformed this is dsd node-1"),
-        (b"DSYNC/7 plane=client id=a ver=1\r\n", "DSYNC/1 ERR version it uses version 7"),
+        (b"DSYNC/7 plane=client id=a ver=1\r\n", "DSYNC/1 ERR version the peer uses version 7"),
         (
             b"DSYNC/1 plane=king id=a ver=1\r\n",
             "DSYNC/1 ERR malformed unknown connection plane \"king\"",
