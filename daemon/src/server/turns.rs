@@ -1,5 +1,5 @@
 //! Throttles TLS handshakes and CPU-heavy connections by making them take turns. Otherwise a burst
-//! of them would fill the runtime's queue for so long that Raft misses its heartbeats.
+//! of them would fill the runtime's queue and make Raft miss its heartbeats.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
