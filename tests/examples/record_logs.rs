@@ -17,7 +17,7 @@ use dsync_core::format::Format;
 use dsync_tests::released::cache::Values;
 use dsync_tests::released::lock::Locks;
 use dsync_tests::released::queue::Jobs;
-use dsync_tests::released::recording::{PART, folder};
+use dsync_tests::released::recording::folder;
 use dsync_tests::released::{Machine, Source, record};
 
 /// Of the random commands. Another one gives other logs, as good as these.
@@ -42,5 +42,6 @@ fn write<S: Source>(release: &Path, format: Format, parts: usize) {
     let log = record::<S>(SEED, format, parts);
     let log = log.unwrap_or_else(|missing| panic!("the {name} log lacks {missing:?}"));
     log.write(release, name);
-    println!("{name}: {} log entries in {}", parts * PART, release.display());
+    let entries: usize = log.parts.iter().map(|part| part.entries.len()).sum();
+    println!("{name}: {entries} log entries in {}", release.display());
 }

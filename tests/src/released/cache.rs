@@ -1,5 +1,7 @@
 //! Nodes of a cache that write to their backing store.
 
+mod pins;
+
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, WritePayload, Writer,
 };
@@ -9,6 +11,7 @@ use dsync_core::format::Format;
 
 use super::covered::{Covered, EPOCH_MS, FOURTH, THIRD, variants};
 use super::record::Source;
+use super::script::Script;
 use crate::cache::Random;
 use crate::cache::random::Now;
 
@@ -77,6 +80,10 @@ impl Source for Values {
                 }
             }
         }
+    }
+
+    fn exercise_format_5(script: &mut Script<'_, BackingMachine>) {
+        pins::fill_with_locks(script);
     }
 
     fn missing(&self) -> Vec<&'static str> {

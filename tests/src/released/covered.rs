@@ -8,6 +8,8 @@ use dsync_core::format::Format;
 pub(super) const THIRD: Format = Format(3);
 /// Format 4.
 pub(super) const FOURTH: Format = Format(4);
+/// Format 5.
+pub(super) const FIFTH: Format = Format(5);
 /// The time of day at the beginning of cluster time, about.
 pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
 

@@ -1,5 +1,6 @@
 //! Clients of a few locks: sessions that are kept alive or not, and requests that react to the answers.
 
+mod refusals;
 mod takes;
 mod third;
 
@@ -17,6 +18,7 @@ use rand::{RngExt, SeedableRng};
 use self::takes::Taker;
 use super::covered::{Covered, FOURTH, THIRD, variants};
 use super::record::Source;
+use super::script::Script;
 
 variants! {
     Command {
@@ -174,6 +176,10 @@ impl Source for Locks {
         self.sessions.extend(others.sessions.iter().take(2));
         self.takers.extend(others.takers.iter().cloned());
         self.foreign.clone_from(&others.held);
+    }
+
+    fn exercise_format_5(script: &mut Script<'_, LockMachine>) {
+        refusals::poll_held_lock(script);
     }
 
     fn missing(&self) -> Vec<&'static str> {

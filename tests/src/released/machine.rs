@@ -8,6 +8,7 @@ use dsync_core::format::Format;
 use dsync_core::lock::{self, LockMachine};
 use dsync_core::queue::{self, Pushed, QueueMachine};
 use dsync_core::raft::LogPosition;
+use dsync_core::unique_numbers::Origin;
 use dsync_core::{Fault, cache};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,6 +24,8 @@ pub trait Machine: Default + PartialEq + Debug {
 
     /// Puts the rules of that format in force.
     fn set_format(&mut self, format: Format);
+    /// Advances the counters to the origin of a new leader.
+    fn begin(&mut self, origin: Origin);
     /// Applies a log entry.
     fn apply(&mut self, at: LogPosition, batch: &Self::Batch) -> Self::Applied;
     /// What clients were answered, without words for people: those may change, and where they are kept
@@ -59,6 +62,10 @@ impl Machine for LockMachine {
 
     fn set_format(&mut self, format: Format) {
         self.set_format(format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        self.begin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &lock::Batch) -> lock::Applied {
@@ -100,6 +107,10 @@ impl Machine for QueueMachine {
 
     fn set_format(&mut self, format: Format) {
         self.set_format(format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        self.begin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &queue::Batch) -> queue::Applied {
@@ -148,6 +159,10 @@ impl Machine for BackingMachine {
 
     fn set_format(&mut self, format: Format) {
         self.set_format(format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        self.begin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &CacheBatch) -> Vec<CommandResult> {

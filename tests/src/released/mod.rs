@@ -13,6 +13,7 @@ pub mod queue;
 pub mod record;
 pub mod recording;
 pub mod replay;
+pub mod script;
 
 pub use machine::Machine;
 pub use record::{Source, record};

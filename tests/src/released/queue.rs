@@ -1,5 +1,7 @@
 //! Producers and consumers of a few queues.
 
+mod history;
+
 use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::queue::{
@@ -8,6 +10,7 @@ use dsync_core::queue::{
 
 use super::covered::{Covered, EPOCH_MS, FOURTH, THIRD, variants};
 use super::record::Source;
+use super::script::Script;
 use crate::queue::Random;
 
 variants! {
@@ -121,6 +124,10 @@ impl Source for Jobs {
                 _ => {}
             }
         }
+    }
+
+    fn exercise_format_5(script: &mut Script<'_, QueueMachine>) {
+        history::discard_history(script);
     }
 
     fn missing(&self) -> Vec<&'static str> {

@@ -1,13 +1,17 @@
 //! Records a log: random commands, at random times, with all that befalls a cluster in between.
 
 use dsync_core::format::Format;
+use dsync_core::node::ClusterId;
 use dsync_core::raft::LogPosition;
+use dsync_core::unique_numbers::{CountFrom, Origin};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::covered::FIFTH;
 use super::machine::Machine;
 use super::recording::{Entry, Input, PART, Part, Recording};
 use super::replay::{Outcome, of_format};
+use super::script::Script;
 
 /// Entries between a backup and the next one.
 const BACKUP_EVERY: usize = 900;
@@ -19,6 +23,9 @@ const OTHER_EVERY: usize = 300;
 const OTHER_FIRST: usize = 60;
 const OTHER_LATER: usize = 63;
 const OTHER_AGAIN: usize = 110;
+/// The wall-clock times of two leaders. They are far in the future, because the random clients
+/// raise the counters well above the present time.
+const LEADER_CLOCKS_MS: [u64; 2] = [4_000_000_000_000, 4_100_000_000_000];
 
 /// What is asked of a machine: clients that react to what they are answered.
 pub trait Source {
@@ -37,11 +44,14 @@ pub trait Source {
     );
     /// The clients of another cluster come over, because its backup was restored.
     fn join(&mut self, _others: &Self) {}
+    /// Exercises the rules of format 5 that random commands do not reliably reach.
+    fn exercise_format_5(script: &mut Script<'_, Self::Machine>);
     /// Commands and outcomes that did not come yet.
     fn missing(&self) -> Vec<&'static str>;
 }
 
-/// Records so many parts, by the rules of that format.
+/// Records so many parts, by the rules of that format. Since format 5, a scripted part and one more
+/// random part follow them.
 ///
 /// # Errors
 /// The log lacks commands or outcomes: those.
@@ -51,7 +61,12 @@ pub fn record<S: Source>(
     parts: usize,
 ) -> Result<Recording, Vec<&'static str>> {
     let mut cluster = Cluster::<S>::new(seed, format);
-    let parts = (0..parts).map(|_| cluster.part()).collect();
+    let mut parts: Vec<Part> = (0..parts).map(|_| cluster.part()).collect();
+    if format >= FIFTH {
+        parts.push(cluster.scripted_part()?);
+        // This lets a replay continue from a snapshot of the scripted state.
+        parts.push(cluster.part());
+    }
     let missing = cluster.source.missing();
     if missing.is_empty() { Ok(Recording { format: format.0, parts }) } else { Err(missing) }
 }
@@ -88,6 +103,19 @@ impl<S: Source> Cluster<S> {
         let entries = (0..PART).map(|_| self.entry()).collect();
         let (state, answers) = self.outcome.hashes(&self.machine);
         Part { entries, state, answers }
+    }
+
+    fn scripted_part(&mut self) -> Result<Part, Vec<&'static str>> {
+        let [first_ms, second_ms] = LEADER_CLOCKS_MS;
+        let cluster = ClusterId::formed_at(self.format, self.rng.random());
+        let origin = Origin::new(cluster, CountFrom::Clock, first_ms);
+        // The last leader's clock may be behind the machine's, which would shorten scripted delays.
+        self.at.t_ms += 60_000;
+        let mut script = Script::new(&mut self.machine, &mut self.at);
+        script.start_term(origin);
+        S::exercise_format_5(&mut script);
+        script.start_term(origin.advanced_to(second_ms));
+        script.finish()
     }
 
     fn entry(&mut self) -> Entry {

@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use dsync_core::raft::LogPosition;
+use dsync_core::unique_numbers::Origin;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -62,6 +63,8 @@ pub enum Input {
         /// The state.
         state: Vec<u8>,
     },
+    /// The origin to which a new leader advances the counters.
+    Origin(Origin),
 }
 
 impl Entry {

@@ -108,6 +108,7 @@ fn apply<M: Machine>(
             let restored = restored.map_err(|fault: Fault| format!("a backup: {fault}"))?;
             *machine = of_format(restored, format);
         }
+        Input::Origin(origin) => machine.begin(*origin),
     }
     Ok(())
 }

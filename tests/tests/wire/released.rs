@@ -12,6 +12,7 @@ use dsync_core::format::Format;
 use dsync_core::lock::{Applied, Batch, LockMachine, Settings};
 use dsync_core::queue::QueueMachine;
 use dsync_core::raft::LogPosition;
+use dsync_core::unique_numbers::Origin;
 use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Machine, Recording, recorded, releases, replay};
 
@@ -88,6 +89,10 @@ impl Machine for Hasty {
 
     fn set_format(&mut self, format: Format) {
         self.0.set_format(format);
+    }
+
+    fn begin(&mut self, origin: Origin) {
+        self.0.begin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &Batch) -> Applied {

@@ -1,0 +1,66 @@
+//! Exercises `Rule::PinReserve` and `Rule::EvictOutdatedPins` by filling a cache with lock keys.
+
+use dsync_core::cache::command::{Command, CommandResult, WritePayload, Writer};
+use dsync_core::cache::edit::{Edit, EditKind};
+use dsync_core::cache::eviction::{PINNED_PERCENT, Policy};
+use dsync_core::cache::machine::{BackingMachine, Batch};
+use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Outcome, Value, tags_of};
+
+use super::version;
+use crate::released::script::Script;
+
+/// The longest time to live with which a lock key may use the reserve.
+const SHORT_TTL_MS: u64 = 3_600_000;
+/// Bounds the loops in case the cache never fills up.
+const KEYS_MAX: u32 = 1_000;
+
+pub(super) fn fill_with_locks(script: &mut Script<'_, BackingMachine>) {
+    // Leave enough capacity that the keys of the random clients cannot cause an eviction.
+    let limit = 8 * script.machine().cost() + 20_000;
+    let commands = vec![Command::SetPolicy { policy: Policy::Evict, if_none: false }];
+    script.apply(&Batch { commands, limit });
+
+    let mut keys = (0..KEYS_MAX).map(key);
+    while pinned_bytes(script) < limit / 100 * PINNED_PERCENT
+        && let Some(next) = keys.next()
+    {
+        write(script, next, lock(SHORT_TTL_MS));
+    }
+    let half = pinned_bytes(script);
+    let outcome = write(script, key(KEYS_MAX), lock(SHORT_TTL_MS + 1));
+    let is_unpinned = outcome == Some(Outcome::Set) && pinned_bytes(script) == half;
+    script.require("a long-lived lock key is stored unpinned", is_unpinned);
+
+    let is_full =
+        keys.any(|next| write(script, next, lock(SHORT_TTL_MS)) == Some(Outcome::PinsFull));
+    let full = pinned_bytes(script);
+    script.require("short-lived lock keys use up the reserve", is_full && full > half);
+
+    let remove = EditKind::Remove { up_to: version(script.machine(), &key(0)), if_evictable: true };
+    let outcome = write(script, key(0), Edit::new(remove).into());
+    let is_evicted = outcome == Some(Outcome::Deleted(true)) && pinned_bytes(script) < full;
+    script.require("an outdated pinned key is evicted", is_evicted);
+}
+
+fn pinned_bytes(script: &Script<'_, BackingMachine>) -> u64 {
+    script.machine().usage(script.machine().now_ms()).pinned_bytes
+}
+
+fn key(number: u32) -> Key {
+    format!("pin:{number}").try_into().expect("the key is valid")
+}
+
+fn lock(ttl_ms: u64) -> Action {
+    let value = Value { bytes: Bytes::from(b"owner".to_vec()), tags: tags_of(Vec::new()) };
+    Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) }
+}
+
+fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> Option<Outcome> {
+    let machine = script.machine();
+    let (by, id) = (Writer::Home(machine.serving()), u128::from(machine.index()));
+    let write = WritePayload::Apply(Op { request: id, action });
+    let batch =
+        Batch { commands: vec![Command::Write { key, by, id, write }], limit: machine.limit() };
+    let result = script.apply(&batch).pop()?;
+    if let CommandResult::Written { outcome, .. } = result { outcome } else { None }
+}

@@ -1,0 +1,79 @@
+//! Exercises `Rule::TrimHistory` and `Rule::CountDroppedDeadLetters`.
+
+use dsync_core::name::Name;
+use dsync_core::queue::{
+    Backoff, Batch, Command, DEAD_MS, JobId, JobResult, NewJob, Outcome, QueueMachine, Receipt,
+    Request, Trim,
+};
+
+use crate::released::script::Script;
+
+pub(super) fn discard_history(script: &mut Script<'_, QueueMachine>) {
+    // Time jumps first, so that the trimmed history is still there when the state is hashed.
+    reject_job(script, "too-old");
+    script.advance_time(DEAD_MS);
+    reject_job(script, "first-dead");
+    let ids = vec![job_id("too-old")];
+    let redriven = send(script, Command::Redrive { ids, max: 1 });
+    script.require("an old dead letter is dropped", moved(&redriven) == Some(0));
+
+    reject_job(script, "second-dead");
+    let trimmed = send(script, Command::Trim(Trim::Errors { count: 1 }));
+    script.require("a long error is shortened", moved(&trimmed) == Some(1));
+
+    complete_job(script, "old");
+    script.advance_time(10_000);
+    for id in ["recent-1", "recent-2", "recent-3"] {
+        complete_job(script, id);
+    }
+    let trim = Trim::Results { count: 10, keep: 1 };
+    let trimmed = send(script, Command::Trim(trim));
+    script.require("old results are trimmed first", moved(&trimmed) == Some(1));
+    let trimmed = send(script, Command::Trim(trim));
+    script.require("a trim keeps the requested number of results", moved(&trimmed) == Some(2));
+}
+
+fn moved(outcome: &Outcome) -> Option<u64> {
+    if let Outcome::Moved(count) = outcome { Some(*count) } else { None }
+}
+
+fn reject_job(script: &mut Script<'_, QueueMachine>, id: &str) {
+    let receipts = vec![push_and_pop(script, id)];
+    // Multi-byte characters make the log record how an error is cut at character boundaries.
+    send(script, Command::Reject { receipts, error: "größer ".repeat(100) });
+}
+
+fn complete_job(script: &mut Script<'_, QueueMachine>, id: &str) {
+    let receipt = push_and_pop(script, id);
+    send(script, Command::Complete { receipt, result: JobResult(b"done".to_vec()) });
+}
+
+fn push_and_pop(script: &mut Script<'_, QueueMachine>, id: &str) -> Receipt {
+    let job = NewJob {
+        id: job_id(id),
+        payload: Vec::new(),
+        priority: 0,
+        delay_ms: 0,
+        max_attempts: 1,
+        backoff: Backoff { base_ms: 1_000, max_ms: 1_000 },
+        ttl_ms: 0,
+        headers: Vec::new(),
+    };
+    send(script, Command::Push { jobs: vec![job] });
+    let request = u128::from(script.machine().index());
+    let consumer = Name::parse("consumer", "worker").expect("the name is valid");
+    let pop = Command::Pop { request, max: 1, lease_ms: 5_000, ack: false, consumer };
+    let outcome = send(script, pop);
+    let job = if let Outcome::Popped(popped) = &outcome { popped.jobs.first() } else { None };
+    job.expect("the pushed job is delivered").receipt.clone()
+}
+
+fn job_id(id: &str) -> JobId {
+    JobId::parse(id).expect("the id is valid")
+}
+
+fn send(script: &mut Script<'_, QueueMachine>, command: Command) -> Outcome {
+    let queue = Name::parse("queue", "history").expect("the name is valid");
+    let batch = Batch { requests: vec![Request { queue, command }] };
+    script.apply(&batch).outcomes.pop().expect("each request has an outcome")
+}
