@@ -23,9 +23,9 @@ each_requirement() {
   $visit "$scenarios|process http::(proxies::|sqs::celery_runs)" need_server haproxy
   $visit 'process (node::alerts::|node::observability::the_documentation|raft::replicas::(.*_node_with_another_state|two_nodes_that_differ))' need_server promtool
 
-  $visit "$manual|$scenarios|process (lock::levels::|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe))" need_program jq
+  $visit "$manual|$scenarios|process (lock::levels::|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe|interrupted_recipes))" need_program jq
   $visit "$manual|$scenarios|process (raft::growing|docs::kubernetes|http::(closed|proxies|probes))::" need_program curl
-  $visit 'process (security::closed::metrics|http::(quick::curl|frozen::the_recipe|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
+  $visit 'process (security::closed::metrics|http::(quick::curl|frozen::the_recipe|interrupted_recipes|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
   $visit "$tls_clients" need_program wget
   $visit 'process (cli::shell_matrix|docs::shell_recipes)::' need_program make
   $visit 'process cli::shells::zsh' need_program zsh
@@ -105,7 +105,7 @@ need_python() {
     echo "$reason"
   elif ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
     echo "needs Python 3.11 or later"
-  elif [[ $1 == django6 ]] && ! has_program micromamba && ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; then
+  elif [[ $1 == django6 || $1 == soak ]] && ! has_program micromamba && ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; then
     echo "needs Python 3.12 or later, or micromamba to install it"
   else
     tests/scripts/servers "$1" >/dev/null

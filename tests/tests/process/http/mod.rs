@@ -8,6 +8,7 @@ mod closed;
 mod frozen;
 mod generated;
 mod input;
+mod interrupted_recipes;
 mod jobs;
 mod keys;
 mod limited;

@@ -1,0 +1,32 @@
+//! Ctrl-C reaches every process of a script, including the `jq` that is reading a response.
+
+use std::process::Command;
+
+use dsync_tests::process::Cluster;
+use dsync_tests::source::root;
+
+/// Interrupts the script and `jq` once, when the filter contains `$victim`.
+const SCRIPT: &str = r#"
+source <(awk '/^```/ { code = /^```bash/; next } code' "$1")
+nodes=("$2") DS_TIMEOUT=30
+jq() {
+  if [[ $2 == *"$victim"* ]] && mkdir "interrupted$victim" 2>/dev/null; then kill -TERM $$ $BASHPID; fi
+  command jq "$@"
+}
+for victim in .session .token; do
+  with_lock "lock$victim" 60 0 true
+  ask "lock/acquire/lock$victim?owner=next"
+  echo "$victim $status"
+done
+"#;
+
+#[tokio::test]
+async fn a_lock_is_released_if_a_signal_arrives_while_its_grant_is_read() {
+    let cluster = Cluster::start(1).await;
+    let mut bash = Command::new("bash");
+    bash.args(["-c", SCRIPT, "script"]).arg(root().join("docs/clients/http.md"));
+    bash.arg(&cluster.nodes[0].listen).current_dir(cluster.folder());
+    let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&run.stdout), ".session 200\n.token 200\n", "{run:?}");
+    assert!(cluster.folder().join("interrupted.token").exists());
+}
