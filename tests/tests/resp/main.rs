@@ -13,6 +13,7 @@ mod neighbours;
 mod removals;
 mod scans;
 mod sentinel;
+mod stalls;
 mod times;
 
 use dsync_tests::cache::nodes::Nodes;

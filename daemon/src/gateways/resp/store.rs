@@ -38,8 +38,8 @@ const UNTRACKED_BYTES_MAX: usize = 128;
 pub(super) enum Caller<'a> {
     /// The client waits for the results until the cancellation token fires.
     Waits(&'a CancellationToken),
-    /// No client is waiting. Deletes and unconditional writes are passed to the cache, which
-    /// finishes them. Other steps fail.
+    /// No client is waiting. Deletes are passed to the cache, which finishes them, and
+    /// unconditional writes evict their keys. Other steps fail.
     Gone,
     /// The operation runs to completion even if the client disconnects.
     Ignored,
@@ -66,7 +66,7 @@ impl Caller<'_> {
             Self::Gone => None,
             Self::Ignored => Some(work.await),
         };
-        done.ok_or_else(|| Failure::Unknown("the command was abandoned".to_owned()))
+        done.ok_or_else(was_abandoned)
     }
 }
 
@@ -80,6 +80,10 @@ pub(super) struct Store<'a> {
     /// Maximum number of keys in progress.
     pub(super) together: usize,
     pub(super) caller: Caller<'a>,
+}
+
+fn was_abandoned() -> Failure {
+    Failure::Unknown("the command was abandoned".to_owned())
 }
 
 pub(super) fn unexpected() -> Failure {
@@ -162,19 +166,24 @@ impl Store<'_> {
         Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment })
     }
 
-    pub(super) async fn change(mut self, key: &Key, edit: Edit) -> Result<Changed, Failure> {
-        let mut within = ANSWER_TIMEOUT;
+    pub(super) async fn change(mut self, key: &Key, mut edit: Edit) -> Result<Changed, Failure> {
+        let (mut within, mut is_write_dropped) = (ANSWER_TIMEOUT, false);
         if abandoned::should_finish_without_caller(&edit) && self.caller.is_gone() {
             // The cache finishes this change without its caller, so only allow time for forwarding
             // it to a cache node.
             let is_cache = self.node.access.cache_state().is_some();
             within = if is_cache { Duration::ZERO } else { GLANCE };
             self.caller = Caller::Ignored;
+            is_write_dropped = !edit.deletes();
+            edit = abandoned::for_late_start(edit);
         }
         let request = KeyRequest::Do { changes: vec![(key.clone(), edit.into())] };
         let CacheReply::Done(mut all) = self.ask(request, within).await? else {
             return Err(unexpected());
         };
+        if is_write_dropped {
+            return Err(was_abandoned());
+        }
         Ok(all.pop().ok_or_else(unexpected)??)
     }
 

@@ -276,6 +276,11 @@ impl Session {
     async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
         let (mut replies, mut is_down) = (Vec::with_capacity(all.len()), false);
         let together = self.state.limits.in_flight_client;
+        // The last command is often the TTL of a marker, whose value must not be written early.
+        let last_key = match all.last() {
+            Some(Request::Keys(command)) => command.keys().next().cloned(),
+            Some(_) | None => None,
+        };
         let mut all = all.into_iter().peekable();
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
@@ -306,7 +311,9 @@ impl Session {
                 let may_overtake = all.len() > 1 && batch.steps() < together;
                 let joins = |next: &Request| {
                     let Request::Keys(next) = next else { return false };
-                    batch.admits_in_order(next) || (may_overtake && batch.admits(next))
+                    let is_marker = next.keys().any(|key| Some(key) == last_key.as_ref());
+                    batch.admits_in_order(next)
+                        || (may_overtake && !is_marker && batch.admits(next))
                 };
                 let Some(Request::Keys(next)) = all.next_if(joins) else { break };
                 batch.push(next);

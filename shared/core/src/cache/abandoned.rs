@@ -21,6 +21,17 @@ pub fn should_finish_without_caller(edit: &Edit) -> bool {
     edit.deletes() || edit.replaces()
 }
 
+/// Returns the edit to execute in place of one whose caller left before it could start.
+///
+/// The caller may have written a newer value since, which `known` would include. So a write only
+/// evicts the key.
+pub fn for_late_start(edit: Edit) -> Edit {
+    if edit.deletes() {
+        return edit;
+    }
+    Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable: true })
+}
+
 /// Returns an operation that removes the value outdated by `op`, provided that the value was set at
 /// or before version `bound`.
 pub fn removal(op: &Op, bound: u64) -> Op {

@@ -1,0 +1,61 @@
+//! The order of commands behind a write that waits for a paused node.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use dsync_tests::cache::nodes::Nodes;
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
+
+use super::at;
+
+/// Returns a key whose writes stall for ten seconds, and a key that is not affected.
+async fn stall(on_redis: bool) -> (Nodes, String, String) {
+    let nodes = Nodes::start(on_redis, false, "CACHE_LEASE_MS=10000\n").await;
+    if !on_redis {
+        nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[0].name]).await;
+    }
+    let mut keys = Vec::new();
+    for key in (0..30).map(|number| format!("k{number}")) {
+        if keys.len() < 2 && nodes.home_of(&key).await != 2 {
+            assert_eq!(at(&nodes, 0).await.ask(&format!("SET {key} old")).await, "+OK");
+            keys.push(key);
+        }
+    }
+    let [stalled, free] = <[String; 2]>::try_from(keys).unwrap();
+    nodes.at(2).get(&stalled).await.unwrap();
+    nodes.cluster.nodes[2].signal(Signal::STOP);
+    (nodes, stalled, free)
+}
+
+async fn a_write_that_starts_late_overwrites_nothing(on_redis: bool) {
+    let (nodes, stalled, free) = stall(on_redis).await;
+    let pipeline = [format!("DEL {stalled}"), format!("SET {free} first")];
+    drop(timeout(Duration::from_millis(100), at(&nodes, 0).await.pipeline(&pipeline)).await);
+    let mut client = at(&nodes, 0).await;
+    assert_eq!(client.ask(&format!("SET {free} later")).await, "+OK");
+    // Give the node time to finish the abandoned pipeline.
+    sleep(Duration::from_secs(2)).await;
+    let value = client.ask(&format!("GET {free}")).await;
+    assert!(["$5 later", "$-1"].contains(&value.as_str()), "{value}");
+}
+
+#[tokio::test]
+async fn a_write_that_starts_late_overwrites_nothing_on_raft() {
+    a_write_that_starts_late_overwrites_nothing(false).await;
+}
+
+#[tokio::test]
+async fn a_write_that_starts_late_overwrites_nothing_on_redis() {
+    a_write_that_starts_late_overwrites_nothing(true).await;
+}
+
+#[tokio::test]
+async fn a_marker_with_a_ttl_is_written_after_the_rest_of_its_transaction_on_raft() {
+    let (nodes, data, marker) = stall(false).await;
+    let commands = format!("MULTI,SET {data} new,SET {marker} new,EXPIRE {marker} 600,EXEC");
+    let commands: Vec<&str> = commands.split(',').collect();
+    let (mut writer, mut reader) = (at(&nodes, 0).await, at(&nodes, 1).await);
+    assert!(timeout(Duration::from_secs(1), writer.pipeline(&commands)).await.is_err());
+    assert_eq!(reader.ask(&format!("GET {marker}")).await, "$3 old");
+}
