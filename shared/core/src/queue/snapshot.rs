@@ -17,7 +17,7 @@ use crate::fault::{Code, Fault};
 use crate::format::Rule;
 use crate::name::Name;
 use crate::raft::moved;
-use crate::record::{self, Appendix};
+use crate::record::{self, Appendix, Record as _};
 use crate::unique_numbers::Restore;
 
 /// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
@@ -191,7 +191,10 @@ impl QueueMachine {
     /// wrong. This is checked because a backup comes from outside, and reaches all nodes at the
     /// same time.
     pub fn restore_backup(&self, mut backup: Snapshot, floor: u64) -> Result<Self, Fault> {
-        if backup.version > self.version() {
+        // Optional fields do not change the version. Older nodes cannot decode them and refuse the
+        // backup, so this node must refuse it too.
+        let has_later_fields = backup.queues.values().any(|queue| queue.since() > self.format);
+        if backup.version > self.version() || has_later_fields {
             return Err(Fault::new(
                 Code::Incompatible,
                 "the backup was made by a later version, and the upgrade to that version is not \
@@ -318,8 +321,21 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::Format;
     use crate::queue::{Backoff, Batch, Command, JobId, NewJob, Request};
     use crate::raft::LogPosition;
+
+    #[test]
+    fn a_backup_with_fields_of_a_later_format_is_refused() {
+        let mut backup = QueueMachine::new().frozen();
+        let queue = backup.queues.entry(Name::parse("queue", "q").unwrap()).or_default();
+        queue.discarded.results = 1;
+        let refusal = |format| {
+            let machine = QueueMachine { format: Format(format), ..QueueMachine::default() };
+            machine.restore_backup(backup.clone(), 0).err().map(|fault| fault.code)
+        };
+        assert_eq!([refusal(4), refusal(5)], [Some(Code::Incompatible), None]);
+    }
 
     #[test]
     fn nothing_is_copied_to_freeze_a_state() {
