@@ -9,12 +9,13 @@ use dsync_core::config::Key;
 use dsync_core::doctor::{Condition, Explanation, NodeReport, PEERS_IN_FORCE, Problem};
 use dsync_core::error::{Cause, CausedFault};
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
+use dsync_core::memory::MEMORY_IS_FULL;
 
 use super::limited::Limited;
 
 /// The settings from which verbs derive the roles and the state of nodes.
-const VISIBLE_SETTINGS: [Key; 4] =
-    [Key::Store, Key::Join, Key::PeerAddresses, Key::ClusterAddresses];
+const VISIBLE_SETTINGS: [Key; 5] =
+    [Key::NodeType, Key::Store, Key::Join, Key::PeerAddresses, Key::ClusterAddresses];
 
 /// In place of what is hidden. The doctor takes it for the fix, and would otherwise advise a restart.
 const ASK_WITHOUT_PREFIX: &str = "run the doctor with a token without a prefix to see the cause";
@@ -28,6 +29,7 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         LockReply::Lock(view) => view.iter_mut().for_each(|view| of_view(view, limited)),
         LockReply::Locks { items, .. } => items.iter_mut().for_each(|view| of_view(view, limited)),
         LockReply::WaitGraph { steps, .. } => steps.retain(|step| limited.sees(&step.lock)),
+        LockReply::Skipped(findings) => findings.retain(|(lock, _)| limited.sees(lock)),
         LockReply::Sessions { items, .. } => items.retain(|view| limited.node.has_opened(view)),
         LockReply::Events { items, .. } => {
             items.retain_mut(|event| of_event(&mut event.kind, limited));
@@ -40,7 +42,6 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         | LockReply::KeptAlive { .. }
         | LockReply::Valid(_)
         | LockReply::Holders(_)
-        | LockReply::Skipped(_)
         | LockReply::Holding(_) => {}
     }
 }
@@ -152,6 +153,11 @@ fn of_problems(problems: &mut Vec<String>) {
 /// An outage error may contain the address of Redis or quote its reply, even if Redis is not the
 /// cause. The message is therefore replaced, and describes the cause only if that is harmless.
 pub(in crate::gateways) fn of_fault(fault: CausedFault) -> CausedFault {
+    if fault.message.starts_with(MEMORY_IS_FULL) {
+        // The details name the largest queue, which may belong to another application.
+        let message = format!("{MEMORY_IS_FULL}; {ASK_WITHOUT_PREFIX}");
+        return CausedFault { message, hint: None, ..fault };
+    }
     let may_name_redis =
         matches!(fault.cause(), Some(Cause::Redis(_) | Cause::PartlyInvalidated { .. }));
     if !may_name_redis && !matches!(fault.code, Code::Unavailable | Code::Internal) {

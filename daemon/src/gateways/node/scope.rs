@@ -61,8 +61,10 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
             NameScope::Names(locks.iter().map(AsRef::as_ref).collect())
         }
         LockRequest::List { prefix, .. } => NameScope::Visible(prefix),
-        LockRequest::Events { .. } | LockRequest::Watch { .. } => NameScope::Visible(""),
-        LockRequest::WaitGraph | LockRequest::Skipped { lock: None } => NameScope::All(""),
+        LockRequest::Events { .. }
+        | LockRequest::Watch { .. }
+        | LockRequest::Skipped { lock: None } => NameScope::Visible(""),
+        LockRequest::WaitGraph => NameScope::All(""),
     }
 }
 

@@ -9,7 +9,7 @@ use dsync_core::Code;
 use dsync_core::doctor::Problem;
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
-use dsync_core::memory::{LargestUse, Shortage, Usage, mib};
+use dsync_core::memory::{LargestUse, MEMORY_IS_FULL, Shortage, Usage, mib};
 use dsync_core::node::RaftId;
 use dsync_core::vec_map::VecMap;
 
@@ -80,9 +80,7 @@ impl Core {
     pub fn out_of_memory(&self) -> CausedFault {
         let LargestUse { what, fix } = self.largest_memory_use();
         let limit = mib(self.memory().limit);
-        let text = format!(
-            "the memory of the nodes is full: {what}, and the limit for this role is {limit} MiB"
-        );
+        let text = format!("{MEMORY_IS_FULL}: {what}, and the limit for this role is {limit} MiB");
         CausedFault::new(Code::LimitReached, text).hint(fix)
     }
 

@@ -97,6 +97,9 @@ pub struct Usage {
     pub limit: u64,
 }
 
+/// The start of the error that refuses new work. The rest describes the [`LargestUse`].
+pub const MEMORY_IS_FULL: &str = "the memory of the nodes is full";
+
 /// Describes the largest consumer of a role's memory, for error messages and doctor findings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LargestUse {

@@ -55,7 +55,7 @@ async fn find_stuck_locks(backend: &dyn Backend) -> Result<Survey> {
     let holders = Holders::first_of(backend, &awaited).await;
     let mut survey = Survey::default();
     let skipped = fetch_failed_acquire_findings(backend, None)
-        .await
+        .await?
         .into_iter()
         .map(|(name, it)| (name, Some(it)));
     let awaited = awaited.iter().map(|lock| (lock.name.clone(), holders.finding(lock)));

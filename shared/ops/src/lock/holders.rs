@@ -8,7 +8,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::query;
-use crate::Backend;
+use crate::queue::service::if_supported;
+use crate::{Backend, Result};
 
 /// Locks in one request: with the longest notes, their first holders still fit into its reply.
 const LOCKS_AT_ONCE: usize = 256;
@@ -70,12 +71,11 @@ impl NoteFields {
     }
 }
 
-/// Fetches the findings about locks that clients repeatedly fail to acquire. The findings only
-/// supplement a reply, so errors are ignored.
+/// Fetches the findings about locks that clients repeatedly fail to acquire. Older nodes have none.
 pub(crate) async fn fetch_failed_acquire_findings(
     backend: &dyn Backend,
     lock: Option<Name>,
-) -> Vec<(Name, Finding)> {
+) -> Result<Vec<(Name, Finding)>> {
     let read = |reply| if let LockReply::Skipped(all) = reply { Some(all) } else { None };
-    query(backend, LockRequest::Skipped { lock }, read).await.unwrap_or_default()
+    Ok(if_supported(query(backend, LockRequest::Skipped { lock }, read).await)?.unwrap_or_default())
 }

@@ -116,8 +116,9 @@ impl Lock {
     pub async fn read(backend: &dyn Backend, lock: &LockView) -> Self {
         let holders = Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
         let mut document = Self::of(lock, &holders);
-        for (name, finding) in fetch_failed_acquire_findings(backend, Some(lock.name.clone())).await
-        {
+        let findings = fetch_failed_acquire_findings(backend, Some(lock.name.clone())).await;
+        // The findings only supplement the reply, so an error is ignored.
+        for (name, finding) in findings.unwrap_or_default() {
             document.obstacles.extend(Obstacle::from_findings(&name, &[finding]));
         }
         document

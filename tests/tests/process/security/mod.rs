@@ -6,6 +6,7 @@ mod authority;
 mod closed;
 pub(crate) mod cluster_tokens;
 mod flood;
+mod prefixes;
 mod secrets;
 mod tap;
 mod well_behaved;
