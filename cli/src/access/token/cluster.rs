@@ -150,6 +150,15 @@ async fn merge_token_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answer
     if all.count > 0 {
         all.addresses = nodes.iter().map(|one| one.known.address.clone()).collect();
         all.unreachable_endpoints = silent_endpoints(&nodes, ctx).await;
+        // Node files can name a role that is entirely down, and that the running nodes do not know.
+        let answers = |role| nodes.iter().any(|one| one.known.role == role && one.answer.is_ok());
+        let has_file =
+            |one: &NodeRef| ctx.settings.expected.iter().any(|it| it.address == one.address);
+        let isolated = nodes
+            .iter()
+            .map(|one| &one.known)
+            .filter(|one| one.role.is_some() && has_file(one) && !answers(one.role));
+        all.unreachable_endpoints.extend(isolated.map(|one| one.address.clone()));
         return Ok(all);
     }
     // Prefer an error that a node returned, because it is more informative than "node is down".

@@ -227,6 +227,30 @@ async fn nor_is_one_of_which_an_endpoint_would_never_hear() {
     assert_eq!(accepts(&jobs.nodes[0], &token).await, Some(false));
 }
 
+/// Stops the last node, and returns the exit code of a revocation that finds the nodes in their files.
+async fn revoke_by_node_files(nodes: &mut [&mut Node]) -> i32 {
+    let files: Vec<_> = nodes.iter().map(|node| node.env_file.display().to_string()).collect();
+    let endpoints: Vec<_> = nodes.iter().map(|node| node.listen.clone()).collect();
+    create(&endpoints.join(","), "ci", &[]).await;
+    nodes.last_mut().unwrap().kill();
+    let revoke = ["token", "revoke", "ci", "--env-file", &files.join(",")];
+    dsctl::run("", &revoke).await.code
+}
+
+#[tokio::test]
+async fn a_revocation_needs_a_node_of_each_role_in_the_node_files() {
+    let mut roles = Vec::new();
+    for role in [Role::Lock, Role::Cache, Role::Queue] {
+        let lines = format!("{}STORE=raft\nNODE_TYPE={role}\n", closed());
+        let plan = Plan { size: 1, role: Some(role), lines, ..Plan::default() };
+        roles.push(Cluster::start_plan(plan).await);
+    }
+    let mut nodes: Vec<_> = roles.iter_mut().flat_map(|role| &mut role.nodes).collect();
+    assert_eq!(revoke_by_node_files(&mut nodes).await, 75);
+    let mut all_roles = machines::start(3, &closed()).await;
+    assert_eq!(revoke_by_node_files(&mut all_roles.nodes.iter_mut().collect::<Vec<_>>()).await, 0);
+}
+
 #[tokio::test]
 async fn one_endpoint_of_each_role_reaches_all_nodes() {
     let of = |size, role| Plan {
