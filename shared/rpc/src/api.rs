@@ -377,7 +377,7 @@ pub struct RaftStatus {
     pub leader_contact_age_ms: Option<u64>,
     /// On the leader: the state of each peer.
     pub replication: Vec<Replication>,
-    /// Median duration of the flushes in the last 10 minutes, of at most 1 000.
+    /// Median duration of the recent flushes: at most 1 000, from the last 1 to 10 minutes.
     pub fsync_p50_us: u64,
     /// The 99th percentile of the recent flush durations, or their median if there were fewer than
     /// 100 flushes. A slow flush that is still in progress can raise this value.

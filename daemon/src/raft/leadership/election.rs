@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dsync::peer::RaftReply;
 use dsync_core::logs::NodeEvent;
+use dsync_core::raft::slow_disks::transfer_head_start;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
@@ -30,6 +31,8 @@ struct Inner {
     round: Option<Round>,
     last: Option<String>,
     is_stopping: bool,
+    /// The term whose leader is handing over, and until when this node lets the target campaign alone.
+    transfer: Option<(u64, Instant)>,
 }
 
 /// One round of vote requests.
@@ -59,6 +62,19 @@ impl Elections {
     /// No elections yet; `metrics` counts them.
     pub(crate) fn new(node: &str, metrics: Arc<Metrics>) -> Self {
         Self { inner: Mutex::default(), node: node.to_owned(), metrics }
+    }
+
+    /// Records that the leader of `term` is handing over to another node.
+    pub(crate) fn defer_to_transfer(&self, term: u64, own_sync: Duration) {
+        self.inner.lock().transfer = Some((term, Instant::now() + transfer_head_start(own_sync)));
+    }
+
+    /// Returns whether the target of a transfer in `term` may still be preparing its election.
+    pub(crate) fn awaits_transfer(&self, term: u64) -> bool {
+        self.inner
+            .lock()
+            .transfer
+            .is_some_and(|(from, until)| from == term && Instant::now() < until)
     }
 
     /// Records that this node requests votes; `why` is computed once per round.

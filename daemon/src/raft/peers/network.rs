@@ -418,6 +418,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         req: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let term = req.from_leader().leader_id().term;
+        self.transport.elections().defer_to_transfer(term, self.log.last_sync());
         let call = RaftCall::Transfer {
             from: vote_to_peer(req.from_leader()),
             to: *req.to_node_id(),

@@ -181,6 +181,11 @@ impl RaftService {
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<RaftReply, CausedFault> {
+        let transport = self.engine.transport();
+        if *request.to_node_id() != transport.raft_id() {
+            let term = request.from_leader().leader_id().term;
+            transport.elections().defer_to_transfer(term, self.engine.log().last_sync());
+        }
         let deadline = Instant::now() + WRITE_TIMEOUT;
         loop {
             let result = self.engine.raft().handle_transfer_leader(request.clone()).await;

@@ -55,7 +55,7 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
                 Check::warn("DS-RAFT-008", text)
                     .at(&node.node)
                     .because(format!(
-                        "p99 of the flushes in the last 10 minutes; the others: {}",
+                        "p99 of the recent flushes; the others: {}",
                         others(group, node)
                     ))
                     .fix(Fix::restart(format!(

@@ -112,17 +112,21 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         // The probe makes several commits in the time that a client has for one. On a slow disk it
         // can therefore time out while clients still succeed.
         let has_slow_disk = |check: &Check| check.id == "DS-RAFT-008" && check.is_finding();
-        let timed_out = first.fault.as_ref().is_some_and(|fault| fault.code == Code::Timeout);
-        let problem = if timed_out && found.iter().any(has_slow_disk) {
-            "it takes too long to"
+        // The cache reports a timeout as an outage with an unknown outcome.
+        let timed_out = first.fault.as_ref().is_some_and(|fault| {
+            fault.code == Code::Timeout
+                || (fault.code == Code::Unavailable && fault.effect == Effect::Unknown)
+        });
+        let (status, problem) = if timed_out && found.iter().any(has_slow_disk) {
+            (Status::Warn, "it takes too long to")
         } else {
-            "clients cannot"
+            (Status::Fail, "clients cannot")
         };
         let text = format!("{problem} {} at {names}: {}", steps(role), message(first));
         let said = failed.iter().map(|one| format!("through {}: {}", one.by, message(one)));
         let hint = first.fault.as_ref().and_then(|fault| fault.hint.clone());
         let check = Check::fail("DS-WRITE-007", text).at(&first.by).about(Subject::Group(role));
-        found.push(check.evidence(said).fix(hint.unwrap_or_else(|| {
+        found.push(Check { status, ..check }.evidence(said).fix(hint.unwrap_or_else(|| {
             format!("wait a few seconds; if the problem persists, restart {names}: nothing is lost")
         })));
     }

@@ -48,6 +48,15 @@ impl OpenElection {
     }
 }
 
+/// Returns how long a node refrains from elections after it has learned of a leadership transfer.
+///
+/// The target asks for votes only after it has synced its log and its own vote, and a rival
+/// candidate would cost further syncs. The node estimates that time from its own disk, so fast
+/// disks lose no time if the target has died.
+pub fn transfer_head_start(own_sync: Duration) -> Duration {
+    own_sync.saturating_mul(3).min(WRITE_TIMEOUT * 3 / 2)
+}
+
 /// Detects a leader whose disk cannot keep up with those of its followers.
 #[derive(Debug, Default)]
 pub struct LeaderLag {

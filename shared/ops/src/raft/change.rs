@@ -117,6 +117,8 @@ async fn change(
     // Continue after an error. When the command is repeated, a group that already made the change
     // may refuse it, and the remaining groups must still get the request.
     for group in &groups {
+        // On slow disks, one group can use most of the timeout.
+        backend.renew_time();
         let label = if groups.len() > 1 { format!("{}: ", group.role) } else { String::new() };
         match backend.admin_at(&group.route, request.clone()).await {
             Ok(Served { reply: AdminReply::Done(message), by }) => {
@@ -135,8 +137,11 @@ async fn change(
     match failure {
         None => Ok(Change { node, message, served_by, role }),
         Some(error) if done.is_empty() => Err(error),
-        Some(error) => {
-            Err(error.hint(format!("the change succeeded for the other roles: {message}")))
+        Some(mut error) => {
+            error.fault.message =
+                format!("{}; the change succeeded for other roles: {message}", error.fault.message);
+            error.is_partial = true;
+            Err(error.done())
         }
     }
 }

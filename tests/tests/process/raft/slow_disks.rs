@@ -114,6 +114,41 @@ async fn a_cluster_is_founded_on_slow_disks() {
 }
 
 #[tokio::test]
+async fn nobody_competes_with_the_target_of_a_transfer_when_all_disks_are_slow() {
+    let (cluster, disks) = start().await;
+    for disk in &disks {
+        disk.delay(1_000);
+    }
+    for _ in 0..2 {
+        repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", "x"]).await;
+    }
+    let campaigns = || cluster.nodes[1].logged().matches("election begins").count();
+    // A busy machine can cause an unrelated election, so one undisturbed transfer is enough.
+    for target in ["m3", "m1", "m3"] {
+        let before = campaigns();
+        let transfer = ["raft", "transfer", target, "--role", "queue", "--timeout", "20s"];
+        if cluster.dsctl(&transfer).await.code == 0 && campaigns() == before {
+            return;
+        }
+    }
+    panic!("m2 has competed in every transfer:\n{}", cluster.nodes[1].tail(30));
+}
+
+#[tokio::test]
+async fn slow_disks_that_serve_are_a_warning() {
+    let (cluster, disks) = start().await;
+    for disk in &disks {
+        disk.delay(500);
+    }
+    let only_warns = async || {
+        let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
+        let is_slow = findings.iter().any(|(id, ..)| id == "DS-WRITE-007");
+        (is_slow && findings.iter().all(|(_, status, _)| status == "warn")).then_some(())
+    };
+    cluster.wait_until("the doctor to warn of slow requests", only_warns).await;
+}
+
+#[tokio::test]
 async fn leadership_is_transferred_under_load_when_all_disks_are_slow() {
     let (cluster, disks) = start().await;
     for disk in &disks {

@@ -21,6 +21,7 @@ impl PeerNetwork {
             self.transport.elections().has_vote_requests_in_flight(term.saturating_sub(1));
         let open = self.log.election_in_progress();
         !self.transport.elections().is_stopping()
+            && !self.transport.elections().awaits_transfer(term.saturating_sub(1))
             && open.is_none_or(|(election, since)| {
                 election.may_start_new_election(since, awaits_votes, timeout)
             })

@@ -9,6 +9,8 @@ use tokio::time::Instant;
 const WINDOW: usize = 1_000;
 /// Older syncs say nothing about the disk as it is now.
 const RECENT: Duration = Duration::from_secs(600);
+/// A disk has recovered if all its syncs in this period were faster than its 99th percentile.
+const RECOVERY: Duration = Duration::from_secs(60);
 /// Among fewer syncs, the 99th percentile is the slowest one, which may be a single exception.
 const ENOUGH: usize = 100;
 
@@ -19,7 +21,8 @@ pub(super) struct Latencies {
     total: u64,
 }
 
-/// How long the syncs of the last 10 minutes took, of at most 1 000.
+/// How long the syncs of the last 10 minutes took, of at most 1 000. If the disk has recovered,
+/// only the last minute counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncLatency {
     /// The median.
@@ -39,10 +42,27 @@ impl Latencies {
         self.total += 1;
     }
 
+    pub(super) fn last(&self) -> Duration {
+        self.recent.back().map(|(_, took)| *took).unwrap_or_default()
+    }
+
     pub(super) fn summary(&self, now: Instant) -> SyncLatency {
-        let recent = self.recent.iter().filter(|(at, _)| now.duration_since(*at) <= RECENT);
+        let summary = self.percentiles(&self.sorted(now, RECENT));
+        // A short window alone would raise alarms for single slow syncs. A long one alone would
+        // keep advising the operator to replace a disk that is fast again.
+        let latest = self.sorted(now, RECOVERY);
+        let has_recovered = latest.last().is_some_and(|slowest| *slowest < summary.p99);
+        if has_recovered { self.percentiles(&latest) } else { summary }
+    }
+
+    fn sorted(&self, now: Instant, window: Duration) -> Vec<Duration> {
+        let recent = self.recent.iter().filter(|(at, _)| now.duration_since(*at) <= window);
         let mut sorted: Vec<Duration> = recent.map(|(_, took)| *took).collect();
         sorted.sort_unstable();
+        sorted
+    }
+
+    fn percentiles(&self, sorted: &[Duration]) -> SyncLatency {
         let at = |percent: usize| {
             let rank = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
             sorted.get(rank).copied().unwrap_or_default()
@@ -81,6 +101,18 @@ mod tests {
         let mut slow = Latencies::default();
         (0..3).for_each(|_| slow.record(now, SLOW));
         assert_eq!(slow.summary(now).p99, SLOW, "all of them were slow");
+    }
+
+    #[test]
+    fn a_disk_recovers_after_a_minute_of_fast_syncs() {
+        let (mut latencies, now) = (Latencies::default(), Instant::now());
+        (0..200).for_each(|_| latencies.record(now, SLOW));
+        latencies.record(now + RECOVERY, FAST);
+        assert_eq!(latencies.summary(now + RECOVERY).p99, SLOW);
+        let later = now + RECOVERY + FAST;
+        assert_eq!(latencies.summary(later).p99, FAST);
+        latencies.record(later, SLOW);
+        assert_eq!(latencies.summary(later).p99, SLOW, "the disk is slow again");
     }
 
     #[test]

@@ -74,6 +74,11 @@ impl LogWatch {
         sync
     }
 
+    /// Returns how long the last completed sync took.
+    pub fn last_sync(&self) -> Duration {
+        self.0.disk.lock().latencies.last()
+    }
+
     /// Returns a receiver that is updated when entries for a follower cannot be read.
     pub fn unreadable(&self) -> watch::Receiver<Option<Unreadable>> {
         self.0.unreadable.subscribe()

@@ -235,7 +235,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "disks are fast enough",
         "Flushing the log (fdatasync) takes long, and every write waits for the flushes of a \
          majority. The disk is slow, throttled, or busy with other work. The flushes of the last \
-         10 minutes count.",
+         10 minutes count, but the finding clears after a minute of fast ones.",
     ),
     check(
         "DS-RAFT-009",
