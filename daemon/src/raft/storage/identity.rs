@@ -29,7 +29,8 @@ mod stored;
 
 const FILE: &str = "identity";
 /// Names that can be in a data directory. Any other name means that it belongs to something else.
-const OURS: [&str; 6] = ["identity", "identity.tmp", "lock", "log", "snapshots", "lost+found"];
+const OURS: [&str; 7] =
+    ["identity", "identity.tmp", "lock", "log", "snapshots", "starts", "lost+found"];
 /// Prefixes of names with varying endings: a generated name, the journal of a cache node, the
 /// last used Redis, the clusters of other roles, and the access tokens.
 const BEGIN: [&str; 5] = ["node_id", "cache-dirty", "store", "clusters", "stored-tokens"];
