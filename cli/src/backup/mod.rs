@@ -239,5 +239,6 @@ fn partial_restore_error(mut failure: Failure, done: &[&str]) -> Failure {
     failure.fault.message =
         format!("{}; parts already restored: {}", failure.fault.message, done.join(", "));
     failure.fault.effect = Effect::Unknown;
-    failure.hint("it is safe to restore again")
+    failure.fault.hint.get_or_insert_with(|| "it is safe to restore again".to_owned());
+    failure
 }

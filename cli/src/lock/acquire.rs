@@ -118,8 +118,7 @@ async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit>
         }
         if let Some(revoked) = kept.revoked {
             let why = format!("{} goes to an older request from {}", revoked.lock, revoked.by);
-            break Err(Failure::new(Code::Wounded, why)
-                .hint("the lock was released within the grace period"));
+            break Err(Failure::new(Code::Wounded, why));
         }
         tokio::select! {
             _ = signals.next_ending() => break Ok(Exit::Done),

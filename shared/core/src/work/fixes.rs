@@ -53,8 +53,8 @@ impl Obstacle {
         match self {
             Self::Paused { .. } => queue("resume", ""),
             Self::MemoryFull { .. } => format!(
-                "fix its workers, delete dead letters with {}, or give the nodes more memory",
-                queue("dlq purge", "--all")
+                "fix its workers and retry its dead letters with {}, or give the nodes more memory",
+                queue("dlq redrive", "--all")
             ),
             Self::NoConsumer { .. } => format!(
                 "start its workers, or check their queue name, address and token; for a script: \
