@@ -42,15 +42,17 @@ class Successors(PoolCase):
 
 
 class TimeLimits(PoolCase):
-    def test_an_overdue_job_is_killed_before_its_retry_which_runs_alone(self) -> None:
-        self.queue.push(str(self.folder / "go"), max_attempts=1)
+    def test_an_overdue_job_is_killed_before_its_retry(self) -> None:
+        self.queue.push(str(self.folder / "go"), id="neighbor", max_attempts=1)
         self.start("--threads", "2", "--lease", "10")
         _, first = self.begun()
         self.queue.push("sleep", time_limit=2, max_attempts=2, backoff=0.01)
         self.assertEqual(self.begun(), ("sleep", first))
         _, second = self.begun()
         self.assertRaises(ProcessLookupError, os.kill, first, 0)
-        self.assertNotEqual(self.begun()[1], second)
+        # Isolating such retries would run them one at a time after an outage has made many jobs time out.
+        self.assertEqual(self.begun()[1], second)
+        self.logs(f"job neighbor of {self.name} is requeued because its process has ended")
         (self.folder / "go").touch()
         self.until(lambda: self.counts() == {"acked": 1, "dead": 1, "failed": 2})
 
@@ -75,6 +77,7 @@ class MemoryLimit(PoolCase):
             self.begun()
             self.logs("MiB of memory")
             self.assertEqual(len(pids), 1 if name == "first" else 2)
+        self.logs("no new jobs are taken")
         self.queue.push("text")
         time.sleep(IDLE + 1)
         self.assertLessEqual(self.counts().get("acked", 0), 2)
