@@ -1,6 +1,6 @@
 # The parts of `tests/run --long`.
 
-parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak)
+parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak deployment{1,2,3})
 
 with_server() {
   local folder
@@ -40,13 +40,28 @@ redis_suites() {
   suite redis-suites
 }
 
-systemd() {
-  require systemd need_root
-  require systemd need_program systemd-nspawn systemd-container
-  require systemd need_program debootstrap
-  require systemd need_program ssh-keygen openssh-client
+require_machines() {
+  require "$1" need_root
+  require "$1" need_program systemd-nspawn systemd-container
+  require "$1" need_program debootstrap
+  require "$1" need_program ssh-keygen openssh-client
   need_packaging_tools
+}
+
+systemd() {
+  require_machines systemd
   rig systemd
+}
+
+# Usage: deployment SEED
+deployment() {
+  require_machines deployment
+  require deployment need_program ip iproute2
+  require deployment need_program mkfs.ext4 e2fsprogs
+  require deployment need_program openssl
+  require deployment need_server haproxy
+  require deployment need_python soak
+  suite soak/deployment "$latest_release" "${CARGO_TARGET_DIR:-target}/release" --seed "$1"
 }
 
 rig() {
@@ -103,6 +118,7 @@ part() {
     memory) tests/suites/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
     backlog) NODE_MIB=512 suite frameworks -s -k test_full_cluster ;;
     kubernetes) rig kubernetes ;;
+    deployment?) deployment "${1#deployment}" ;;
     properties | doors | losses | containers | systemd | peers | soak) "$1" ;;
   esac
 }

@@ -183,11 +183,12 @@ class Machine:
         inside = f"link set lo up\naddress add {self.address}/24 dev eth0\nlink set eth0 up\n"
         run("ip", "-n", self.id, "-batch", "-", given=inside.encode())
 
-    def boot(self) -> None:
+    def boot(self, *limits: Path) -> None:
+        """Boots the machine. `limits` are existing cgroups that restrict its resources."""
         until("the processes of the last boot have ended", lambda: all(map(removed, self.cgroups)))
         for cgroup in self.cgroups:
             cgroup.mkdir(parents=True)
-        enter = "".join(f"echo $$ >'{cgroup}/cgroup.procs' && " for cgroup in self.cgroups) + 'exec "$@"'
+        enter = "".join(f"echo $$ >'{cgroup}/cgroup.procs' && " for cgroup in [*self.cgroups, *limits]) + 'exec "$@"'
         nspawn = ["systemd-nspawn", "--boot", "--quiet", f"--directory={self.disk}", f"--machine={self.name}"]
         nspawn += [f"--network-namespace-path=/run/netns/{self.id}", "--register=no", "--keep-unit"]
         nspawn += ["--link-journal=no", "--resolv-conf=off", "--timezone=off", "--console=passive"]

@@ -1,0 +1,59 @@
+"""Finds broken guarantees in the application's journal. Each check yields a description of every violation."""
+
+import bisect
+from collections import Counter
+from collections.abc import Iterator
+from itertools import pairwise
+
+from shop.journal import Events
+
+
+def unfinished(events: Events, kind: str, before: float = float("inf")) -> set[str]:
+    """Returns the acknowledged tasks whose follow-up has not run."""
+    return {task["name"] for task in events[kind] if task["at"] < before} - {task["name"] for task in events[f"{kind} done"]}
+
+
+def lost_tasks(events: Events, stored: str) -> Iterator[str]:
+    """`stored` is the text of the jobs that are still in the queues."""
+    for kind in "order", "mail", "broken":
+        yield from (f"{kind} {name} is lost" for name in unfinished(events, kind) if name not in stored)
+    yield from (f"wrong result: {result}" for result in events["result"] if not result["correct"])
+
+
+def double_grants(events: Events) -> Iterator[str]:
+    for kind in "hold", "cron":
+        for earlier, later in pairwise(sorted(events[kind], key=lambda hold: hold["start"])):
+            if later["start"] < earlier["end"] or later["token"] <= earlier["token"]:
+                yield f"a lock was granted twice or out of order: {earlier}, {later}"
+    runs = Counter(job["minute"] for job in events["cron"])
+    yield from (f"the cron job ran {count} times in minute {minute}" for minute, count in runs.items() if count > 1)
+
+
+def stale_reads(events: Events) -> Iterator[str]:
+    """Each key has a single writer, whose versions increase."""
+    for key in {write["key"] for write in events["write"]}:
+        writes = [write for write in events["write"] if write["key"] == key]
+        acknowledged = {write["version"] for write in writes}
+        for read in events["read"]:
+            # A write that timed out may take effect at any later time, and a miss may be an eviction.
+            if read["key"] == key and read["version"] in acknowledged:
+                finished = bisect.bisect(writes, read["start"], key=lambda write: write["at"])
+                if finished and writes[finished - 1]["version"] > read["version"]:
+                    yield f"stale read: {read} after {writes[finished - 1]}"
+
+
+def lost_increments(events: Events) -> Iterator[str]:
+    counts = Counter((request["window"], request["count"]) for request in events["count"])
+    for window in {window for (window, _), times in counts.items() if times > 1}:
+        yield f"the rate limiter returned the same count twice in window {window}"
+
+
+def thirds(samples: list[int]) -> list[tuple[int, int]]:
+    """Returns the lowest and the highest sample of each third of a run."""
+    parts = (samples[len(samples) * third // 3 : len(samples) * (third + 1) // 3] for third in range(3))
+    return [(min(part), max(part)) for part in parts]
+
+
+def grows(mib: list[int]) -> bool:
+    """A leak raises both the troughs and the peaks, while a backlog or a late compaction raises only one of them."""
+    return all(last > 1.1 * max(first, second) for first, second, last in zip(*thirds(mib), strict=True))

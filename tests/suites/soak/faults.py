@@ -1,0 +1,71 @@
+"""Injects each kind of fault, and says how the doctor must report it."""
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from application import WORKERS, Application
+from cluster import Cluster
+from hardware import DATA_DISK, MIB
+from plan import Fault, Kind
+from shop.journal import BACKLOG, BROKEN
+
+# It competes for the CPU, the page cache and the disk, where each of its writes takes 0.4 s.
+NEIGHBOR = f"sha256sum /dev/zero & while :; do dd if=/dev/zero of={DATA_DISK}/neighbor bs=16M count=12 oflag=dsync; done"
+NODE_DOWN = {"DS-NET-002", "DS-NET-012"}
+# One of these findings must appear. A busy neighbor needs none, as long as the node keeps up.
+FINDINGS = {
+    Kind.SLOW_DISK: {"DS-RAFT-008", "DS-RAFT-011"},
+    Kind.HUNG_DISK: {"DS-RAFT-011"},
+    Kind.KILLED: NODE_DOWN,
+    Kind.REPLACED: NODE_DOWN,
+    Kind.WORKERS_DOWN: {"DS-RAFT-018"},
+    Kind.FAILING_TASKS: {"DS-WORK-004"},
+}
+
+
+def names(finding: dict[str, Any], fault: Fault) -> bool:
+    subject = rf"\b(m|10\.0\.0\.){fault.machine}\b" if fault.machine else "default"
+    return finding["id"] in FINDINGS[fault.kind] and bool(re.search(subject, json.dumps(finding)))
+
+
+@contextmanager
+def injected(fault: Fault, cluster: Cluster, application: Application) -> Iterator[None]:
+    machine = cluster.machines.get(fault.machine, cluster.survivor)
+    match fault.kind:
+        case Kind.SLOW_DISK:
+            # The three roles share the disk, so that a sync takes about a third of a second.
+            machine.limit_disk(writes_per_second=10, bytes_per_second=5 * MIB)
+            yield
+            machine.limit_disk()
+        case Kind.HUNG_DISK:
+            machine.limit_disk(bytes_per_second=8)
+            yield
+            machine.limit_disk()
+        case Kind.BUSY_NEIGHBOR:
+            # The quota keeps the neighbor from slowing down the other machines, which share the host's cores.
+            machine.limit_cpu(percent=20)
+            machine.sh(f"systemd-run --quiet --collect --unit neighbor sh -c '{NEIGHBOR}'")
+            yield
+            machine.sh(f"systemctl stop neighbor && rm {DATA_DISK}/neighbor")
+            machine.limit_cpu()
+        case Kind.KILLED:
+            cluster.power_off(fault.machine)
+            yield
+            machine.power_on()
+        case Kind.REPLACED:
+            cluster.power_off(fault.machine)
+            yield
+            cluster.replace(fault.machine)
+        case Kind.WORKERS_DOWN:
+            application.stop(*WORKERS)
+            BACKLOG.touch()
+            yield
+            BACKLOG.unlink()
+            application.start(*WORKERS)
+        case Kind.FAILING_TASKS:
+            BROKEN.touch()
+            yield
+            BROKEN.unlink()

@@ -1,0 +1,15 @@
+"""The settings of docs/clients/django.md and redis.md, with the addresses and the token filled in."""
+
+import os
+
+from shop.recipes import block
+
+TOKEN = os.environ["DSCTL_TOKEN"]
+nodes = os.environ["DSCTL_ENDPOINTS"].split(",")
+
+exec(block("clients/django.md", "# settings.py").partition("# shop/tasks.py")[0].replace("...", '"shop"'))
+for marker in "SENTINELS", "CONNECTION_POOL_KWARGS":
+    exec(block("clients/redis.md", marker))
+
+globals()["TASKS"]["default"]["OPTIONS"] |= {"nodes": nodes, "token": TOKEN, "ca": "dsync.pem"}
+globals()["CACHES"]["default"]["OPTIONS"]["SENTINELS"] = [(host, int(port)) for host, port in (node.split(":") for node in nodes)]
