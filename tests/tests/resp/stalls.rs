@@ -13,7 +13,11 @@ use super::at;
 async fn stall(on_redis: bool) -> (Nodes, String, String) {
     let nodes = Nodes::start(on_redis, false, "CACHE_LEASE_MS=10000\n").await;
     if !on_redis {
-        nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[0].name]).await;
+        let transfer = async || {
+            nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[0].name]).await;
+            (nodes.cluster.wait_for_leader().await.at == 0).then_some(())
+        };
+        nodes.cluster.wait_until("the first node to lead", transfer).await;
     }
     let mut keys = Vec::new();
     for key in (0..30).map(|number| format!("k{number}")) {

@@ -6,7 +6,7 @@ use super::raft::{Group, ms};
 use super::{Check, list};
 
 /// Flushes that take longer than this are slow.
-const SLOW_FLUSH_US: u64 = 100_000;
+pub(super) const SLOW_FLUSH_US: u64 = 100_000;
 /// With less free space than this, a disk counts as full.
 const LEAST_DISK: u64 = 64 * 1024 * 1024;
 

@@ -1,5 +1,6 @@
 //! Findings from what nodes report and from the probes through them, in the words of the part that fails.
 
+use super::disks::SLOW_FLUSH_US;
 use super::observations::{ClientProbe, NodeObservation, Observations};
 use super::{About, Condition, Explanation, NOT_SERVING, Problem};
 use super::{Category, Check, Status, Subject, category, entry, list, merge};
@@ -111,13 +112,16 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         let names = list(&at_own.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>());
         // The probe makes several commits in the time that a client has for one. On a slow disk it
         // can therefore time out while clients still succeed.
-        let has_slow_disk = |check: &Check| check.id == "DS-RAFT-008" && check.is_finding();
+        let has_slow_disk = |node: &NodeObservation| {
+            node.role == role
+                && node.raft.last().is_some_and(|raft| raft.fsync_p99_us > SLOW_FLUSH_US)
+        };
         // The cache reports a timeout as an outage with an unknown outcome.
         let timed_out = first.fault.as_ref().is_some_and(|fault| {
             fault.code == Code::Timeout
                 || (fault.code == Code::Unavailable && fault.effect == Effect::Unknown)
         });
-        let (status, problem) = if timed_out && found.iter().any(has_slow_disk) {
+        let (status, problem) = if timed_out && observed.nodes.iter().any(has_slow_disk) {
             (Status::Warn, "it takes too long to")
         } else {
             (Status::Fail, "clients cannot")

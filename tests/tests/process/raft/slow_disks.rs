@@ -122,12 +122,15 @@ async fn nobody_competes_with_the_target_of_a_transfer_when_all_disks_are_slow()
     for _ in 0..2 {
         repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", "x"]).await;
     }
-    let campaigns = || cluster.nodes[1].logged().matches("election begins").count();
+    let campaigns = |node: usize| cluster.nodes[node].logged().matches("election begins").count();
     // A busy machine can cause an unrelated election, so one undisturbed transfer is enough.
-    for target in ["m3", "m1", "m3"] {
-        let before = campaigns();
+    for (node, target) in [(2, "m3"), (0, "m1"), (2, "m3")] {
+        let (by_rival, by_target) = (campaigns(1), campaigns(node));
         let transfer = ["raft", "transfer", target, "--role", "queue", "--timeout", "20s"];
-        if cluster.dsctl(&transfer).await.code == 0 && campaigns() == before {
+        if cluster.dsctl(&transfer).await.code == 0
+            && campaigns(1) == by_rival
+            && campaigns(node) > by_target
+        {
             return;
         }
     }
