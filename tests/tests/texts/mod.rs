@@ -19,7 +19,11 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("daemon/src/app/demo/fencing.rs", 1, "a value in the cache"),
     ("daemon/src/gateways/http/page/overview.rs", 1, "names of queues, for a search"),
     ("daemon/src/gateways/http/sqs/mod.rs", 1, "errors of serde_json"),
-    ("daemon/src/gateways/node/redaction.rs", 1, "the key of a setting"),
+    (
+        "daemon/src/gateways/node/redaction.rs",
+        2,
+        "the key of a setting, and the shared constant that starts a refusal for memory",
+    ),
     ("daemon/src/raft/storage/identity/stored.rs", 1, "the first line of a file"),
     ("daemon/src/store/redis/inspect.rs", 1, "the start of an error of the Redis protocol"),
     ("daemon/src/telemetry/metrics.rs", 1, "the reason in an event, which the recorded logs fix"),
