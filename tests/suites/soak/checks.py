@@ -25,6 +25,9 @@ def double_grants(events: Events) -> Iterator[str]:
         for earlier, later in pairwise(sorted(events[kind], key=lambda hold: hold["start"])):
             if later["start"] < earlier["end"] or later["token"] <= earlier["token"]:
                 yield f"a lock was granted twice or out of order: {earlier}, {later}"
+    # This includes holders that lost their lock before they finished.
+    tokens = Counter(grant["token"] for grant in events["grant"])
+    yield from (f"token {token} was issued {count} times" for token, count in tokens.items() if count > 1)
     runs = Counter(job["minute"] for job in events["cron"])
     yield from (f"the cron job ran {count} times in minute {minute}" for minute, count in runs.items() if count > 1)
 
@@ -46,6 +49,20 @@ def lost_increments(events: Events) -> Iterator[str]:
     counts = Counter((request["window"], request["count"]) for request in events["count"])
     for window in {window for (window, _), times in counts.items() if times > 1}:
         yield f"the rate limiter returned the same count twice in window {window}"
+
+
+def frequent_exceptions(events: Events, minutes: float) -> Iterator[str]:
+    """Faults excuse each of these now and then. If they were common, the other checks would prove little."""
+    hits = sum(read["version"] is not None for read in events["read"])
+    for what, count, total, share in (
+        # A tenth of the writes are deletes.
+        ("reads were hits", hits, len(events["read"]), 0.8),
+        ("results were found", len(events["result"]), len(events["result"]) + len(events["result missing"]), 0.9),
+        ("Celery tasks finished", len(events["mail"]) - len(unfinished(events, "mail")), len(events["mail"]), 0.99),
+        ("minutes had a cron job", len(events["cron"]), minutes, 0.75),
+    ):
+        if count <= total * share:
+            yield f"only {count} of {total:.0f} {what}"
 
 
 def thirds(samples: list[int]) -> list[tuple[int, int]]:

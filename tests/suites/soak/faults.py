@@ -1,7 +1,5 @@
 """Injects each kind of fault, and says how the doctor must report it."""
 
-import json
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -14,7 +12,7 @@ from shop.journal import BACKLOG, BROKEN
 
 # It competes for the CPU, the page cache and the disk, where each of its writes takes 0.4 s.
 NEIGHBOR = f"sha256sum /dev/zero & while :; do dd if=/dev/zero of={DATA_DISK}/neighbor bs=16M count=12 oflag=dsync; done"
-NODE_DOWN = {"DS-NET-002", "DS-NET-012"}
+NODE_DOWN = {"DS-NET-002", "DS-NET-009", "DS-NET-012"}
 # One of these findings must appear. A busy neighbor needs none, as long as the node keeps up.
 FINDINGS = {
     Kind.SLOW_DISK: {"DS-RAFT-008", "DS-RAFT-011"},
@@ -27,8 +25,8 @@ FINDINGS = {
 
 
 def names(finding: dict[str, Any], fault: Fault) -> bool:
-    subject = rf"\b(m|10\.0\.0\.){fault.machine}\b" if fault.machine else "default"
-    return finding["id"] in FINDINGS[fault.kind] and bool(re.search(subject, json.dumps(finding)))
+    has_subject = finding["node"] == f"m{fault.machine}" if fault.machine else "queue default" in finding["summary"]
+    return finding["id"] in FINDINGS[fault.kind] and has_subject
 
 
 @contextmanager
@@ -36,7 +34,7 @@ def injected(fault: Fault, cluster: Cluster, application: Application) -> Iterat
     machine = cluster.machines.get(fault.machine, cluster.survivor)
     match fault.kind:
         case Kind.SLOW_DISK:
-            # The three roles share the disk, so that a sync takes about a third of a second.
+            # The three roles share the disk, so that a sync takes up to about a second.
             machine.limit_disk(writes_per_second=10, bytes_per_second=5 * MIB)
             yield
             machine.limit_disk()

@@ -14,6 +14,8 @@ from plan import Fault, Kind, keeps_majority
 from shop.journal import Reader, record
 
 FAULT_SECONDS = 75
+# These describe the application and outlast a fault: Celery's long leases, dead letters, refused requests, and unread pages.
+LASTING_FINDINGS = {"DS-WORK-003", "DS-WORK-004", "DS-WORK-007", "DS-WORK-008"}
 PUSHES = {"enqueue_order", "send_mail"}
 CALLS = {*PUSHES, "write_price", "read_price", "cache_page", "count_request", "hold_lock"}
 
@@ -25,6 +27,7 @@ class Scenario:
         self._journal = Reader()
         self._usage: dict[str, list[int]] = {"memory": [], "disk": []}
         self._step = "start"
+        self._start = time.time()
 
     def _begin(self, step: str) -> None:
         self._step = step
@@ -73,8 +76,7 @@ class Scenario:
             return [name for name in ("order done", "mail done", "result") if not events[name] or events[name][-1]["at"] < start]
 
         def cluster_findings() -> list[dict[str, Any]]:
-            # Dead letters remain until somebody looks at them, so findings about the application's work may last.
-            return [finding for finding in self._findings() if not finding["id"].startswith("DS-WORK")]
+            return [finding for finding in self._findings() if finding["id"] not in LASTING_FINDINGS]
 
         self._expect_service(CALLS)
         self._expect("the backlog is done", start, 600, lambda: checks.unfinished(self._journal.events(), "order", start))
@@ -128,7 +130,8 @@ class Scenario:
         for machine in self.cluster.machines.values():
             self.cluster.collect_log(machine)
         violations = [checks.lost_tasks(events, stored), checks.double_grants(events), checks.stale_reads(events)]
-        for found in *violations, checks.lost_increments(events), self.cluster.crashes:
+        violations += [checks.lost_increments(events), checks.frequent_exceptions(events, (start - self._start) / 60)]
+        for found in *violations, self.cluster.crashes:
             if problems := list(found):
                 self._fail(f"{len(problems)} problems, such as {problems[:5]}")
         # The manual allows a Celery worker to exit during an outage.

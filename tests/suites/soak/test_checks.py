@@ -39,6 +39,9 @@ class Checks(unittest.TestCase):
             events = journal(count=[{"window": 60, "count": 1}, {"window": window, "count": 1}])
             self.assertEqual(len(list(checks.lost_increments(events))), violations)
 
+    def test_a_run_without_hits_results_or_jobs_fails(self) -> None:
+        self.assertEqual(len(list(checks.frequent_exceptions(journal(read=[{"version": None}]), minutes=1))), 4)
+
     def test_a_leak_differs_from_a_late_backlog(self) -> None:
         self.assertTrue(checks.grows([50, 200, 100, 250, 150, 300]))
         self.assertFalse(checks.grows([50, 200, 100, 200, 100, 300]))

@@ -95,12 +95,15 @@ def cache_page() -> None:
 def count_request() -> None:
     window = ratelimit._get_window("visitor", 60)
     usage = ratelimit.get_usage(HttpRequest(), "login", key=lambda *_: "visitor", rate="100/m", increment=True)
-    if usage["count"] and window == ratelimit._get_window("visitor", 60):
+    if not usage["count"]:
+        raise RuntimeError("the rate limiter could not count the request")
+    if window == ratelimit._get_window("visitor", 60):
         record("count", window=window, count=usage["count"])
 
 
 def hold_lock() -> None:
     with default_task_backend.client.lock("billing") as lock:
+        record("grant", token=lock.token)
         start = time.time()
         time.sleep(0.5)
         end = time.time()
