@@ -50,7 +50,7 @@ pub trait Source {
     fn missing(&self) -> Vec<&'static str>;
 }
 
-/// Records so many parts, by the rules of that format. Since format 5, a scripted part and one more
+/// Records a log of random parts in the given format. Since format 5, a scripted part and one more
 /// random part follow them.
 ///
 /// # Errors
