@@ -144,7 +144,7 @@ fn empty(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Fai
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         return Failure::new(Code::NotFound, format!("{queue} is paused{why}"))
             .named("paused")
-            .hint("`dsctl queue show QUEUE` shows when the queue was paused and how to resume it");
+            .hint("`dsctl queue show QUEUE` shows why the queue is paused and how to resume it");
     }
     let when = match popped.next_ms {
         Some(0) => "; the queue is still scanning its backlog".to_owned(),

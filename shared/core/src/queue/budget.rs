@@ -21,10 +21,6 @@ use crate::format::Rule;
 use crate::memory::{RESERVE, percent};
 use crate::name::Name;
 
-/// How many ready jobs are searched for a job to retry, while low memory suspends first deliveries.
-/// New jobs ahead of that job are still delivered, in order to reach it.
-const RETRY_LOOKAHEAD: usize = 10_000;
-
 /// The memory limit of the queues, in bytes.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
@@ -107,14 +103,14 @@ impl Budget {
     /// out of memory.
     ///
     /// A failed job needs a few hundred bytes that cannot be trimmed, which can double the size of
-    /// a backlog of tiny jobs. Retries are still delivered, so the queue recovers once its workers
-    /// succeed.
+    /// a backlog of tiny jobs. Retries and [trials](super::DeliveryTrials) are still delivered, so
+    /// the queue recovers once its workers succeed.
     pub fn suspends_first_deliveries(self, machine: &QueueMachine, queue: &Name) -> bool {
         self.pop_limit(machine, queue) == Some(0)
     }
 
-    /// Limits pops while memory is too low to deliver new jobs. Returns how many jobs a pop may
-    /// take to reach the next retries (0 if none is found), or `None` if no limit applies.
+    /// Limits pops while memory is too low to deliver new jobs. Returns the number of retries at
+    /// the head of the queue, or `None` if no limit applies.
     pub fn pop_limit(self, machine: &QueueMachine, queue: &Name) -> Option<u32> {
         let own = machine.queue(queue).filter(|_| self.is_far_over_limit(machine.memory()))?;
         let can_trim = machine.format().has(Rule::TrimHistory);
@@ -128,11 +124,8 @@ impl Budget {
         {
             return None;
         }
-        let mut next =
-            own.order.ready.iter().take(RETRY_LOOKAHEAD).filter_map(|(_, no)| own.jobs.get(*no));
-        let Some(ahead) = next.position(|job| job.rare.consumer.is_some()) else { return Some(0) };
-        let more = next.take(BATCH_MAX).take_while(|job| job.rare.consumer.is_some()).count();
-        u32::try_from(ahead + 1 + more).ok()
+        let next = own.order.ready.iter().take(BATCH_MAX).filter_map(|(_, no)| own.jobs.get(*no));
+        u32::try_from(next.take_while(|job| job.rare.consumer.is_some()).count()).ok()
     }
 }
 

@@ -81,23 +81,8 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use crate::name::Name;
-    use crate::queue::{
-        Backoff, Batch, Command, JobId, NewJob, Outcome, QueueMachine, Receipt, Request,
-    };
+    use crate::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Receipt, Request};
     use crate::raft::LogPosition;
-
-    fn job(n: u32) -> NewJob {
-        NewJob {
-            id: JobId::parse(&n.to_string()).unwrap(),
-            payload: vec![7; 100],
-            headers: Vec::new(),
-            priority: 0,
-            delay_ms: 0,
-            ttl_ms: 0,
-            max_attempts: 0,
-            backoff: Backoff::default(),
-        }
-    }
 
     /// Nobody is served while a command is carried out: it may not take a step for each dead letter.
     #[test]
@@ -109,7 +94,7 @@ mod tests {
             let requests = vec![Request { queue: queue.clone(), command }];
             machine.apply(LogPosition { index, term: 1, t_ms: 0 }, &Batch { requests })
         };
-        run(&mut machine, Command::Push { jobs: (0..500).map(job).collect() });
+        run(&mut machine, Command::Push { jobs: (0..500).map(NewJob::numbered).collect() });
         let consumer = Name::parse("consumer", "w").unwrap();
         let pop = Command::Pop { request: 1, max: 300, lease_ms: 1_000, ack: false, consumer };
         let mut outcomes = run(&mut machine, pop).outcomes;
@@ -135,7 +120,7 @@ mod tests {
         let queue = Name::parse("queue", "q").unwrap();
         let mut machine = QueueMachine::new();
         let push = |n| {
-            let command = Command::Push { jobs: vec![job(n)] };
+            let command = Command::Push { jobs: vec![NewJob::numbered(n)] };
             Request { queue: queue.clone(), command: command.once(&queue, n.into()) }
         };
         let requests = (0..100).map(push).collect();

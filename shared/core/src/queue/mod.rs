@@ -145,6 +145,7 @@ mod settings;
 mod settle;
 mod snapshot;
 mod state;
+mod trials;
 mod trim;
 mod view;
 
@@ -165,6 +166,7 @@ pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
 pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings, SqsSettings};
 pub(crate) use settle::{EXPIRED, kept_error};
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
+pub use trials::DeliveryTrials;
 pub use trim::Trim;
 pub use view::{JobEventCounts, Stats, Totals};
 

@@ -322,7 +322,7 @@ impl Snapshot {
 mod tests {
     use super::*;
     use crate::format::Format;
-    use crate::queue::{Backoff, Batch, Command, JobId, NewJob, Request};
+    use crate::queue::{Batch, Command, NewJob, Request};
     use crate::raft::LogPosition;
 
     #[test]
@@ -340,17 +340,7 @@ mod tests {
     #[test]
     fn nothing_is_copied_to_freeze_a_state() {
         let queue = Name::parse("queue", "q").unwrap();
-        let job = |n: u32| NewJob {
-            id: JobId::parse(&n.to_string()).unwrap(),
-            payload: vec![7; 100],
-            headers: Vec::new(),
-            priority: 0,
-            delay_ms: 0,
-            ttl_ms: 0,
-            max_attempts: 0,
-            backoff: Backoff::default(),
-        };
-        let command = Command::Push { jobs: (0..500).map(job).collect() };
+        let command = Command::Push { jobs: (0..500).map(NewJob::numbered).collect() };
         let mut machine = QueueMachine::new();
         let requests = vec![Request { queue: queue.clone(), command }];
         machine.apply(LogPosition { index: 1, term: 1, t_ms: 0 }, &Batch { requests });

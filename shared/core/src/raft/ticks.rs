@@ -77,22 +77,13 @@ pub fn pause_ms(deadline: u64, t: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::name::Name;
-    use crate::queue::{Backoff, Batch, Command, JobId, NewJob, QueueMachine, Request};
+    use crate::queue::{Batch, Command, NewJob, QueueMachine, Request};
     use crate::raft::LogPosition;
 
     const DUE: u64 = 8_000;
 
     fn push(queue: &str, jobs: std::ops::Range<u32>) -> Request {
-        let job = |n: u32| NewJob {
-            id: JobId::parse(&n.to_string()).unwrap(),
-            payload: Vec::new(),
-            headers: Vec::new(),
-            priority: 0,
-            delay_ms: DUE,
-            ttl_ms: 0,
-            max_attempts: 0,
-            backoff: Backoff::default(),
-        };
+        let job = |n| NewJob { payload: Vec::new(), delay_ms: DUE, ..NewJob::numbered(n) };
         let command = Command::Push { jobs: jobs.map(job).collect() };
         Request { queue: Name::parse("queue", queue).unwrap(), command }
     }

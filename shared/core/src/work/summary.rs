@@ -65,7 +65,7 @@ impl Obstacle {
             }
             Self::MemoryFull { waiting } => {
                 format!(
-                    "{}: failed and finished jobs fill the memory of the nodes, so only retries are delivered",
+                    "{}: failed and finished jobs fill the memory of the nodes, so new jobs are held back",
                     jobs(waiting)
                 )
             }

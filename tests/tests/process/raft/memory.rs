@@ -7,7 +7,7 @@ use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_core::queue::{Command, Limits};
+use dsync_core::queue::{Command, Limits, Receipt};
 use dsync_core::{Code, Fault, lock};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
@@ -99,8 +99,8 @@ async fn a_backlog_refuses_no_lock_and_no_key_in_the_same_process() {
     cluster.dsctl(&["cache", "set", "a", "a"]).await.expect(0);
 }
 
-#[tokio::test]
-async fn a_backlog_of_tiny_failing_jobs_stays_bounded_and_recovers() {
+/// Fails tiny jobs until deliveries are suspended, and checks that healthy workers finish the rest.
+async fn check_recovery_from_failures(fail: fn(Vec<Receipt>, String) -> Command, pause: Duration) {
     let lines = "STORE=raft\nMAX_MEMORY_BYTES=4MiB".to_owned();
     let cluster = Cluster::start_plan(Plan { lines, ..plan(1) }).await;
     let queue = QueueTestClient::new(cluster.client("consumer"), "backlog");
@@ -113,16 +113,37 @@ async fn a_backlog_of_tiny_failing_jobs_stays_bounded_and_recovers() {
         if popped.jobs.is_empty() {
             break popped.paused;
         }
-        let (receipts, error) = (receipts(&popped.jobs), "x".repeat(1_000));
-        queue.settle(Command::Nack { receipts, delay_ms: Some(10_000), error }).await;
+        queue.settle(fail(receipts(&popped.jobs), "x".repeat(1_000))).await;
     };
     assert!(paused.unwrap().contains("full of failed and finished jobs"));
-    let mut done = 0;
+    // A retry at the end of the queue must not release the new jobs before it.
+    let redrive = Command::Redrive { ids: Vec::new(), max: 1 };
+    queue.try_do(redrive, Duration::ZERO, None).await.unwrap();
+    let next = queue.pop(100, LEASE, Duration::ZERO).await;
+    assert!(next.iter().filter(|job| job.attempt == 1).count() <= 1);
+    if !next.is_empty() {
+        queue.settle(fail(receipts(&next), String::new())).await;
+    }
+    tokio::time::sleep(pause).await;
+    let mut done = queue.stats().await.dead;
     let all_done = async || {
         done += drain(&cluster).await;
         (done == 4_000).then_some(())
     };
     cluster.wait_until("healthy workers to finish all jobs", all_done).await;
+}
+
+#[tokio::test]
+async fn a_backlog_of_tiny_failing_jobs_stays_bounded_and_recovers() {
+    let retry = |receipts, error| Command::Nack { receipts, delay_ms: Some(10_000), error };
+    check_recovery_from_failures(retry, Duration::ZERO).await;
+}
+
+#[tokio::test]
+async fn a_queue_that_dead_letters_have_suspended_resumes_without_an_operator() {
+    let reject = |receipts, error| Command::Reject { receipts, error };
+    let until_next_trial = Duration::from_secs(30);
+    check_recovery_from_failures(reject, until_next_trial).await;
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::{Durability, QueueReply};
 use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
-use dsync_core::queue::{Budget, Command, Outcome, Popped, Query, QueryResult};
+use dsync_core::queue::{Budget, Command, DeliveryTrials, Outcome, Popped, Query, QueryResult};
 use tokio::time::Instant;
 
 use super::RaftQueues;
@@ -24,6 +24,7 @@ pub(super) struct MemoryState {
     /// could exhaust a memory reserve.
     pending_bytes: AtomicU64,
     trimming: tokio::sync::Mutex<()>,
+    trials: parking_lot::Mutex<DeliveryTrials>,
 }
 
 /// Counts a push as pending until it is dropped.
@@ -35,6 +36,19 @@ pub(super) struct PendingPush<'a> {
 impl Drop for PendingPush<'_> {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// Permission to run a pop. For a trial, it excludes other pops until it is dropped.
+pub(super) struct AdmittedPop<'a> {
+    trial: Option<(&'a MemoryState, &'a Name)>,
+}
+
+impl Drop for AdmittedPop<'_> {
+    fn drop(&mut self) {
+        if let Some((state, queue)) = self.trial {
+            state.trials.lock().finish_pop(queue);
+        }
     }
 }
 
@@ -59,25 +73,33 @@ impl RaftQueues {
         if is_admitted { Ok(push) } else { Err(self.engine().out_of_memory()) }
     }
 
-    /// Returns whether memory usage allows a pop. If the memory budget is overrun, first trims
-    /// stored job results and errors.
-    pub(super) async fn admit_pop(
-        &self,
-        queue: &Name,
+    /// Returns `None` if memory usage does not allow a pop. If the memory budget is overrun, first
+    /// trims stored job results and errors.
+    pub(super) async fn admit_pop<'a>(
+        &'a self,
+        queue: &'a Name,
         until: Instant,
-    ) -> Result<bool, CausedFault> {
-        if !self
-            .memory_budget()
-            .is_far_over_limit(self.engine().peek(|state| state.machine.memory()))
-        {
-            return Ok(true);
+    ) -> Result<Option<AdmittedPop<'a>>, CausedFault> {
+        let used = self.engine().peek(|state| state.machine.memory());
+        if self.memory_budget().is_far_over_limit(used) {
+            Box::pin(self.trim(until)).await?;
+            if self.is_delivery_suspended(queue) {
+                return Ok(self.admit_trial(queue));
+            }
         }
-        Box::pin(self.trim(until)).await?;
-        Ok(!self.is_delivery_suspended(queue))
+        Ok(Some(AdmittedPop { trial: None }))
     }
 
-    /// While a lack of memory holds back new jobs, returns a copy of the pop that takes only enough
-    /// jobs to reach the next retries. Otherwise returns `None`.
+    fn admit_trial<'a>(&'a self, queue: &'a Name) -> Option<AdmittedPop<'a>> {
+        let (budget, (_, now_ms)) = (self.memory_budget(), self.engine().leader_time()?);
+        let memory: &MemoryState = &self.memory;
+        self.engine()
+            .peek(|state| memory.trials.lock().start_pop(now_ms, budget, &state.machine, queue))
+            .then(|| AdmittedPop { trial: Some((memory, queue)) })
+    }
+
+    /// While a lack of memory holds back new jobs, returns a copy of the pop that takes only the
+    /// next retries, or one job for a trial. Otherwise returns `None`.
     pub(super) fn shrink_pop_if_memory_low(
         &self,
         queue: &Name,

@@ -131,7 +131,9 @@ impl RaftQueues {
                 let admit = || self.admit_push(queue, command.size(), is_follow_up);
                 let _pending = spec.needs_disk_space.then(admit).transpose()?;
                 let wait = Duration::from_millis(*wait_ms);
-                if matches!(command, Command::Pop { .. }) && !self.admit_pop(queue, until).await? {
+                let is_pop = matches!(command, Command::Pop { .. });
+                let admitted = if is_pop { self.admit_pop(queue, until).await? } else { None };
+                if is_pop && admitted.is_none() {
                     return Ok(Box::pin(memory::memory_full_pop_reply(wait, until)).await);
                 }
                 let smaller = self.shrink_pop_if_memory_low(queue, command);

@@ -43,6 +43,21 @@ impl Default for Backoff {
 }
 
 impl NewJob {
+    /// Returns a job for tests, with `number` as its id and a payload of 100 bytes.
+    #[cfg(test)]
+    pub(crate) fn numbered(number: u32) -> Self {
+        Self {
+            id: JobId::parse(&number.to_string()).unwrap(),
+            payload: vec![7; 100],
+            headers: Vec::new(),
+            priority: 0,
+            delay_ms: 0,
+            ttl_ms: 0,
+            max_attempts: 0,
+            backoff: Backoff::default(),
+        }
+    }
+
     /// Approximate size in a log entry.
     pub fn size(&self) -> usize {
         let headers: usize = self.headers.iter().map(|(n, v)| n.len() + v.len() + 4).sum();
