@@ -86,20 +86,23 @@ impl<S: Store> QueueService<S> {
     }
 
     /// Executes a plan returned by [`Budget::plan_trim`](dsync_core::queue::Budget::plan_trim).
+    /// Returns the number of trimmed items.
     pub(super) async fn trim(
         &self,
         plan: Vec<(Name, Trim)>,
         until: Instant,
-    ) -> Result<(), CausedFault> {
+    ) -> Result<u64, CausedFault> {
         let trim_queue = |(queue, trim): (Name, Trim)| async move {
-            let mut next = Some(trim);
+            let (mut next, mut count) = (Some(trim), 0);
             while let Some(trim) = next {
                 let outcome = self.store.submit(queue.clone(), Command::Trim(trim)).await?;
-                next = if let Outcome::Moved(done) = outcome { trim.remainder(done) } else { None };
+                let Outcome::Moved(done) = outcome else { break };
+                (next, count) = (trim.remainder(done), count + done);
             }
-            Ok(())
+            Ok::<u64, CausedFault>(count)
         };
-        let all = stream::iter(plan).map(Ok).try_for_each_concurrent(TRIM_CONCURRENCY, trim_queue);
+        let counts = stream::iter(plan).map(trim_queue).buffer_unordered(TRIM_CONCURRENCY);
+        let all = counts.try_fold(0, |sum, count| std::future::ready(Ok(sum + count)));
         let done = tokio::time::timeout_at(until, all).await;
         done.unwrap_or_else(|_| Err(self.timeout_fault())).map_err(super::without_effect)
     }

@@ -98,6 +98,28 @@ async fn results_yield_to_work_and_awaited_ones_stay(cluster: &Cluster) {
     assert!(memory["history_bytes"].as_u64() > Some(2 << 20), "no more than necessary: {memory}");
 }
 
+#[tokio::test]
+async fn redis_is_trimmed_when_it_fills_soon_after_the_last_trim() {
+    let (cluster, redis) = start_redis(64).await;
+    let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
+    // Many queues make each round of trimming slow, and so a backoff after it would be long.
+    for number in 0..1_000 {
+        queue.at(&format!("other-{number}")).create([job("a", "")]).await;
+    }
+    queue.create((0..300).map(|number| job(&number.to_string(), ""))).await;
+    for receipt in receipts(&queue.pop(300, LEASE, Duration::ZERO).await) {
+        queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
+    }
+    for round in 0..3 {
+        let used: u64 = redis.info("used_memory").unwrap().parse().unwrap();
+        let limit = ("SET", "maxmemory", used * 85 / 100);
+        redis::cmd("CONFIG").arg(limit).exec(&mut redis.connection()).unwrap();
+        queue.create([job(&format!("late-{round}"), "")]).await;
+        // The periodic check runs meanwhile, and finds enough memory.
+        tokio::time::sleep(Duration::from_millis(700)).await;
+    }
+}
+
 async fn errors_yield_to_work(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "failing");
     for round in 0..30 {

@@ -141,7 +141,7 @@ impl RaftQueues {
                 .needs_trim(used, machine.trimmable_memory())
                 .then(|| budget.plan_trim(used, &machine.memory_by_queue()))
         });
-        self.service.trim(plan.unwrap_or_default(), until).await
+        self.service.trim(plan.unwrap_or_default(), until).await.map(drop)
     }
 
     fn is_memory_low(&self) -> bool {

@@ -14,22 +14,22 @@ use dsync_core::queue::{
 use dsync_core::redis::errors::KnownError;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::RedisQueues;
+use super::{ATTEMPT, RedisQueues};
 use crate::roles::queue::schedules::ScheduleHost as _;
 use crate::roles::queue::{BUDGET, explain};
+use crate::task::spawn;
 
 /// How often the memory of Redis is compared with its limit.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a refused push waits for trimming.
-const TRIM_WAIT: Duration = Duration::from_secs(2);
-/// After a round that trimmed nothing, back off for this multiple of the round's duration, up to
-/// [`TRIM_WAIT`].
+/// If memory is short and a round cannot trim anything, back off for this multiple of the round's
+/// duration, up to [`IDLE_MAX`].
 const IDLE_FACTOR: u32 = 10;
+const IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// The result of the last round of trimming.
 #[derive(Debug, Default)]
 pub(super) struct LastTrim {
-    freed_at: Option<Instant>,
+    started_at: Option<Instant>,
     idle_until: Option<Instant>,
     /// What uses the most memory in the queues, or `None` if their jobs use only a small part of
     /// Redis's memory.
@@ -55,30 +55,33 @@ impl RedisQueues {
 
     /// Tries to free memory after Redis refused a push. `sent` is when the push was sent.
     ///
-    /// # Errors
-    /// Returns a non-retryable error if no memory was freed since `sent`, or if the push was
-    /// already retried.
+    /// Returns the non-retryable error to report if Redis refuses the push again, or `None` if
+    /// trimming leaves no time to retry the push before `until`.
     pub(super) async fn free_memory_for_push(
         &self,
         sent: Instant,
         refusal: CausedFault,
-        is_retry: bool,
-    ) -> Result<(), CausedFault> {
-        let trimmed = timeout_at(Instant::now() + TRIM_WAIT, async {
-            let mut last = self.last_trim.lock().await;
-            if last.freed_at < Some(sent) && !is_retry {
-                self.trim_with_backoff(&mut last).await;
+        until: Instant,
+    ) -> Option<CausedFault> {
+        let this = self.clone();
+        // A slow round must outlive this request, or each retry by the client would start over.
+        let trimming = spawn(async move {
+            let mut last = this.last_trim.lock().await;
+            // A round that started earlier may have seen much less memory in use.
+            if last.started_at < Some(sent) {
+                this.trim_with_backoff(&mut last).await;
             }
-            (last.freed_at >= Some(sent) && !is_retry, last.largest.clone())
+            last.largest.clone()
         });
+        let time_for_retry = ATTEMPT.min(until.saturating_duration_since(Instant::now()) / 2);
+        let largest = timeout_at(until - time_for_retry, trimming).await.ok()?.ok()?;
         let refusal = CausedFault { code: Code::LimitReached, retryable: false, ..refusal };
-        match trimmed.await.unwrap_or_default() {
-            (true, _) => Ok(()),
-            (false, Some(LargestUse { what, fix })) => {
-                Err(refusal.detail(what).hint(format!("{fix}; or raise maxmemory")))
+        Some(match largest {
+            Some(LargestUse { what, fix }) => {
+                refusal.detail(what).hint(format!("{fix}; or raise maxmemory"))
             }
-            (false, None) => Err(refusal),
-        }
+            None => refusal,
+        })
     }
 
     fn redis_memory(&self) -> Option<(u64, Budget)> {
@@ -90,27 +93,26 @@ impl RedisQueues {
         if last.idle_until > Some(begun) || !self.format().has(Rule::TrimHistory) {
             return;
         }
-        if let Err(fault) = self.trim(last, begun + BUDGET).await {
+        let has_room = self.trim(last, begun + BUDGET).await.unwrap_or_else(|fault| {
             tracing::debug!("cannot trim results and errors: {}", fault.message);
-        }
-        if last.freed_at < Some(begun) {
-            last.idle_until = Some(Instant::now() + TRIM_WAIT.min(begun.elapsed() * IDLE_FACTOR));
+            false
+        });
+        last.started_at = Some(begun);
+        if !has_room {
+            last.idle_until = Some(Instant::now() + IDLE_MAX.min(begun.elapsed() * IDLE_FACTOR));
         }
     }
 
-    async fn trim(&self, last: &mut LastTrim, until: Instant) -> Result<(), CausedFault> {
+    /// Returns whether it has trimmed something, or has found that memory is not short.
+    async fn trim(&self, last: &mut LastTrim, until: Instant) -> Result<bool, CausedFault> {
         let queues = self.memory_by_queue(until).await?;
         self.link.check_now().await;
-        let Some((used, budget)) = self.redis_memory() else { return Ok(()) };
+        let Some((used, budget)) = self.redis_memory() else { return Ok(false) };
         let work: u64 = queues.iter().map(|(_, memory)| memory.bytes.work()).sum();
         let footprints = queues.iter().map(|(name, memory)| (name, &memory.bytes));
         last.largest = find_largest_memory_use(footprints, true).filter(|_| work > used / 8);
         let plan = budget.plan_trim(used, &queues);
-        if !plan.is_empty() {
-            self.service.trim(plan, until).await?;
-            last.freed_at = Some(Instant::now());
-        }
-        Ok(())
+        Ok(!budget.is_short(used) || self.service.trim(plan, until).await? > 0)
     }
 
     async fn memory_by_queue(

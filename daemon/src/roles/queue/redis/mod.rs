@@ -283,7 +283,7 @@ impl RedisQueues {
         // A request from another node is served here. Otherwise two nodes that disagree would
         // forward it to each other.
         let mut elsewhere = head.hops == 0;
-        let (begun, mut has_trimmed) = (Instant::now(), false);
+        let (begun, mut memory_refusal) = (Instant::now(), None);
         let mut unknown =
             UnknownOutcome::new(super::known_for(&pending.command, self.knows_once()));
         loop {
@@ -312,9 +312,14 @@ impl RedisQueues {
                 _ => return answer,
             };
             if memory::is_out_of_memory(&fault) {
-                match Box::pin(self.free_memory_for_push(begun + sent, fault, has_trimmed)).await {
-                    Ok(()) => has_trimmed = true,
-                    Err(refusal) => return self.forwarder.answer(Err(unknown.worst(refusal))),
+                if let Some(refusal) = memory_refusal {
+                    return self.forwarder.answer(Err(unknown.worst(refusal)));
+                }
+                memory_refusal =
+                    Box::pin(self.free_memory_for_push(begun + sent, fault.clone(), until)).await;
+                if memory_refusal.is_none() {
+                    // Trimming continues, so the error stays retryable.
+                    return self.forwarder.answer(Err(unknown.worst(fault)));
                 }
                 continue;
             }
