@@ -239,6 +239,11 @@ fn partial_restore_error(mut failure: Failure, done: &[&str]) -> Failure {
     failure.fault.message =
         format!("{}; parts already restored: {}", failure.fault.message, done.join(", "));
     failure.fault.effect = Effect::Unknown;
-    failure.fault.hint.get_or_insert_with(|| "it is safe to restore again".to_owned());
+    let hint = if failure.fault.code == Code::InvalidArgument {
+        "check that the backup is neither damaged nor from a later version than the nodes"
+    } else {
+        "it is safe to restore again"
+    };
+    failure.fault.hint.get_or_insert_with(|| hint.to_owned());
     failure
 }

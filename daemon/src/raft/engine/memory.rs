@@ -119,8 +119,10 @@ impl Core {
             mib(usage.used),
             mib(usage.limit)
         );
-        Err(CausedFault::new(Code::LimitReached, text)
-            .hint("empty the cluster first, or give the nodes more memory (MAX_MEMORY_BYTES)"))
+        let fits_alone = Usage { used: 0, ..usage }.fits_hard_limit(backup);
+        let alternative = if fits_alone { "empty the cluster first, or " } else { "" };
+        let hint = format!("{alternative}give the nodes more memory (MAX_MEMORY_BYTES)");
+        Err(CausedFault::new(Code::LimitReached, text).hint(hint))
     }
 
     /// Returns the problem to report if this node is short of memory.
