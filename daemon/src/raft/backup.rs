@@ -60,9 +60,10 @@ pub struct Transfers {
 fn not_done(error: &ProposeError) -> CausedFault {
     match error {
         ProposeError::Refused(why) => CausedFault::new(Code::InvalidArgument, why.clone()),
-        ProposeError::NotLeader(_) | ProposeError::NoQuorum(_) | ProposeError::Stopped(_) => {
-            CausedFault::unavailable(error.to_string())
-        }
+        ProposeError::NotLeader
+        | ProposeError::NotAppended
+        | ProposeError::NoQuorum(_)
+        | ProposeError::Stopped(_) => CausedFault::unavailable(error.to_string()),
     }
 }
 
@@ -73,7 +74,9 @@ fn interrupted(why: &str) -> CausedFault {
 
 fn interrupted_by(error: &ProposeError) -> CausedFault {
     match error {
-        ProposeError::NotLeader(_) => interrupted("the leader has changed"),
+        ProposeError::NotLeader | ProposeError::NotAppended => {
+            interrupted("the leader has changed")
+        }
         ProposeError::Refused(why) | ProposeError::NoQuorum(why) | ProposeError::Stopped(why) => {
             interrupted(why)
         }
@@ -83,12 +86,13 @@ fn interrupted_by(error: &ProposeError) -> CausedFault {
 /// The last piece may have replaced the state, although there was no answer.
 fn in_doubt(error: &ProposeError) -> CausedFault {
     match error {
-        ProposeError::NotLeader(_) | ProposeError::Stopped(_) => {
+        ProposeError::NotLeader | ProposeError::Stopped(_) => {
             let text =
                 format!("the state may have been restored, but the last step failed: {error}");
             CausedFault { code: Code::Unavailable, ..CausedFault::unknown(text) }
                 .hint("check the state; it is safe to restore again")
         }
+        ProposeError::NotAppended => interrupted_by(error),
         ProposeError::Refused(_) | ProposeError::NoQuorum(_) => not_done(error),
     }
 }

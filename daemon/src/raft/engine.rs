@@ -14,7 +14,6 @@ use super::state::machine::{Machine, Shared};
 use super::state::replica::{Kind, Response, encode};
 use super::storage::log::LogStore;
 use super::storage::snapshot::SnapshotStore;
-use super::types::RaftNode;
 
 mod core;
 mod disk;
@@ -31,7 +30,10 @@ pub use self::core::{Core, Metrics, Progress};
 pub enum ProposeError {
     /// Another node leads, or none does. A proposal may still be executed.
     #[error("not the leader")]
-    NotLeader(Option<(u64, RaftNode)>),
+    NotLeader,
+    /// This node does not lead or is handing over, and the proposal never reached its log.
+    #[error("not the leader")]
+    NotAppended,
     /// There is no quorum.
     #[error("no quorum: {0}")]
     NoQuorum(String),
@@ -110,7 +112,7 @@ impl<M: Machine> Engine<M> {
     ) -> Result<R, ProposeError> {
         let mut replica = self.shared.machine.lock();
         if replica.is_loading {
-            Err(ProposeError::NotLeader(None))
+            Err(ProposeError::NotLeader)
         } else {
             Ok(look(&mut replica.machine))
         }

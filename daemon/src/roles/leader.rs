@@ -240,14 +240,22 @@ impl<M: Machine> LeaderClient<M> {
         let around = transport.relay_route_address(leader).filter(|_| !call.was_handed_on());
         let may_go_around = around.is_none() && !call.was_handed_on();
         let address = around.unwrap_or(address);
+        let deposed = async {
+            self.deposed(leader, leadership).await;
+            // After a handover, the old leader's answer is in flight. Without it, the outcome of a
+            // request that cannot be repeated would be unknown.
+            if call.known_for().is_zero() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
         let told = tokio::select! {
             biased;
             told = call.there(&address, until) => told,
             // A leader that was deposed may never answer. Its log may contain the request
             // nevertheless, and the next leader recognises it by its key.
-            () = self.deposed(leader, leadership) => {
+            () = deposed => {
                 self.forwarder.forget(&address);
-                Err(fault_of(ProposeError::NotLeader(None)))
+                Err(fault_of(ProposeError::NotLeader))
             }
             () = transport.await_relay(leader), if may_go_around => Err(unanswered()),
         };
@@ -337,10 +345,11 @@ pub fn answer_by(until: Instant) -> Instant {
 pub fn fault_of(error: ProposeError) -> CausedFault {
     match error {
         // The entry may be in a deposed leader's log. The request key deduplicates a retry.
-        ProposeError::NotLeader(_) => CausedFault {
+        ProposeError::NotLeader => CausedFault {
             code: Code::Unavailable,
             ..CausedFault::unknown("the leader changed while the request was being processed")
         },
+        ProposeError::NotAppended => CausedFault::unavailable("the leader is changing"),
         ProposeError::NoQuorum(why) => CausedFault::unavailable(format!("no quorum: {why}")),
         ProposeError::Stopped(why) => CausedFault {
             code: Code::Unavailable,

@@ -176,8 +176,7 @@ impl<M: Batched> Proposer<M> {
     /// Submits a request, and waits for its outcome.
     ///
     /// # Errors
-    /// [`NotProposed::QueueFull`]: nothing was done. After other errors the command may have been
-    /// executed.
+    /// If the command may have been executed, the error converts to a fault with an unknown effect.
     ///
     /// # Cancel safety
     /// Dropping the future leaves open whether the request is carried out.
@@ -214,7 +213,7 @@ impl<M: Batched> Proposer<M> {
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
         let job = Job { item, size, place, reply, submitted: Instant::now(), deadline, memory };
         self.jobs.try_send(job).map_err(|_| NotProposed::QueueFull)?;
-        Ok(async { answer.await.map_err(|_| ProposeError::NotLeader(None))? })
+        Ok(async { answer.await.map_err(|_| ProposeError::NotLeader)? })
     }
 }
 

@@ -4,6 +4,7 @@
 mod abuse;
 mod atomic;
 mod closed;
+mod handovers;
 mod keys;
 mod libraries;
 mod like_redis;

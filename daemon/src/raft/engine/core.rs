@@ -263,9 +263,7 @@ impl Core {
         let ready = tokio::time::timeout(timeout, async {
             let reading = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(
                 |error| match error {
-                    RaftError::APIError(E::ForwardToLeader(to)) => {
-                        ProposeError::NotLeader(to.leader_id.zip(to.leader_node))
-                    }
+                    RaftError::APIError(E::ForwardToLeader(_)) => ProposeError::NotLeader,
                     RaftError::APIError(E::QuorumNotEnough(e)) => {
                         ProposeError::NoQuorum(e.to_string())
                     }
@@ -353,14 +351,7 @@ impl Inner {
 
     /// Term and time, if this node leads.
     pub(super) fn lead(&self) -> Result<(u64, u64), ProposeError> {
-        self.leader_time().ok_or_else(|| {
-            let metrics = self.raft.metrics();
-            let seen = metrics.borrow_watched();
-            let leader = seen.current_leader.filter(|id| id != self.raft.node_id());
-            let node =
-                leader.and_then(|id| seen.membership_config.membership().get_node(&id).cloned());
-            ProposeError::NotLeader(leader.zip(node))
-        })
+        self.leader_time().ok_or(ProposeError::NotAppended)
     }
 
     fn leader_time(&self) -> Option<(u64, u64)> {

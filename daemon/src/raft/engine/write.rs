@@ -46,7 +46,7 @@ impl Core {
         let result = tokio::select! {
             biased;
             result = wait_for_response(applied, written) => result,
-            () = abandoned => Err(ProposeError::NotLeader(None)),
+            () = abandoned => Err(ProposeError::NotLeader),
         };
         drop(forget);
         result
@@ -60,7 +60,7 @@ impl Core {
         tokio::select! {
             biased;
             () = self.log().wait_for_capacity() => Ok(()),
-            () = self.log().wait_for_term_end(term) => Err(ProposeError::NotLeader(None)),
+            () = self.log().wait_for_term_end(term) => Err(ProposeError::NotAppended),
         }
     }
 
@@ -110,17 +110,16 @@ async fn wait_for_response(
         }
         outcome = written => match outcome {
             // The entry was applied, so its response has already been sent.
-            Ok(Ok(_)) => applied.await.map_err(|_| ProposeError::NotLeader(None)),
-            Ok(Err(ClientWriteError::ForwardToLeader(to))) => {
-                Err(ProposeError::NotLeader(to.leader_id.zip(to.leader_node)))
-            }
+            Ok(Ok(_)) => applied.await.map_err(|_| ProposeError::NotLeader),
+            // openraft returns this error only before it appends the entry.
+            Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotAppended),
             Ok(Err(ClientWriteError::ChangeMembershipError(error))) => {
                 Err(ProposeError::Refused(error.to_string()))
             }
             Ok(Err(
                 ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_),
             ))
-            | Err(_) => Err(ProposeError::NotLeader(None)),
+            | Err(_) => Err(ProposeError::NotLeader),
         },
     }
 }

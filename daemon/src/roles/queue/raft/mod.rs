@@ -196,7 +196,7 @@ impl RaftQueues {
         tokio::select! {
             biased;
             done = done => done,
-            () = deposed => Err(fault_of(crate::raft::ProposeError::NotLeader(None))),
+            () = deposed => Err(fault_of(crate::raft::ProposeError::NotLeader)),
         }
     }
 

@@ -44,7 +44,7 @@ impl RaftQueues {
     /// Renews the offset in the log, if it is off.
     pub(super) async fn set_clock(&self, until: Instant) -> Result<(), CausedFault> {
         let now_ms = self.time_of_day.now_ms(self).await?;
-        let deposed = || read_fault(ProposeError::NotLeader(None));
+        let deposed = || read_fault(ProposeError::NotLeader);
         let (_, cluster_ms) = self.engine().leader_time().ok_or_else(deposed)?;
         let offset_ms = now_ms.wrapping_sub(cluster_ms).cast_signed();
         let logged_ms = self.engine().peek(|state| state.machine.clock_offset_ms());

@@ -1,0 +1,28 @@
+//! Commands that arrive while the leader of the cache hands over.
+
+use std::pin::pin;
+
+use dsync_tests::cache::nodes::Nodes;
+use futures::future::{join_all, select};
+
+use super::at;
+
+#[tokio::test]
+async fn clients_that_poll_a_taken_lock_get_no_error_during_handovers() {
+    let nodes = Nodes::start(false, false, "").await;
+    let poll = async |number: usize| {
+        let (mut client, take) = (at(&nodes, number % 3).await, format!("SET lock{number} x NX"));
+        assert_eq!(client.ask(&take).await, "+OK");
+        loop {
+            assert_eq!(client.ask(&take).await, "$-1");
+        }
+    };
+    let hand_over = async {
+        for node in nodes.cluster.nodes.iter().cycle().take(6) {
+            let transfer = ["raft", "transfer", &node.name];
+            let is_done = async || (nodes.cluster.dsctl(&transfer).await.code == 0).then_some(());
+            nodes.cluster.wait_until("the handover", is_done).await;
+        }
+    };
+    drop(select(pin!(hand_over), join_all((0..6).map(&poll))).await);
+}
