@@ -1,6 +1,12 @@
 //! Tracks the reachability and replication progress of one peer.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
+
+/// Failures that are closer together than this belong to one outage, even if other calls succeed
+/// in between. A peer whose disk hangs still answers heartbeats.
+const OUTAGE_GAP: Duration = Duration::from_secs(10);
 
 /// The results of recent calls to a peer.
 #[derive(Debug, Clone)]
@@ -55,7 +61,8 @@ impl Contact {
 
     /// Records a failed call. Returns `true` if this is the first failure of an outage.
     pub(crate) fn record_failure(&mut self, why: &str) -> bool {
-        let is_first = !self.failed_last();
+        let has_gap = self.last_failure.as_ref().is_none_or(|(at, _)| at.elapsed() >= OUTAGE_GAP);
+        let is_first = has_gap && !self.failed_last();
         self.last_failure = Some((Instant::now(), why.to_owned()));
         is_first
     }
@@ -69,6 +76,21 @@ impl Contact {
     pub(crate) fn record_snapshot_progress(&mut self, bytes: usize) {
         if bytes > self.snapshot_bytes {
             (self.stall, self.quiet_since, self.snapshot_bytes) = (None, Instant::now(), bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn heartbeats_between_failures_do_not_start_a_new_outage() {
+        let mut contact = Contact::new();
+        for (pause, is_first) in [(OUTAGE_GAP, true), (OUTAGE_GAP / 2, false), (OUTAGE_GAP, true)] {
+            tokio::time::sleep(pause).await;
+            contact.record_success(Instant::now());
+            assert_eq!(contact.record_failure("its disk hangs"), is_first);
         }
     }
 }
