@@ -32,8 +32,9 @@ const FILE: &str = "identity";
 const OURS: [&str; 7] =
     ["identity", "identity.tmp", "lock", "log", "snapshots", "starts", "lost+found"];
 /// Prefixes of names with varying endings: a generated name, the journal of a cache node, the
-/// last used Redis, the clusters of other roles, and the access tokens.
-const BEGIN: [&str; 5] = ["node_id", "cache-dirty", "store", "clusters", "stored-tokens"];
+/// last used Redis and its servers, the clusters of other roles, and the access tokens.
+const BEGIN: [&str; 6] =
+    ["node_id", "cache-dirty", "store", "redis-servers", "clusters", "stored-tokens"];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

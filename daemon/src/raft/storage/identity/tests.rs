@@ -257,9 +257,9 @@ fn a_refused_directory_is_left_as_it_was() {
 
 /// The survivor of a lost majority keeps them, and so does a node that moves from Redis to Raft.
 #[test]
-fn a_directory_with_only_tokens_is_a_new_one() {
+fn a_directory_with_only_files_unrelated_to_raft_is_a_new_one() {
     let folder = tempfile::tempdir().unwrap();
-    for name in ["stored-tokens", "stored-tokens.tmp"] {
+    for name in ["stored-tokens", "stored-tokens.tmp", "starts", "store", "redis-servers"] {
         std::fs::write(folder.path().join(name), b"x").unwrap();
     }
     let opened = Identity::open(Arc::new(RealFs), folder.path(), "a", Role::Lock, 1, 0).unwrap();
