@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dsync_core::config::NodeConfig;
+use dsync_core::doctor::restarts::starts_since_boot;
 
 use crate::telemetry::wall_ms;
 
@@ -17,13 +18,18 @@ fn start_history_path(config: &NodeConfig) -> PathBuf {
 }
 
 /// Records that the node has started now. Returns the latest start times since the last clean
-/// shutdown, in milliseconds since the Unix epoch.
+/// shutdown or reboot, in milliseconds since the Unix epoch.
 pub(super) fn record(config: &NodeConfig) -> Vec<u64> {
     let earlier = fs::read_to_string(start_history_path(config)).unwrap_or_default();
-    let mut starts: Vec<u64> = earlier.lines().flat_map(str::parse).chain([wall_ms()]).collect();
+    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let mut starts = starts_since_boot(&earlier, boot_id.trim());
+    starts.push(wall_ms());
     starts.drain(..starts.len().saturating_sub(STARTS_MAX));
     let lines: Vec<_> = starts.iter().map(u64::to_string).collect();
-    drop(fs::write(start_history_path(config), lines.join("\n")));
+    drop(fs::write(
+        start_history_path(config),
+        format!("{}\n{}", boot_id.trim(), lines.join("\n")),
+    ));
     starts
 }
 

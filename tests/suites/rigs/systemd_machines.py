@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+import uuid
 import zlib
 from collections.abc import Callable
 from pathlib import Path
@@ -134,6 +135,10 @@ class Network:
         units.mkdir(parents=True)
         for name in "systemd-sysctl.service", "systemd-binfmt.service", "timers.target":
             (units / name).symlink_to("/dev/null")
+        # A sandboxed service mounts its own /proc, and would see the host's boot id, which no reboot of a machine changes.
+        (units / "dsd@.service.d").mkdir()
+        boot_id = "BindReadOnlyPaths=/etc/boot-id:/proc/sys/kernel/random/boot_id"
+        (units / "dsd@.service.d/boot-id.conf").write_text(f"[Service]\n{boot_id}\n")
         return files
 
     def add(self, number: int, name: str = "") -> "Machine":
@@ -188,6 +193,7 @@ class Machine:
         until("the processes of the last boot have ended", lambda: all(map(removed, self.cgroups)))
         for cgroup in self.cgroups:
             cgroup.mkdir(parents=True)
+        self.file("/etc/boot-id").write_text(f"{uuid.uuid4()}\n")
         enter = "".join(f"echo $$ >'{cgroup}/cgroup.procs' && " for cgroup in [*self.cgroups, *limits]) + 'exec "$@"'
         nspawn = ["systemd-nspawn", "--boot", "--quiet", f"--directory={self.disk}", f"--machine={self.name}"]
         nspawn += [f"--network-namespace-path=/run/netns/{self.id}", "--register=no", "--keep-unit"]

@@ -10,6 +10,15 @@ const RUN_MAX_MS: u64 = 3_600_000;
 /// Minimum uptime before the crash loop warning clears.
 const WARN_MIN_MS: u64 = 60_000;
 
+/// Parses a start history: the id of the machine's boot, and then one start time on each line.
+///
+/// Starts from an earlier boot are dropped. The node did not crash when its machine lost power, and
+/// its log would show no cause.
+pub fn starts_since_boot(history: &str, boot_id: &str) -> Vec<u64> {
+    let mut lines = history.lines();
+    if lines.next() == Some(boot_id) { lines.flat_map(str::parse).collect() } else { Vec::new() }
+}
+
 /// Returns a warning if the node is in a crash loop.
 ///
 /// `starts` holds the node's start times since its last clean shutdown, including this run.
@@ -30,6 +39,13 @@ pub fn detect_crash_loop(starts: &[u64], uptime_ms: u64) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reboot_of_the_machine_resets_the_history() {
+        assert_eq!(starts_since_boot("first\n1\n2", "first"), [1, 2]);
+        assert!(starts_since_boot("first\n1\n2", "second").is_empty());
+        assert_eq!(starts_since_boot("\n1\n2", ""), [1, 2], "the system has no boot id");
+    }
 
     #[test]
     fn three_close_restarts_warn_until_the_node_stays_up() {
