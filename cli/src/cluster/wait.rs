@@ -168,6 +168,11 @@ fn check_no_voter_missing(
                 "the voter {name} is missing: start it, or run `dsctl cluster remove {name}`"
             ));
         }
+        // While a replaced voter is listed with both raft ids, all other voters are needed.
+        let mut names = BTreeSet::new();
+        if let Some((name, ..)) = voters.iter().find(|(name, ..)| !names.insert(name.clone())) {
+            return Err(format!("the voter {name} is still being replaced"));
+        }
     }
     Ok(())
 }
@@ -255,6 +260,12 @@ mod tests {
         };
         let mut leader = dsync_ops::raft::sample::status("node-lock-1");
         (leader.state, leader.quorum_ack_age_ms) = ("leader".to_owned(), Some(5));
+        let mut replacing = leader.clone();
+        replacing.voters.push(leader.voters[2].clone());
+        assert_eq!(
+            check_no_voter_missing(&[group(Ok(replacing))], &replies).unwrap_err(),
+            "the voter node-lock-3 is still being replaced"
+        );
         let led = [group(Ok(leader))];
         assert_eq!(check_no_voter_missing(&led, &replies), Ok(()));
         assert!(

@@ -43,11 +43,15 @@ impl<'a> Group<'a> {
         let (former, here): (Vec<_>, Vec<_>) =
             nodes.iter().partition(|(_, raft)| is_former(raft, known));
         let former = former.into_iter().map(|(node, _)| node.node.clone()).collect();
-        let is_wiped = |raft: &RaftObservation| {
-            !known.is_empty() && raft.voters.is_empty() && !known.contains(&raft.id)
+        // A replacement counts only once it votes in place of its old raft id. During that change,
+        // its name is listed twice.
+        let seats = best.map_or(&[][..], |(_, raft)| &raft.voters);
+        let is_wiped = |node: &NodeObservation, raft: &RaftObservation| {
+            let is_listed_twice = seats.iter().filter(|(name, _)| *name == node.node).count() > 1;
+            !known.is_empty() && (!known.contains(&raft.id) || is_listed_twice)
         };
         let (wiped, here): (Vec<_>, Vec<_>) =
-            here.into_iter().partition(|(_, raft)| is_wiped(raft));
+            here.into_iter().partition(|(node, raft)| is_wiped(node, raft));
         let voting = |all: Vec<(&NodeObservation, &RaftObservation)>| -> Vec<String> {
             let names = all.into_iter().map(|(node, _)| node.node.clone());
             names.filter(|node| voters.contains(node)).collect()

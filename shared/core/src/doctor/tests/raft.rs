@@ -246,6 +246,23 @@ fn voters_that_lost_their_data() {
     assert!(root.summary.starts_with("lock-2 and lock-3 lost their data"), "{root:?}");
 }
 
+#[test]
+fn a_replacement_that_has_the_data_is_reported_until_it_votes() {
+    for is_joint in [false, true] {
+        let mut observed = healthy();
+        for (node, id) in observed.nodes.iter_mut().zip([1, 2, 93]) {
+            for raft in &mut node.raft {
+                (raft.id, raft.voter_ids) = (id, vec![1, 2, 3]);
+                if is_joint {
+                    raft.voters.push(raft.voters[2].clone());
+                    raft.voter_ids.push(93);
+                }
+            }
+        }
+        root_is(&observed, Verdict::Degraded, "DS-RAFT-013", Some("lock-3"));
+    }
+}
+
 /// What a node said before it ended is the cause, with the fix that it named.
 #[test]
 fn the_last_words_of_a_node_are_told() {
