@@ -375,10 +375,11 @@ impl<'a> CallInProgress<'a> {
             } else {
                 "check the outcome before retrying: the cluster may not recognize the request id"
             };
-            return CausedFault::unknown(format!(
-                "request {id:032x} may have taken effect ({unknown_outcome})"
-            ))
-            .hint(hint);
+            // A short last attempt must not hide the progress that an earlier reply reported.
+            let reply = self.refusal.filter(|reply| reply.effect == Effect::Unknown);
+            let cause = reply.and_then(|reply| reply.cause);
+            let message = format!("request {id:032x} may have taken effect ({unknown_outcome})");
+            return CausedFault { cause, ..CausedFault::unknown(message).hint(hint) };
         }
         match self.refusal {
             Some(refusal) => refused_fault(refusal, &self.failures),
@@ -466,3 +467,6 @@ fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> CausedFaul
     CausedFault::new(Code::Incompatible, text)
         .hint("check the endpoints: each must be the host and port of a dsd")
 }
+
+#[cfg(test)]
+mod tests;

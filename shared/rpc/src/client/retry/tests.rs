@@ -1,0 +1,28 @@
+//! Tests of the error that ends a call.
+
+use dsync_core::error::Cause;
+
+use super::*;
+use crate::ClientConfig;
+use crate::api::{CacheRequest, ReplyFields};
+use crate::cache::Selector;
+use crate::net::TcpNetwork;
+
+#[tokio::test]
+async fn an_unanswered_last_attempt_keeps_the_progress_of_an_earlier_one() {
+    let config =
+        ClientConfig { endpoints: Vec::new(), connect_timeout: DAY, name: "test".to_owned() };
+    let (client, link) = (Client::new(config, Arc::new(TcpNetwork)), Link::new("node:1"));
+    let request = CacheRequest::Invalidate { of: Selector::Prefix(String::new()) };
+    let mut call = CallInProgress::new(&client, &request, RequestHeader::default(), DAY);
+    let progress = Cause::PartlyInvalidated { deleted: 7 };
+    let answer = NodeAnswer {
+        served_by: "node".to_owned(),
+        address: "node:1".to_owned(),
+        result: Err(CausedFault::unknown("the request timed out").because(progress.clone())),
+        fields: ReplyFields::default(),
+    };
+    call.classify::<CacheRequest>(&link, answer);
+    call.no_reply(&link, &CallError::TimedOut(LAST_ATTEMPT));
+    assert_eq!(call.give_up().cause(), Some(&progress));
+}
