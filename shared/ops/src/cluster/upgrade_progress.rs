@@ -106,7 +106,12 @@ impl ClusterUpgrade {
             None => line(one),
         };
         let items = upgrades.iter().map(item).collect();
-        Self { items, notes: upgrades.iter().map(note).collect(), upgrades }
+        let mut notes: Vec<_> = upgrades.iter().map(note).collect();
+        if upgrades.iter().any(|one| one.is_finished() && one.in_force < Format::LATEST) {
+            let latest = Format::LATEST;
+            notes.push(format!("Nodes are older than this dsctl, which supports format {latest}."));
+        }
+        Self { items, upgrades, notes }
     }
 
     /// True if some node does not support the format that is active.

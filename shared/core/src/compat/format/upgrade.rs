@@ -82,7 +82,7 @@ impl Upgrade {
         let text =
             format!("format {latest} of the {role} nodes cannot be activated yet: {missing}");
         Err(Fault::new(Code::Conflict, text)
-            .hint("start this version on each of them, then finish the upgrade"))
+            .hint("start this version on each of them, or remove those that are lost, then finish the upgrade"))
     }
 
     /// Returns the target of the upgrade: the highest format level that any member is known to
