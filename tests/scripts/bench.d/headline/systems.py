@@ -154,7 +154,7 @@ def rabbitmq(stage: Stage) -> Loads:
 
 def postgres(stage: Stage) -> Loads:
     programs, (port, *standbys) = max(Path("/usr/lib/postgresql").glob("*/bin")), stage.ports(3)
-    owner: dict[str, Any] = {"user": "postgres"} if os.geteuid() == 0 else {}
+    owner: dict[str, Any] = {"user": "postgres", "group": "postgres", "extra_groups": []} if os.geteuid() == 0 else {}
     if owner:
         run("chown", "postgres", stage.folder)
     login = ("-h", "127.0.0.1", "-p", port, "-U", "postgres")
