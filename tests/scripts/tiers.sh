@@ -43,7 +43,8 @@ slow='binary(=process) | (test(/^(chaos|losses|redis|redis_model)::/) - binary(=
 
 # What is slow and seldom fails, mostly a second variant of a test that stays. It is for --long alone.
 seldom='test(/^(admission::floods::seldom|node::busy|http::quick|redis_topologies)::/) | test(/^(http::sqs|libraries)::.*_on_redis$/)
-  | test(/^chaos::with_evictions/) | test(/^redis_model::(random_commands_are|however_few)/)'
+  | test(/^chaos::with_evictions/) | test(/^redis_model::(random_commands_are|however_few)/) | test(::a_prefix_token_sees_only_its_own_skipped)
+  | test(::redis_is_trimmed_when_it_fills_soon)'
 
 # The simulations of --rest: the usual faults of each role. --long has all of them.
 simulations='test(/^(deployment|queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(seeds_of_the_first|with_bad_links)/)

@@ -325,10 +325,12 @@ async fn two_stores_are_told_apart() {
         assert!(said.contains(&ours) && said.contains(&theirs), "{said}");
         assert!(cluster.nodes[node].logged().contains("another store"));
     }
-    for number in 0..20 {
-        let (one, two) = (hand_at(&cluster, 0, &format!("q-{number}")), hand_at(&cluster, 1, "x"));
-        one.create([job("a", "")]).await;
-        assert_eq!(two.at(one.queue().as_str()).try_stats().await, None, "another queue");
+    // Neither node has a majority, and workers at the other one would never see the job.
+    for node in 0..2 {
+        let push = Command::Push { jobs: vec![job("a", "")] };
+        let fault = hand_at(&cluster, node, "q-0").try_do(push, NONE, None).await.unwrap_err();
+        assert!(fault.message.contains("serves no jobs"), "{fault:?}");
+        assert_eq!(fault.effect, dsync_core::Effect::None);
     }
     // A client that has met one of them refuses the other.
     let both = hand(&cluster, "q-0");
@@ -346,6 +348,8 @@ async fn two_stores_are_told_apart() {
     let fault = both.try_do(Command::Resume, NONE, None).await.unwrap_err();
     assert!(fault.message.contains("belongs to cluster"), "{fault:?}");
     assert_eq!(fault.effect, dsync_core::Effect::None);
+    // Once the other node is stopped, the remaining one serves without a restart.
+    hand_at(&cluster, 1 - at, "q-0").create([job("a", "")]).await;
 }
 
 async fn info(client: &dsync::Client, node: &str) -> Option<dsync::api::NodeInfo> {

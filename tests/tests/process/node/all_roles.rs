@@ -143,6 +143,9 @@ async fn a_node_that_has_joined_one_role_stops_no_client_and_no_removal() {
     let endpoints = format!("{},{}", newcomer.listen, cluster.endpoints());
     dsctl::run(&endpoints, &["cache", "set", "k", "v", "--timeout", "20s"]).await.expect(0);
 
+    let partial = cluster.dsctl(&["raft", "transfer", "m4", "--timeout", "20s"]).await;
+    assert!(partial.stderr.contains("part of the request was carried out"), "{}", partial.stderr);
+
     cluster.dsctl(&["cluster", "remove", "m3", "m4", "--timeout", "60s"]).await.expect(0);
     assert_eq!(voters(&cluster).await, in_every_role(&["m1", "m2"]));
 }

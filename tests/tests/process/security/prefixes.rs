@@ -1,5 +1,7 @@
 //! What a token with a prefix learns from nodes with all roles.
 
+use std::time::Duration;
+
 use dsync_tests::process::machines;
 use dsync_tests::process::web::Web;
 
@@ -29,4 +31,23 @@ async fn a_prefix_token_gets_a_correct_diagnosis_and_no_name_of_another_queue() 
     };
     let refusal = cluster.wait_until("a push to be refused", push).await;
     assert!(refusal.contains("is full") && !refusal.contains("backlog"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_prefix_token_sees_only_its_own_skipped_locks() {
+    let cluster = machines::start(1, &closed()).await;
+    let token = create(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
+    // The doctor warns once a holder has blocked other clients for two minutes.
+    for (owner, pause, code) in [("a", 0, 0), ("b", 41, 75), ("b", 41, 75), ("b", 41, 75)] {
+        tokio::time::sleep(Duration::from_secs(pause)).await;
+        for name in ["billing/report", "web/report"] {
+            let acquire = ["lock", "acquire", name, "--ttl", "1h", "--owner", owner];
+            cluster.dsctl(&acquire).await.expect(code);
+        }
+    }
+    let authorization = format!("Bearer {}", token.expose());
+    let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
+    web.ask("GET /v1/doctor/cluster/health", &[("Authorization", &authorization)], b"").await;
+    let report = web.answer().await.unwrap().text();
+    assert!(report.contains("web/report") && !report.contains("billing"), "{report}");
 }
