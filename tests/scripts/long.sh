@@ -24,7 +24,7 @@ losses() {
 properties() {
   local -x PROPTEST_RNG_SEED=$SRANDOM
   say "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-  nextest --release --workspace --exclude dsync-tests "${unoptimized[@]}"
+  nextest "${release_build[@]}" "${unit_targets[@]}" -E 'not package(dsync-tests)'
   system_tests -E 'binary(/^(node|fuzz)$/)'
 }
 
