@@ -35,7 +35,7 @@ def free_ports(count: int) -> list[int]:
 
 
 @pytest.fixture
-def options(tmp_path: Path) -> Iterator[dict[str, Any]]:
+def options(tmp_path: Path, queue: str) -> Iterator[dict[str, Any]]:
     """Starts the cluster, and returns the options of a backend for it."""
     dsd, ports, secret = Path(os.environ["DSYNC_DSD"]), free_ports(3), tmp_path / "secret"
     addresses = [f"127.0.0.1:{port}" for port in ports]
@@ -56,6 +56,10 @@ def options(tmp_path: Path) -> Iterator[dict[str, Any]]:
             stack.callback(nodes[-1].kill)
         dsctl("cluster", "init")
         dsctl("cluster", "wait", "--for", "all-up")
+        if NODE_MIB < 512:
+            # The ids of two minutes of finished tasks can take more of so small a node than its backlog.
+            dsctl("queue", "create", queue)
+            dsctl("queue", "limit", queue, "--dedup", "10s")
         (tmp_path / "ca.pem").write_text(dsctl("ca"))
         token = dsctl("token", "create", "shop", "--role", "writer", "-o", "name").strip()
         yield {"nodes": addresses, "token": token, "ca": str(tmp_path / "ca.pem")}
@@ -80,12 +84,18 @@ def test_a_full_cluster_works_its_way_out(options: dict[str, Any], queue: str, s
             threading.Thread(target=deque, args=(worker.stderr, 0), daemon=True).start()
             return worker
 
+        def wait_for_acks(total: int) -> None:
+            until(lambda: stats()["totals"]["acked"] >= total)
+
         def drain_rate() -> float:
             """Returns the tasks per second, excluding the start of the worker."""
             before = stats()
             worker = start_worker("--drain")
-            until(lambda: stats()["totals"]["acked"] > before["totals"]["acked"])
+            wait_for_acks(before["totals"]["acked"] + 1)
             begun, first, last = time.monotonic(), stats()["totals"]["acked"], before["totals"]["acked"] + 2 * before["ready"]
+            # The backlog grows with NODE_MIB, so one timeout for all of it would test the speed of the machine.
+            for total in range(first, last, 2000):
+                wait_for_acks(total)
             until(lambda: stats()["totals"]["acked"] == last)
             rate = (last - first) / (time.monotonic() - begun)
             assert worker.wait() == 0
