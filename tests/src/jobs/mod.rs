@@ -6,4 +6,4 @@ mod work;
 
 pub use journal::{Findings, Journal};
 pub use test_client::QueueTestClient;
-pub use work::{Load, Mix, command, dead_ids, drain, ring, stats, wait_for_ring};
+pub use work::{Load, Mix, command, dead_ids, drain, ring, stats, wait_for_pops, wait_for_ring};

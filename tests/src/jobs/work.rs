@@ -21,6 +21,8 @@ use tokio::time::{Instant, sleep};
 use super::journal::{Findings, Journal};
 use crate::process::Cluster;
 use crate::process::cluster::client_of;
+use crate::process::local::wait_until;
+use crate::process::node::{Node, http_get};
 
 /// Lease of every pop.
 const LEASE: Duration = Duration::from_secs(3);
@@ -363,4 +365,19 @@ pub async fn wait_for_ring(cluster: &Cluster, size: usize) {
         };
         cluster.wait_until("the ring", all).await;
     }
+}
+
+/// Waits until `count` pops are waiting at these nodes in total.
+pub async fn wait_for_pops(nodes: &[Node], count: usize) {
+    wait_until(&format!("{count} waiting pops"), async || {
+        let mut total = 0;
+        for node in nodes {
+            let page = http_get(&node.metrics, "/metrics").await;
+            let gauge =
+                page.lines().find_map(|line| line.strip_prefix("dsync_queue_consumers_waiting "));
+            total += gauge?.parse::<usize>().ok()?;
+        }
+        (total == count).then_some(())
+    })
+    .await;
 }

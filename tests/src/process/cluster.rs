@@ -114,6 +114,8 @@ impl Cluster {
         let mut cluster = Self::prepare(plan);
         cluster.spawn_all().await;
         cluster.wait_for_leader().await;
+        // A majority can elect a leader before the other nodes have joined, or even started.
+        cluster.wait_for_convergence().await;
         cluster
     }
 
@@ -243,9 +245,8 @@ impl Cluster {
 
     /// Raft id of the node of that place, which must be running.
     pub async fn raft_id(&self, at: usize) -> u64 {
-        let views = self.raft().await;
-        let id = views.get(at).and_then(|view| view.as_ref()).map(|view| view.id);
-        id.unwrap_or_else(|| panic!("node {at} does not answer"))
+        let id = async || Some(self.raft().await.get(at)?.as_ref()?.id);
+        self.wait_until(&format!("node {at} to report its Raft id"), id).await
     }
 
     /// Kills every node as `kill -9` does.

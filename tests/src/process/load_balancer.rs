@@ -80,6 +80,7 @@ impl BalancerPlan {
 
     fn edit_haproxy(&self, text: &mut Text, address: &str) {
         text.replace("bind :8080", &format!("bind {address}"));
+        text.replace("option httpchk", "option log-health-checks\n    option httpchk");
         if self.kind == Balancer::HaproxyTcp {
             text.replace("mode http", "mode tcp");
         }
@@ -161,7 +162,21 @@ impl LoadBalancer {
             TcpStream::connect(&this.address).await.ok()
         })
         .await;
+        if plan.kind != Balancer::Nginx && !plan.bare {
+            this.wait_for_first_health_checks().await;
+        }
         this
+    }
+
+    /// HAProxy ignores `fall 3` until a server has passed its first check. A node that is killed
+    /// earlier is marked as down at once, which closes requests that are about to be retried.
+    async fn wait_for_first_health_checks(&self) {
+        for backend in ["dsync", "polls"] {
+            for number in 1..=3 {
+                let line = format!("Health check for server {backend}/dsync-{number} ");
+                wait_until_ready(&line, async || self.logged().contains(&line).then_some(())).await;
+            }
+        }
     }
 
     /// Everything logged so far.

@@ -61,6 +61,8 @@ impl Local {
             local.run(at).await;
         }
         local.leader().await;
+        // Two nodes can elect a leader before the third has joined.
+        local.converge().await;
         local
     }
 

@@ -8,7 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use dsync_core::node::{ALL_ROLES, Role};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
@@ -180,10 +181,16 @@ impl Node {
         }
     }
 
-    /// Sends a signal.
+    /// Sends a signal. After `STOP`, waits until all threads have stopped, because they serve
+    /// requests until one of them is scheduled to handle the signal.
     pub fn signal(&self, signal: Signal) {
         let pid = self.pid().unwrap_or_else(|| panic!("{} does not run", self.name));
         send(pid, signal);
+        if signal == Signal::STOP {
+            let child = Pid::from_raw(pid.cast_signed()).expect("a process id");
+            let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            retry_on_intr(|| waitid(WaitId::Pid(child), events)).expect("the node is a child");
+        }
     }
 
     /// Waits for the exit, at most so long, and gives the code as a shell would (128 + signal).
