@@ -205,10 +205,11 @@ async fn what_is_over_goes_though_nobody_writes() {
         ask(backing, StoreRequest::Do(command)).await.unwrap();
     }
     for n in 0..20_u32 {
-        ask(backing, set(&format!("k{n}"), u128::from(n) + 1, 10, Some(300))).await.unwrap();
+        // The last key must still exist when the size is read, even after a stall.
+        ask(backing, set(&format!("k{n}"), u128::from(n) + 1, 10, Some(3_000))).await.unwrap();
     }
     assert!(size(backing).await.1 > 0);
-    let deadline = Instant::now() + Duration::from_secs(8);
+    let deadline = Instant::now() + Duration::from_millis(10_700);
     while size(backing).await.1 > 0 {
         assert!(Instant::now() < deadline, "{:?}", size(backing).await);
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -241,8 +242,10 @@ async fn what_was_seen_to_be_over_does_not_come_back_with_another_leader() {
     }
     for round in 0..4_u128 {
         let key = format!("k{round}");
+        let sent = Instant::now();
         ask(&node.backing, set(&key, round + 1, 10, Some(1_000))).await.unwrap();
-        assert!(is_there(&node.backing, &key).await);
+        // After a stall, the key may have expired already. The store counts whole milliseconds.
+        assert!(is_there(&node.backing, &key).await || sent.elapsed().as_millis() >= 999);
         while is_there(&node.backing, &key).await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

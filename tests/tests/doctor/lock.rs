@@ -328,6 +328,9 @@ async fn a_queue_node_among_the_lock_nodes() {
     cluster.node(0).kill();
     cluster.node(0).edit("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={stranger},"));
     cluster.spawn_all().await;
+    // The other two nodes can have a leader before the restarted one listens.
+    let answers = async || cluster.raft().await.swap_remove(0).map(drop);
+    cluster.wait_until("the restarted node to answer", answers).await;
     cluster.wait_for_leader().await;
     let endpoints = format!("{},{stranger}", cluster.endpoints());
     Diagnosis::of(&endpoints).await.expect("failed", "DS-NET-008", "node-lock-1");
@@ -358,7 +361,8 @@ async fn something_else_at_a_nodes_address() {
         drop(other);
         // Wakes the listener, which sees that it is over.
         drop(std::net::TcpStream::connect(&listen));
-        sleep(Duration::from_millis(200)).await;
+        let is_free = async || TcpListener::bind(&listen).is_ok().then_some(());
+        cluster.wait_until("the listener to release its port", is_free).await;
     }
     let redis = Redis::start(RedisPlan::default()).await;
     let target = address(redis.port());

@@ -8,6 +8,10 @@ use dsync_tests::jobs::stats;
 use dsync_tests::process::proxy::Rule;
 use dsync_tests::process::web::{self, Web};
 use dsync_tests::process::{Cluster, Plan};
+use dsync_tests::timeouts::assert_within;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::time::Instant;
 
 /// As many as a node reads at once. They need four seconds of the log.
 const JOBS: u64 = 60;
@@ -31,18 +35,23 @@ async fn a_leader_drops_pushes_whose_callers_have_left_but_no_ack() {
         cluster.faults.set(name, &other.name, far);
     }
 
-    let (payload, mut callers) = (vec![b'x'; 260 * 1024], Vec::new());
+    let (payload, mut callers) = (vec![b'x'; 260 * 1024], FuturesUnordered::new());
+    let started = Instant::now();
     for _ in 0..JOBS {
         let mut caller = Web::open(address).await;
         caller.ask("POST /v1/queue/push/films", &[], &payload).await;
-        callers.push(caller);
+        callers.push(async move { caller.answer().await.unwrap() });
     }
-    callers[0].answer().await.unwrap().expect(201);
+    // If sending takes longer, the log keeps up and there is no backlog to drop.
+    assert_within(started.elapsed(), Duration::from_secs(2));
+    // The node reads connections in any order, so the first caller may be the last to be served.
+    callers.next().await.unwrap().expect(201);
     let mut worker = Web::open(address).await;
     worker.ask("POST /v1/queue/ack/films", &[], ack.as_bytes()).await;
-    callers.push(worker);
-    callers[8].answer().await.unwrap().expect(201);
-    drop(callers);
+    for _ in 0..8 {
+        callers.next().await.unwrap().expect(201);
+    }
+    drop((callers, worker));
 
     let push = async || web::ask(address, "POST /v1/queue/push/films", b"last").await.status;
     cluster.wait_until("a push to be taken", async || (push().await == 201).then_some(())).await;

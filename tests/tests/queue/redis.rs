@@ -11,7 +11,7 @@ use dsync_core::name::Name;
 use dsync_core::node::Role;
 use dsync_core::queue::{Backoff, Command, JobId, NewJob, Outcome, Pushed, Query, QueryResult};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::jobs::{Load, Mix, QueueTestClient, command, wait_for_ring};
+use dsync_tests::jobs::{Load, Mix, QueueTestClient, command, wait_for_pops, wait_for_ring};
 use dsync_tests::process::redis::{Redis, RedisPlan};
 use dsync_tests::process::{Cluster, Plan};
 use dsync_tests::timeouts::assert_within;
@@ -263,8 +263,11 @@ async fn a_node_that_stops_lets_waiting_consumers_go() {
     let redis = Redis::start(safe()).await;
     let mut cluster = start(&redis, 3).await;
     for at in 0..2 {
+        // The gauge is updated periodically, so it may still count the previous pop.
+        wait_for_pops(&cluster.nodes[at..], 0).await;
         let waiting = tokio::spawn(wait_at(cluster.node(at).listen.clone()));
-        // By then the pop waits at the node, or where that one handed it on to.
+        wait_for_pops(&cluster.nodes[at..], 1).await;
+        // The gauge also counts a pop whose first attempt is still in flight.
         sleep(Duration::from_millis(500)).await;
         cluster.node(at).signal(Signal::TERM);
         let fault = waiting.await.unwrap().unwrap_err();

@@ -17,6 +17,7 @@ use dsync_tests::process::redis_sets::{Shards, Watched};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::sleep;
 
+use super::redis_losses::wait_for_saved_servers;
 use super::redis_topologies::{LONG, NONE, hand, start};
 
 const PAUSE: Duration = Duration::from_millis(10);
@@ -166,6 +167,7 @@ async fn a_cluster_is_found_when_its_only_seed_is_dead() {
     let mut cluster =
         start(1, format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[seed].port())).await;
     let user = queue(&cluster, |key| shards.master_of(key) == Some(seed));
+    wait_for_saved_servers(&cluster).await;
     user.create([job("before", "")]).await;
     let mut wait = redis::cmd("SET");
     let mut connection = shards.servers[seed].connection();

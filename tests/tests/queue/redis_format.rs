@@ -4,6 +4,7 @@
 use dsync_core::format::Format;
 use dsync_core::node::Role;
 use dsync_core::redis::formats::{LAYOUT, YOUNG, layout};
+use dsync_tests::jobs::wait_for_ring;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 
 async fn start(redis: &Redis, size: usize) -> Cluster {
@@ -48,6 +49,8 @@ async fn a_store_of_the_first_version_stays_as_it_is_until_the_upgrade_is_finish
     write("dsync:store", "7");
     write(LAYOUT, &layout(Format::FIRST));
     let cluster = start(&redis, 2).await;
+    // A node that first connects after the flush would treat the store as new and upgrade it.
+    wait_for_ring(&cluster, 2).await;
     let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.ok();
     assert_eq!(status["unfinished_upgrades"][0]["role"], "queue", "{status:#}");
 

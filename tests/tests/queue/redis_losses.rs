@@ -19,6 +19,14 @@ fn query<T: redis::FromRedisValue>(redis: &Redis, words: &str) -> redis::RedisRe
     command.query(&mut redis.connection())
 }
 
+/// Waits until every node has saved the addresses of its Redis Cluster. A node does this in the
+/// background, after it has written the marks by which it detects data loss.
+pub(super) async fn wait_for_saved_servers(cluster: &Cluster) {
+    let has_saved = |node: &Node| node.data_dir.join("redis-servers").exists();
+    let all_have_saved = async || cluster.nodes.iter().all(has_saved).then_some(());
+    cluster.wait_until("the nodes to save the Redis addresses", all_have_saved).await;
+}
+
 /// What the nodes tell who asks.
 async fn status(cluster: &Cluster) -> String {
     cluster.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string()
@@ -117,6 +125,8 @@ async fn each_server_of_a_redis_cluster_is_missed_by_all_nodes() {
     };
     let home = async || shards.servers.iter().position(marked);
     let home = cluster.wait_until("the marks", home).await;
+    // A node that is still writing its initial marks would restore them and hide the loss.
+    wait_for_saved_servers(&cluster).await;
     let other = (home + 1) % 3;
     let told = |port: u16| {
         let words = format!("Redis at 127.0.0.1:{port} {LOST}");

@@ -73,8 +73,11 @@ async fn lock_and_queue_nodes_answer_for_each_other() {
     locks.wait_for_leader().await;
     locks
         .wait_until("the lock nodes to know queue nodes", async || {
-            let user = hand_at(&locks, 0, "probe");
-            user.try_do(Command::Resume, NONE, None).await.ok().map(drop)
+            for at in 0..3 {
+                let user = hand_at(&locks, at, "probe");
+                user.try_do(Command::Resume, NONE, None).await.ok()?;
+            }
+            Some(())
         })
         .await;
     for at in 0..3 {

@@ -11,8 +11,10 @@ use dsync_core::queue::{Command, Delivery, JobId, Limits};
 use dsync_core::schedule::SCHEDULED_AT_HEADER;
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::job;
+use dsync_tests::process::local::wait_until_ready;
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, clock};
+use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -91,6 +93,9 @@ impl Nodes {
         let (name, mut sum) =
             (format!("dsync_queue_schedule_times_total{{event=\"{event}\"}} "), 0);
         for node in &self.cluster.nodes {
+            // The other nodes can serve before this one has started.
+            let connect = async || TcpStream::connect(&node.metrics).await.ok().map(drop);
+            wait_until_ready("the metrics port to open", connect).await;
             let page = http_get(&node.metrics, "/metrics").await;
             sum += page
                 .lines()
@@ -186,7 +191,9 @@ async fn a_full_queue_holds_a_schedule_back_and_says_so(nodes: Nodes) {
     let stuck = nodes.cluster.wait_until("the problem", stuck).await;
     assert_eq!((stuck.problem.as_deref(), stuck.last_ms), (Some("the queue is full"), None));
     let other = nodes.next_job().await;
-    assert_eq!(nodes.counted("failed").await, 1);
+    // The scheduler counts the failure only after it has stored the problem.
+    let failures = async || Some(nodes.counted("failed").await).filter(|count| *count > 0);
+    assert_eq!(nodes.cluster.wait_until("the failure to be counted", failures).await, 1);
     nodes.user.ack(vec![other.receipt]).await;
     assert_eq!(time_of(&nodes.next_job().await) * 1_000, stuck.next_ms[0]);
 }

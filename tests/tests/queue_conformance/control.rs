@@ -41,8 +41,8 @@ pub(crate) async fn paused_and_resumed(place: &Deployment) {
     three.set(Command::Resume).await;
     let (taken, at) = waiter.await.unwrap().expect("the job");
     assert_eq!(taken.receipt.id.as_str(), "b");
-    assert!(at - resumed < SLACK, "{:?}", at - resumed);
     assert_eq!(one.stats().await.paused, None);
+    assert_within(at - resumed, SLACK);
 }
 
 pub(crate) async fn purged(place: &Deployment) {

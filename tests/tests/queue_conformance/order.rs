@@ -56,11 +56,12 @@ pub(crate) async fn delays_are_never_early(place: &Deployment) {
     let delays = [2_200, 1_400, 1_800, 1_401];
     let begun = Instant::now();
     one.create(delays.map(|delay_ms| NewJob { delay_ms, ..job(&delay_ms.to_string(), "") })).await;
-    assert!(two.pop(4, LONG, NONE).await.is_empty(), "none is due");
     let pushed = Instant::now();
     let (mut seen, mut lateness) = (Vec::new(), Duration::ZERO);
+    // The first pop does not wait. It normally returns nothing, but jobs may be due after a stall.
+    let mut wait = NONE;
     while seen.len() < delays.len() {
-        for job in two.pop(4, LONG, SOON).await {
+        for job in two.pop(4, LONG, std::mem::replace(&mut wait, SOON)).await {
             let delay: u64 = job.receipt.id.as_str().parse().unwrap();
             let due = Duration::from_millis(delay);
             // The clock of the store counts whole milliseconds, from after the push was sent.

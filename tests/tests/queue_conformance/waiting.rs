@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions};
 use dsync_core::queue::Settled;
-use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::job;
+use dsync_tests::jobs::{QueueTestClient, wait_for_pops};
+use dsync_tests::process::local::wait_until;
 use dsync_tests::timeouts::assert_within;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -37,7 +38,7 @@ pub(crate) async fn a_push_at_another_node_wakes(place: &Deployment) {
             hands[producer].create([job(&id, "")]).await;
             let (got, attempt, at) = waiter.await.unwrap();
             assert_eq!((got, attempt), (id, 1));
-            assert!(at - pushed < SLACK, "{:?}", at - pushed);
+            assert_within(at - pushed, SLACK);
         }
     }
     let begun = Instant::now();
@@ -58,11 +59,15 @@ pub(crate) async fn first_come_first_served(place: &Deployment) {
     let mut waiters = Vec::new();
     for number in 0..6 {
         waiters.push(wait(&hands[number * 2 % 3]));
-        sleep(IN_LINE * 2).await;
+        wait_for_pops(&place.cluster.nodes, number + 1).await;
     }
     for number in 0..3 {
         hands[0].create([job(&number.to_string(), "")]).await;
-        sleep(Duration::from_millis(200)).await;
+        // Two consumers that are awake at the same time may take their jobs in either order.
+        wait_until("a consumer to take the job", async || {
+            (waiters.iter().filter(|waiter| waiter.is_finished()).count() > number).then_some(())
+        })
+        .await;
     }
     hands[1].create((3..6).map(|number| job(&number.to_string(), ""))).await;
     let got = join_all(waiters).await;

@@ -69,7 +69,8 @@ pub(crate) async fn each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone(pla
     let it = Library::of(place);
     let ids = ["acked", "dropped-at-once", "dropped-later", "kept"];
     it.producer.push_many(&ids.map(|id| job(id, ""))).await.unwrap();
-    let worker = consumer(place, 1, ConsumerOptions::new("w").lease(Duration::from_secs(2)));
+    // The lease must survive a renewal that is two seconds late.
+    let worker = consumer(place, 1, ConsumerOptions::new("w").lease(Duration::from_secs(4)));
     let jobs: [JobGuard; 4] = worker.next_batch(4, SOON).await.unwrap().try_into().unwrap();
     let [acked, at_once, later, kept] = jobs;
     // What is left of a job without its guard does not keep the lease up.

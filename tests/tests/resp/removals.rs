@@ -77,8 +77,11 @@ async fn deletes_outlive_their_callers(on_redis: bool) {
         let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
         at(&nodes, 2).await.ask(&format!("MGET {}", keys[..30].join(" "))).await;
         if !on_redis && fault == "kill" {
-            nodes.cluster.dsctl(&["raft", "transfer", &names[2]]).await;
-            assert_eq!(nodes.cluster.wait_for_leader().await.at, 2);
+            let transfer = async || {
+                nodes.cluster.dsctl(&["raft", "transfer", &names[2]]).await;
+                (nodes.cluster.wait_for_leader().await.at == 2).then_some(())
+            };
+            nodes.cluster.wait_until("the third node to lead", transfer).await;
         }
         match fault {
             "kill" => nodes.cluster.node(2).kill(),

@@ -35,7 +35,11 @@ async fn stall(on_redis: bool) -> (Nodes, String, String) {
 async fn a_write_that_starts_late_overwrites_nothing(on_redis: bool) {
     let (nodes, stalled, free) = stall(on_redis).await;
     let pipeline = [format!("DEL {stalled}"), format!("SET {free} first")];
-    drop(timeout(Duration::from_millis(100), at(&nodes, 0).await.pipeline(&pipeline)).await);
+    let mut abandoned = at(&nodes, 0).await;
+    // Otherwise a stalled node could accept both connections at once, and read the second first.
+    assert_eq!(abandoned.ask("PING").await, "+PONG");
+    drop(timeout(Duration::from_millis(100), abandoned.pipeline(&pipeline)).await);
+    drop(abandoned);
     let mut client = at(&nodes, 0).await;
     assert_eq!(client.ask(&format!("SET {free} later")).await, "+OK");
     // Give the node time to finish the abandoned pipeline.

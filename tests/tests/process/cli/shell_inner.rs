@@ -48,10 +48,12 @@ async fn a_command_may_convert_the_lock_that_it_runs_under() {
 async fn what_runs_under_an_inner_command_ends_with_the_outer_lock() {
     let cluster = Cluster::start(1).await;
     let worker = file(&cluster, "worker", "trap '' TERM\nsleep 300\ntrue\n");
-    let inner = format!("{} lock run y -- sh {worker}; true", binaries::dsctl().display());
+    // The lock name must be unique, because the search below also sees processes of other tests.
+    let inner = format!("{} lock run enclosed -- sh {worker}; true", binaries::dsctl().display());
     let mut run =
         Background::start(&cluster.endpoints(), &["lock", "run", "n", "--", "sh", "-c", &inner]);
-    let sleeps = || process_tree::with("DSYNC_LOCK_NAME=y").iter().any(|one| one.name == "sleep");
+    let sleeps =
+        || process_tree::with("DSYNC_LOCK_NAME=enclosed").iter().any(|one| one.name == "sleep");
     cluster.wait_until("the worker to run", async || sleeps().then_some(())).await;
     force(&cluster, "n").await;
     assert_eq!(run.code().await, 80);

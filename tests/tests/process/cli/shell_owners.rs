@@ -173,18 +173,19 @@ async fn a_command_of_another_user_is_said_to_be_out_of_reach() {
     fs::copy(binaries::dsctl(), &tool).unwrap();
     let [tool, become_root] = [&tool, &become_root].map(|path| path.to_str().unwrap());
     let mut run = Command::new("setpriv");
-    run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool, "lock", "run", "x"]);
+    // The lock name must be unique, because the search below also sees processes of other tests.
+    run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool, "lock", "run", "setuid"]);
     run.args(["--", become_root, "--reuid=0", "sleep", "6"]).env_clear();
     run.env("DSCTL_ENDPOINTS", cluster.endpoints()).env("PATH", "/usr/bin:/bin");
     let ended = tokio::spawn(dsctl::run_command(run));
     let runs = async || {
-        let all = process_tree::with("DSYNC_LOCK_NAME=x");
+        let all = process_tree::with("DSYNC_LOCK_NAME=setuid");
         all.iter().any(|one| one.name == "sleep").then_some(())
     };
     cluster.wait_until("the command to run", runs).await;
-    let shown = cluster.dsctl(&["lock", "show", "x", "-o", "json"]).await.ok();
+    let shown = cluster.dsctl(&["lock", "show", "setuid", "-o", "json"]).await.ok();
     let token = shown["holders"][0]["token"].as_str().unwrap();
-    let force = ["lock", "force-release", "x", "--token", token, "--reason", "a test"];
+    let force = ["lock", "force-release", "setuid", "--token", token, "--reason", "a test"];
     cluster.dsctl(&force).await.expect(0);
     let run = ended.await.unwrap();
     let said = &run.expect(80).stderr;

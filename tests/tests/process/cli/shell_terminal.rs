@@ -116,18 +116,19 @@ async fn one_that_asks_goes_on_after_ctrl_z_and_ends_by_ctrl_c() {
 #[tokio::test]
 async fn ctrl_c_ends_the_loop_of_a_script() {
     let cluster = Cluster::start(1).await;
+    // The lock name must be unique, because the search below also sees processes of other tests.
     let rounds =
-        "for host in 1 2 3; do echo host $host; dsctl lock run x -- sleep 300; done; echo on";
+        "for host in 1 2 3; do echo host $host; dsctl lock run looped -- sleep 300; done; echo on";
     for (lock_held, shown) in [(false, "host 1"), (true, "host 1")] {
         if lock_held {
-            cluster.dsctl(&["lock", "acquire", "x", "--ttl", "1h"]).await.expect(0);
+            cluster.dsctl(&["lock", "acquire", "looped", "--ttl", "1h"]).await.expect(0);
         }
         let mut terminal = Terminal::start(&cluster, &format!("bash -c '{rounds}'"));
         terminal.shows(shown).await;
         let running = async || {
             let shown = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
             let waits = shown["items"][0]["waiters"] == 1;
-            let runs = !process_tree::with("DSYNC_LOCK_NAME=x").is_empty();
+            let runs = !process_tree::with("DSYNC_LOCK_NAME=looped").is_empty();
             (if lock_held { waits } else { runs }).then_some(())
         };
         cluster.wait_until("it to run or to wait", running).await;

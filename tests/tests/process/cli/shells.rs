@@ -25,8 +25,9 @@ fn run(program: &str, package: &str, arguments: &[&str], folder: &Path) -> Outpu
     let found = Command::new(program).arg("--version").output();
     let is_missing = found.is_err_and(|error| error.kind() == ErrorKind::NotFound);
     assert!(!is_missing, "{program} is missing: apt-get install {package} (tests/run does)");
+    // Rendering all manual pages takes about 17 s of CPU time, shared with five other tests.
     command
-        .args(["60", program])
+        .args(["150", program])
         .args(arguments)
         .current_dir(folder)
         .env_clear()

@@ -1,7 +1,6 @@
 //! What `dsctl` prints where programs read it: streams that have other things as well, and documents.
 
 use std::fs::{self, File};
-use std::time::Duration;
 
 use dsync_tests::process::{Cluster, Dev, dsctl, shape};
 
@@ -77,9 +76,15 @@ async fn each_ping_is_printed_when_it_ends() {
     let mut cluster = Cluster::start(1).await;
     let listen = cluster.nodes[0].listen.clone();
     let ping = ["node", "ping", &listen, "--count", "1000", "-o", "plain"];
-    let (run, ()) = tokio::join!(dsctl::run("", &ping), async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+    let out = cluster.folder().join("pings");
+    let mut command = dsctl::command("", &ping);
+    command.stdout(File::create(&out).unwrap());
+    let (run, ()) = tokio::join!(dsctl::run_command(command), async {
+        let has_line = async || fs::read_to_string(&out).unwrap().contains('\n').then_some(());
+        cluster.wait_until("the first ping to be printed", has_line).await;
         cluster.node(0).kill();
     });
-    assert!(run.expect(69).stdout.starts_with(&format!("node-lock-1\t{listen}\t")), "{run}");
+    run.expect(69);
+    let printed = fs::read_to_string(&out).unwrap();
+    assert!(printed.starts_with(&format!("node-lock-1\t{listen}\t")), "{printed}");
 }

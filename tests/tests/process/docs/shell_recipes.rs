@@ -55,8 +55,8 @@ async fn a_job_of_cron_runs_on_one_host() {
     let never = ["lock", "run", "y", "--hold-at-least", "1h", "--", "/nonexistent"];
     cluster.dsctl(&never).await.expect(127);
     cluster.dsctl(&["lock", "run", "y", "-n", "-E", "9", "--", "false"]).await.expect(1);
-    // It is over after that time.
-    let short = ["lock", "run", "z", "--ttl", "1s", "--hold-at-least", "3", "--", "true"];
+    // It is over after that time. Both durations must outlast a stall on a busy machine.
+    let short = ["lock", "run", "z", "--ttl", "5s", "--hold-at-least", "8", "--", "true"];
     cluster.dsctl(&short).await.expect(0);
     cluster.dsctl(&["lock", "acquire", "z", "-n", "-E", "9"]).await.expect(9);
     cluster.dsctl(&["lock", "acquire", "z", "-w", "60"]).await.expect(0);

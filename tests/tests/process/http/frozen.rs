@@ -14,12 +14,6 @@ use serde_json::json;
 
 use super::stores::{Nodes, Store};
 
-fn is_stopped(pid: u32) -> bool {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    let mut states = threads.map(|one| std::fs::read_to_string(one.unwrap().path().join("status")));
-    states.all(|status| status.is_ok_and(|status| status.contains("State:\tT")))
-}
-
 #[tokio::test]
 async fn changes_that_were_abandoned_meanwhile_are_not_executed() {
     let plan = Plan { size: 1, role: Some(Role::Queue), ..Plan::default() };
@@ -29,7 +23,6 @@ async fn changes_that_were_abandoned_meanwhile_are_not_executed() {
     ask(&node.listen, push, b"first").await.expect(201);
     for size in [0, 100, 4_000, 20_000].repeat(3) {
         node.signal(Signal::STOP);
-        wait_until("the node to freeze", async || is_stopped(node.pid()?).then_some(())).await;
         let mut gone = Vec::new();
         for _ in 0..5 {
             let mut web = Web::open(&node.listen).await;

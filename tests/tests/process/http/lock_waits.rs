@@ -53,7 +53,8 @@ async fn a_grant_during_a_poll_with_confirm_has_the_short_lease_until_it_is_rene
     let dev = Dev::start();
     let node = &dev.lock;
     // Its lease ends while the poll is open, and between two renewals of the ticket.
-    token_of(node, "a", "ttl=1s").await;
+    // It must also last until the next request is queued, even if the test or the node stalls.
+    token_of(node, "a", "ttl=4300ms").await;
     let ticket = post(node, "acquire/a?ttl=1h&wait=1h&poll=0").await.expect(202);
     let session = ticket["session"].as_str().unwrap();
     let held = post(node, &format!("ticket/{session}?confirm")).await.expect(200);
@@ -67,7 +68,7 @@ async fn a_grant_during_a_poll_with_confirm_has_the_short_lease_until_it_is_rene
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repetition_at_another_node_has_the_same_place_in_line() {
     let mut cluster = Cluster::start(3).await;
-    let Leader { at, .. } = cluster.leader().await.unwrap();
+    let Leader { at, .. } = cluster.wait_for_leader().await;
     let [dies, lives] = [1, 2].map(|next| cluster.nodes[(at + next) % 3].listen.clone());
     let first = token_of(&lives, "a", "ttl=5m").await;
     let mut cut = Web::open(&dies).await;

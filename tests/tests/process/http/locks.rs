@@ -215,7 +215,8 @@ async fn two_hosts_with_one_name_do_not_share_a_lock() {
 #[tokio::test]
 async fn answers_are_true_when_they_are_given() {
     let dev = Dev::start();
-    let token = token_of(&dev.lock, "a", "ttl=1s").await;
+    // The lease must last until the first renewal, even if the test or the node stalls.
+    let token = token_of(&dev.lock, "a", "ttl=4s").await;
     let renew = format!("POST /v1/lock/renew/a?token={token}");
     let again = async || ask_with(&dev.lock, &renew, &[("Idempotency-Key", "one")], b"").await;
     again().await.expect(200);
@@ -263,7 +264,7 @@ async fn events_go_on_where_a_client_has_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_outlive_the_leader() {
     let mut cluster = Cluster::start(3).await;
-    let Leader { at, .. } = cluster.leader().await.unwrap();
+    let Leader { at, .. } = cluster.wait_for_leader().await;
     let other = cluster.nodes[(at + 1) % 3].listen.clone();
     let held = token_of(&other, "a", "ttl=5m").await;
     let waits = {

@@ -63,6 +63,10 @@ async fn a_wrong_address_that_was_given_is_named() {
         .node(0)
         .edit(&format!("NODE_ADVERTISE={right}\n"), &format!("NODE_ADVERTISE={wrong}\n"));
     cluster.spawn_all().await;
+    // One peer is enough to cause the log message, but the doctor must reach all nodes.
+    for node in &cluster.nodes {
+        node.until_logged("event=node-started").await;
+    }
     let said = format!("set NODE_ADVERTISE={right} here");
     let node = &cluster.nodes[0];
     cluster.wait_until(&said, async || node.logged().contains(&said).then_some(())).await;

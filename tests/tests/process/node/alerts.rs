@@ -123,6 +123,9 @@ async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
 
     // Leaders that stand still for a while, as on a disk or a machine that is too slow.
     cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    // The election only shows as an increase if the next scrape reaches both followers.
+    cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
     watch.look(&nodes(&cluster)).await;
     cluster.nodes[leader].signal(Signal::STOP);

@@ -214,7 +214,9 @@ async fn bad_configuration_ends_with_78_and_names_every_problem_at_once() {
 
 #[tokio::test]
 async fn an_idle_cluster_writes_nothing_to_disk() {
-    let cluster = Cluster::start(3).await;
+    // An election writes to disk, so a leader that stalls on a busy machine must not cause one.
+    let lines = "RAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n".to_owned();
+    let cluster = Cluster::start_plan(Plan { lines, ..Plan::default() }).await;
     cluster.dsctl(&["lock", "acquire", "a", "--ttl", "24h", "-o", "json"]).await.ok();
     cluster.wait_for_convergence().await;
     // Within 4 s of the last write, each node stores where its log ends.
@@ -236,7 +238,9 @@ async fn metrics_and_health_are_served_over_http() {
     let metrics = cluster.node(0).metrics.clone();
     let get = async |path: &str| http_get(&metrics, path).await;
     assert!(get("/livez").await.starts_with("HTTP/1.1 200"));
-    assert!(get("/readyz").await.starts_with("HTTP/1.1 200"));
+    // This node may still be catching up, and it updates its readiness in the background.
+    let is_ready = async || get("/readyz").await.starts_with("HTTP/1.1 200").then_some(());
+    cluster.wait_until("readyz to succeed", is_ready).await;
     let figures = get("/metrics").await;
     assert!(figures.starts_with("HTTP/1.1 200") && figures.contains("dsync_"), "{figures}");
     assert!(get("/nothing").await.starts_with("HTTP/1.1 404"));
@@ -277,8 +281,12 @@ async fn different_member_lists_form_no_cluster_and_the_logs_say_why() {
     cluster.node(2).kill();
     cluster.node(2).spawn();
     cluster.wait_for_leader().await;
-    let clusters: Vec<_> = cluster.raft().await.into_iter().flatten().map(|v| v.cluster).collect();
-    assert!(clusters.iter().all(|c| c.is_some() && *c == clusters[0]), "{clusters:?}");
+    // Two nodes are enough to elect a leader, so the third may join later.
+    let ids = async || {
+        cluster.raft().await.into_iter().map(|view| view?.cluster).collect::<Option<Vec<_>>>()
+    };
+    let clusters = cluster.wait_until("every node to have a cluster id", ids).await;
+    assert!(clusters.iter().all(|c| *c == clusters[0]), "{clusters:?}");
 }
 
 #[tokio::test]

@@ -236,6 +236,11 @@ async fn a_bundle_has_everything_but_secrets() {
             (cluster.dsctl(&push).await.code == 0).then_some(())
         })
         .await;
+    // One node is enough for the push, but the requests below need both to know each other.
+    let wait = ["cluster", "wait", "--for", "nodes=2", "--timeout", "30s"];
+    for node in &cluster.nodes {
+        dsctl::run(&node.listen, &wait).await.expect(0);
+    }
     // Somebody pastes it where it does not belong, and the node that is asked logs it.
     let to = format!("redis://default:{PASSWORD}@db");
     let options = CallOptions { target: Some("node-queue-2".to_owned()), ..CallOptions::default() };
@@ -297,7 +302,7 @@ async fn a_node_that_hangs_is_named_in_the_bundle_and_holds_it_up_for_a_moment()
     let files = unpacked(Path::new(&file));
     let readme = files.iter().find(|(name, _)| name == "README.txt").expect("a README");
     assert!(holds(&readme.1, &format!("- {name}: ")), "{}", String::from_utf8_lossy(&readme.1));
-    assert!(slow < quick + Duration::from_secs(5), "{quick:?}, and with one that hangs {slow:?}");
+    assert_within(slow, quick + Duration::from_secs(5));
 }
 
 /// A line has the time of its node, which may be wrong.

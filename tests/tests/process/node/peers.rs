@@ -31,10 +31,12 @@ async fn dial(address: &str) -> PeerConnection {
 
 /// Cluster and raft id of a node.
 async fn identity(cluster: &Cluster, at: usize) -> (ClusterId, RaftId) {
-    let views = cluster.raft().await;
-    let view = views.get(at).and_then(Option::as_ref);
-    let view = view.unwrap_or_else(|| panic!("node {at} does not answer"));
-    (view.cluster.unwrap(), view.id)
+    // The other nodes can elect a leader before this one has learned the cluster id.
+    let ids = async || {
+        let view = cluster.raft().await.swap_remove(at)?;
+        Some((view.cluster?, view.id))
+    };
+    cluster.wait_until(&format!("node {at} to report its cluster id"), ids).await
 }
 
 /// One call over a connection of its own: what a node does not take may end the connection.

@@ -1,5 +1,6 @@
 //! `dsctl queue work` and the client library's consumer: leases that are kept, graceful ends.
 
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,10 +8,11 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions, Failure, Job, Producer, QueueError, Status};
 use dsync_core::node::Role;
-use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Plan};
+use dsync_tests::process::node::{send, shell_code};
+use dsync_tests::process::{Background, Cluster, Plan, dsctl};
 use rustix::process::{Pid, Signal, test_kill_process};
 use serde_json::Value;
+use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 async fn start() -> Cluster {
@@ -44,6 +46,17 @@ async fn pid_in(cluster: &Cluster, file: &Path) -> Pid {
 async fn gone(cluster: &Cluster, pid: Pid) {
     let dead = async || test_kill_process(pid).is_err().then_some(());
     cluster.wait_until("the command to die", dead).await;
+}
+
+/// Waits until a worker handles SIGTERM. While it is still connecting, the signal would kill it.
+async fn wait_for_sigterm_handler(cluster: &Cluster, worker: &Background) {
+    let is_installed = async || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", worker.id())).ok()?;
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
+        let caught = u64::from_str_radix(mask.trim(), 16).ok()?;
+        (caught & (1 << (Signal::TERM.as_raw() - 1)) != 0).then_some(())
+    };
+    cluster.wait_until("the worker to install its SIGTERM handler", is_installed).await;
 }
 
 #[tokio::test]
@@ -145,23 +158,41 @@ async fn the_first_signal_lets_commands_end_and_the_second_ends_them() {
     }
     let file = cluster.folder().join("pid");
     let path = file.to_str().unwrap();
-    let child = ["sh", "-c", "echo $$ > \"$0\"; sleep 2", path];
-    let mut work = background(&cluster, &[], &child);
+    let log = cluster.folder().join("stderr");
+    let start_worker = |script: &str| {
+        let arguments = ["queue", "work", "q", "--", "sh", "-c", script, path];
+        let mut command = Command::from(dsctl::command(&cluster.endpoints(), &arguments));
+        command.stderr(File::create(&log).unwrap());
+        command.process_group(0).kill_on_drop(true).spawn().unwrap()
+    };
+    let signal_and_wait = async |work: &Child, signal: Signal| {
+        send(work.id().unwrap(), signal);
+        let is_handled = async || {
+            std::fs::read_to_string(&log).ok()?.contains("taking no more jobs").then_some(())
+        };
+        cluster.wait_until("the worker to handle the signal", is_handled).await;
+    };
+    let exit_code = async |mut work: Child| {
+        let status = tokio::time::timeout(Duration::from_secs(60), work.wait()).await;
+        shell_code(status.unwrap().unwrap())
+    };
+    // If the command ended before the signal is handled, the worker would take the second job.
+    let work = start_worker("echo $$ > \"$0\"; sleep 2; while [ -e \"$0\" ]; do sleep 0.1; done");
     pid_in(&cluster, &file).await;
-    send(work.id(), Signal::TERM);
-    assert_eq!(work.code().await, 0);
+    signal_and_wait(&work, Signal::TERM).await;
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(exit_code(work).await, 0);
     let left = stats(&cluster).await;
     assert_eq!((&left["ready"], &left["totals"]["acked"]), (&1.into(), &1.into()), "{left:#}");
 
-    std::fs::remove_file(&file).unwrap();
-    let child = ["sh", "-c", "echo $$ > \"$0\"; sleep 600; true", path];
-    let mut work = background(&cluster, &[], &child);
+    let work = start_worker("echo $$ > \"$0\"; sleep 600; true");
     let pid = pid_in(&cluster, &file).await;
-    send(work.id(), Signal::INT);
+    // A second SIGINT would be merged with one that is still pending.
+    signal_and_wait(&work, Signal::INT).await;
     sleep(Duration::from_millis(300)).await;
     assert!(test_kill_process(pid).is_ok(), "the first signal ends no command");
-    send(work.id(), Signal::INT);
-    assert_eq!(work.code().await, 130);
+    send(work.id().unwrap(), Signal::INT);
+    assert_eq!(exit_code(work).await, 130);
     gone(&cluster, pid).await;
     let peeked = cluster.dsctl(&["queue", "peek", "q", "-o", "json"]).await.ok();
     assert_eq!(peeked.pointer("/items/0/attempts"), Some(&0.into()), "given back, uncounted");
@@ -205,7 +236,9 @@ async fn the_library_pushes_once_and_keeps_what_it_takes() {
     let (id, late) = (dropped.id().clone(), dropped.delivered());
     drop(dropped);
     tokio::time::timeout(Duration::from_secs(6), late.lost()).await.unwrap();
-    sleep(Duration::from_secs(2)).await;
+    // The lease expires in cluster time, which falls behind the client's clock during an election.
+    let is_ready = async || (stats(&cluster).await["ready"] == large.len()).then_some(());
+    cluster.wait_until("the dropped job to be ready again", is_ready).await;
     let again = consumer.next(Duration::ZERO).await.unwrap().unwrap();
     assert_eq!((again.id(), again.attempt()), (&id, 2), "at the head, and counted");
 
@@ -224,7 +257,9 @@ async fn a_worker_of_the_library_settles_every_job_and_ends_gracefully() {
         let job = Job::new(text).id(text).unwrap().backoff(Duration::ZERO, Duration::ZERO);
         producer.push(job.max_attempts(2)).await.unwrap();
     }
-    let options = ConsumerOptions::new("worker").concurrency(3).lease(Duration::from_secs(2));
+    // Long enough to survive a stall or an election between two renewals.
+    let lease = Duration::from_secs(5);
+    let options = ConsumerOptions::new("worker").concurrency(3).lease(lease);
     let consumer = Consumer::new(&client, "q", options).unwrap();
     let (stop, calls) = (consumer.clone(), Arc::new(AtomicU32::new(0)));
     let counted = Arc::clone(&calls);
@@ -238,7 +273,7 @@ async fn a_worker_of_the_library_settles_every_job_and_ends_gracefully() {
                     (b"reject", _) => Err(Failure::reject("never")),
                     (b"panic", _) => panic!("of the handler"),
                     (b"slow", _) => {
-                        sleep(Duration::from_secs(4)).await;
+                        sleep(2 * lease).await;
                         Ok(())
                     }
                     _ => Ok(()),
@@ -280,6 +315,7 @@ async fn a_worker_that_is_told_to_end_leaves_nothing_leased() {
         // After a tenth of a short lease it begins anew before the job does.
         let lease = if round % 2 == 0 { "10m" } else { "1s" };
         let mut worker = background(&cluster, &["--lease", lease], &["true"]);
+        wait_for_sigterm_handler(&cluster, &worker).await;
         sleep(Duration::from_millis(150)).await;
         let id = format!("job-{round}");
         let pushing = push(&cluster, &id, &["--max-attempts", "1"]);

@@ -145,7 +145,8 @@ async fn a_follower_gets_a_snapshot_for_entries_that_the_leader_cannot_read() {
         queue.create([job(&number.to_string(), vec![7; 400_000])]).await;
     }
     let file = newest(&disks[leader], &local.folder(leader).join("log"));
-    disks[leader].flip_bit(&file, 600_000, 2).unwrap();
+    // The leader reads the first MiB before it reconnects, so it could miss damage in that part.
+    disks[leader].flip_bit(&file, 1_400_000, 2).unwrap();
     local.run(behind).await;
     wait_until("a snapshot", async || local.status(behind).await.filter(|at| at.snapshot > 16))
         .await;
@@ -271,7 +272,9 @@ async fn the_others_know_why_a_node_ended() {
     let full = (leader + 1) % 3;
     let address = local.status(full).await.unwrap().address;
     disks[full].full_after(Some(0));
-    let why = local.ended(full).await;
+    // The node only notices the full disk when it appends to its log.
+    let client = local.client();
+    let (why, _) = tokio::join!(local.ended(full), holdings::open(&client, "writer", TTL_MS));
     assert!(why.contains("free space on that disk"), "{why}");
     wait_until("it to be known", async || {
         let told = told_by(&local, leader, &address).await?;
@@ -285,7 +288,6 @@ async fn the_others_know_why_a_node_ended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_others_know_why_a_node_does_not_start() {
     let (mut local, disks) = start(Role::Lock).await;
-    local.leader().await;
     let address = local.status(2).await.unwrap().address;
     for at in 0..3 {
         stop(&mut local, &disks, at).await;

@@ -16,7 +16,10 @@ fn follower(leader: &Leader) -> usize {
 
 async fn held(cluster: &Cluster) -> serde_json::Value {
     let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"];
-    cluster.dsctl(&acquire).await.ok()
+    let held = cluster.dsctl(&acquire).await.ok();
+    // A majority can grant the lock before the follower that a test will kill has any data.
+    cluster.wait_for_convergence().await;
+    held
 }
 
 /// The lock is held by the same token, and another one can be taken.

@@ -63,6 +63,8 @@ async fn an_upgrade_is_finished_when_every_node_was_heard_and_not_before() {
     name_as_the_first_version(&cluster.nodes[0]);
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
+    // The status and the doctor also ask the third node, which may not have joined yet.
+    cluster.wait_for_convergence().await;
     let held = cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"]).await.ok();
     let shown = upgrade(&cluster).await;
     assert_eq!((&shown["format"], &shown["finished"]), (&json!(1), &json!(false)), "{shown:#}");

@@ -73,7 +73,11 @@ async fn strangers_get_nothing_and_roles_what_is_theirs() {
         nothing_plain(node).await;
         nothing_secret_is_told(node);
         assert!(http_get(&node.metrics, "/metrics").await.starts_with("HTTP/1.1 401"));
-        assert!(http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200"));
+        // Two nodes were enough for the commands above, so this one may not be ready yet.
+        let is_ready = async || {
+            http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200").then_some(())
+        };
+        cluster.wait_until(&format!("{} to be ready", node.name), is_ready).await;
     }
 }
 

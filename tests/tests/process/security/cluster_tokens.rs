@@ -6,9 +6,10 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use dsync::CallOptions;
-use dsync::api::{AdminRequest, TokenChange};
+use dsync::api::{AdminReply, AdminRequest, TokenChange};
 use dsync::secure::{ClusterSecret, Token};
 use dsync_core::access::{ClusterTokens, Right, TokenList};
+use dsync_core::format::Format;
 use dsync_core::node::Role;
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::doctor::Diagnosis;
@@ -94,6 +95,18 @@ async fn at_lock_nodes() {
         .await;
 }
 
+/// A node on a new Redis serves before it has seen the format that permits cluster-wide tokens.
+async fn wait_for_latest_format(node: &Node) {
+    let client = client_of(vec![node.listen.clone()], "format");
+    wait_until(&format!("{} to use the latest format", node.name), async || {
+        let options = CallOptions { target: Some(node.name.clone()), ..CallOptions::default() };
+        let answer = client.admin(AdminRequest::Formats, options).await.ok()?;
+        let AdminReply::Formats(upgrade) = answer.result.ok()? else { return None };
+        (upgrade.in_force == Format::LATEST).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn at_queue_nodes_on_redis() {
     let redis = Redis::start(RedisPlan::default()).await;
@@ -101,6 +114,9 @@ async fn at_queue_nodes_on_redis() {
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "wait", "--for", "nodes=3", "--timeout", "60s"]).await.expect(0);
+    for node in &cluster.nodes {
+        wait_for_latest_format(node).await;
+    }
     holds_at_every_node(cluster).await;
 }
 

@@ -106,7 +106,6 @@ async fn connections_leave_descriptors_for_the_log() {
 #[tokio::test]
 async fn a_node_out_of_descriptors_serves_those_it_has() {
     let cluster = Cluster::start(1).await;
-    cluster.wait_for_leader().await;
     let (node, address) = (&cluster.nodes[0], cluster.endpoints());
     let held = connect(&address).await;
     let pid = node.pid().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
@@ -130,6 +129,9 @@ async fn idle_clients_do_not_keep_nodes_apart() {
         node.ulimit = Some("-n 300".to_owned());
     }
     cluster.spawn_all().await;
+    cluster.wait_for_leader().await;
+    // The next election needs both followers, and one of them may not have joined yet.
+    cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await;
     let mut held = Vec::new();
     let mut idle = Vec::new();
