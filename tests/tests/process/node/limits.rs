@@ -68,14 +68,17 @@ async fn seats_and_silence() {
 async fn requests_in_flight_and_answers_that_nobody_reads() {
     let cluster = start("MAX_IN_FLIGHT=2\nWRITE_STALL_MS=500\n").await;
     let address = cluster.endpoints();
-    let events = LockRequest::Events { from_index: u64::MAX, wait_ms: 300 };
+    // Index 0 waits for the next event. An index beyond the log would be answered immediately.
+    let events = LockRequest::Events { from_index: 0, wait_ms: 300 };
     let events = NodeRequest::Lock { head: RequestHeader::default(), request: events };
     let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     let mut raw = Raw::greeted(&address).await;
-    for id in 0..4 {
-        raw.request(id, &events).await.unwrap();
-    }
-    raw.request(4, &ping).await.unwrap();
+    // A single write, so that the node cannot answer one request before the next has arrived.
+    let frames =
+        (0..).zip([&events, &events, &events, &events, &ping]).flat_map(|(id, request)| {
+            request_frame(id, (30, 0), &postcard::to_stdvec(request).unwrap())
+        });
+    raw.send(&frames.collect::<Vec<u8>>()).await.unwrap();
     let first = timeout(WITHIN, raw.reply()).await.unwrap().unwrap();
     assert!(first.request_id < 2, "{} was read while two were in flight", first.request_id);
     let words = "2 requests in flight on one connection (MAX_IN_FLIGHT)";
