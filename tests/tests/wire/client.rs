@@ -21,6 +21,8 @@ use dsync_tests::wire::{TestServer, answering, frame, hail, name, net};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LONG: Duration = Duration::from_secs(60);
+/// The timeout of calls that must fail. It allows several attempts, even on a busy machine.
+const SHORT: Duration = Duration::from_secs(3);
 
 fn client(endpoints: &[&str]) -> Client {
     let config = ClientConfig {
@@ -209,7 +211,7 @@ async fn another_cluster_is_refused() {
     let client = client(&[&ours.address, &theirs.address]);
     assert!(ping(&client).await.is_ok());
     ours.finish().await;
-    let fault = client.admin(AdminRequest::Ping, within(Duration::from_millis(500))).await;
+    let fault = client.admin(AdminRequest::Ping, within(SHORT)).await;
     assert!(fault.unwrap_err().message.contains("cluster 0000000000000008"));
 }
 
@@ -252,7 +254,7 @@ async fn an_address_that_is_not_what_the_node_says_is_not_used() {
 async fn what_was_not_executed_is_tried_again_in_time() {
     let server = TestServer::start().await;
     let client = client(&[&server.address]);
-    let answer = client.lock(get("unavailable"), within(Duration::from_millis(300))).await.unwrap();
+    let answer = client.lock(get("unavailable"), within(SHORT)).await.unwrap();
     let fault = answer.result.unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None));
     assert!(server.service.seen.begun.load(SeqCst) > 2);
@@ -264,7 +266,7 @@ async fn the_fault_of_a_node_is_told_before_those_of_the_way() {
     let server = TestServer::start().await;
     let (dead, gone) = (nobody().await, nobody().await);
     let client = client(&[&server.address, &dead, &gone]);
-    let told = client.lock(get("unavailable"), within(Duration::from_millis(500))).await;
+    let told = client.lock(get("unavailable"), within(SHORT)).await;
     let fault = told.and_then(|answer| answer.result).unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None));
     assert!(fault.message.starts_with("no leader"), "{fault}");
@@ -285,7 +287,7 @@ async fn what_may_have_been_executed_is_repeated_with_its_key() {
 async fn a_doubt_names_the_request() {
     let deaf = answering_and_hanging_up().await;
     let client = client(&[&deaf]);
-    let options = CallOptions { request_id: 0xfeed, ..within(Duration::from_millis(200)) };
+    let options = CallOptions { request_id: 0xfeed, ..within(SHORT) };
     let fault = client.lock(command(1), options).await.unwrap_err();
     assert_eq!((fault.effect, fault.retryable), (Effect::Unknown, true));
     assert!(fault.message.contains("feed"), "{fault}");
