@@ -286,6 +286,12 @@ fn recent_items_with_writes_at_the_home_and_flushes() {
     holds(&setup(Budget { recalls: 2, executes: 2, ..few(0, 2) }), &[RECALLED, OVER]);
 }
 
+/// This needs two writes: the key starts out absent, and a home does not cache an absent key.
+#[test]
+fn recent_items_that_an_owner_overwrites() {
+    holds(&setup(Budget { recalls: 1, executes: 1, ..few(1, 2) }), &[RECALLED]);
+}
+
 #[test]
 fn recent_items_with_an_expired_owner() {
     holds(&setup(Budget { recalls: 1, executes: 1, lapses: 1, ..few(1, 2) }), &[RECALLED]);
