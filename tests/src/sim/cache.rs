@@ -116,8 +116,14 @@ impl CacheSetup {
     fn plan(&self) -> Vec<(u64, Fault)> {
         let (seed, until, lease) = (self.seed, self.until_ms, self.lease_ms);
         let mut plan = match self.faults {
-            Faults::None | Faults::Cuts | Faults::All => {
-                cache_schedule(seed, self.nodes, until, lease)
+            Faults::None | Faults::All => cache_schedule(seed, self.nodes, until, lease),
+            Faults::Cuts => {
+                // Random faults rarely isolate a node for long enough to lose its unwritten values.
+                let start = until - 3 * lease;
+                let mut plan = cache_schedule(seed, self.nodes, start, lease);
+                plan.extend([(start, Fault::Isolate(0)), (start + 2 * lease, Fault::Heal)]);
+                plan.sort_by_key(|(at, _)| *at);
+                plan
             }
             Faults::Moves => moves_schedule(seed, until, lease),
             Faults::Late => late_schedule(seed, until, lease),

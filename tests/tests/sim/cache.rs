@@ -60,8 +60,8 @@ fn setup(kind: &str, seed: u64) -> CacheSetup {
         "links" => CacheSetup { faults: Faults::Links, until_ms: 30_000, ..usual },
         "back-cut" => {
             let mix = Mix { keys: 20, counters: 4, pause_ms: 15, ..usual.mix };
-            let faults = Faults::Cuts;
-            CacheSetup { write: WritePolicy::Back, faults, until_ms: 12_000, mix, ..usual }
+            let (faults, until_ms) = (Faults::Cuts, 12_000 + 3 * usual.lease_ms);
+            CacheSetup { write: WritePolicy::Back, faults, until_ms, mix, ..usual }
         }
         other => CacheSetup::with_members(
             seed,
