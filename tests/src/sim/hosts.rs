@@ -165,8 +165,8 @@ impl Hosts {
         let files = Arc::clone(&self.files);
         let number = u64::try_from(at).unwrap_or(0);
         let clock = if self.clocks_differ { Clock::of(number) } else { Clock::default() };
-        let net = SimNetwork::new(&node_name(at), self.trace.clone()).with_clock(clock);
-        let net = net.under(self.conditions.clone());
+        let net = SimNetwork::new(&node_name(at), self.trace.clone(), self.conditions.clone());
+        let net = net.with_clock(clock);
         let host = Host {
             security: None,
             net: Arc::new(net.clone()),
@@ -257,7 +257,7 @@ impl Hosts {
     fn client_of(&self, host: &str, endpoints: Vec<String>) -> Client {
         let connect_timeout = Duration::from_secs(1);
         let config = ClientConfig { endpoints, connect_timeout, name: host.to_owned() };
-        let net = SimNetwork::new(host, self.trace.clone()).under(self.conditions.clone());
+        let net = SimNetwork::new(host, self.trace.clone(), self.conditions.clone());
         Client::new(config, Arc::new(net))
     }
 

@@ -19,6 +19,7 @@ mod queue;
 mod queue_groups;
 mod recovery_time;
 mod trace;
+mod user_timeout;
 
 pub use cache::{CacheRun, CacheRunStats, CacheSetup, Faults, run_cache};
 pub use cluster::{Run, Setup, run};
@@ -29,7 +30,6 @@ pub use faults::{
 };
 pub use invariants::{CheckCounts, Invariants, NodeObservation};
 pub use members::Founding;
-pub use net::SimNetwork;
 pub use queue::{QueueRun, run_queue};
 pub use recovery_time::{WAY_BACK_KINDS, run_way_back};
 pub use trace::Trace;

@@ -17,6 +17,7 @@ use turmoil::net::{TcpListener, TcpStream};
 use super::faults::{Fault, Names};
 use super::hosts::node_name;
 use super::trace::Trace;
+use super::user_timeout::{Flow, Flows};
 
 /// The faults of ports and names that last now: turmoil knows only those of whole links.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +28,7 @@ struct Lasting {
     faults: Vec<Fault>,
     /// Those who wait for packets that are dropped.
     readers: Vec<Waker>,
+    flows: Flows,
 }
 
 impl Conditions {
@@ -35,8 +37,9 @@ impl Conditions {
     }
 
     pub(super) fn heal(&self) {
-        let Lasting { readers, .. } = std::mem::take(&mut *self.0.lock());
-        readers.into_iter().for_each(Waker::wake);
+        let mut lasting = self.0.lock();
+        lasting.faults.clear();
+        lasting.readers.drain(..).for_each(Waker::wake);
     }
 
     /// If new connections to that host fail: whether they are refused.
@@ -99,7 +102,7 @@ impl Clock {
 
 /// One host's network. Host names are turmoil's.
 #[derive(Debug, Clone)]
-pub struct SimNetwork {
+pub(super) struct SimNetwork {
     host: String,
     trace: Trace,
     clock: Clock,
@@ -110,14 +113,9 @@ pub struct SimNetwork {
 
 impl SimNetwork {
     /// The network of `host`; what it dials and sends is written to `trace`.
-    pub fn new(host: &str, trace: Trace) -> Self {
-        let (clock, conditions) = (Clock::default(), Conditions::default());
-        Self { host: host.to_owned(), trace, clock, conditions, resolver: None }
-    }
-
-    /// The same, with these faults of ports.
-    pub(super) fn under(self, conditions: Conditions) -> Self {
-        Self { conditions, ..self }
+    /// All hosts of a simulation must share their `conditions`.
+    pub(super) fn new(host: &str, trace: Trace, conditions: Conditions) -> Self {
+        Self { host: host.to_owned(), trace, clock: Clock::default(), conditions, resolver: None }
     }
 
     /// The same for a node that starts: it knows no name, and has the faults of the name servers.
@@ -146,6 +144,19 @@ impl SimNetwork {
     pub(super) fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
+
+    fn traced(&self, inner: TcpStream, peer: &str) -> io::Result<Traced> {
+        let (local, remote) = (inner.local_addr()?, inner.peer_addr()?);
+        let flows = &mut self.conditions.0.lock().flows;
+        Ok(Traced {
+            inner,
+            label: format!("{} to {peer}", self.host),
+            trace: self.trace.clone(),
+            accepted: None,
+            outgoing: flows.get_or_create(local, remote),
+            incoming: flows.get_or_create(remote, local),
+        })
+    }
 }
 
 #[async_trait]
@@ -164,8 +175,7 @@ impl Network for SimNetwork {
         let dialed = dialed.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let how = dialed.as_ref().map_or_else(|e| e.kind().to_string(), |_| "connected".to_owned());
         self.trace.add(&format!("{} dials {address}: {how}", self.host));
-        let label = format!("{} to {address}", self.host);
-        Ok(Box::new(Traced { inner: dialed?, label, trace: self.trace.clone(), accepted: None }))
+        Ok(Box::new(self.traced(dialed?, address)?))
     }
 
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
@@ -208,8 +218,8 @@ struct SimListener {
 impl Listener for SimListener {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         let (inner, from) = self.inner.accept().await?;
-        let (label, trace) = (format!("{} to {from}", self.net.host), self.net.trace.clone());
-        Ok((Box::new(Traced { inner, label, trace, accepted: Some(self.net.clone()) }), from))
+        let stream = self.net.traced(inner, &from.to_string())?;
+        Ok((Box::new(Traced { accepted: Some(self.net.clone()), ..stream }), from))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -230,6 +240,8 @@ struct Traced {
     trace: Trace,
     /// The host at whose port it came in.
     accepted: Option<SimNetwork>,
+    outgoing: Arc<Flow>,
+    incoming: Arc<Flow>,
 }
 
 impl AsyncRead for Traced {
@@ -241,8 +253,10 @@ impl AsyncRead for Traced {
         if self.accepted.as_ref().is_some_and(|by| by.conditions.drops(&by.host, cx.waker())) {
             return Poll::Pending;
         }
-        let read = Pin::new(&mut self.get_mut().inner).poll_read(cx, buf);
+        let (this, filled) = (self.get_mut(), buf.filled().len());
+        let read = Pin::new(&mut this.inner).poll_read(cx, buf);
         if read.is_ready() {
+            this.incoming.record_read(buf.filled().len() - filled);
             cx.waker().wake_by_ref();
         }
         read
@@ -258,7 +272,8 @@ impl AsyncWrite for Traced {
         let this = self.get_mut();
         let sent = ready!(Pin::new(&mut this.inner).poll_write(cx, buf));
         cx.waker().wake_by_ref();
-        if sent.is_ok() {
+        if let Ok(bytes) = sent {
+            this.outgoing.record_write(bytes)?;
             this.trace.add(&format!("{}: bytes", this.label));
         }
         Poll::Ready(sent)
@@ -276,12 +291,18 @@ impl AsyncWrite for Traced {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sim::user_timeout::USER_TIMEOUT;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    fn talk(seed: u64) -> Vec<String> {
-        let trace = Trace::default();
-        let mut sim = turmoil::Builder::new().rng_seed(seed).build();
-        let server = SimNetwork::new("server", trace.clone());
+    /// Returns a simulation with an echo server, and the network for its client.
+    fn echo_server(seed: u64, trace: &Trace) -> (turmoil::Sim<'static>, SimNetwork) {
+        let mut sim = turmoil::Builder::new()
+            .rng_seed(seed)
+            .tick_duration(Duration::from_millis(10))
+            .simulation_duration(3 * USER_TIMEOUT)
+            .build();
+        let conditions = Conditions::default();
+        let server = SimNetwork::new("server", trace.clone(), conditions.clone());
         sim.host("server", move || {
             let net = server.clone();
             async move {
@@ -299,7 +320,35 @@ mod tests {
                 }
             }
         });
-        let net = SimNetwork::new("client", trace.clone());
+        (sim, SimNetwork::new("client", trace.clone(), conditions))
+    }
+
+    #[test]
+    fn only_a_connection_that_lost_data_times_out() {
+        let (mut sim, net) = echo_server(1, &Trace::default());
+        sim.client("client", async move {
+            let second = Duration::from_secs(1);
+            let mut idle = net.connect("server:7000", second).await?;
+            let mut broken = net.connect("server:7000", second).await?;
+            idle.write_u8(1).await?;
+            assert_eq!(idle.read_u8().await?, 1);
+            turmoil::partition("client", "server");
+            broken.write_u8(1).await?;
+            turmoil::repair("client", "server");
+            tokio::time::sleep(USER_TIMEOUT / 2).await;
+            broken.write_u8(2).await?;
+            tokio::time::sleep(USER_TIMEOUT / 2 + second).await;
+            assert_eq!(broken.write_u8(3).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            idle.write_u8(2).await?;
+            assert_eq!(idle.read_u8().await?, 2);
+            Ok(())
+        });
+        sim.run().unwrap();
+    }
+
+    fn talk(seed: u64) -> Vec<String> {
+        let trace = Trace::default();
+        let (mut sim, net) = echo_server(seed, &trace);
         sim.client("client", async move {
             let second = Duration::from_secs(1);
             let mut stream = net.connect("server:7000", second).await?;
