@@ -10,7 +10,8 @@ use dsync_core::Effect;
 use dsync_core::cache::op::{Action, Condition, Outcome};
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::set_with;
+use dsync_tests::cache::test_client::{set_for, set_with};
+use dsync_tests::process::local::wait_until;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -19,7 +20,13 @@ use tokio::net::{TcpListener, TcpStream};
 const VALUE: &str = "the value whose answer is lost";
 
 /// Carries a connection to a distant Redis. The first request with [`VALUE`] is executed, and then its connection ends.
-async fn carry(mut node: TcpStream, port: u16, was_lost: Arc<AtomicBool>) -> io::Result<()> {
+/// Before that, the connection is silent for `silence`.
+async fn carry(
+    mut node: TcpStream,
+    port: u16,
+    was_lost: Arc<AtomicBool>,
+    silence: Duration,
+) -> io::Result<()> {
     let mut redis = TcpStream::connect(("127.0.0.1", port)).await?;
     let (mut request, mut reply) = (vec![0; 1 << 20], vec![0; 1 << 20]);
     loop {
@@ -33,7 +40,7 @@ async fn carry(mut node: TcpStream, port: u16, was_lost: Arc<AtomicBool>) -> io:
                     redis.shutdown().await?;
                     redis.read_to_end(&mut reply).await?;
                     // Its key expires meanwhile.
-                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    tokio::time::sleep(silence).await;
                     return Ok(());
                 }
             }
@@ -48,6 +55,10 @@ async fn carry(mut node: TcpStream, port: u16, was_lost: Arc<AtomicBool>) -> io:
 }
 
 async fn start(lines: &str, was_lost: Arc<AtomicBool>) -> Nodes {
+    start_with_silence(lines, was_lost, Duration::from_millis(20)).await
+}
+
+async fn start_with_silence(lines: &str, was_lost: Arc<AtomicBool>, silence: Duration) -> Nodes {
     let redis = Redis::start(RedisPlan::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let lines = format!(
@@ -57,7 +68,7 @@ async fn start(lines: &str, was_lost: Arc<AtomicBool>) -> Nodes {
     let port = redis.port();
     tokio::spawn(async move {
         while let Ok((node, _)) = listener.accept().await {
-            tokio::spawn(carry(node, port, Arc::clone(&was_lost)));
+            tokio::spawn(carry(node, port, Arc::clone(&was_lost), silence));
         }
     });
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Cache), lines, ..Plan::default() });
@@ -75,6 +86,23 @@ async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
     let changed = client.act("k", set_with(VALUE, Condition::Present, Some(1))).await;
     assert_eq!(changed.map_err(|fault| fault.effect).map(|it| it.outcome), Err(Effect::Unknown));
     assert_eq!(client.get("k").await.unwrap(), None, "it has replaced the old value");
+}
+
+#[tokio::test]
+async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
+    let was_lost = Arc::<AtomicBool>::default();
+    let silence = Duration::from_millis(1_500);
+    let nodes = start_with_silence("CACHE_LEASE_MS=10000\n", Arc::clone(&was_lost), silence).await;
+    let home = nodes.home_of("k").await;
+    let (writer, reader) = (nodes.at(home), nodes.at((home + 1) % 3));
+    // The reader gets no reply from the home, and turns to the store while the first copy is alive.
+    let read = async {
+        wait_until("the first copy", async || was_lost.load(Ordering::SeqCst).then_some(())).await;
+        reader.got("k", None).await.unwrap()
+    };
+    let (written, read) = tokio::join!(writer.act("k", set_for(VALUE, 900)), read);
+    let written = written.unwrap();
+    assert!(read.value.is_none() || read.version == written.version, "{read:?} and {written:?}");
 }
 
 #[tokio::test]

@@ -17,6 +17,13 @@ fn a_leader_is_replaced_whichever_disks_are_slow() {
     check(Scenario::Failover, 10);
 }
 
+/// With this seed, a key expires in the failover while its write is being resent.
+#[test]
+fn a_cache_write_that_outlasts_its_time_to_live_is_seen_only_once() {
+    let folder = tempfile::TempDir::new().unwrap();
+    check_apart::<()>("deployment", "Failover", 74, folder.path());
+}
+
 #[test]
 fn a_cluster_is_founded_on_slow_disks() {
     check(Scenario::SlowStart, 2);

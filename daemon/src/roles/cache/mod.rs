@@ -57,8 +57,8 @@ use crate::cluster::forward::Forwarder;
 use crate::roles::leader::answer_by;
 use crate::task::spawn;
 
-/// Maximum time for a request.
-const BUDGET: Duration = Duration::from_secs(10);
+/// Maximum time for a request. Its write is resent for at least as long.
+const BUDGET: Duration = Duration::from_millis(dsync_core::cache::resend::RESEND_WINDOW_MS);
 /// Maximum time that a request waits for a loader on top of that.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum time for deleting all keys with a prefix or a tag.
@@ -147,6 +147,7 @@ impl CacheRole {
             opening: Mutex::default(),
             fenced: home::fences::Fenced::default(),
             invalidations: Mutex::default(),
+            version_history: Mutex::default(),
             journal,
             removals: invalidation::removals::Removals::default(),
             abandoned: api::abandoned::Abandoned::default(),

@@ -15,6 +15,7 @@ use dsync_core::cache::item::{Item, Session};
 use dsync_core::cache::line_events::{Change, Revocation, WritePolicy, WriteResult};
 use dsync_core::cache::merge::{Merged, overwrites};
 use dsync_core::cache::op::{Key, Outcome, Value};
+use dsync_core::cache::resend::VersionHistory;
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
 use dsync_core::config::CacheConfig;
@@ -103,6 +104,7 @@ pub(crate) struct Shared {
     pub(crate) invalidations: Mutex<VecDeque<Invalidation>>,
     pub(crate) removals: Removals,
     pub(crate) abandoned: Abandoned,
+    pub(crate) version_history: Mutex<VersionHistory>,
     pub(crate) room: Room,
     pub(crate) evictions: Evictions,
     pub(crate) watchers: Watchers,

@@ -17,7 +17,7 @@
 //!   loads; [`eviction`]: which keys a full backing store evicts; [`cost`]: the memory that keys
 //!   use.
 //! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis; [`pacing`]: how fast commands
-//!   go to a slow one.
+//!   go to a slow one; [`resend`]: how long an unanswered write is sent again.
 //!
 //! The model checker in `model_tests` runs this same code.
 
@@ -42,6 +42,7 @@ pub mod pacing;
 mod records;
 pub mod redis;
 pub mod removal;
+pub mod resend;
 mod sequence;
 pub mod session;
 pub mod silence;

@@ -7,7 +7,7 @@
 //! - If a read gets no cache line, because the home node is down or does not serve yet, and all
 //!   members use write-through, the read is answered from the backing store. It never returns "does
 //!   not exist" then, because a value that has expired there may still be readable at a node with
-//!   another clock.
+//!   another clock. Nor does it return a [short-lived value](dsync_core::cache::resend).
 //! - A change with an unknown outcome is not repeated at another node, because the key may have
 //!   changed since.
 
@@ -207,6 +207,9 @@ impl Cache {
         // The value may have expired in the backing store while a node still has it. Only the home
         // node knows.
         item.value.as_ref()?;
+        if !self.shared.version_history.lock().may_read_directly(sent, item.version, ttl_ms) {
+            return None;
+        }
         // The conditions must still hold when the answer arrives.
         let active = self.shared.active.read();
         if self.now() >= active.until || !active.view.writes_through() {

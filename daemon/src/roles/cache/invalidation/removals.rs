@@ -81,6 +81,7 @@ impl Cache {
     pub(crate) fn record_heartbeat_reply(&self, sent: Instant, reply: &HeartbeatReply) {
         let news = reply.news.clone().unwrap_or_default();
         self.shared.abandoned.observe_version(news.versions);
+        self.shared.version_history.lock().record(self.now(), news.versions);
         self.shared.active.write().news = Arc::new(news);
         self.shared.removals.last_heartbeat.send_replace(Some((sent, reply.view.clone())));
     }

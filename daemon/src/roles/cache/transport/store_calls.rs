@@ -7,6 +7,7 @@ use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
 use dsync_core::cache::pacing::{Attempts, Next};
+use dsync_core::cache::resend::may_resend;
 use dsync_core::error::CausedFault;
 use dsync_core::format::Format;
 use dsync_core::{Code, Effect};
@@ -53,8 +54,9 @@ impl Cache {
         if let StoreReply::Found(found) = reply { Ok(found) } else { Err(unexpected()) }
     }
 
-    /// Sends a command to the backing store until it answers, or until it is no longer `wanted`.
-    /// Also returns when it was last sent, and whether earlier copies may still arrive there.
+    /// Sends a command to the backing store until it answers, for as long as the command is
+    /// `wanted` and [safe to resend](may_resend). Also returns when it was last sent, and whether
+    /// earlier copies may still arrive there.
     pub(crate) async fn command(
         &self,
         command: Command,
@@ -73,9 +75,14 @@ impl Cache {
         let req = StoreRequest::Do(command);
         let leaves_doubt =
             |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
+        let is_too_late =
+            || matches!(&req, StoreRequest::Do(it) if !may_resend(it, millis(begun.elapsed())));
         let (mut pause, mut attempts) = (PAUSE, Attempts { is_uncertain, ..Attempts::default() });
         loop {
             let sent = self.now();
+            if attempts.is_uncertain && is_too_late() {
+                return (sent, Answered::Unknown, true);
+            }
             let until = Instant::now()
                 + Duration::from_millis(attempts.patience_ms)
                 + self.shared.backing.extra_commit_timeout();
