@@ -6,6 +6,7 @@ use std::time::Duration;
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
+use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::pacing::{Attempts, Next};
 use dsync_core::cache::resend::may_resend;
 use dsync_core::error::CausedFault;
@@ -75,8 +76,12 @@ impl Cache {
         let req = StoreRequest::Do(command);
         let leaves_doubt =
             |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
-        let is_too_late =
-            || matches!(&req, StoreRequest::Do(it) if !may_resend(it, millis(begun.elapsed())));
+        // With write-back, no node reads the store directly, and giving up during an outage would
+        // end a session that has unwritten values.
+        let is_too_late = || {
+            self.shared.config.write == WritePolicy::Through
+                && matches!(&req, StoreRequest::Do(it) if !may_resend(it, millis(begun.elapsed())))
+        };
         let (mut pause, mut attempts) = (PAUSE, Attempts { is_uncertain, ..Attempts::default() });
         loop {
             let sent = self.now();
