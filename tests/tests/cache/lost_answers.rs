@@ -14,6 +14,7 @@ use dsync_tests::cache::test_client::{set_for, set_with};
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
+use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -92,9 +93,14 @@ async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
 async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
     let was_lost = Arc::<AtomicBool>::default();
     let silence = Duration::from_millis(1_500);
-    let nodes = start_with_silence("CACHE_LEASE_MS=10000\n", Arc::clone(&was_lost), silence).await;
+    let mut nodes =
+        start_with_silence("CACHE_LEASE_MS=10000\n", Arc::clone(&was_lost), silence).await;
+    // Nodes do not read a new Redis directly until their view has changed once.
+    nodes.cluster.node(2).signal(Signal::TERM);
+    assert_eq!(nodes.cluster.node(2).exit_code(Duration::from_secs(20)).await, 0);
+    nodes.all_serve(2).await;
     let home = nodes.home_of("k").await;
-    let (writer, reader) = (nodes.at(home), nodes.at((home + 1) % 3));
+    let (writer, reader) = (nodes.at(home), nodes.at(1 - home));
     // The reader gets no reply from the home, and turns to the store while the first copy is alive.
     let read = async {
         wait_until("the first copy", async || was_lost.load(Ordering::SeqCst).then_some(())).await;
