@@ -14,7 +14,7 @@ back_start() {
 section_back() {
   need redis-server redis-server
   need redis-benchmark redis-tools
-  local store baseline others=${#pids[@]}
+  local store baseline kinds others=${#pids[@]}
   local -A ports processes
   for store in raft redis; do
     back_start "$store" through
@@ -24,6 +24,9 @@ section_back() {
     resp_compare "back-$store" 30000 -t set -r 100 -c 64
     resp_compare "back-$store" 30000 -t set -r 100000 -c 64
     resp_compare "back-$store" 30000 -r 100 -c 64 set expires:__rand_int__ value ex 600
-    headline_stop "$others"
+    # Stop this store's servers, so that they take no CPU time from the next one.
+    kinds=("${pids[@]:others}")
+    stop_kinds
+    pids=("${pids[@]:0:others}")
   done
 }
