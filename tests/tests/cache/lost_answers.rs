@@ -2,12 +2,13 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use dsync_core::Effect;
 use dsync_core::cache::op::{Action, Condition, Outcome};
+use dsync_core::cache::resend::RESEND_WINDOW_MS;
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{set_for, set_with};
@@ -20,14 +21,17 @@ use tokio::net::{TcpListener, TcpStream};
 
 const VALUE: &str = "the value whose answer is lost";
 
-/// Carries a connection to a distant Redis. The first request with [`VALUE`] is executed, and then its connection ends.
-/// Before that, the connection is silent for `silence`.
-async fn carry(
-    mut node: TcpStream,
-    port: u16,
-    was_lost: Arc<AtomicBool>,
-    silence: Duration,
-) -> io::Result<()> {
+/// What happens to the requests that contain [`VALUE`].
+#[derive(Clone)]
+enum Loss {
+    /// The first request is executed. Its connection is then silent for `silence`, and closes.
+    Answer { was_lost: Arc<AtomicBool>, silence: Duration },
+    /// For `period` after the first request, each one is dropped and its connection closes.
+    Requests { first: Arc<OnceLock<Instant>>, period: Duration },
+}
+
+/// Carries a connection to a distant Redis.
+async fn carry(mut node: TcpStream, port: u16, loss: Loss) -> io::Result<()> {
     let mut redis = TcpStream::connect(("127.0.0.1", port)).await?;
     let (mut request, mut reply) = (vec![0; 1 << 20], vec![0; 1 << 20]);
     loop {
@@ -35,13 +39,22 @@ async fn carry(
             count = node.read(&mut request) => {
                 let bytes = request.get(..count?).filter(|bytes| !bytes.is_empty());
                 let Some(bytes) = bytes else { return Ok(()) };
-                redis.write_all(bytes).await?;
                 let is_it = bytes.windows(VALUE.len()).any(|part| part == VALUE.as_bytes());
-                if is_it && !was_lost.swap(true, Ordering::SeqCst) {
+                if is_it
+                    && let Loss::Requests { first, period } = &loss
+                    && first.get_or_init(Instant::now).elapsed() < *period
+                {
+                    return Ok(());
+                }
+                redis.write_all(bytes).await?;
+                if is_it
+                    && let Loss::Answer { was_lost, silence } = &loss
+                    && !was_lost.swap(true, Ordering::SeqCst)
+                {
                     redis.shutdown().await?;
                     redis.read_to_end(&mut reply).await?;
                     // Its key expires meanwhile.
-                    tokio::time::sleep(silence).await;
+                    tokio::time::sleep(*silence).await;
                     return Ok(());
                 }
             }
@@ -56,10 +69,10 @@ async fn carry(
 }
 
 async fn start(lines: &str, was_lost: Arc<AtomicBool>) -> Nodes {
-    start_with_silence(lines, was_lost, Duration::from_millis(20)).await
+    start_with(lines, Loss::Answer { was_lost, silence: Duration::from_millis(20) }).await
 }
 
-async fn start_with_silence(lines: &str, was_lost: Arc<AtomicBool>, silence: Duration) -> Nodes {
+async fn start_with(lines: &str, loss: Loss) -> Nodes {
     let redis = Redis::start(RedisPlan::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let lines = format!(
@@ -69,7 +82,7 @@ async fn start_with_silence(lines: &str, was_lost: Arc<AtomicBool>, silence: Dur
     let port = redis.port();
     tokio::spawn(async move {
         while let Ok((node, _)) = listener.accept().await {
-            tokio::spawn(carry(node, port, Arc::clone(&was_lost), silence));
+            tokio::spawn(carry(node, port, loss.clone()));
         }
     });
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Cache), lines, ..Plan::default() });
@@ -93,8 +106,8 @@ async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
 async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
     let was_lost = Arc::<AtomicBool>::default();
     let silence = Duration::from_millis(1_500);
-    let mut nodes =
-        start_with_silence("CACHE_LEASE_MS=10000\n", Arc::clone(&was_lost), silence).await;
+    let loss = Loss::Answer { was_lost: Arc::clone(&was_lost), silence };
+    let mut nodes = start_with("CACHE_LEASE_MS=10000\n", loss).await;
     // Nodes do not read a new Redis directly until their view has changed once.
     nodes.cluster.node(2).signal(Signal::TERM);
     assert_eq!(nodes.cluster.node(2).exit_code(Duration::from_secs(20)).await, 0);
@@ -109,6 +122,30 @@ async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
     let (written, read) = tokio::join!(writer.act("k", set_for(VALUE, 900)), read);
     let written = written.unwrap();
     assert!(read.value.is_none() || read.version == written.version, "{read:?} and {written:?}");
+}
+
+/// Drops a short-lived write for longer than the resend window, and returns the key's value afterwards.
+async fn value_after_long_loss(policy: &str) -> Option<String> {
+    let period = Duration::from_millis(RESEND_WINDOW_MS + 4_000);
+    let first = Arc::default();
+    let loss = Loss::Requests { first: Arc::clone(&first), period };
+    let nodes = start_with(&format!("WRITE_POLICY={policy}\nCACHE_LEASE_MS=10000\n"), loss).await;
+    let client = nodes.at(nodes.home_of("k").await);
+    let fault = client.act("k", set_for(VALUE, 19_000)).await.unwrap_err();
+    assert_eq!(fault.effect, Effect::Unknown);
+    tokio::time::sleep_until((*first.get().unwrap() + period).into()).await;
+    // The home does not answer reads of the key until it has finished or abandoned the write.
+    wait_until("a read of the key", async || client.get("k").await.ok()).await
+}
+
+#[tokio::test]
+async fn a_short_lived_write_is_abandoned_after_the_resend_window() {
+    assert_eq!(value_after_long_loss("through").await, None);
+}
+
+#[tokio::test]
+async fn a_node_with_write_back_resends_beyond_the_window() {
+    assert_eq!(value_after_long_loss("back").await.as_deref(), Some(VALUE));
 }
 
 #[tokio::test]

@@ -76,8 +76,8 @@ impl Cache {
         let req = StoreRequest::Do(command);
         let leaves_doubt =
             |done: &_| matches!(&req, StoreRequest::Do(command) if command.leaves_doubt(done));
-        // With write-back, no node reads the store directly, and giving up during an outage would
-        // end a session that has unwritten values.
+        // With write-back, no node reads the store directly, and giving up would end the
+        // session while the store may be unable to take its unwritten values.
         let is_too_late = || {
             self.shared.config.write == WritePolicy::Through
                 && matches!(&req, StoreRequest::Do(it) if !may_resend(it, millis(begun.elapsed())))
