@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dsync_core::Effect;
 use dsync_core::cache::op::{Action, Condition, Outcome};
@@ -18,6 +18,7 @@ use futures::future::join_all;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 
 const VALUE: &str = "the value whose answer is lost";
 
@@ -133,7 +134,7 @@ async fn value_after_long_loss(policy: &str) -> Option<String> {
     let client = nodes.at(nodes.home_of("k").await);
     let fault = client.act("k", set_for(VALUE, 19_000)).await.unwrap_err();
     assert_eq!(fault.effect, Effect::Unknown);
-    tokio::time::sleep_until((*first.get().unwrap() + period).into()).await;
+    tokio::time::sleep_until(*first.get().unwrap() + period).await;
     // The home does not answer reads of the key until it has finished or abandoned the write.
     wait_until("a read of the key", async || client.get("k").await.ok()).await
 }
