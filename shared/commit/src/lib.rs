@@ -17,7 +17,7 @@ const SHORT: usize = 7;
 const GIVEN_MAX: usize = 40;
 
 /// The version of the calling package as a `&'static str`, with the commit as its build metadata:
-/// `0.1.3+a1dbec4`.
+/// `0.1.4+a1dbec4`.
 ///
 /// The commit is `DSYNC_COMMIT`, or the one that `cargo package` noted, or that of the checkout.
 /// Without any of them, it is the version alone.

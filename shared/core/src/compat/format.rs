@@ -29,7 +29,7 @@ impl Format {
     /// The lowest level, which is assumed for nodes that do not announce one.
     pub const FIRST: Self = Self(1);
     /// The highest level that this program supports.
-    pub const LATEST: Self = Self(5);
+    pub const LATEST: Self = Self(6);
 
     /// Returns whether `rule` applies in this format.
     #[doc(hidden)]
@@ -390,6 +390,6 @@ mod tests {
     fn a_later_level_is_refused_by_name() {
         assert_eq!(Format::LATEST.check(), Ok(Format::LATEST));
         let why = Format(Format::LATEST.0 + 1).check().unwrap_err();
-        assert!(why.contains("uses format 6") && why.contains("up to 5: run the later"), "{why}");
+        assert!(why.contains("uses format 7") && why.contains("up to 6: run the later"), "{why}");
     }
 }
