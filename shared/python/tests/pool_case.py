@@ -19,10 +19,11 @@ class PoolCase(Case):
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name)
 
-    def start(self, *flags: str, function: str = "pool_jobs:handle") -> None:
-        """Its jobs cannot be imported while the folder has the file `broken`."""
-        command = [sys.executable, "-m", "dsync_client", "work", function, "-q", self.name, "-e", NODES[0]]
-        command += ["--lease", str(LEASE), *flags]
+    def start(self, *flags: str, function: str = "pool_jobs:handle", setup: str = "") -> None:
+        """Its jobs cannot be imported while the folder has the file `broken`. The supervisor runs the code in `setup` first."""
+        program = ["-c", f"{setup}\nimport runpy; runpy.run_module('dsync_client', run_name='__main__')"]
+        command = [sys.executable, *(program if setup else ["-m", "dsync_client"]), "work", function]
+        command += ["-q", self.name, "-e", NODES[0], "--lease", str(LEASE), *flags]
         pipe, variables = subprocess.PIPE, {**os.environ, "BROKEN_IF": str(self.folder / "broken")}
         # Also if the tests run under `nohup`.
         signal.signal(signal.SIGHUP, signal.SIG_DFL)

@@ -56,6 +56,15 @@ class TimeLimits(PoolCase):
         (self.folder / "go").touch()
         self.until(lambda: self.counts() == {"acked": 1, "dead": 1, "failed": 2})
 
+    def test_an_overdue_job_that_is_spared_for_another_job_may_still_succeed(self) -> None:
+        self.queue.push("sleep")
+        self.start("--threads", "2")
+        self.begun()
+        self.queue.push(str(self.folder / "go"), time_limit=2, max_attempts=1)
+        self.logs("a job has exceeded its time limit")
+        (self.folder / "go").touch()
+        self.until(lambda: self.counts() == {"acked": 1, "leased": 1})
+
     def test_a_late_return_succeeds_unless_the_handler_noticed_the_limit(self) -> None:
         # This job keeps the process alive, however late the others return.
         self.queue.push("sleep")
