@@ -1,5 +1,7 @@
 //! Starts tasks, and waits for several futures at once.
 
+pub(crate) mod disk_probe;
+
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
@@ -29,6 +31,15 @@ fn span_for_task() -> Span {
 /// result, and not for each task.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task.boxed().instrument(span_for_task()))
+}
+
+/// Runs `work` on a thread that may block, in the current span. Returns `None` if it panicked, or
+/// if the runtime is shutting down.
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let span = span_for_task();
+    tokio::task::spawn_blocking(move || span.in_scope(work)).await.ok()
 }
 
 /// `join_all` for one future per node: whenever one is woken, all are polled. That of `futures`

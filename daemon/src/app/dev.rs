@@ -14,7 +14,7 @@ use crate::app::config::{Loaded, check_inputs};
 use crate::app::free_ports::{TRIES, free_ports};
 use crate::app::run::{self, Signals};
 use crate::app::{exit, report, sample};
-use crate::task::join_few;
+use crate::task::{join_few, run_blocking};
 use crate::telemetry::Recent;
 
 /// Ports of the example lock nodes, which are also the defaults of `dsctl`.
@@ -172,11 +172,9 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
     let settling = settled(&nodes);
     let greeting = async {
         settling.await;
-        if args.json {
-            print_addresses(&ports);
-        } else {
-            greet(&ports, &data);
-        }
+        let text = if args.json { addresses_as_json(&ports) } else { start_message(&ports, &data) };
+        // Stdout may be a pipe that the log has filled.
+        run_blocking(move || report::line(text)).await;
         if args.sample {
             Box::pin(sample::run(&addresses(&ports.lock), &addresses(&ports.cache))).await;
         }
@@ -316,16 +314,15 @@ fn addresses(ports: &[u16]) -> Vec<String> {
     ports.iter().map(|port| format!("127.0.0.1:{port}")).collect()
 }
 
-fn print_addresses(ports: &Ports) {
+fn addresses_as_json(ports: &Ports) -> String {
     let [lock, queue, cache] = Role::ALL.map(|role| addresses(ports.of(role)));
-    report::line(serde_json::json!({ "lock": lock, "queue": queue, "cache": cache }));
+    serde_json::json!({ "lock": lock, "queue": queue, "cache": cache }).to_string()
 }
 
-/// Prints the start message.
-fn greet(ports: &Ports, data: &DataDir) {
+fn start_message(ports: &Ports, data: &DataDir) -> String {
     let list = |ports: &[u16]| ports.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let kept = if data.temporary { "removed at the end" } else { "kept" };
-    report::line(format_args!(
+    let nodes = format!(
         "{} lock nodes (ports {}), {} queue nodes (ports {}) and {} cache nodes (ports {}) run on \
          127.0.0.1; files in {}, {kept}.",
         ports.lock.len(),
@@ -335,17 +332,20 @@ fn greet(ports: &Ports, data: &DataDir) {
         ports.cache.len(),
         list(&ports.cache),
         data.path().display()
-    ));
+    );
     let shipped =
         ports.lock == LOCK_PORTS && ports.queue == QUEUE_PORTS && ports.cache == CACHE_PORTS;
     let first = ports.all().next().unwrap_or_default();
     let endpoints = if shipped { String::new() } else { format!("-e 127.0.0.1:{first} ") };
-    report::line("Try in another terminal:");
-    report::line(format_args!("  dsctl {endpoints}lock acquire my-lock --ttl 60s"));
-    report::line(format_args!("  dsctl {endpoints}queue push my-queue hello"));
-    report::line(format_args!("  dsctl {endpoints}cache set my-key hello"));
-    report::line(format_args!("See them in a browser: http://127.0.0.1:{first}/"));
-    report::line("Ctrl-C stops them.");
+    format!(
+        "{nodes}\n\
+         Try in another terminal:\n  \
+           dsctl {endpoints}lock acquire my-lock --ttl 60s\n  \
+           dsctl {endpoints}queue push my-queue hello\n  \
+           dsctl {endpoints}cache set my-key hello\n\
+         See them in a browser: http://127.0.0.1:{first}/\n\
+         Ctrl-C stops them."
+    )
 }
 
 #[cfg(test)]

@@ -7,8 +7,7 @@ use dsync::api::Setting;
 
 /// Prints to stderr why the process ends.
 pub fn failure(why: impl Display) {
-    // If stderr is closed, the message is lost.
-    writeln!(io::stderr().lock(), "dsd: {why}").unwrap_or_default();
+    crate::telemetry::write_to_stderr(&format!("dsd: {why}"));
 }
 
 /// Prints a line to stdout. Ignores a closed pipe.

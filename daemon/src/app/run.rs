@@ -21,6 +21,7 @@ use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::log::LogOptions;
 use crate::security::Security;
 use crate::server::Limits;
+use crate::task::run_blocking;
 use crate::telemetry::{HttpServer, Recent, Telemetry};
 
 /// Timeout of a stop, after which the process exits anyway.
@@ -39,10 +40,15 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
         .map_err(|error| CannotStart::internal(format!("cannot listen for signals: {error}")))?;
     let config = loaded.config.clone();
     let (node, http) = start(loaded, recent, 1).await?;
-    exit_reason::forget(config.port);
-    data_dir::remember(&config);
-    super::stored_name::record_address(&config);
-    recent.starts.get_or_init(|| super::start_history::record(&config));
+    // The node is serving by now, so its threads must not wait for these files.
+    let recent = recent.clone();
+    run_blocking(move || {
+        exit_reason::forget(config.port);
+        data_dir::remember(&config);
+        super::stored_name::record_address(&config);
+        recent.starts.get_or_init(|| super::start_history::record(&config));
+    })
+    .await;
     let code = until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;
@@ -204,6 +210,7 @@ async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> Canno
     let name = arguments.next().unwrap_or_else(|| "dsd".into());
     let mut command = Command::new("/proc/self/exe");
     command.arg0(name).args(arguments).env(Key::NodeAdvertise.name(), address);
+    crate::telemetry::flush_log();
     let error = command.exec();
     let fix = Fix::start(format!("set NODE_ADVERTISE={address}"));
     CannotStart::unavailable(Explanation::new(format!("cannot restart: {error}")).advise(fix))

@@ -27,6 +27,12 @@ use crate::telemetry::{self, Metrics};
 
 /// Executes the command and returns the exit code.
 pub fn start(args: Args) -> ExitCode {
+    let code = execute(args);
+    telemetry::flush_log();
+    code
+}
+
+fn execute(args: Args) -> ExitCode {
     match args.command {
         None => node(&args.node),
         Some(Command::Dev(dev)) => cluster("info", config::log_level(), async |recent| {
@@ -185,7 +191,12 @@ fn empty_state_machine(role: Role) -> EmptyMachine {
 
 fn in_runtime(work: impl Future<Output = ExitCode>) -> ExitCode {
     match runtime_builder().build() {
-        Ok(runtime) => runtime.block_on(work),
+        Ok(runtime) => {
+            let code = runtime.block_on(work);
+            // Dropping the runtime would wait forever for a blocked write to stdout or a disk.
+            runtime.shutdown_timeout(dsync_core::raft::slow_disks::WRITE_TIMEOUT);
+            code
+        }
         Err(error) => fail(exit::INTERNAL, format_args!("cannot start the runtime: {error}")),
     }
 }

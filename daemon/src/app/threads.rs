@@ -32,33 +32,42 @@ pub(super) fn runtime_builder() -> Builder {
     builder
 }
 
-/// A dedicated runtime for one role in a process with all roles. Separate threads let the kernel
-/// share the CPUs between roles as it does between processes. Dropping this stops the runtime.
+/// A dedicated runtime in a process with all roles. Separate threads let the kernel share the CPUs
+/// between roles as it does between processes. Dropping this stops the runtime.
 #[derive(Debug)]
-pub(super) struct RoleRuntime {
+pub(super) struct DedicatedRuntime {
     pub(super) handle: Handle,
     _end: oneshot::Sender<()>,
 }
 
-impl RoleRuntime {
+impl DedicatedRuntime {
     /// Uses the caller's runtime, because a simulation must stay on one thread.
     pub(super) fn current() -> Self {
         Self { handle: Handle::current(), _end: oneshot::channel().0 }
     }
 
     /// Starts a runtime for `role` on a new thread. All threads of the runtime log within `span`.
-    pub(super) async fn start(role: Role, span: Span) -> io::Result<Self> {
+    pub(super) async fn for_role(role: Role, span: Span) -> io::Result<Self> {
+        // Locks and jobs pass through one log, and are batched best if their clients share its thread.
+        // Cache hits are independent of each other, so they can use more threads.
+        let builder =
+            if role == Role::Cache { runtime_builder() } else { Builder::new_current_thread() };
+        Self::start(role.as_str(), builder, span).await
+    }
+
+    /// Starts the runtime for the client connections that no role's thread takes.
+    pub(super) async fn for_overflow(span: Span) -> io::Result<Self> {
+        Self::start("overflow", runtime_builder(), span).await
+    }
+
+    async fn start(name: &'static str, mut builder: Builder, span: Span) -> io::Result<Self> {
         let ((started, handle), (end, ended)) = (oneshot::channel(), oneshot::channel::<()>());
-        std::thread::Builder::new().name(role.to_string()).spawn(move || {
+        std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             let (_within, first, last) = (span.enter(), span.clone(), span.clone());
             set_thread_span(&span);
-            // Locks and jobs pass through one log, and are batched best if their clients share its thread.
-            // Cache hits are independent of each other, so they can use more threads.
-            let mut builder =
-                if role == Role::Cache { runtime_builder() } else { Builder::new_current_thread() };
             builder
                 .enable_all()
-                .thread_name(role.as_str())
+                .thread_name(name)
                 .on_thread_start(move || {
                     set_thread_span(&first);
                     first.with_subscriber(|(id, to)| to.enter(id));

@@ -167,7 +167,7 @@ impl NodeService {
         let parts = &*self.parts;
         let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
         AdminReply::Surroundings(Box::new(
-            environment::look(&parts.me.config, &servers, writes, &parts.redis_probes).await,
+            environment::look(&parts.me, &servers, writes, &parts.redis_probes).await,
         ))
     }
 

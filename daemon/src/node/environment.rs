@@ -9,7 +9,8 @@ use dsync_core::doctor::{NodeLoad, RedisObservation, Supervisor};
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
-use crate::raft::storage::fs::space;
+use super::LocalNode;
+use crate::raft::storage::fs::{Fs as _, RealFs};
 use crate::store::redis::inspect;
 use crate::telemetry::wall_ms;
 
@@ -45,7 +46,7 @@ impl RedisProbeCache {
 /// # Cancel safety
 /// Cancel safe: the test key expires by itself.
 pub async fn look(
-    config: &NodeConfig,
+    LocalNode { config, is_container, .. }: &LocalNode,
     servers: &[String],
     writes: bool,
     redis_probes: &RedisProbeCache,
@@ -55,9 +56,9 @@ pub async fn look(
         _ => None,
     };
     NodeEnvironment {
-        container: is_container(),
+        container: *is_container,
         host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-        disk: space(Path::new(&config.data_dir)).map(|disk| (disk.free, disk.total)),
+        disk: RealFs.recent_space(Path::new(&config.data_dir)).map(|disk| (disk.free, disk.total)),
         open_files: getrlimit(Resource::Nofile).current,
         wall_ms: wall_ms(),
         redis,
@@ -70,7 +71,7 @@ pub(super) fn measure_resources(config: &NodeConfig) -> NodeLoad {
     let kib = status.lines().find_map(|line| {
         line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok()
     });
-    let disk_free_bytes = space(Path::new(&config.data_dir)).map(|disk| disk.free);
+    let disk_free_bytes = RealFs.recent_space(Path::new(&config.data_dir)).map(|disk| disk.free);
     NodeLoad { memory_bytes: kib.map(|kib| kib * 1_024), disk_free_bytes, ..NodeLoad::default() }
 }
 
@@ -89,7 +90,7 @@ pub(super) fn supervisor() -> Option<Supervisor> {
 }
 
 /// Docker and Podman create a marker file in each container.
-fn is_container() -> bool {
+pub(crate) fn is_container() -> bool {
     let marked = |path: &str| Path::new(path).exists();
     marked("/.dockerenv") || marked("/run/.containerenv")
 }
@@ -101,8 +102,8 @@ mod tests {
     #[test]
     fn a_disk_is_looked_at_before_its_folder_is_there() {
         let folder = tempfile::TempDir::new().unwrap();
-        let disk = space(&folder.path().join("not/yet/there")).unwrap();
+        let disk = RealFs.space(&folder.path().join("not/yet/there")).unwrap();
         assert!(disk.free > 0 && disk.total >= disk.free);
-        assert!(space(Path::new("nowhere")).is_some());
+        assert!(RealFs.space(Path::new("nowhere")).is_some());
     }
 }

@@ -70,6 +70,8 @@ pub struct LocalNode {
     pub raft_id: u64,
     /// When it started.
     pub started: Instant,
+    /// Whether it runs in a container.
+    pub is_container: bool,
 }
 
 /// The role of a running node.

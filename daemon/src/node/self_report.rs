@@ -1,6 +1,7 @@
 //! The problems that a node reports of itself.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Store;
@@ -16,6 +17,7 @@ use super::{NodeService, RunningRole};
 use crate::raft::storage::fs::inode_shortage_hint;
 use crate::raft::storage::log::holds_log;
 use crate::roles::cache::CacheRole;
+use crate::task::disk_probe::DiskProbe;
 use crate::task::join_few;
 
 /// With fewer open files than this, a node has room for only a few hundred clients.
@@ -127,9 +129,12 @@ impl NodeService {
 
     /// Open files can be written although they were deleted, so nothing else fails until the next start.
     fn lost_files(&self) -> Option<Problem> {
+        static HAS_LOG: DiskProbe<bool> = DiskProbe::new();
         let (parts, config) = (self.parts(), &self.parts().me.config);
         let dir = &config.data_dir;
-        let has_files = || holds_log(&*parts.fs, &Path::new(dir).join("log")).unwrap_or(false);
+        let fs = Arc::clone(&parts.fs);
+        let look = move |log: &Path| Some(holds_log(&*fs, log).unwrap_or(false));
+        let has_files = || HAS_LOG.get(&Path::new(dir).join("log"), look).unwrap_or(true);
         let fix = "if it was moved, move it back; else save the state (dsctl raft snapshot save \
                    FILE), and restart this node while the others have a leader: it copies their data";
         (config.store == Store::Raft && !has_files()).then(|| {
@@ -141,11 +146,12 @@ impl NodeService {
     }
 
     fn near_limits(&self) -> Vec<Problem> {
+        static INODE_HINT: DiskProbe<&str> = DiskProbe::new();
         let parts = self.parts();
         let (clients, most) = (parts.counters.read().clients, parts.clients_max);
         let mut found = Vec::new();
         let dir = &parts.me.config.data_dir;
-        if let Some(fix) = inode_shortage_hint(Path::new(dir)) {
+        if let Some(fix) = INODE_HINT.get(Path::new(dir), inode_shortage_hint) {
             let cause = format!("the disk of its DATA_DIR {dir} is running out of inodes");
             found.push(Problem::warning("DS-RAFT-009", cause).fix(fix));
         }

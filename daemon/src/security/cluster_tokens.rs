@@ -13,7 +13,7 @@ use dsync_core::error::CausedFault;
 
 use super::Security;
 use crate::raft::storage::fs::{Fs as _, RealFs, read_all, replace};
-use crate::task::join_few;
+use crate::task::{join_few, run_blocking};
 
 /// Name of the token file in DATA_DIR. Nodes of earlier versions ignore this file in a data
 /// directory that is already initialised, but refuse a directory that contains nothing else.
@@ -132,9 +132,22 @@ impl Security {
         self.tokens.is_behind.send_if_modified(std::mem::take);
     }
 
-    /// Keeps reloading `TOKENS_FILE` and storing the tokens received from other nodes. Never
-    /// returns.
-    pub(super) async fn reload_and_store_tokens(self: &Arc<Self>) {
+    /// Keeps reloading `TOKENS_FILE`. This is separate from storing tokens, so that the file can
+    /// revoke a token while the disk of DATA_DIR hangs. Never returns.
+    pub(super) async fn keep_reloading_tokens_file(self: &Arc<Self>) {
+        if !self.tokens.has_file() {
+            return std::future::pending().await;
+        }
+        let mut changes = self.tokens.changes();
+        loop {
+            drop(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await);
+            let this = Arc::clone(self);
+            run_blocking(move || this.tokens.reload_file_if_changed()).await;
+        }
+    }
+
+    /// Keeps storing the tokens received from other nodes. Never returns.
+    pub(super) async fn keep_storing_tokens(self: &Arc<Self>) {
         let (mut changes, mut has_failed) = (self.tokens.changes(), false);
         loop {
             let failure = self.persist_tokens_if_changed().await.err();
@@ -143,7 +156,6 @@ impl Security {
             }
             has_failed = failure.is_some();
             drop(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await);
-            self.tokens.reload_file_if_changed();
         }
     }
 

@@ -18,6 +18,7 @@ mod node_cert;
 mod reload;
 mod tokens;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +39,7 @@ pub use admission::Admission;
 use self::admission::PresentedToken;
 use self::reload::Reloaded;
 use self::tokens::Tokens;
+use crate::task::disk_probe::DiskProbe;
 
 /// Interval at which the clock is checked for the renewal of certificates.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -207,7 +209,8 @@ impl Security {
         };
         tokio::select! {
             () = renewing => {}
-            () = self.reload_and_store_tokens() => {}
+            () = self.keep_storing_tokens() => {}
+            () = self.keep_reloading_tokens_file() => {}
             () = stop.cancelled() => {}
         }
     }
@@ -220,6 +223,7 @@ fn cannot_mint(error: &node_cert::Failure) -> String {
 /// The settings of a node, with the state of its list of tokens: the file may have changed since
 /// the node read it, or be invalid.
 pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Setting> {
+    static MODE: DiskProbe<u32> = DiskProbe::new();
     let (marks, failure) = security.and_then(|security| security.tokens.status()).unzip();
     let one = |key: &str, value: String| Setting {
         key: key.to_owned(),
@@ -235,14 +239,14 @@ pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Set
     let current = |old: &Setting| {
         let file =
             old.key.strip_suffix(" mode").and_then(|key| settings.iter().find(|it| it.key == key));
-        let mode = file.and_then(|file| file_mode(&file.value));
+        let mode = file.and_then(|file| MODE.get(Path::new(&file.value), |path| file_mode(path)));
         mode.map_or_else(|| old.clone(), |mode| one(&old.key, format!("{mode:o}")))
     };
     settings.iter().map(current).chain(told.into_iter().flatten()).collect()
 }
 
 /// Returns the Unix permission bits of `file`.
-pub(crate) fn file_mode(file: &str) -> Option<u32> {
+pub(crate) fn file_mode(file: impl AsRef<Path>) -> Option<u32> {
     use std::os::unix::fs::PermissionsExt as _;
     Some(std::fs::metadata(file).ok()?.permissions().mode() & 0o777)
 }

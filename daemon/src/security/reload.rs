@@ -1,5 +1,6 @@
 //! Reads the operator's certificates again when their files change, as cert-manager and certbot expect.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::TlsFiles;
@@ -8,6 +9,7 @@ use dsync_ops::human;
 use parking_lot::Mutex;
 
 use super::{Security, read_files};
+use crate::task::run_blocking;
 use crate::telemetry::wall_ms;
 
 /// Time between two looks at the files.
@@ -38,22 +40,29 @@ fn contents(files: &TlsFiles) -> u64 {
 
 impl Security {
     /// Never returns. Files that do not fit together are not used: they may be half replaced.
-    pub(super) async fn follow_files(&self) {
-        let Some(Reloaded { files, first, refused }) = &self.files else {
+    pub(super) async fn follow_files(self: &Arc<Self>) {
+        let Some(Reloaded { first, .. }) = &self.files else {
             return std::future::pending().await;
         };
         let mut used = *first;
         loop {
             tokio::time::sleep(LOOK).await;
-            let now = contents(files);
-            let why = if now == used { None } else { self.reload(files).err() };
-            let before = std::mem::replace(&mut *refused.lock(), why.clone());
-            match why {
-                None => used = now,
-                Some(why) if before.as_ref() == Some(&why) => {}
-                Some(why) => tracing::warn!("{why}; the earlier certificates stay in use"),
-            }
+            let this = Arc::clone(self);
+            used = run_blocking(move || this.reload_if_changed(used)).await.unwrap_or(used);
         }
+    }
+
+    /// Reloads the files unless their hash is `used`. Returns the hash of the files in use.
+    fn reload_if_changed(&self, used: u64) -> u64 {
+        let Some(Reloaded { files, refused, .. }) = &self.files else { return used };
+        let now = contents(files);
+        let why = if now == used { None } else { self.reload(files).err() };
+        let before = std::mem::replace(&mut *refused.lock(), why.clone());
+        let Some(why) = why else { return now };
+        if before.as_ref() != Some(&why) {
+            tracing::warn!("{why}; the earlier certificates stay in use");
+        }
+        used
     }
 
     fn reload(&self, files: &TlsFiles) -> Result<(), String> {

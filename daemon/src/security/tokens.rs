@@ -173,6 +173,11 @@ impl Tokens {
         }
     }
 
+    /// Returns whether `TOKENS_FILE` is set.
+    pub(super) const fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     /// Reloads the file if it has changed. If it cannot be read, the old list stays in use. A
     /// missing file counts as empty.
     pub(super) fn reload_file_if_changed(&self) {

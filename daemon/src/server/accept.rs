@@ -41,6 +41,9 @@ pub struct Server {
     pub security: Option<Arc<Security>>,
     /// One entry per role if the process has all roles; otherwise empty.
     pub roles: Vec<RoleThread>,
+    /// The runtime for busy connections that no role's thread takes, so that they do not delay new
+    /// connections. With `None`, they stay on the runtime that accepted them.
+    pub overflow: Option<Handle>,
 }
 
 /// The runtime and identity of one role in a process with all roles.
@@ -128,6 +131,7 @@ impl AccessControl {
 pub(super) struct Shared<N, P> {
     pub(super) identity: Arc<Identity>,
     pub(super) roles: Vec<RoleThread>,
+    pub(super) overflow: Option<Handle>,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
     pub(super) lock: Option<AccessControl>,
@@ -186,6 +190,7 @@ impl Server {
             costly_connections: Turns::new(),
             identity: Arc::new(self.identity),
             roles: self.roles,
+            overflow: self.overflow,
             limits,
             counters: self.counters,
             lock: self.security.map(AccessControl::of),

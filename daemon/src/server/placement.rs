@@ -2,6 +2,10 @@
 //!
 //! The proposer of a role lets the other tasks of its thread run before it closes a log entry. With the connections
 //! on that thread, every request that has arrived gets into the entry, and none has to wake another thread.
+//!
+//! The main threads accept connections and do their handshakes, which every new lock request needs first. So
+//! connections that mix roles, and those that the queue or the cache has no room for, move to an overflow runtime.
+//! Further lock connections stay on the main threads, where they do not wait behind jobs.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -19,8 +23,7 @@ use tracing::Span;
 use super::accept::Shared;
 use crate::inbound::movable::MovableStream;
 
-/// Maximum number of client connections on the thread of a role. Each one can delay a heartbeat, so
-/// further connections stay on the main threads.
+/// Maximum number of client connections on the thread of a role. Each one can delay a heartbeat.
 pub(super) const CLIENTS_PER_ROLE: usize = 128;
 
 /// The future that serves a connection until it ends.
@@ -95,9 +98,13 @@ impl Placement {
                 thread.filter(|_| !names_role).and_then(|it| it.clients.try_acquire().ok());
             state.has_moved.store(true, Ordering::Relaxed);
             let running = self.clone().run_until_thread_move(serving);
-            unfinished = match thread.filter(|_| names_role || permit.is_some()) {
-                Some(thread) => {
-                    AbortOnDropHandle::new(thread.runtime.spawn(running)).await.ok().flatten()
+            let runtime = match thread.filter(|_| names_role || permit.is_some()) {
+                Some(thread) => Some(&thread.runtime),
+                None => shared.overflow.as_ref().filter(|_| role != Some(Role::Lock)),
+            };
+            unfinished = match runtime {
+                Some(runtime) => {
+                    AbortOnDropHandle::new(runtime.spawn(running)).await.ok().flatten()
                 }
                 None => running.await,
             };

@@ -2,14 +2,20 @@
 
 use std::any::Any;
 use std::io;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync_core::config::{LogFormat, NodeConfig};
+use prometheus_client::metrics::counter::Counter;
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
 use super::escape::Escaping;
+use super::log_queue::LogQueue;
 use super::moved_modules::translate_old_module_paths;
 use super::recent::Recent;
 
@@ -18,6 +24,11 @@ const LIBRARIES: [&str; 2] = ["openraft", "tarpc"];
 
 /// Target of admin actions, which are logged at every `LOG_LEVEL`.
 pub const ADMIN: &str = "dsd::admin";
+
+/// The lines on their way to stderr.
+static QUEUE: LazyLock<LogQueue> = LazyLock::new(LogQueue::default);
+/// Whether the thread that writes [`QUEUE`] to stderr has been started.
+static HAS_WRITER: AtomicBool = AtomicBool::new(false);
 
 /// Why logging could not be started.
 #[derive(Debug, thiserror::Error)]
@@ -33,13 +44,17 @@ pub enum CannotLog {
     /// A subscriber is already installed.
     #[error("logging was already set up in this process")]
     Twice,
+    /// The system refused another thread.
+    #[error("cannot start the thread that writes the log: {0}")]
+    Thread(io::Error),
 }
 
 /// Starts to log to stderr as configured, and to keep the latest lines and warnings (the latter at
-/// any `LOG_LEVEL`). Panics are logged as errors. Call this once per process.
+/// any `LOG_LEVEL`). Panics are logged as errors. Call this once per process, and [`flush_log`]
+/// before the process exits.
 ///
 /// # Errors
-/// The level is not valid, or logging was already started.
+/// The level is not valid, logging was already started, or no thread can be started.
 pub fn init(config: &NodeConfig) -> Result<Recent, CannotLog> {
     init_with_output_level(config, LevelFilter::TRACE)
 }
@@ -58,15 +73,67 @@ fn init_with_output_level(
     output_level: LevelFilter,
 ) -> Result<Recent, CannotLog> {
     let recent = Recent::default();
-    subscriber(config, recent.clone(), io::stderr, output_level)?
+    subscriber(config, recent.clone(), || &*QUEUE, output_level)?
         .try_init()
         .map_err(|_| CannotLog::Twice)?;
+    let format = config.log_format;
+    std::thread::Builder::new()
+        .name("log-output".to_owned())
+        .spawn(move || QUEUE.write_forever(io::stderr(), |count| gap_notice(count, format)))
+        .map_err(CannotLog::Thread)?;
+    HAS_WRITER.store(true, Ordering::Release);
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let words = panic_words(panic.payload());
         tracing::error!(place, "panic: {words}");
+        QUEUE.flush_after_panic();
     }));
     Ok(recent)
+}
+
+/// Writes a line to stderr that is not a log event. Once logging has started, the line follows
+/// those that were logged before it, and this never blocks.
+pub fn write_to_stderr(line: &str) {
+    let line = format!("{line}\n");
+    if HAS_WRITER.load(Ordering::Acquire) {
+        QUEUE.push(line.as_bytes());
+    } else {
+        // If stderr is closed, the message is lost.
+        io::Write::write_all(&mut io::stderr(), line.as_bytes()).unwrap_or_default();
+    }
+}
+
+/// Waits until the log is written, for at most a few seconds.
+pub fn flush_log() {
+    if HAS_WRITER.load(Ordering::Acquire) {
+        QUEUE.flush_before_exit();
+    }
+}
+
+/// Returns the counter of the lines that never reached stderr.
+pub(super) fn dropped_lines() -> Counter {
+    QUEUE.dropped_total.clone()
+}
+
+/// Formats the warning that takes the place of `count` dropped lines. It is not a tracing event,
+/// because that would be queued behind later lines, and could itself be dropped.
+fn gap_notice(count: u64, format: LogFormat) -> String {
+    const MESSAGE: &str = "log lines were dropped here, because stderr did not accept them in time";
+    const TARGET: &str = module_path!();
+    let mut time = String::new();
+    SystemTime.format_time(&mut Writer::new(&mut time)).unwrap_or_default();
+    let line = match format {
+        LogFormat::Text => format!("{time}  WARN {TARGET}: {MESSAGE} dropped={count}"),
+        LogFormat::Json => serde_json::json!({
+            "timestamp": time,
+            "level": "WARN",
+            "message": MESSAGE,
+            "dropped": count,
+            "target": TARGET,
+        })
+        .to_string(),
+    };
+    line + "\n"
 }
 
 fn panic_words(payload: &(dyn Any + Send)) -> &str {
@@ -199,6 +266,16 @@ mod tests {
     }
 
     #[test]
+    fn the_notice_of_dropped_lines_has_the_fields_of_other_json_lines() {
+        let (text, _) = logged(&[("LOG_FORMAT", "json")], || tracing::warn!(dropped = 7, "any"));
+        let fields = |line: &str| {
+            let event: serde_json::Map<_, _> = serde_json::from_str(line).unwrap();
+            event.keys().cloned().collect::<std::collections::BTreeSet<String>>()
+        };
+        assert_eq!(fields(&gap_notice(7, LogFormat::Json)), fields(&text));
+    }
+
+    #[test]
     fn the_level_decides_what_is_written_but_not_what_is_kept() {
         let (text, recent) = logged(&[("LOG_LEVEL", "off")], || {
             tracing::error!("lost");
@@ -221,6 +298,10 @@ mod tests {
                 tracing::warn!(target: "dsd::raft::leadership::election", "switched off");
             });
         assert!(text.contains("selected") && text.lines().count() == 1, "{text}");
+        let (text, _) = logged(&[("LOG_LEVEL", "off,dsd::roles::cache::deletes=warn")], || {
+            tracing::warn!(target: "dsd::roles::cache::api::abandoned", "selected");
+        });
+        assert!(text.contains("selected"), "{text}");
     }
 
     #[test]

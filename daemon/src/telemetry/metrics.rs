@@ -206,6 +206,11 @@ impl Metrics {
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         let registry = &mut self.registry;
         registry.register("build", "Version of the program", build);
+        registry.register(
+            "log_lines_dropped",
+            "Log lines that stderr did not accept in time",
+            super::logging::dropped_lines(),
+        );
         registry.register("connections", "Open connections", self.connections.clone());
         registry.register("connections_refused", "Rejected connections", self.turned_away.clone());
         registry.register(

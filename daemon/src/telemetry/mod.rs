@@ -8,6 +8,7 @@ mod http;
 mod http_tests;
 mod labels;
 mod lines;
+mod log_queue;
 mod logging;
 mod metrics;
 mod moved_modules;
@@ -28,7 +29,7 @@ pub use labels::{
     TurnedAway,
 };
 pub use lines::{Lines, LogFilter};
-pub use logging::{ADMIN, CannotLog, init, init_quiet};
+pub use logging::{ADMIN, CannotLog, flush_log, init, init_quiet, write_to_stderr};
 pub use metrics::Metrics;
 pub use readiness::Readiness;
 pub use recent::Recent;

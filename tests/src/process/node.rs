@@ -173,6 +173,7 @@ impl Node {
     pub fn kill(&mut self) {
         // Records a crash that happened before.
         self.poll_exit();
+        self.wait_for_log_writer();
         if let Some(mut child) = self.child.take() {
             child.kill().expect("a child can be killed");
             child.wait().expect("a child can be waited for");
@@ -208,7 +209,30 @@ impl Node {
 
     /// Everything logged so far.
     pub fn logged(&self) -> String {
+        self.wait_for_log_writer();
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// Waits until the thread that writes the log is idle. Otherwise a test could receive a reply
+    /// before the line that was logged ahead of it is in the file.
+    #[expect(clippy::disallowed_methods, reason = "the wait is short, and callers are not async")]
+    fn wait_for_log_writer(&self) {
+        let Some(pid) = self.pid() else { return };
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let state = |file: &PathBuf| {
+            let stat = fs::read_to_string(file).ok()?;
+            stat.split_once("(log-output) ")?.1.chars().next()
+        };
+        let Some(file) = threads.map(|it| it.path().join("stat")).find(|it| state(it).is_some())
+        else {
+            return;
+        };
+        for _ in 0..1_000 {
+            if !matches!(state(&file), Some('R' | 'D')) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Ends the test if the log tells of a panic.

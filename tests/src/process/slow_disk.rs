@@ -1,4 +1,4 @@
-//! Delays the syncs of a real node, with a preloaded library.
+//! Delays the syncs of a real node, or blocks its lookups of files, with a preloaded library.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use super::Node;
 const SOURCE: &str = r#"
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -36,6 +37,13 @@ static int delayed(long call, int file) {
 
 int fsync(int file) { return delayed(SYS_fsync, file); }
 int fdatasync(int file) { return delayed(SYS_fdatasync, file); }
+
+/* Rust asks for the metadata of an open file with an empty path, which is not a lookup. */
+int statx(int dir, const char *path, int flags, unsigned mask, void *result) {
+  if (path && path[0] == '/' && strncmp(path, "/proc/", 6) && strncmp(path, "/sys/", 5))
+    while (access(getenv("LOOKUP_HANG_FILE"), F_OK) == 0) usleep(10000);
+  return syscall(SYS_statx, dir, path, flags, mask, result);
+}
 "#;
 
 /// Controls the speed of one node's disk.
@@ -51,7 +59,10 @@ impl SlowDisk {
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
         assert!(compiler.status().expect("cc exists, because it links Rust").success());
-        for (name, path) in [("LD_PRELOAD", &library), ("SYNC_DELAY_FILE", &delay)] {
+        let hang = delay.with_extension("hang");
+        for (name, path) in
+            [("LD_PRELOAD", &library), ("SYNC_DELAY_FILE", &delay), ("LOOKUP_HANG_FILE", &hang)]
+        {
             node.environment.push((name.to_owned(), path.display().to_string()));
         }
         Self(delay)
@@ -65,5 +76,11 @@ impl SlowDisk {
     /// Blocks every sync until the next call of [`delay`](Self::delay).
     pub fn hang(&self) {
         self.delay(3_600_000);
+    }
+
+    /// Blocks every lookup of a file by its path from now on, as a network file system does whose
+    /// server is gone. Open files keep working.
+    pub fn hang_lookups(&self) {
+        fs::write(self.0.with_extension("hang"), "").expect("the folder is writable");
     }
 }

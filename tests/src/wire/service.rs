@@ -282,6 +282,7 @@ impl TestServer {
             counters: counted,
             security: None,
             roles: Vec::new(),
+            overflow: None,
         };
         let handlers = Handlers { node: handler, peer: service.clone() };
         let task = Some(tokio::spawn(server.run(handlers, stop.clone())));

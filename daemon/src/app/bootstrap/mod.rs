@@ -21,7 +21,7 @@ use crate::app::exit::{self, Exit};
 use crate::cluster::directory::{Nodes, OwnGreeting};
 use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
-use crate::node::environment::RedisProbeCache;
+use crate::node::environment::{RedisProbeCache, is_container};
 use crate::node::self_report::ProblemAges;
 use crate::node::{LocalNode, NodeService, Parts, RunningRole, ServedFile, Storage};
 use crate::raft::scrub;
@@ -274,7 +274,15 @@ async fn build(
         fs: Arc::clone(&host.fs),
         greeter: Greeter::new(Arc::clone(&host.net), own_greeting, &config, Arc::clone(&nodes)),
         storage: started.storage,
-        me: LocalNode { name, settings, incarnation, raft_id, started: Instant::now(), config },
+        me: LocalNode {
+            name,
+            settings,
+            incarnation,
+            raft_id,
+            started: Instant::now(),
+            is_container: is_container(),
+            config,
+        },
         nodes,
         forwarder,
         role: started.role,

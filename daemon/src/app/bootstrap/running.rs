@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{CannotStart, Host, build, greet};
 use crate::app::shutdown_notice::ShutdownNotice;
-use crate::app::threads::RoleRuntime;
+use crate::app::threads::DedicatedRuntime;
 use crate::node::{NodeService, Roles, RunningRole, gauges};
 use crate::raft::storage::log::WriterKind;
 use crate::raft::{Leadership, RaftGroup};
@@ -40,6 +40,8 @@ pub struct RunningNode {
     config: NodeConfig,
     first: StartedRole,
     others: Vec<StartedRole>,
+    /// See [`Server::overflow`].
+    overflow: Option<DedicatedRuntime>,
     shared: Shared,
     server: TaskTracker,
     span: tracing::Span,
@@ -62,7 +64,7 @@ struct StartedRole {
     leadership: watch::Receiver<Leadership>,
     /// The role's dedicated runtime. `None` if the process has only one role, which then runs on
     /// the runtime that started the node.
-    runtime: Option<RoleRuntime>,
+    runtime: Option<DedicatedRuntime>,
 }
 
 /// Wraps `net` so that it uses the configured absolute host names and, in a process with all roles,
@@ -108,7 +110,13 @@ impl RunningNode {
         let mut others = join_few(starting).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let first = others.remove(0);
         let (span, server) = (tracing::Span::current(), TaskTracker::new());
-        let node = Self { config, first, others, shared, server, span };
+        let overflow = if config.has_all_roles && host.log.writer == WriterKind::Thread {
+            let cannot = |error| CannotStart::internal(format!("cannot start a thread: {error}"));
+            Some(DedicatedRuntime::for_overflow(span.clone()).await.map_err(cannot)?)
+        } else {
+            None
+        };
+        let node = Self { config, first, others, overflow, shared, server, span };
         node.serve(listener, host);
         let (listen, advertise) = (node.config.listen(), &node.config.advertise);
         tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
@@ -127,6 +135,7 @@ impl RunningNode {
             counters: Arc::clone(&self.shared.counters),
             security: security.clone(),
             roles: self.roles().filter_map(thread).collect(),
+            overflow: self.overflow.as_ref().map(|runtime| runtime.handle.clone()),
         };
         let others = self.others.iter().map(|role| role.service.clone()).collect();
         let roles = Roles::new(self.first.service.clone(), others);
@@ -287,9 +296,9 @@ impl StartedRole {
         let cannot =
             |error| CannotStart::internal(format!("cannot start the {role} role: {error}"));
         let runtime = if is_simulated {
-            RoleRuntime::current()
+            DedicatedRuntime::current()
         } else {
-            RoleRuntime::start(role, span).await.map_err(cannot)?
+            DedicatedRuntime::for_role(role, span).await.map_err(cannot)?
         };
         let built = runtime.handle.spawn(building).await;
         let (service, leadership) = built.map_err(|error| cannot(error.into()))??;

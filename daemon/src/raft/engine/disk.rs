@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::Core;
 use crate::raft::divergence::rollback_detection::PeerReports;
 use crate::raft::reporting::problems::{ProblemKind, Problems};
-use crate::raft::state::machine::{SnapshotOf, StateMachine};
+use crate::raft::state::machine::{Shared, SnapshotOf, StateMachine};
 use crate::raft::storage::snapshot::{Draft, SnapshotData, Written};
 use crate::raft::storage::snapshot_maintenance::Frozen;
 use crate::raft::types::SnapshotMeta;
@@ -45,7 +45,8 @@ impl Core {
 
     /// The size of the disk divided by `parts`; `usize::MAX` if it is unknown.
     pub(crate) fn part_of_disk(&self, parts: u64) -> usize {
-        let total = self.inner.shared.snapshots.store.space().map(|space| space.total / parts);
+        let total =
+            self.inner.shared.snapshots.store.recent_space().map(|space| space.total / parts);
         total.and_then(|part| usize::try_from(part).ok()).unwrap_or(usize::MAX)
     }
 
@@ -91,7 +92,7 @@ impl Core {
     pub(crate) fn check_room_for(&self, backup: u64) -> Result<(), CausedFault> {
         self.check_disks()?;
         let needs = self.next_snapshot().saturating_add(backup.saturating_mul(2));
-        match self.inner.shared.snapshots.store.space() {
+        match self.inner.shared.snapshots.store.recent_space() {
             Some(space) if space.is_short(needs) => {
                 let (needs, free) = (needs.saturating_add(space.spare()) >> 20, space.free >> 20);
                 let text = format!(
@@ -119,7 +120,8 @@ impl Core {
             // It arrived in another way, or will be sent again.
             kept.active_problems.clear(ProblemKind::Received);
         }
-        let short = kept.store.space().is_some_and(|space| space.is_short(self.next_snapshot()));
+        let short =
+            kept.store.recent_space().is_some_and(|space| space.is_short(self.next_snapshot()));
         if peer_reports.set_short(short) && short {
             tracing::warn!("the disk of DATA_DIR is nearly full: free some space");
         }
@@ -196,8 +198,11 @@ impl Core {
     /// Reads the latest snapshot from disk; replaces a damaged one.
     pub(crate) async fn verify_snapshot(&self) -> io::Result<()> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
-        self.inner.shared.snapshots.store.forget();
-        machine.run_blocking(|machine| machine.current_snapshot().map(drop)).await
+        let verify = |machine: &Shared| {
+            machine.snapshots.store.forget();
+            machine.current_snapshot().map(drop)
+        };
+        machine.run_blocking(verify).await
     }
 
     pub(crate) fn uptime(&self) -> Duration {

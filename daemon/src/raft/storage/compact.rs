@@ -103,7 +103,8 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let log = engine.log().status();
             let (snapshot, applied) = engine.covered();
             let purged = log.purged.map_or(0, |id| id.index());
-            let limit = options.log_bytes.min(engine.part_of_disk(PART_OF_DISK));
+            let part_of_disk = engine.part_of_disk(PART_OF_DISK);
+            let limit = options.log_bytes.min(part_of_disk);
             let (short, snapshot_bytes) = (engine.is_short(), engine.snapshot_bytes());
             let spare =
                 spare(log.bytes, snapshot_bytes, options, purged, snapshot).map(Step::Purge);
@@ -129,7 +130,7 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             // Block new entries only while compaction can succeed. If it cannot, new entries are
             // needed to shrink the state.
             let can_compact = applied > purged && !engine.retry_at();
-            let share = engine.part_of_disk(PART_OF_DISK).max(snapshot_bytes);
+            let share = part_of_disk.max(snapshot_bytes);
             engine.log().set_awaits_compaction(can_compact && log.bytes / 2 > share);
             // Snapshot all applied entries first, so that the follower needs only one snapshot.
             let cover = (skips_replay && applied > snapshot).then_some(Step::Snapshot);

@@ -19,13 +19,15 @@ use std::time::Duration;
 
 use dsync_core::raft::disk_space::Space;
 
+use crate::task::disk_probe::{DiskProbe, run_and_wait_briefly};
+
 #[cfg(any(test, feature = "testing"))]
 mod sim;
 
 #[cfg(any(test, feature = "testing"))]
 pub use sim::{Crash, Image, SimFs};
 
-/// File operations; all of them block.
+/// File operations. All of them block, unless they say otherwise.
 pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Creates a folder and its parents.
     ///
@@ -70,6 +72,16 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// The disk space of a folder, if it is known.
     fn space(&self, _dir: &Path) -> Option<Space> {
         None
+    }
+    /// Like [`space`](Self::space), but returns an earlier result if the disk is slow, so it may be
+    /// called on a runtime's thread.
+    fn recent_space(&self, dir: &Path) -> Option<Space> {
+        self.space(dir)
+    }
+    /// Removes a file, ignoring errors. Does not wait if the disk is slow, so it may be called on a
+    /// runtime's thread.
+    fn discard(&self, path: &Path) {
+        drop(self.remove(path));
     }
     /// Makes the next read of a file come from the disk instead of the cache, if the system
     /// supports this.
@@ -248,6 +260,16 @@ impl Fs for RealFs {
         space(dir)
     }
 
+    fn recent_space(&self, dir: &Path) -> Option<Space> {
+        static SPACE: DiskProbe<Space> = DiskProbe::new();
+        SPACE.get(dir, space)
+    }
+
+    fn discard(&self, path: &Path) {
+        let path = path.to_owned();
+        run_and_wait_briefly(move || drop(std::fs::remove_file(path)));
+    }
+
     fn forget(&self, path: &Path) {
         if let Ok(file) = File::open(path) {
             // This is only a hint: some systems ignore it and read from the cache.
@@ -272,7 +294,7 @@ pub(crate) fn inode_shortage_hint(folder: &Path) -> Option<&'static str> {
 }
 
 /// Returns the free and total space of the disk that holds `folder`.
-pub(crate) fn space(folder: &Path) -> Option<Space> {
+fn space(folder: &Path) -> Option<Space> {
     let stat = file_system_stats(folder)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     let space = Space { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) };

@@ -186,6 +186,11 @@ impl SnapshotStore {
         self.fs.space(&self.dir)
     }
 
+    /// Like [`space`](Self::space), but never waits for a slow disk.
+    pub fn recent_space(&self) -> Option<Space> {
+        self.fs.recent_space(&self.dir)
+    }
+
     /// Makes the next read of the latest snapshot come from the disk.
     pub fn forget(&self) {
         if let Some(newest) = self.names().ok().and_then(|mut names| names.pop()) {

@@ -322,3 +322,28 @@ async fn clients_are_served_by_the_thread_of_their_role() {
         assert!(main <= own / 4 + 2, "{role}: {main} ticks on the main thread, {own} on its own");
     }
 }
+
+#[tokio::test]
+async fn many_producers_leave_the_thread_idle_that_accepts_connections() {
+    let cluster = machines::start(1, "").await;
+    let node = &cluster.nodes[0];
+    let mut producers = Vec::new();
+    // The first 128 move to the thread of the queues.
+    for _ in 0..160 {
+        let mut producer = web::Web::open(&node.listen).await;
+        producer.ask("POST /v1/queue/push/q", &[], b"x").await;
+        assert!(producer.answer().await.unwrap().status < 300);
+        producers.push(producer);
+    }
+    let used = || ["dsd", "overflow"].map(|name| cpu_of_threads(node, name));
+    let before = used();
+    let push = async |producer: &mut web::Web| {
+        for _ in 0..150 {
+            producer.ask("POST /v1/queue/push/q", &[], b"x").await;
+            assert!(producer.answer().await.unwrap().status < 300);
+        }
+    };
+    futures::future::join_all(producers[128..].iter_mut().map(push)).await;
+    let [main, overflow] = [0, 1].map(|at| used()[at] - before[at]);
+    assert!(main <= overflow / 2 + 2, "{main} ticks on the main thread, {overflow} on the other");
+}

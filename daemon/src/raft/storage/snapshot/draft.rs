@@ -54,7 +54,7 @@ impl Written {
 impl Drop for Written {
     fn drop(&mut self) {
         // After publishing, this name no longer exists. If removing fails, the next start does it.
-        drop(self.fs.remove(&self.path));
+        self.fs.discard(&self.path);
     }
 }
 
