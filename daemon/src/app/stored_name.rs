@@ -80,9 +80,18 @@ pub(super) fn record_default_data_dir(resolved: &Resolved) {
 }
 
 /// Refuses to create a default DATA_DIR while the data of the node's last start exists elsewhere.
+///
+/// A node without other members and without a secret is exempt, because test scripts start such
+/// nodes in a new directory each time. It logs the warning of [`data_dir::left_behind`] instead.
 pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), Refused> {
     let (config, now) = (&resolved.config, &resolved.config.data_dir);
-    if !config.has_all_roles || !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
+    let is_scratch =
+        config.join.is_empty() && config.peers.is_empty() && config.security.secret.is_none();
+    if is_scratch
+        || !config.has_all_roles
+        || !resolved.is_default(Key::DataDir)
+        || Path::new(now).exists()
+    {
         return Ok(());
     }
     let Some(before) = data_dir::previous_data_dir(config)
