@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
 
+use crate::args::settings_scope::SettingsScope;
 use crate::args::{Cli, aliases, policy, usage};
 use crate::child;
 use crate::ctx::Ctx;
@@ -14,7 +15,7 @@ use crate::output::Output;
 use crate::output::style::Format;
 use crate::run;
 use crate::settings::installed::Installed;
-use crate::settings::{Settings, format_of_raw, process_vars, style_of_raw};
+use crate::settings::{Settings, choice, format_of_raw, process_vars, style_of_raw};
 
 /// Runs the program.
 pub(crate) fn main() -> ExitCode {
@@ -43,6 +44,12 @@ pub(crate) fn main() -> ExitCode {
     let out = Output::new(settings.output, settings.style);
     for argument in empty {
         out.note(&format!("{argument} is empty: check for an unset shell variable"));
+    }
+    if settings.is_cluster_unnamed
+        && cli.command.needs() == SettingsScope::Cluster
+        && let Some(note) = choice::note_if_ambiguous(&settings.endpoints)
+    {
+        out.note(&note);
     }
     let ctx = Ctx::new(settings, out);
     child::inherit_orphans();

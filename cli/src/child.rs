@@ -133,6 +133,8 @@ fn prepare(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> 
         return Err(Failure::usage("a command is missing after --"));
     };
     let mut starting = Command::new(program);
+    // The command's parent may be a guardian, so `$PPID` does not identify dsctl.
+    starting.env("DSYNC_DSCTL_PID", std::process::id().to_string());
     starting.args(arguments).envs(options.variables.iter().map(|(name, value)| (name, value)));
     Ok(starting)
 }

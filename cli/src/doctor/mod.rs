@@ -28,6 +28,7 @@ use crate::verbs::Execute as _;
 
 use self::args::{Doctor, DoctorArgs, DoctorCluster, DoctorOptions, FailOn};
 use self::observe::Plan;
+pub(crate) use self::observe::hail;
 
 /// Time between two checks with `--wait`.
 const PAUSE: Duration = Duration::from_millis(500);

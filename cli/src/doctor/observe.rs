@@ -126,7 +126,7 @@ fn local_exit_report(dialed: &DialResult) -> Option<ExitReport> {
     is_its.then(|| ExitReport { address: dialed.address.clone(), ..words })
 }
 
-pub(super) fn hail() -> ClientHello {
+pub(crate) fn hail() -> ClientHello {
     ClientHello {
         plane: Plane::Client,
         id: "dsctl".to_owned(),

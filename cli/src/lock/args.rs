@@ -51,6 +51,7 @@ pub(crate) struct Acquire {
 /// The command's environment has DSYNC_LOCK_NAME, _TOKEN,
 /// _MODE, _SESSION, _OWNER and _TTL_MS; with several locks, NAME, TOKEN and MODE have one line
 /// per lock. DSYNC_LOCK_IDS makes the `dsctl` commands that it starts a part of the same owner.
+/// DSYNC_DSCTL_PID is the process id of dsctl.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl lock run deploy/prod --wait 1m -- ./deploy.sh --fast")]
 #[group(skip)]

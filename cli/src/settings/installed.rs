@@ -20,10 +20,15 @@ const DEV_PORTS: [u16; 3] = [9001, 7001, 8001];
 pub(crate) struct Installed(EnvFile);
 
 impl Installed {
-    /// Reads the installed node file. Returns `None` if the file is missing, unreadable or empty,
-    /// or if a development cluster is listening on [`DEV_PORTS`].
-    pub(crate) fn find() -> Option<Self> {
+    /// Reads the installed node file. Returns `None` if the file is missing, unreadable or empty.
+    pub(super) fn read() -> Option<Self> {
         let file = node_file::read(NODE_FILE).file;
+        (!file.lines.is_empty()).then_some(Self(file))
+    }
+
+    /// Like [`Self::read`], but also returns `None` if a development cluster is listening on
+    /// [`DEV_PORTS`].
+    pub(crate) fn find() -> Option<Self> {
         let listens = |port: &u16| {
             TcpStream::connect_timeout(
                 &(Ipv4Addr::LOCALHOST, *port).into(),
@@ -31,7 +36,7 @@ impl Installed {
             )
             .is_ok()
         };
-        (!file.lines.is_empty() && !DEV_PORTS.iter().all(listens)).then_some(Self(file))
+        Self::read().filter(|_| !DEV_PORTS.iter().all(listens))
     }
 
     /// Returns the value of a setting in the node file. As in the systemd unit,

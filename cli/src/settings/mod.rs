@@ -1,6 +1,7 @@
 //! Combines flags, variables, the context and node files into the settings of a run.
 
 pub(crate) mod access;
+pub(crate) mod choice;
 pub(crate) mod context;
 pub(crate) mod env_file;
 pub(crate) mod files;
@@ -54,6 +55,8 @@ pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
     /// Whether the endpoints are the defaults, in which case some of them may have no node.
     pub(crate) has_default_endpoints: bool,
+    /// Whether no flag, variable or context names the cluster, so that `dsctl` has chosen it.
+    pub(crate) is_cluster_unnamed: bool,
     /// Nodes that node files name; empty without node files.
     pub(crate) expected: Vec<Expected>,
     pub(crate) timeout: Duration,
@@ -134,6 +137,7 @@ impl Settings {
             lock_ids: vars(LOCK_IDS).unwrap_or_default(),
             context_file,
             has_default_endpoints: place.is_default || place.endpoints == local_endpoints(),
+            is_cluster_unnamed: place.is_default,
             endpoints: place.endpoints,
             expected: place.expected,
             named_endpoints: place.named,

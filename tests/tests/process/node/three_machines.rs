@@ -83,6 +83,34 @@ async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
 }
 
 #[tokio::test]
+async fn plain_dsctl_says_which_of_two_clusters_it_uses() {
+    let test = "node::three_machines::plain_dsctl_says_which_of_two_clusters_it_uses";
+    let Some(_network) = Namespace::enter(test) else { return };
+    let cluster = machines::start(1, "").await;
+    let run = async |script: &str| shell(cluster.folder(), script).await;
+    run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
+    let (_, port) = cluster.nodes[0].listen.split_once(':').unwrap();
+    fs::write("/etc/dsync/node.env", format!("NODE_TYPE=all\nNODE_PORT={port}\n")).unwrap();
+
+    let other_program = std::net::TcpListener::bind("127.0.0.1:9001").unwrap();
+    assert_eq!(run("dsctl cache set k v --timeout 30s >/dev/null").await.expect(0).stderr, "");
+    drop(other_program);
+
+    // A busy node may greet too late to be noticed, so the command is repeated.
+    let noted = async |start: &str, note: &str| {
+        let script = format!(
+            "{start} >log 2>&1 & dsctl -e 127.0.0.1:8001 cluster wait --for leader --timeout 60s
+             for _ in $(seq 50); do dsctl cache get k 2>&1 | grep '{note}' && found=1 && break; done
+             kill $!; wait; test \"$found\""
+        );
+        run(&script).await.expect(0);
+    };
+    noted("dsd --node-type all", "using the cluster in /etc/dsync/node.env, not .* 127.0.0.1:8001")
+        .await;
+    noted("dsd dev", "using the development cluster").await;
+}
+
+#[tokio::test]
 async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
     let mut cluster = machines::start(3, &closed()).await;
     let node = cluster.node(2);
@@ -125,10 +153,19 @@ async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
     let cloned = "NODE_TYPE=all DATA_DIR=explicit NODE_HOST=127.0.0.2 unshare --uts sh -c 'hostname clone; timeout 20 dsd'";
     let cloned = shell(folder.path(), cloned).await;
     assert!(cloned.expect(78).stderr.contains("belongs to node"), "{cloned}");
-    let moved =
-        shell(folder.path(), "mkdir other; cd other; NODE_TYPE=all NODE_ID=before timeout 20 dsd")
-            .await;
-    assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
+    let in_other_folder = async |settings: &str| {
+        let start = format!("NODE_TYPE=all NODE_ID=before {settings} timeout 20 dsd");
+        shell(folder.path(), &format!("mkdir -p other; cd other; {start}")).await
+    };
+    for settings in ["JOIN=127.0.0.1:8001", closed().trim()] {
+        let moved = in_other_folder(settings).await;
+        assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
+    }
+    // Without other members or a secret, it may be the node of a test script.
+    let scratch = "cd other; NODE_TYPE=all NODE_ID=before dsd &
+         dsctl cluster wait --for all-up --timeout 60s; kill $!; wait";
+    let scratch = shell(folder.path(), scratch).await;
+    assert!(scratch.expect(0).stderr.contains("started with an empty DATA_DIR"), "{scratch}");
 }
 
 #[tokio::test]
