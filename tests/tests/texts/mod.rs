@@ -34,7 +34,6 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("shared/ops/src/cluster/formats.rs", 1, "whether a text would be shown twice"),
     ("shared/ops/src/doctor/report.rs", 2, "whether a text would be shown twice"),
     ("shared/ops/src/node/reply.rs", 1, "a refused connection, to shorten it for a table"),
-    ("shared/ops/src/queue/dlq/filter.rs", 1, "the errors of jobs, for a search"),
     ("shared/ops/src/queue/reader.rs", 1, "errors of serde_json"),
 ];
 

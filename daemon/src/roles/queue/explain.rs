@@ -34,6 +34,8 @@ const WARNINGS_MAX: usize = 50;
 /// Maximum number of unused queues (those that consumers poll but that never had a job) listed in
 /// one warning.
 const UNUSED_MAX: usize = 3;
+/// Maximum number of prefixes of a survey, which compares each with every queue.
+const PREFIXES_MAX: usize = 1_000;
 
 /// The operations that queue diagnostics need from a store, in addition to [`ScheduleHost`].
 pub(super) trait Explains: ScheduleHost {
@@ -177,6 +179,10 @@ async fn survey(
     prefixes: Option<&[String]>,
     until: Instant,
 ) -> Result<Survey, CausedFault> {
+    if prefixes.is_some_and(|all| all.len() > PREFIXES_MAX) {
+        let text = format!("at most {PREFIXES_MAX} prefixes can be checked at once");
+        return Err(CausedFault::new(Code::InvalidArgument, text));
+    }
     let turn = Arc::clone(&host.service().surveys).acquire_owned();
     let _turn = tokio::time::timeout_at(until, turn).await.map_err(|_| {
         CausedFault::unavailable(

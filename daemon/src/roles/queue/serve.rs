@@ -7,7 +7,7 @@ use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped, Trim};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 use super::activity::Activities;
@@ -30,6 +30,9 @@ pub(super) struct QueueService<S> {
     pops: Pops,
     pub(super) activities: Activities,
     pub(super) surveys: Arc<Semaphore>,
+    /// Held while a diagnosis evaluates cron expressions. A survey diagnoses many queues in one task,
+    /// which would otherwise do a step for each of them without yielding.
+    pub(super) calendar_turn: Arc<Mutex<()>>,
     pub(super) metrics: Arc<Metrics>,
 }
 
@@ -37,7 +40,8 @@ impl<S: Store> QueueService<S> {
     pub(super) fn new(store: S, waiting: Waiting, metrics: Arc<Metrics>) -> Self {
         let (activities, surveys) =
             (Activities::new(), Arc::new(Semaphore::new(CONCURRENT_SURVEYS_MAX)));
-        Self { store, waiting, pops: Pops::default(), activities, surveys, metrics }
+        let calendar_turn = Arc::default();
+        Self { store, waiting, pops: Pops::default(), activities, surveys, calendar_turn, metrics }
     }
 
     /// Counts an executed command.

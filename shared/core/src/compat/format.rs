@@ -374,6 +374,15 @@ rules! {
         /// item.
         RevocationBatches,
     }
+    Format(6) => {
+        /// The commands of one queue log entry share a budget for the work that they do on the side:
+        /// processing due jobs, and admitting the waiting jobs of groups.
+        QueueEntryBudget,
+        /// One lock log entry ends a limited number of expired sessions, grants and waits.
+        ExpiryBudget,
+        /// A `wound-wait` request is refused if it would preempt too many grants.
+        VictimLimit,
+    }
 }
 
 #[cfg(test)]

@@ -304,7 +304,9 @@ impl Queue {
         }
     }
 
-    /// Makes up to [`ADMITTED_MAX`] waiting jobs of `group` ready, while slots are available.
+    /// Makes up to [`ADMITTED_MAX`] waiting jobs of `group` ready, while slots are available. Once
+    /// the entry's budget is used up, it only fills the one slot that a job has freed, and leaves
+    /// those of a raised limit to [`Self::readmit`].
     pub(super) fn admit(&mut self, step: &mut Step<'_>, group: &Name) {
         for _ in 0..ADMITTED_MAX {
             let Some(no) = admission_policy(step.format).next_job_to_admit(self, group) else {
@@ -313,6 +315,9 @@ impl Queue {
             let state = self.ready_at(End::Tail);
             self.change(no, |job| (job.state, job.extra_mut().place) = (state, Place::Admitted));
             step.woken = true;
+            if !step.charge(1) {
+                return;
+            }
         }
     }
 
@@ -328,6 +333,9 @@ impl Queue {
             self.admit(step, &group);
             if admission_policy(step.format).next_job_to_admit(self, &group).is_none() {
                 self.extra.readmission = Some(Readmission { after: Some(group) });
+            }
+            if !step.charge(1) {
+                return;
             }
         }
     }

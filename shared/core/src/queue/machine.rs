@@ -16,6 +16,11 @@ use crate::name::Name;
 use crate::raft::LogPosition;
 use crate::unique_numbers::Origin;
 
+/// How many jobs one log entry may process on the side, because they are due or because their groups
+/// have room. After that, a command processes about as many as it names, and leaves the rest to
+/// later entries.
+const ENTRY_BUDGET: usize = 10_000;
+
 /// A command for a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
@@ -60,7 +65,10 @@ impl Dropped {
     /// How many jobs or answers.
     pub fn records(&self) -> usize {
         match &self.0 {
-            Garbage::Jobs(queue) => queue.jobs.len() + queue.extra.ends.len(),
+            Garbage::Jobs(queue) => {
+                let remembered = queue.done.len() + queue.pops.len() + queue.purged_leases.len();
+                queue.jobs.len() + queue.extra.ends.len() + remembered
+            }
             Garbage::Answers(answers) => answers.len(),
         }
     }
@@ -114,11 +122,22 @@ impl Deadlines {
     }
 }
 
+/// The context for applying one log entry.
+struct Entry {
+    applied: Applied,
+    /// What is left of [`ENTRY_BUDGET`].
+    budget: usize,
+    /// The spare queues, least recently used first. They are listed when the entry first needs one.
+    spare_queues: Option<BTreeSet<(u64, Name)>>,
+}
+
 /// The context for executing a command on a queue.
 pub(super) struct Step<'a> {
     pub(super) now_ms: u64,
     pub(super) clock: Clock,
     pub(super) token: &'a mut u64,
+    /// What is left of [`ENTRY_BUDGET`].
+    budget: &'a mut usize,
     /// Set if waiting pops may get jobs.
     pub(super) woken: bool,
     /// Jobs that returned to the head, and must be put in order.
@@ -132,9 +151,20 @@ pub(super) struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    fn new((now_ms, clock): (u64, Clock), format: Format, token: &'a mut u64) -> Self {
+    fn new(
+        (now_ms, clock): (u64, Clock),
+        format: Format,
+        token: &'a mut u64,
+        budget: &'a mut usize,
+    ) -> Self {
         let (heads, dropped) = (Vec::new(), Vec::new());
-        Self { now_ms, clock, token, woken: false, heads, dropped, outlived: 0, format }
+        Self { now_ms, clock, token, budget, woken: false, heads, dropped, outlived: 0, format }
+    }
+
+    /// Charges `jobs` to the entry's budget, and returns whether any of it is left.
+    pub(super) const fn charge(&mut self, jobs: usize) -> bool {
+        *self.budget = self.budget.saturating_sub(jobs);
+        *self.budget > 0
     }
 
     pub(super) const fn time(&self) -> (u64, Clock) {
@@ -222,21 +252,23 @@ impl QueueMachine {
     pub fn apply(&mut self, at: LogPosition, batch: &Batch) -> Applied {
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
-        let mut applied = Applied::default();
+        let budget =
+            if self.format.has(Rule::QueueEntryBudget) { ENTRY_BUDGET } else { usize::MAX };
+        let mut entry = Entry { applied: Applied::default(), budget, spare_queues: None };
         let forgotten = self.answers.forget(self.now_ms);
-        applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
-        self.sweep_due(&mut applied);
+        entry.applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
+        self.sweep_due(&mut entry);
         for request in &batch.requests {
-            let outcome = self.answer(&request.queue, &request.command.current(), &mut applied);
-            applied.outcomes.push(outcome);
+            let outcome = self.answer(&request.queue, &request.command.current(), &mut entry);
+            entry.applied.outcomes.push(outcome);
         }
-        applied
+        entry.applied
     }
 
     /// The stored answer if the request was made before, or else the outcome.
-    fn answer(&mut self, queue: &Name, command: &Command, applied: &mut Applied) -> Outcome {
+    fn answer(&mut self, queue: &Name, command: &Command, entry: &mut Entry) -> Outcome {
         let Command::Once { key, command } = command else {
-            return self.execute_command(queue, command, applied);
+            return self.execute_command(queue, command, entry);
         };
         if let Err(fault) = check(command) {
             return Outcome::Invalid(fault.message);
@@ -244,7 +276,7 @@ impl QueueMachine {
         let known = self.answers.get(self.now_ms, *key);
         let outcome = match (known, &**command) {
             (Some(Outcome::Pushed(before)), Command::Enqueue(push)) => {
-                let outcome = self.push_the_rest(queue, push, before.clone(), applied);
+                let outcome = self.push_the_rest(queue, push, before.clone(), entry);
                 if outcome == Outcome::Pushed(before) {
                     // A stored reply expires on schedule, however often it is repeated.
                     return outcome;
@@ -252,7 +284,7 @@ impl QueueMachine {
                 outcome
             }
             (Some(known), _) => return known,
-            (None, command) => self.execute_command(queue, command, applied),
+            (None, command) => self.execute_command(queue, command, entry),
         };
         self.answers.keep(self.now_ms, *key, &outcome, self.format);
         outcome
@@ -264,11 +296,11 @@ impl QueueMachine {
         queue: &Name,
         push: &super::Push,
         mut before: Vec<Pushed>,
-        applied: &mut Applied,
+        entry: &mut Entry,
     ) -> Outcome {
         let rest =
             push.filter_jobs(|at| before.get(at).is_some_and(|pushed| !pushed.is_accepted()));
-        let outcome = self.execute_command(queue, &Command::Enqueue(rest), applied);
+        let outcome = self.execute_command(queue, &Command::Enqueue(rest), entry);
         let Outcome::Pushed(now) = outcome else {
             return outcome;
         };
@@ -279,7 +311,7 @@ impl QueueMachine {
 
     /// Processes expired leases, delays and lifetimes in all queues, about [`SWEEP_MAX`] jobs per
     /// entry.
-    fn sweep_due(&mut self, applied: &mut Applied) {
+    fn sweep_due(&mut self, entry: &mut Entry) {
         let mut left = SWEEP_MAX.get();
         if self.format.has(Rule::FairSweep) {
             // Each queue gets its share, even if another one has more to do than fits into an
@@ -288,7 +320,7 @@ impl QueueMachine {
             let names: Vec<Name> = due.take(left).map(|(_, name)| name.clone()).collect();
             let part = left / names.len().max(1);
             for name in &names {
-                left = left.saturating_sub(self.sweep_one(name, part, applied));
+                left = left.saturating_sub(self.sweep_one(name, part, entry));
             }
         }
         while left > 0 {
@@ -298,32 +330,36 @@ impl QueueMachine {
             if due > self.now_ms {
                 return;
             }
-            left = left.saturating_sub(self.sweep_one(&name, left, applied));
+            left = left.saturating_sub(self.sweep_one(&name, left, entry));
         }
     }
 
     /// The same for one queue. Returns the number of processed jobs, at least 1.
-    fn sweep_one(&mut self, name: &Name, most: usize, applied: &mut Applied) -> usize {
+    fn sweep_one(&mut self, name: &Name, most: usize, entry: &mut Entry) -> usize {
         let mut done = 0;
         if let Some(queue) = self.queues.get_mut(name) {
-            let mut step = Step::new((self.now_ms, self.clock), self.format, &mut self.token);
+            let mut step = Step::new(
+                (self.now_ms, self.clock),
+                self.format,
+                &mut self.token,
+                &mut entry.budget,
+            );
             let before = queue.totals;
             done = queue.sweep(&mut step, most);
-            applied.happened.add(JobEventCounts::between(&before, &queue.totals, step.outlived));
+            entry.applied.happened.add(JobEventCounts::between(
+                &before,
+                &queue.totals,
+                step.outlived,
+            ));
             if step.woken {
-                applied.woken.insert(name.clone());
+                entry.applied.woken.insert(name.clone());
             }
         }
         self.reschedule(name);
         done.max(1)
     }
 
-    fn execute_command(
-        &mut self,
-        name: &Name,
-        command: &Command,
-        applied: &mut Applied,
-    ) -> Outcome {
+    fn execute_command(&mut self, name: &Name, command: &Command, entry: &mut Entry) -> Outcome {
         if let Err(fault) = check(command) {
             return Outcome::Invalid(fault.message);
         }
@@ -333,45 +369,56 @@ impl QueueMachine {
             return Outcome::Set;
         }
         if !self.queues.contains_key(name)
-            && let Some(outcome) = self.without_queue(command)
+            && let Some(outcome) = self.without_queue(command, entry)
         {
             return outcome;
         }
         let queue = self.queues.entry(name.clone()).or_default();
-        let mut step = Step::new((self.now_ms, self.clock), self.format, &mut self.token);
+        let mut step =
+            Step::new((self.now_ms, self.clock), self.format, &mut self.token, &mut entry.budget);
         let before = queue.totals;
-        queue.sweep(&mut step, SWEEP_MAX.get());
+        if let Some(spare) = &mut entry.spare_queues {
+            spare.remove(&(queue.used_ms, name.clone()));
+        }
+        let most = SWEEP_MAX.get().min(command.touches().max(*step.budget));
+        queue.sweep(&mut step, most);
         queue.used_ms = step.now_ms;
         let outcome = queue.execute_command(&mut step, command);
-        applied.happened.add(JobEventCounts::between(&before, &queue.totals, step.outlived));
+        entry.applied.happened.add(JobEventCounts::between(&before, &queue.totals, step.outlived));
         let dropped = step.dropped.drain(..).map(|jobs| Dropped(Garbage::Jobs(Box::new(jobs))));
-        applied.dropped.extend(dropped);
+        entry.applied.dropped.extend(dropped);
         if step.woken {
-            applied.woken.insert(name.clone());
+            entry.applied.woken.insert(name.clone());
         }
         if queue.is_unused() {
             self.queues.remove(name);
+        } else if let Some(spare) = &mut entry.spare_queues
+            && queue.is_spare(self.now_ms)
+        {
+            spare.insert((queue.used_ms, name.clone()));
         }
         self.reschedule(name);
         outcome
     }
 
     /// The outcome of a command for a missing queue, if that is not to be created.
-    fn without_queue(&mut self, command: &Command) -> Option<Outcome> {
+    fn without_queue(&mut self, command: &Command, entry: &mut Entry) -> Option<Outcome> {
         let outcome = of_no_queue(command);
         let may_go_on = self.queues.len() < QUEUES_MAX
             || self.format.has(Rule::ForgetSpareQueues)
-                && (outcome.is_some() || self.forget_spare_queue());
+                && (outcome.is_some() || self.forget_spare_queue(entry));
         // May be remembered in the state: nodes of two versions must write the same.
         let refusal = || Outcome::LimitReached(format!("there are {QUEUES_MAX} queues already"));
         if may_go_on { outcome } else { Some(refusal()) }
     }
 
     /// Removes a queue that has nothing but counters, the one that was not used for longest.
-    fn forget_spare_queue(&mut self) -> bool {
-        let spare = self.queues.iter().filter(|(_, queue)| queue.is_spare(self.now_ms));
-        let name = spare.min_by_key(|(_, queue)| queue.used_ms).map(|(name, _)| name.clone());
-        let Some(name) = name else { return false };
+    fn forget_spare_queue(&mut self, entry: &mut Entry) -> bool {
+        let spare = entry.spare_queues.get_or_insert_with(|| {
+            let spare = self.queues.iter().filter(|(_, queue)| queue.is_spare(self.now_ms));
+            spare.map(|(name, queue)| (queue.used_ms, name.clone())).collect()
+        });
+        let Some((_, name)) = spare.pop_first() else { return false };
         self.ledger.update(&name, None);
         self.queues.remove(&name).is_some()
     }

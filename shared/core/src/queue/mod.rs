@@ -90,6 +90,10 @@
 //!   Nodes send it when memory is low (`budget.rs`). It never removes a job, a dead letter, a
 //!   fence, a remembered id or a stored reply.
 //!
+//! # Rules since format 6
+//! - The commands of one entry share a **budget** for processing due jobs and admitting the jobs of
+//!   groups (`machine.rs`), so that no entry takes long.
+//!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.
 //! - **Q2** Only pushed jobs are delivered, with exactly the same payload.

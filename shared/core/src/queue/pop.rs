@@ -107,10 +107,11 @@ impl Queue {
 
     /// Deletes up to `most` expired pop replies. Since format 4, a reply is kept while any of its
     /// jobs is leased, because a disconnected caller may not have received it yet.
-    pub(super) fn remove_expired_pop_replies(&mut self, step: &Step<'_>, most: usize) {
+    pub(super) fn remove_expired_pop_replies(&mut self, step: &mut Step<'_>, most: usize) {
         for _ in 0..most {
             let first = self.order.pops.first().filter(|(until, _)| *until <= step.now_ms);
             let Some((_, request)) = first.copied() else { return };
+            step.charge(1);
             if let Some(pop) = self.forget_pop(request)
                 && step.format.has(Rule::RememberLeasedPops)
                 && self.has_lease(&pop)

@@ -281,7 +281,8 @@ impl Queue {
             }
             self.in_order(step);
         }
-        self.remove_expired_acked_ids(step.now_ms, most);
+        step.charge(count);
+        self.remove_expired_acked_ids(step, most);
         self.remove_expired_pop_replies(step, most);
         count
     }

@@ -14,6 +14,7 @@ pub(super) use super::job::{Job, SettleKind};
 pub(super) use super::job_state::JobState;
 use super::jobs::Jobs;
 use super::limits::Limits;
+use super::machine::Step;
 use super::view::Totals;
 use super::{Discarded, NewJob, PRIORITY_MAX};
 use crate::name::Name;
@@ -392,11 +393,13 @@ impl Queue {
     }
 
     /// Deletes up to `most` remembered ids that have expired.
-    pub(super) fn remove_expired_acked_ids(&mut self, now: u64, most: usize) {
+    pub(super) fn remove_expired_acked_ids(&mut self, step: &mut Step<'_>, most: usize) {
+        let now = step.now_ms;
         for _ in 0..most {
             let first = self.order.done.first().filter(|((until, _), ())| *until <= now);
             let Some(((_, id), ())) = first else { break };
             self.remove_acked_id(id.clone());
+            step.charge(1);
         }
     }
 

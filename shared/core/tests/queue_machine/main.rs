@@ -8,6 +8,7 @@
 
 use dsync_core as api;
 
+mod budget;
 mod dead_letters;
 mod groups;
 mod limits;

@@ -18,6 +18,23 @@ const LOOKED_AT: u32 = 1_000;
 const PAGE: u32 = 100;
 /// Maximum number of matches in an answer.
 const MATCHES: usize = 50;
+/// More characters than any searched field has, so a text that is cut here still matches nothing.
+const TEXT_MAX: usize = 16 * 1024;
+
+/// A text to search for, ignoring case. The work for each job does not depend on its length.
+pub(super) struct SearchText(String);
+
+impl SearchText {
+    pub(super) fn new(text: &str) -> Self {
+        Self(text.chars().take(TEXT_MAX).collect::<String>().to_lowercase())
+    }
+
+    /// Returns whether `lowercase` contains this text.
+    pub(super) fn is_in(&self, lowercase: &str) -> bool {
+        // `contains` would preprocess the whole pattern, even if it cannot fit.
+        self.0.len() <= lowercase.len() && lowercase.contains(&self.0)
+    }
+}
 
 /// Shows `look` up to 1 000 jobs in a state, while it returns true. Returns where to go on, if jobs may remain.
 /// With `needs_kinds`, a job's whole payload is fetched if its kind cannot be determined otherwise.
@@ -78,7 +95,7 @@ impl Operation for Search {
     type Answer = QueueJobMatches;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobMatches> {
-        let texts = [self.contains.to_lowercase(), escaped(&self.contains).to_lowercase()];
+        let texts = [SearchText::new(&self.contains), SearchText::new(&escaped(&self.contains))];
         let mut items = Vec::new();
         let look = |job: &JobView| {
             let has_room = items.len() < MATCHES;
@@ -99,11 +116,11 @@ fn escaped(text: &str) -> String {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
         Ok(_) | Err(_) => format!("\\u{unit:04x}"),
     };
-    text.encode_utf16().map(unit).collect()
+    text.encode_utf16().take(TEXT_MAX).map(unit).collect()
 }
 
-/// Whether it has one of the texts, which are in lower case.
-fn mentions(job: &JobView, texts: &[String]) -> bool {
+/// Whether the job contains one of the texts.
+fn mentions(job: &JobView, texts: &[SearchText]) -> bool {
     let payload = String::from_utf8_lossy(&job.payload);
     let decoded = super::kind::decode_celery_envelope(&job.payload).unwrap_or_default();
     let headers = job.headers.iter().flat_map(|(name, value)| [name, value]);
@@ -112,7 +129,7 @@ fn mentions(job: &JobView, texts: &[String]) -> bool {
     let mut all = [job.id.as_str(), &payload, &decoded].into_iter().chain(notes).chain(consumer);
     all.any(|one| {
         let one = one.to_lowercase();
-        texts.iter().any(|text| one.contains(text))
+        texts.iter().any(|text| text.is_in(&one))
     })
 }
 

@@ -11,8 +11,8 @@ use dsync::secure::Token;
 use dsync_core::Code;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
-use dsync_tests::process::Access;
 use dsync_tests::process::web::{Web, ask_with};
+use dsync_tests::process::{Access, dsctl};
 use dsync_tests::source::root;
 use dsync_tests::wire::hail;
 use tempfile::TempDir;
@@ -209,6 +209,21 @@ async fn every_operation_checks_origin_token_role_and_prefix_and_is_audited() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     own_protocol(&nodes, [&revoked, &limited]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dsctl_is_refused_a_change_of_dead_letters_even_if_there_are_none() {
+    let nodes = Nodes::closed().await;
+    nodes.as_admin("POST /v1/queue/push/q < x").await;
+    for verb in ["purge", "redrive"] {
+        for selection in ["--all", "--error=none"] {
+            let arguments = ["queue", "dlq", verb, "q", selection, "--yes"];
+            dsctl::run(nodes.entry(), &arguments).await.expect(0);
+            let mut as_reader = dsctl::command(nodes.entry(), &arguments);
+            as_reader.env("DSCTL_TOKEN", token_of(Right::Reader));
+            dsctl::run_command(as_reader).await.expect(77);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -18,6 +18,9 @@ pub(super) const VISIBILITY: RangeInclusive<u32> = 0..=43_200;
 pub(super) const DELAY: RangeInclusive<u32> = 0..=900;
 pub(super) const WAIT: RangeInclusive<u32> = 0..=20;
 const RETENTION: RangeInclusive<u32> = 60..=1_209_600;
+/// Maximum length of a redrive policy. It is JSON inside a string, so the limit on the values of a
+/// request does not cover it.
+const POLICY_BYTES_MAX: usize = 16 * 1024;
 
 /// FIFO queue attributes. Clients may request them for a standard queue, but cannot set them.
 const FIFO_ATTRIBUTES: [&str; 4] =
@@ -85,6 +88,10 @@ fn number(name: &str, value: &str, range: RangeInclusive<u32>) -> Result<u32> {
 fn attempts(policy: &str) -> Result<Option<u32>> {
     if policy.is_empty() {
         return Ok(None);
+    }
+    if policy.len() > POLICY_BYTES_MAX {
+        let text = format!("RedrivePolicy is longer than {POLICY_BYTES_MAX} bytes");
+        return Err(Kind::InvalidAttributeValue.because(text));
     }
     let Ok(Value::Object(fields)) = serde_json::from_str(policy) else {
         return Err(Kind::InvalidAttributeValue.because("RedrivePolicy is not a JSON object"));

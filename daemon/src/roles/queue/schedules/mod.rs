@@ -75,15 +75,21 @@ pub(super) async fn diagnose_schedules(
     queue: &Name,
     until: Instant,
 ) -> Result<Vec<Finding>, CausedFault> {
+    /// A long cron expression takes up to a millisecond.
+    const DIAGNOSED_PER_STEP: usize = 16;
     let now_ms = host.time_of_day().now_ms(host).await?;
     let (mut found, mut after) = (Vec::new(), None);
     loop {
         let (mut page, more) = records(host, queue, ScheduleFilter::After(after), until).await?;
-        found.extend(page.iter().filter_map(|(name, stored)| {
-            let record = decode(name, stored).ok()?;
-            let calendar = |ms| calendar::Times::of(&record.schedule.timing).ok()?.after(ms);
-            explain_schedule(name, &record, now_ms, &calendar)
-        }));
+        for some in page.chunks(DIAGNOSED_PER_STEP) {
+            let _turn = host.service().calendar_turn.lock().await;
+            tokio::task::yield_now().await;
+            found.extend(some.iter().filter_map(|(name, stored)| {
+                let record = decode(name, stored).ok()?;
+                let calendar = |ms| calendar::Times::of(&record.schedule.timing).ok()?.after(ms);
+                explain_schedule(name, &record, now_ms, &calendar)
+            }));
+        }
         after = page.pop().filter(|_| more).map(|(name, _)| name);
         if after.is_none() {
             return Ok(found);

@@ -9,7 +9,7 @@ use super::lookup::{
 use super::options::{name_bytes, successor};
 use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
-use crate::name::Name;
+use crate::name::{NAME_MAX, Name};
 use crate::queue::export::FETCH_MAX;
 use crate::queue::view::fitting;
 use crate::queue::{
@@ -33,6 +33,9 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
     match query {
         Query::Queues { prefix: begin, after, limit } => {
             let limit = (*limit).clamp(1, QUEUES_PAGE).saturating_add(1);
+            // The prefix is copied for each partition. One that is longer than any name matches
+            // nothing, and still does not if it is cut to that length.
+            let begin: String = begin.chars().take(NAME_MAX + 1).collect();
             let from = match after {
                 Some(after) if after.as_str() >= begin.as_str() => format!("({after}"),
                 _ => format!("[{begin}"),
@@ -283,6 +286,14 @@ mod tests {
             limits: Limits::default(),
             totals: Totals::default(),
         }
+    }
+
+    #[test]
+    fn a_long_prefix_is_not_copied_for_each_partition() {
+        let query = Query::Queues { prefix: "é".repeat(100_000), after: None, limit: 10 };
+        let arguments = encode_query(&query, None).into_iter().flat_map(|call| call.args);
+        let longest = arguments.map(|argument| argument.len()).max().unwrap();
+        assert!((NAME_MAX + 2..1_024).contains(&longest), "{longest}");
     }
 
     #[test]

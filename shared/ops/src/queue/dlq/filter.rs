@@ -7,7 +7,7 @@ use dsync_core::work::failure;
 
 use super::errors::{error_summary_or_cause, without_numbers};
 use crate::queue::kind;
-use crate::queue::search::look_through;
+use crate::queue::search::{SearchText, look_through};
 use crate::{Backend, Error, Parameters, Result};
 
 /// Conditions that a dead letter must all meet.
@@ -29,22 +29,6 @@ impl Filter {
         self.kind.is_some() || self.error.is_some()
     }
 
-    fn matches(&self, job: &JobView) -> bool {
-        // Accept the error text as `dlq list` prints it and as the web page shows it, with `#` in
-        // place of numbers, because users copy it from either.
-        let has_error = |text: &String| {
-            let (error, wanted) = (error_summary_or_cause(job), text.to_lowercase());
-            let forms = [
-                without_numbers(&error),
-                error,
-                failure::last_error_summary(job).unwrap_or_default(),
-            ];
-            forms.iter().any(|form| form.to_lowercase().contains(&wanted))
-        };
-        (self.kind.is_none() || self.kind == kind::job_kind(job))
-            && self.error.as_ref().is_none_or(has_error)
-    }
-
     /// Passes the matching dead letters from position `skip` on to `accept`, until it returns
     /// false. Returns the position at which to continue, or `None` at the end. Over HTTP, one call
     /// examines at most 1 000 dead letters.
@@ -61,11 +45,16 @@ impl Filter {
                 return Err(Error::usage(format!("{} cannot be empty", backend.spell(name))));
             }
         }
+        let error = self.error.as_deref().map(SearchText::new);
+        let matches = |job: &JobView| {
+            (self.kind.is_none() || self.kind == kind::job_kind(job))
+                && error.as_ref().is_none_or(|text| has_error(job, text))
+        };
         loop {
             backend.renew_time();
             let mut wants_more = true;
             let visit = |job: &JobView| {
-                wants_more = !self.matches(job) || accept(job);
+                wants_more = !matches(job) || accept(job);
                 wants_more
             };
             match look_through(backend, queue, State::Dead, skip, self.kind.is_some(), visit)
@@ -76,4 +65,13 @@ impl Filter {
             }
         }
     }
+}
+
+/// Accepts the error text as `dlq list` prints it and as the web page shows it, with `#` in place of
+/// numbers, because users copy it from either.
+fn has_error(job: &JobView, text: &SearchText) -> bool {
+    let error = error_summary_or_cause(job);
+    let forms =
+        [without_numbers(&error), error, failure::last_error_summary(job).unwrap_or_default()];
+    forms.iter().any(|form| text.is_in(&form.to_lowercase()))
 }

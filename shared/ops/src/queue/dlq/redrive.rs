@@ -158,6 +158,9 @@ impl DeadLetters {
             true
         };
         let next = self.filter.scan(backend, &self.queue, self.skip, accept).await?;
+        if ids.is_empty() {
+            check_right(backend, &self.queue, command).await?;
+        }
         let mut moved = 0;
         for batch in ids.chunks(BATCH_MAX) {
             moved += step(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
@@ -207,6 +210,9 @@ async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand
         let left = u32::try_from(before.dead.saturating_sub(moved)).unwrap_or(u32::MAX);
         let max = if is_chosen || backend.is_paged() { BATCH } else { left.min(BATCH) };
         if max == 0 {
+            if number == 0 {
+                check_right(backend, &before.queue, command).await?;
+            }
             break;
         }
         let some = step(backend, &before.queue, command(Vec::new(), max), number).await?;
@@ -222,6 +228,13 @@ async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand
         }
     }
     Ok(moved)
+}
+
+/// Sends the command for an id that no job has. Only the node knows the caller's role, so without
+/// this a caller who may not change dead letters would succeed whenever there are none to change.
+async fn check_right(backend: &dyn Backend, queue: &Name, command: MakeCommand) -> Result<()> {
+    let unused = JobId::parse(&format!("unused-{:032x}", backend.request_id()))?;
+    step(backend, queue, command(vec![unused], 1), 0).await.map(drop)
 }
 
 /// Sends one command. Equal commands of a run have different numbers.

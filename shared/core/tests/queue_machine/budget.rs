@@ -1,0 +1,93 @@
+//! The work of one log entry is bounded, and later entries finish what it leaves.
+
+use std::ops::Range;
+
+use crate::api::format::Format;
+use crate::api::queue::{
+    Batch, Command, JobOptions, NewJob, Outcome, QUEUES_MAX, Request, Settings, Submission,
+};
+use crate::api::raft::LogPosition;
+use crate::support::bench::{Bench, job, name};
+
+/// Applies the commands as one entry.
+fn apply(bench: &mut Bench, commands: impl Iterator<Item = (String, Command)>) -> Vec<Outcome> {
+    let requests = commands.map(|(queue, command)| Request { queue: name(&queue), command });
+    let at = LogPosition { index: bench.machine.index() + 1, term: 1, t_ms: bench.now };
+    bench.machine.apply(at, &Batch { requests: requests.collect() }).outcomes
+}
+
+fn push_one(queue: &str, id: u64) -> (String, Command) {
+    (queue.to_owned(), Command::Push { jobs: vec![job(&format!("single-{id}"))] })
+}
+
+/// Applies an entry with 100 pushes when 30 000 jobs are due. Returns the next deadline after it.
+fn deadline_after_one_entry(format: Format) -> (Bench, Option<u64>) {
+    let mut bench = Bench::default();
+    bench.machine.set_format(format);
+    for batch in 0..30 {
+        let delayed = |n| NewJob { delay_ms: 5_000, ..job(&format!("{batch}-{n}")) };
+        bench.push((0..1_000).map(delayed).collect());
+    }
+    bench.now = 5_000;
+    apply(&mut bench, (0..100).map(|id| push_one("q", id)));
+    let deadline = bench.machine.next_deadline();
+    (bench, deadline)
+}
+
+#[test]
+fn many_commands_in_one_entry_do_not_process_all_due_jobs() {
+    assert_eq!(deadline_after_one_entry(Format(5)).1, None, "the released rule");
+
+    let (mut bench, deadline) = deadline_after_one_entry(Format::LATEST);
+    assert_eq!(deadline, Some(5_000));
+    while bench.machine.next_deadline().is_some() {
+        bench.tick();
+    }
+    assert_eq!(bench.stats().ready, 30_100);
+}
+
+#[test]
+fn acks_after_a_raised_group_limit_admit_a_bounded_number_and_pops_admit_the_rest() {
+    const GROUPS: u64 = 300;
+    const JOBS: u64 = GROUPS * 101;
+    let mut bench = Bench::default();
+    bench.configure(Settings { max_per_group: 1, ..Settings::default() });
+    for round in 0..JOBS / GROUPS {
+        let submission = |group| Submission {
+            job: job(&format!("{group}-{round}")),
+            options: JobOptions { group: Some(name(&format!("g{group}"))), ..<_>::default() },
+        };
+        bench.run(Command::Submit { jobs: (0..GROUPS).map(submission).collect() });
+    }
+    let receipts = bench.pop(1_000).into_iter().map(|delivery| delivery.receipt).collect();
+    bench.configure(Settings::default());
+    bench.settle(Command::Ack { receipts });
+    assert!(bench.stats().ready < JOBS / 2, "{:?}", bench.stats());
+
+    let delivered: usize = (0..100).map(|_| bench.pop(1_000).len()).sum();
+    assert_eq!(delivered as u64, JOBS - GROUPS);
+    assert_eq!(bench.audit(), Vec::<String>::new());
+}
+
+#[test]
+fn one_entry_forgets_the_same_spare_queues_as_an_entry_for_each_command() {
+    let fill = |range: Range<u64>| range.map(|id| push_one(&format!("q{id}"), id));
+    let purge = |id: u64| (format!("q{id}"), Command::Purge);
+    let mut together = Bench::default();
+    apply(&mut together, fill(0..QUEUES_MAX as u64));
+    for id in [7, 3, 5] {
+        together.now += 1;
+        apply(&mut together, [purge(id)].into_iter());
+    }
+    together.now += 1;
+    // The first push lists the spare queues. Then one of them is used, and another becomes spare.
+    let commands: Vec<_> = (fill(20_000..20_001).chain(fill(3..4)).chain([purge(9)]))
+        .chain(fill(20_001..20_004))
+        .collect();
+    let mut singly = together.clone();
+    let expected: Vec<_> =
+        commands.iter().flat_map(|one| apply(&mut singly, [one.clone()].into_iter())).collect();
+    assert!(matches!(expected[4..], [Outcome::Pushed(_), Outcome::LimitReached(_)]));
+    assert_eq!(apply(&mut together, commands.into_iter()), expected);
+    assert!(together.machine.footprints().keys().eq(singly.machine.footprints().keys()));
+}
