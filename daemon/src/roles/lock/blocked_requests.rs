@@ -51,7 +51,7 @@ impl LockRole {
             let finding = skipped
                 .finding(now, &newest)
                 .filter(|_| !machine.closes_later(newest.holder.session))?;
-            machine.get(lock.as_str())?.waiters.is_empty().then(|| (lock.clone(), finding))
+            (!machine.has_waiters(lock)).then(|| (lock.clone(), finding))
         };
         let locks = skipped.locks().filter(|lock| only.is_none_or(|only| only == *lock));
         let mut findings: Vec<_> = locks.filter_map(finding).collect();

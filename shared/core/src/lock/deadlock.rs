@@ -48,15 +48,23 @@ impl LockMachine {
         if search.nobody_waits_for(ticket) {
             return None;
         }
-        let (reached, back) = search.reach(start, ticket);
+        let (reached, back) = search.reach(&[start], Some((start, ticket)));
         back.then(|| search.cycle_among(start, reached)).flatten()
     }
 
     /// The cycle that contains this ticket, if any. Requests queued behind it also lead back to it.
     pub(super) fn cycle_through(&self, start: TicketId) -> Option<Vec<CycleStep>> {
         let search = Search { machine: self, victims: &Victims::new() };
-        let (reached, _) = search.reach(start, self.state.tickets.get(&start)?);
+        let (reached, _) = search.reach(&[start], None);
         search.cycle_among(start, reached)
+    }
+
+    /// The tickets that are reachable from `starts` and can never be granted. Only these can be on a
+    /// cycle, and finding them takes about as long as checking one ticket.
+    pub(super) fn stuck_tickets(&self, starts: &[TicketId]) -> BTreeSet<TicketId> {
+        let search = Search { machine: self, victims: &Victims::new() };
+        let (reached, _) = search.reach(starts, None);
+        search.reduce(reached).into_iter().map(|(id, _)| id).collect()
     }
 
     /// The request for which the holder of a grant waits.
@@ -100,23 +108,30 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Step 1: all tickets reachable from `start`, and whether one waits for a lock of its owner.
-    fn reach(&self, start: TicketId, from: &Ticket) -> (BTreeSet<TicketId>, bool) {
+    /// Step 1: all tickets reachable from `starts`, and whether one waits for a lock of the owner of
+    /// the `new` ticket.
+    fn reach(
+        &self,
+        starts: &[TicketId],
+        new: Option<(TicketId, &Ticket)>,
+    ) -> (BTreeSet<TicketId>, bool) {
         let state = &self.machine.state;
-        let own: Vec<_> = self.machine.kept_by(from.session, &from.owner).collect();
-        let mut seen = BTreeSet::from([start]);
+        let own = new.iter().flat_map(|(_, new)| self.machine.kept_by(new.session, &new.owner));
+        let own: Vec<_> = own.collect();
+        let mut seen: BTreeSet<TicketId> = starts.iter().copied().collect();
         let mut covered: BTreeMap<&Name, Option<QueuePosition>> = BTreeMap::new();
-        let mut open = vec![start];
+        let mut open = starts.to_vec();
         let mut back = false;
         while let Some(id) = open.pop() {
             let Some(ticket) = state.tickets.get(&id) else { continue };
             for (name, _, position) in ticket.positions(id) {
                 let Some(lock) = state.locks.get(name) else { continue };
-                back |= (id != start || self.can_wait_for_itself(from))
-                    && own
-                        .iter()
-                        .filter_map(|grants| lock.holders.get_key_value(grants.get(name)?))
-                        .any(|(token, held)| !self.ends_by_itself(name, *token, held));
+                back = back
+                    || new.is_some_and(|(start, new)| id != start || self.can_wait_for_itself(new))
+                        && own
+                            .iter()
+                            .filter_map(|grants| lock.holders.get_key_value(grants.get(name)?))
+                            .any(|(token, held)| !self.ends_by_itself(name, *token, held));
                 let (first, done) = match covered.insert(name, Some(position)) {
                     None => (true, None),
                     Some(done) => (false, done),
@@ -266,8 +281,9 @@ impl<'a> Search<'a> {
         let ids: BTreeSet<TicketId> = stuck.iter().map(|(id, _)| *id).collect();
         let mut came: BTreeMap<TicketId, (TicketId, &'a Name)> = BTreeMap::new();
         let mut open = VecDeque::from([start]);
+        let mut listed = BTreeMap::new();
         while let Some(id) = open.pop_front() {
-            for (next, name) in self.in_the_way(id, &ids, stuck) {
+            for (next, name) in self.in_the_way(id, &ids, stuck, &mut listed) {
                 if next == start {
                     return Some(self.spell(start, id, name, &came));
                 }
@@ -281,12 +297,14 @@ impl<'a> Search<'a> {
     }
 
     /// The stuck tickets whose owners hold, or are ahead at, the lock at which this ticket is
-    /// stuck.
+    /// stuck. `listed` records how far each queue has been returned for each mode, so that a search
+    /// does not go through a long queue again for every ticket in it.
     fn in_the_way(
         &self,
         id: TicketId,
         ids: &BTreeSet<TicketId>,
         stuck: &BTreeSet<(TicketId, &'a Name)>,
+        listed: &mut BTreeMap<(&'a Name, Mode), QueuePosition>,
     ) -> Vec<(TicketId, &'a Name)> {
         let state = &self.machine.state;
         let Some(ticket) = state.tickets.get(&id) else { return Vec::new() };
@@ -301,7 +319,10 @@ impl<'a> Search<'a> {
             let holders = holders.filter(|(_, held)| !itself || held.who() != ticket.who());
             let holders = holders.flat_map(|(waiting, _)| waiting);
             let holders = holders.filter(|other| itself || *other != id);
-            let ahead = lock.queue.range(..position);
+            let done = listed.get(&(name, mode)).copied();
+            listed.insert((name, mode), done.map_or(position, |done| done.max(position)));
+            let from = done.map_or(Bound::Unbounded, |done| Bound::Included(done.min(position)));
+            let ahead = lock.queue.range((from, Bound::Excluded(position)));
             let ahead = ahead.filter(|(p, other)| ids.contains(&p.ticket) && other.conflicts(mode));
             found.extend(holders.map(|t| (t, name)));
             found.extend(ahead.map(|(p, _)| (p.ticket, name)));

@@ -17,6 +17,10 @@ use crate::name::Name;
 use crate::raft::LogPosition;
 use crate::superseded_lock_command;
 
+/// How many expirations and their events one log entry processes. After an outage, a million leases
+/// can be due at once, and ending them all would take longer than an election timeout.
+const EXPIRY_BUDGET: usize = 5_000;
+
 /// The replicated state of the lock service.
 ///
 /// A pure function of the log: equal entries give equal states on every node, byte by byte in a
@@ -150,7 +154,12 @@ impl LockMachine {
     /// to an owner that ends now.
     fn end_what_is_due(&mut self, step: &mut Step) {
         let clock = self.state.now_ms;
-        while let Some(due) = self.deadlines.pop(clock, self.state.no_expiry_before_ms) {
+        let budget = if self.format.has(Rule::ExpiryBudget) { EXPIRY_BUDGET } else { usize::MAX };
+        let mut ended = 0;
+        while ended + step.applied.events.len() < budget
+            && let Some(due) = self.deadlines.pop(clock, self.state.no_expiry_before_ms)
+        {
+            ended += 1;
             match due {
                 Deadline::Session(session) if self.closes_later(session) => {
                     self.end_session(step, session);

@@ -18,7 +18,8 @@
 //!   writes nothing. The first entry of a term may be empty too.
 //! - **T5** All expirations are processed before the queues: first sessions, maximum hold times and
 //!   wounds, then delays and waits, each in order of time. So nothing is granted to an owner that
-//!   ends in the same entry.
+//!   ends in the same entry. Since format 6, one entry processes a few thousand at most. The rest
+//!   stay as they are until the next tick, which follows at once.
 //! - **T6** A client counts its lease from the time it *sent* the last acknowledged keep-alive, and
 //!   gives up before the machine does.
 //!

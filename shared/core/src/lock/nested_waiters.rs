@@ -64,9 +64,12 @@ impl LockMachine {
                 return true;
             }
         }
+        let stuck = self.stuck_tickets(&Vec::from_iter(step.rechecks.cycles.iter().copied()));
         // As always, the youngest request of a cycle is refused.
         while let Some(id) = step.rechecks.cycles.pop_last() {
-            if let Some(cycle) = self.cycle_through(id) {
+            if stuck.contains(&id)
+                && let Some(cycle) = self.cycle_through(id)
+            {
                 step.event(EventKind::Deadlock(cycle.clone()));
                 self.settle(step, id, Outcome::Deadlock(cycle));
                 return true;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::deadlines::Deadline;
 use super::machine::{LockMachine, Step};
+use super::queue::VICTIMS_MAX;
 use super::state::{HeldGrant, Lock, Ticket, TicketId, TicketLock, TicketStatus, Wound};
 use super::{EventKind, Mode, Outcome, Token};
 use crate::format::Rule;
@@ -37,7 +38,7 @@ impl LockMachine {
     }
 
     /// Wound-wait: the grants to revoke for this request; for permits, no more than needed, the
-    /// youngest first.
+    /// youngest first. Stops as soon as they exceed [`VICTIMS_MAX`].
     pub(super) fn younger_in_the_way(
         &self,
         ticket: &Ticket,
@@ -68,6 +69,9 @@ impl LockMachine {
                     _ => {}
                 }
                 victims.insert((name.clone(), *token));
+                if victims.len() > VICTIMS_MAX && self.format.has(Rule::VictimLimit) {
+                    return victims;
+                }
             }
         }
         victims

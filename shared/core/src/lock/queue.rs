@@ -12,6 +12,9 @@ use super::{
 use crate::format::Rule;
 use crate::name::Name;
 
+/// Maximum number of grants that one `wound-wait` request preempts, all in one step.
+pub(super) const VICTIMS_MAX: usize = 10_000;
+
 impl LockMachine {
     /// Adds a request to the queues, unless a limit, its policy or a deadlock forbids it.
     pub(super) fn wait(
@@ -33,6 +36,11 @@ impl LockMachine {
             Policy::WoundWait => self.younger_in_the_way(&ticket, spares_others),
             Policy::Detect | Policy::WaitDie => BTreeSet::new(),
         };
+        if victims.len() > VICTIMS_MAX && self.format.has(Rule::VictimLimit) {
+            return Outcome::LimitReached(format!(
+                "wound-wait can preempt at most {VICTIMS_MAX} grants at once: use another policy"
+            ));
+        }
         if policy == Policy::WoundWait && self.format.has(Rule::LiftWounds) {
             let queued = ticket.wants.iter_mut().filter(|w| w.status == TicketStatus::Queued);
             queued.for_each(|want| want.status = TicketStatus::Wounding);

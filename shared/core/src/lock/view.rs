@@ -53,6 +53,11 @@ impl LockMachine {
         Some(self.lock_view(name, lock, VIEW_BYTES))
     }
 
+    /// Returns whether any request waits for this lock.
+    pub fn has_waiters(&self, lock: &Name) -> bool {
+        self.awaited.contains(lock)
+    }
+
     /// Locks with this `prefix` after `after`, sorted by name, and whether there are more. With
     /// `waiting`, only locks with waiters.
     ///

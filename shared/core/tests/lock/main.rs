@@ -4,6 +4,7 @@
 #![expect(clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test is about the variants it names")]
 
+mod budget;
 mod golden;
 mod levels;
 mod limits;
