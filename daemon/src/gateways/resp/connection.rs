@@ -138,7 +138,11 @@ impl Connection {
                         .await?;
                 }
                 Frame::Cut(bytes) => self.wire.discard_input(bytes),
-                Frame::Skip(length) => self.wire.consume(length),
+                Frame::Skip(length) => {
+                    self.wire.consume(length);
+                    // The buffer may hold millions of empty lines.
+                    tokio::task::coop::consume_budget().await;
+                }
                 Frame::TooLong(length, refusal) => {
                     self.wire.consume(length);
                     let request = self.session.refuse_oversized_command(refusal);

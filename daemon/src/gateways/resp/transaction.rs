@@ -220,6 +220,7 @@ impl Session {
     async fn exec_on_key(&mut self, key: &Key, unchanged: Condition, all: Vec<Request>) -> Reply {
         let (mut batch, mut others) = (Batch::default(), Vec::new());
         for request in all {
+            tokio::task::coop::consume_budget().await;
             others.push(if let Request::Keys(command) = request {
                 batch.push(command);
                 None

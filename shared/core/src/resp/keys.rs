@@ -37,10 +37,11 @@ pub fn name_of_text<'a>(db: u8, key: &'a str, buffer: &'a mut String) -> &'a str
 }
 
 fn name_of_bytes(db: u8, key: &[u8]) -> String {
-    key.iter().fold(format!("~{db}="), |mut name, byte| {
-        write!(name, "{byte:02x}").unwrap_or_default();
-        name
-    })
+    let mut name = format!("~{db}=");
+    name.reserve(2 * key.len());
+    let digits = key.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    name.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
+    name
 }
 
 fn as_text(key: &[u8]) -> Option<&str> {
@@ -62,6 +63,9 @@ pub fn stored(db: u8, key: &[u8]) -> Result<Key, Reply> {
 }
 
 fn to_cache_key(db: u8, key: &[u8]) -> Option<Key> {
+    if key.len() > KEY_MAX {
+        return None;
+    }
     match as_text(key) {
         Some(text) => Key::parse("key", name_of_text(db, text, &mut String::new())).ok(),
         None => Key::parse("key", &name_of_bytes(db, key)).ok(),

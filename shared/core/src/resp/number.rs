@@ -4,6 +4,8 @@ use super::reply::Reply;
 
 /// Redis writes no more decimals than these.
 const DECIMALS_MAX: usize = 17;
+/// A longer text is not parsed as a float, as in Redis.
+const FLOAT_BYTES_MAX: usize = 5 * 1024;
 
 /// A decimal number without a plus sign, spaces or leading zeros.
 pub(super) fn whole(text: &[u8]) -> Option<i64> {
@@ -23,7 +25,8 @@ pub(super) fn integer(text: &[u8]) -> Result<i64, Reply> {
 }
 
 pub(super) fn float(text: &[u8]) -> Result<f64, Reply> {
-    let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
+    let text = Some(text).filter(|text| text.len() < FLOAT_BYTES_MAX);
+    let number = text.and_then(|text| std::str::from_utf8(text).ok()?.parse::<f64>().ok());
     number.filter(|it| !it.is_nan()).ok_or_else(|| Reply::error("value is not a valid float"))
 }
 

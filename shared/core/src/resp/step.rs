@@ -220,7 +220,7 @@ impl Slot {
                 self.edit(number::sum(now, *by)?.into_bytes())?;
                 Reply::value(self.value.clone())
             }
-            Step::Append(more) => self.edit([self.bytes(), more.as_slice()].concat())?,
+            Step::Append(more) => self.append(more.as_slice())?,
             Step::Overwrite(at, part) => self.overwrite(*at, part.as_slice())?,
             Step::Expire(end, conditions) => {
                 let ttl_ms = end.ttl_ms(self.now_ms).unwrap_or(u64::MAX);
@@ -297,6 +297,15 @@ impl Slot {
         self.computed += length;
         (self.value, self.written) = (Some(value.into()), self.written.max(Written::Edited));
         Ok(Reply::count(length))
+    }
+
+    fn append(&mut self, more: &[u8]) -> Result<Reply, Reply> {
+        // Check before copying, because a step that fails is not counted in `computed`.
+        let length = self.bytes().len() + more.len();
+        if length > VALUE_MAX {
+            return Err(too_long(length));
+        }
+        self.edit([self.bytes(), more].concat())
     }
 
     fn overwrite(&mut self, at: usize, part: &[u8]) -> Result<Reply, Reply> {
