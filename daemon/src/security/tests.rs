@@ -24,7 +24,7 @@ fn secret(byte: u8) -> ClusterSecret {
 
 fn security(node: &str, now: u8, before: Option<u8>) -> Arc<Security> {
     let text = |byte| Secret::new(secret(byte).print());
-    let mut config = crate::app::dev::lock_node(0, &[1], std::path::Path::new("unused"));
+    let mut config = crate::app::dev::lock_node(0, &[1], Path::new("unused"));
     node.clone_into(&mut config.node_id);
     config.security =
         Given { secret: Some(text(now)), previous: before.map(text), ..Given::default() };
@@ -147,7 +147,7 @@ fn tokens_are_worth_what_they_were_made_for() {
 #[test]
 fn a_password_of_redis_that_outlived_its_secret_is_known() {
     let whose = |username: Option<&str>, password: String| {
-        let mut config = crate::app::dev::lock_node(0, &[1], std::path::Path::new("unused"));
+        let mut config = crate::app::dev::lock_node(0, &[1], Path::new("unused"));
         let text = |byte| Some(Secret::new(secret(byte).print()));
         config.security = Given { secret: text(1), previous: text(2), ..Given::default() };
         config.redis = Some(Redis {
