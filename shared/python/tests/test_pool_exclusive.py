@@ -68,6 +68,12 @@ class Queues(ExclusiveCase):
         self.assertEqual(self.begun()[1], self.begun()[1])
         self.ended()
 
+    def test_the_heartbeat_does_not_wait_for_an_import_that_is_blocked(self) -> None:
+        (self.folder / "blocking").touch()
+        heartbeat = self.folder / "heartbeat"
+        self.start_exclusive("-q", self.other.name, "--heartbeat-file", str(heartbeat), blocked_after=3600)
+        self.until(heartbeat.exists)
+
 
 class Replacements(ExclusiveCase):
     def test_a_successor_that_cannot_start_waits_for_its_predecessor(self) -> None:
