@@ -11,11 +11,14 @@ use super::data_dir;
 use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::identity::Owner;
 
+/// Returns the owner of each role's data in `dir`.
+fn owners(dir: &Path) -> impl Iterator<Item = Owner> {
+    Role::ALL.iter().filter_map(|role| Owner::of(&RealFs, &dir.join(role.as_str())).ok())
+}
+
 /// Returns the name of the node that owns `dir`, if that node has joined a cluster.
 fn stored_member_name(dir: &Path) -> Option<String> {
-    let owners =
-        Role::ALL.iter().filter_map(|role| Owner::of(&RealFs, &dir.join(role.as_str())).ok());
-    owners.filter(|owner| owner.cluster.is_some()).map(|owner| owner.node).next()
+    owners(dir).find(|owner| owner.cluster.is_some()).map(|owner| owner.node)
 }
 
 /// Returns the path of the file that records the default DATA_DIR, so that the directory is found
@@ -85,13 +88,7 @@ pub(super) fn record_default_data_dir(resolved: &Resolved) {
 /// nodes in a new directory each time. It logs the warning of [`data_dir::left_behind`] instead.
 pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), Refused> {
     let (config, now) = (&resolved.config, &resolved.config.data_dir);
-    let is_scratch =
-        config.join.is_empty() && config.peers.is_empty() && config.security.secret.is_none();
-    if is_scratch
-        || !config.has_all_roles
-        || !resolved.is_default(Key::DataDir)
-        || Path::new(now).exists()
-    {
+    if !config.has_all_roles || !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
         return Ok(());
     }
     let Some(before) = data_dir::previous_data_dir(config)
@@ -99,6 +96,13 @@ pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), R
     else {
         return Ok(());
     };
+    // A node that was grown into a cluster may still have no `JOIN`, and would found a second one.
+    let is_alone = config.join.is_empty()
+        && config.peers.is_empty()
+        && !owners(Path::new(&before)).any(|owner| owner.has_other_members);
+    if is_alone && config.security.secret.is_none() {
+        return Ok(());
+    }
     let message = format!("the default {now} does not exist, but this node has data in {before}");
     let fix = format!("DATA_DIR={before} to use that data, or DATA_DIR={now} to start without it");
     Err(Refused {

@@ -332,6 +332,8 @@ pub struct Owner {
     pub cluster: Option<ClusterId>,
     /// The end of its log, if it is known.
     pub log: Option<LogEnd>,
+    /// Whether its cluster had other members when the node last ran.
+    pub has_other_members: bool,
 }
 
 impl Owner {
@@ -343,8 +345,9 @@ impl Owner {
         let path = dir.join(FILE);
         let bytes = read_all(fs, &path).map_err(io_error("read", &path))?;
         let stored = decode(&bytes).map_err(|why| IdentityError::Damaged { path, why })?;
-        let Stored { node, role, cluster, log, .. } = stored;
-        Ok(Self { node, role, cluster, log })
+        let Stored { node, role, cluster, log, raft_id, seen, .. } = stored;
+        let has_other_members = seen.iter().any(|(id, _)| *id != raft_id);
+        Ok(Self { node, role, cluster, log, has_other_members })
     }
 }
 

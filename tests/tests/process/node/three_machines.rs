@@ -169,6 +169,23 @@ async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_grown_into_a_cluster_does_not_start_empty_in_another_folder() {
+    let mut cluster = machines::prepare(2, 1, "");
+    let first = cluster.nodes[0].listen.clone();
+    let (_, port) = first.split_once(':').unwrap();
+    cluster.node(1).spawn();
+    let dsd = format!("NODE_TYPE=all NODE_ID=m1 NODE_PORT={port} timeout 60 dsd");
+    let script = format!(
+        "export DSCTL_ENDPOINTS={first} DSCTL_TIMEOUT=60s; {dsd} 2>log &
+         dsctl cluster wait --for leader; dsctl cluster add {}; dsctl cluster wait --for all-up
+         kill $!; wait; mkdir other; cd other; {dsd}",
+        cluster.nodes[1].listen
+    );
+    let moved = shell(cluster.folder(), &script).await;
+    assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
+}
+
+#[tokio::test]
 async fn a_node_on_another_store_accepts_no_job() {
     let mut cluster = machines::start(3, "LOG_FORMAT=text").await;
     put(&cluster, "before").await;
