@@ -55,9 +55,9 @@ impl DedicatedRuntime {
         Self::start(role.as_str(), builder, span).await
     }
 
-    /// Starts the runtime for the client connections that no role's thread takes.
-    pub(super) async fn for_overflow(span: Span) -> io::Result<Self> {
-        Self::start("overflow", runtime_builder(), span).await
+    /// Starts a runtime for client connections that no role's thread takes.
+    pub(super) async fn for_clients(name: &'static str, span: Span) -> io::Result<Self> {
+        Self::start(name, runtime_builder(), span).await
     }
 
     async fn start(name: &'static str, mut builder: Builder, span: Span) -> io::Result<Self> {

@@ -41,9 +41,11 @@ pub struct Server {
     pub security: Option<Arc<Security>>,
     /// One entry per role if the process has all roles; otherwise empty.
     pub roles: Vec<RoleThread>,
-    /// The runtime for busy connections that no role's thread takes, so that they do not delay new
-    /// connections. With `None`, they stay on the runtime that accepted them.
+    /// The runtime for the connections that the queue's or the cache's thread has no room for. With
+    /// `None`, they stay on the runtime that accepted them.
     pub overflow: Option<Handle>,
+    /// The same for the connections that use several roles.
+    pub mixed: Option<Handle>,
 }
 
 /// The runtime and identity of one role in a process with all roles.
@@ -132,6 +134,7 @@ pub(super) struct Shared<N, P> {
     pub(super) identity: Arc<Identity>,
     pub(super) roles: Vec<RoleThread>,
     pub(super) overflow: Option<Handle>,
+    pub(super) mixed: Option<Handle>,
     pub(super) limits: Limits,
     pub(super) counters: Arc<Counters>,
     pub(super) lock: Option<AccessControl>,
@@ -191,6 +194,7 @@ impl Server {
             identity: Arc::new(self.identity),
             roles: self.roles,
             overflow: self.overflow,
+            mixed: self.mixed,
             limits,
             counters: self.counters,
             lock: self.security.map(AccessControl::of),

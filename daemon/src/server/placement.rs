@@ -3,9 +3,9 @@
 //! The proposer of a role lets the other tasks of its thread run before it closes a log entry. With the connections
 //! on that thread, every request that has arrived gets into the entry, and none has to wake another thread.
 //!
-//! The main threads accept connections and do their handshakes, which every new lock request needs first. So
-//! connections that mix roles, and those that the queue or the cache has no room for, move to an overflow runtime.
-//! Further lock connections stay on the main threads, where they do not wait behind jobs.
+//! Lock requests must not wait behind jobs, and a new client first needs the main threads for its handshake. So the
+//! connections that the queue's or the cache's thread has no room for move to an overflow runtime, and those that mix
+//! roles move to another one. Only further lock connections stay on the main threads.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -100,6 +100,7 @@ impl Placement {
             let running = self.clone().run_until_thread_move(serving);
             let runtime = match thread.filter(|_| names_role || permit.is_some()) {
                 Some(thread) => Some(&thread.runtime),
+                None if role.is_none() => shared.mixed.as_ref(),
                 None => shared.overflow.as_ref().filter(|_| role != Some(Role::Lock)),
             };
             unfinished = match runtime {

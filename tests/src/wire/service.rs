@@ -283,6 +283,7 @@ impl TestServer {
             security: None,
             roles: Vec::new(),
             overflow: None,
+            mixed: None,
         };
         let handlers = Handlers { node: handler, peer: service.clone() };
         let task = Some(tokio::spawn(server.run(handlers, stop.clone())));

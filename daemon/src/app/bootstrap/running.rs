@@ -42,6 +42,8 @@ pub struct RunningNode {
     others: Vec<StartedRole>,
     /// See [`Server::overflow`].
     overflow: Option<DedicatedRuntime>,
+    /// See [`Server::mixed`].
+    mixed: Option<DedicatedRuntime>,
     shared: Shared,
     server: TaskTracker,
     span: tracing::Span,
@@ -110,13 +112,16 @@ impl RunningNode {
         let mut others = join_few(starting).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let first = others.remove(0);
         let (span, server) = (tracing::Span::current(), TaskTracker::new());
-        let overflow = if config.has_all_roles && host.log.writer == WriterKind::Thread {
+        let has_threads = config.has_all_roles && host.log.writer == WriterKind::Thread;
+        let for_clients = async |name| {
+            if !has_threads {
+                return Ok(None);
+            }
             let cannot = |error| CannotStart::internal(format!("cannot start a thread: {error}"));
-            Some(DedicatedRuntime::for_overflow(span.clone()).await.map_err(cannot)?)
-        } else {
-            None
+            DedicatedRuntime::for_clients(name, span.clone()).await.map(Some).map_err(cannot)
         };
-        let node = Self { config, first, others, overflow, shared, server, span };
+        let (overflow, mixed) = (for_clients("overflow").await?, for_clients("mixed").await?);
+        let node = Self { config, first, others, overflow, mixed, shared, server, span };
         node.serve(listener, host);
         let (listen, advertise) = (node.config.listen(), &node.config.advertise);
         tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
@@ -136,6 +141,7 @@ impl RunningNode {
             security: security.clone(),
             roles: self.roles().filter_map(thread).collect(),
             overflow: self.overflow.as_ref().map(|runtime| runtime.handle.clone()),
+            mixed: self.mixed.as_ref().map(|runtime| runtime.handle.clone()),
         };
         let others = self.others.iter().map(|role| role.service.clone()).collect();
         let roles = Roles::new(self.first.service.clone(), others);

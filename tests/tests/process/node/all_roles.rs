@@ -347,3 +347,17 @@ async fn many_producers_leave_the_thread_idle_that_accepts_connections() {
     let [main, overflow] = [0, 1].map(|at| used()[at] - before[at]);
     assert!(main <= overflow / 2 + 2, "{main} ticks on the main thread, {overflow} on the other");
 }
+
+#[tokio::test]
+async fn a_connection_that_mixes_roles_shares_no_thread_with_producers_or_handshakes() {
+    let cluster = machines::start(1, "").await;
+    let node = &cluster.nodes[0];
+    let used = || ["dsd", "overflow", "mixed"].map(|name| cpu_of_threads(node, name));
+    let (mut client, before) = (web::Web::open(&node.listen).await, used());
+    for request in ["GET /v1/lock/list", "GET /v1/queue/list"].repeat(1_000) {
+        client.ask(request, &[], b"").await;
+        client.answer().await.unwrap().expect(200);
+    }
+    let [main, overflow, mixed] = [0, 1, 2].map(|at| used()[at] - before[at]);
+    assert!(main + overflow <= mixed / 2 + 2, "ticks: {main} main, {overflow}, {mixed} mixed");
+}
