@@ -164,10 +164,11 @@ impl NodeService {
     }
 
     async fn inspect_environment(&self, writes: bool) -> AdminReply {
+        let disk = self.disk_facts().await.space;
         let parts = &*self.parts;
         let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
         AdminReply::Surroundings(Box::new(
-            environment::look(&parts.me, &servers, writes, &parts.redis_probes).await,
+            environment::look(&parts.me, &servers, writes, &parts.redis_probes, disk).await,
         ))
     }
 

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use dsync::api::NodeEnvironment;
-use dsync_core::config::{NodeConfig, Redis, Store};
-use dsync_core::doctor::{NodeLoad, RedisObservation, Supervisor};
+use dsync_core::config::{Redis, Store};
+use dsync_core::doctor::{RedisObservation, Supervisor};
+use dsync_core::raft::disk_space::Space;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
 use super::LocalNode;
-use crate::raft::storage::fs::{Fs as _, RealFs};
 use crate::store::redis::inspect;
 use crate::telemetry::wall_ms;
 
@@ -50,6 +50,7 @@ pub async fn look(
     servers: &[String],
     writes: bool,
     redis_probes: &RedisProbeCache,
+    disk: Option<Space>,
 ) -> NodeEnvironment {
     let redis = match (&config.redis, config.store) {
         (Some(redis), Store::Redis) => Some(redis_probes.redis(redis, servers, writes).await),
@@ -58,21 +59,20 @@ pub async fn look(
     NodeEnvironment {
         container: *is_container,
         host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-        disk: RealFs.recent_space(Path::new(&config.data_dir)).map(|disk| (disk.free, disk.total)),
+        disk: disk.map(|disk| (disk.free, disk.total)),
         open_files: getrlimit(Resource::Nofile).current,
         wall_ms: wall_ms(),
         redis,
     }
 }
 
-/// Measures the resident memory of this process, and the free space on its disk.
-pub(super) fn measure_resources(config: &NodeConfig) -> NodeLoad {
+/// Returns the resident memory of this process, in bytes.
+pub(super) fn resident_memory() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status.lines().find_map(|line| {
         line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok()
     });
-    let disk_free_bytes = RealFs.recent_space(Path::new(&config.data_dir)).map(|disk| disk.free);
-    NodeLoad { memory_bytes: kib.map(|kib| kib * 1_024), disk_free_bytes, ..NodeLoad::default() }
+    kib.map(|kib| kib * 1_024)
 }
 
 /// Detects whether systemd or Kubernetes started this process directly. A supervisor that only
@@ -93,17 +93,4 @@ pub(super) fn supervisor() -> Option<Supervisor> {
 pub(crate) fn is_container() -> bool {
     let marked = |path: &str| Path::new(path).exists();
     marked("/.dockerenv") || marked("/run/.containerenv")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_disk_is_looked_at_before_its_folder_is_there() {
-        let folder = tempfile::TempDir::new().unwrap();
-        let disk = RealFs.space(&folder.path().join("not/yet/there")).unwrap();
-        assert!(disk.free > 0 && disk.total >= disk.free);
-        assert!(RealFs.space(Path::new("nowhere")).is_some());
-    }
 }

@@ -58,7 +58,7 @@ impl NodeService {
             (true, true) if !parts.storage.has_caught_up() => CATCHING_UP,
             (true, true) => "serving",
         };
-        let mut settings = security::with_tokens(&me.settings, parts.security.as_deref());
+        let mut settings = security::with_tokens(&me.settings, parts.security.as_deref()).await;
         settings.extend(self.peers_as_setting());
         NodeInfo {
             node: me.config.node_id.clone(),

@@ -31,6 +31,7 @@ use crate::telemetry::Telemetry;
 
 mod admin;
 mod discovered_nodes;
+mod disk;
 pub mod environment;
 pub mod gauges;
 mod greeting_rounds;

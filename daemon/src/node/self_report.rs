@@ -1,7 +1,5 @@
 //! The problems that a node reports of itself.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Store;
@@ -12,12 +10,10 @@ use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
-use super::environment::supervisor;
+use super::disk::DiskFacts;
+use super::environment::{resident_memory, supervisor};
 use super::{NodeService, RunningRole};
-use crate::raft::storage::fs::inode_shortage_hint;
-use crate::raft::storage::log::holds_log;
 use crate::roles::cache::CacheRole;
-use crate::task::disk_probe::DiskProbe;
 use crate::task::join_few;
 
 /// With fewer open files than this, a node has room for only a few hundred clients.
@@ -61,6 +57,7 @@ impl NodeService {
             // The regular check may be two seconds away. A slow Redis keeps its last result.
             drop(tokio::time::timeout(LOOK, link.check_now()).await);
         }
+        let disk = self.disk_facts().await;
         let since_ms = millis(parts.me.started.elapsed());
         // Data that was left behind is not missed if the node has copied it from the same cluster.
         let back =
@@ -69,7 +66,7 @@ impl NodeService {
         mistakes.retain(|what| Some(&what.condition) != back.as_ref());
         let at_start = |what| Problem { since_ms, ..Problem::warning("DS-CONF-002", what) };
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
-        local_problems.extend(self.lost_files().into_iter().chain(self.near_limits()));
+        local_problems.extend(self.lost_files(&disk).into_iter().chain(self.near_limits(&disk)));
         local_problems
             .extend(self.outdated_file().into_iter().chain(self.unreachable_role_problems()));
         let of_certificates = parts.security.iter().flat_map(|it| [it.problem(), it.expiry()]);
@@ -91,11 +88,11 @@ impl NodeService {
             exits,
             peers: Vec::new(),
             supervisor: supervisor(),
-            load: self.current_load(),
+            load: self.current_load(&disk),
         }
     }
 
-    fn current_load(&self) -> NodeLoad {
+    fn current_load(&self, disk: &DiskFacts) -> NodeLoad {
         let (config, raft) = (&self.parts().me.config, self.parts().storage.raft());
         NodeLoad {
             leads: raft.is_some_and(|raft| raft.leads() && raft.has_leader()),
@@ -104,7 +101,8 @@ impl NodeService {
                 raft.engine().reached().applied.min(flushed)
             }),
             budget_bytes: config.limits.memory_bytes,
-            ..super::environment::measure_resources(config)
+            memory_bytes: resident_memory(),
+            disk_free_bytes: disk.space.map(|space| space.free),
         }
     }
 
@@ -128,16 +126,12 @@ impl NodeService {
     }
 
     /// Open files can be written although they were deleted, so nothing else fails until the next start.
-    fn lost_files(&self) -> Option<Problem> {
-        static HAS_LOG: DiskProbe<bool> = DiskProbe::new();
-        let (parts, config) = (self.parts(), &self.parts().me.config);
+    fn lost_files(&self, disk: &DiskFacts) -> Option<Problem> {
+        let config = &self.parts().me.config;
         let dir = &config.data_dir;
-        let fs = Arc::clone(&parts.fs);
-        let look = move |log: &Path| Some(holds_log(&*fs, log).unwrap_or(false));
-        let has_files = || HAS_LOG.get(&Path::new(dir).join("log"), look).unwrap_or(true);
         let fix = "if it was moved, move it back; else save the state (dsctl raft snapshot save \
                    FILE), and restart this node while the others have a leader: it copies their data";
-        (config.store == Store::Raft && !has_files()).then(|| {
+        (config.store == Store::Raft && disk.lacks_log).then(|| {
             let cause = format!(
                 "the log in DATA_DIR {dir} was deleted or moved while the node was running"
             );
@@ -145,13 +139,12 @@ impl NodeService {
         })
     }
 
-    fn near_limits(&self) -> Vec<Problem> {
-        static INODE_HINT: DiskProbe<&str> = DiskProbe::new();
+    fn near_limits(&self, disk: &DiskFacts) -> Vec<Problem> {
         let parts = self.parts();
         let (clients, most) = (parts.counters.read().clients, parts.clients_max);
         let mut found = Vec::new();
         let dir = &parts.me.config.data_dir;
-        if let Some(fix) = INODE_HINT.get(Path::new(dir), inode_shortage_hint) {
+        if let Some(fix) = disk.inode_hint {
             let cause = format!("the disk of its DATA_DIR {dir} is running out of inodes");
             found.push(Problem::warning("DS-RAFT-009", cause).fix(fix));
         }

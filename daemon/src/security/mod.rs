@@ -222,7 +222,7 @@ fn cannot_mint(error: &node_cert::Failure) -> String {
 
 /// The settings of a node, with the state of its list of tokens: the file may have changed since
 /// the node read it, or be invalid.
-pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Setting> {
+pub async fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Setting> {
     static MODE: DiskProbe<u32> = DiskProbe::new();
     let (marks, failure) = security.and_then(|security| security.tokens.status()).unzip();
     let one = |key: &str, value: String| Setting {
@@ -236,13 +236,18 @@ pub fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Set
         failure.flatten().map(|why| one(TOKENS_FAILURE, why)),
     ];
     // Read file modes again, so that an operator who has just run chmod is not told to repeat it.
-    let current = |old: &Setting| {
+    let mut current = Vec::new();
+    for old in settings {
         let file =
             old.key.strip_suffix(" mode").and_then(|key| settings.iter().find(|it| it.key == key));
-        let mode = file.and_then(|file| MODE.get(Path::new(&file.value), |path| file_mode(path)));
-        mode.map_or_else(|| old.clone(), |mode| one(&old.key, format!("{mode:o}")))
-    };
-    settings.iter().map(current).chain(told.into_iter().flatten()).collect()
+        let mode = match file {
+            Some(file) => MODE.current(Path::new(&file.value), |path| file_mode(path)).await,
+            None => None,
+        };
+        current.push(mode.map_or_else(|| old.clone(), |mode| one(&old.key, format!("{mode:o}"))));
+    }
+    current.extend(told.into_iter().flatten());
+    current
 }
 
 /// Returns the Unix permission bits of `file`.

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use dsync_core::raft::disk_space::Space;
 
-use crate::task::disk_probe::{DiskProbe, run_and_wait_briefly};
+use crate::task::disk_probe::DiskProbe;
 
 #[cfg(any(test, feature = "testing"))]
 mod sim;
@@ -73,8 +73,8 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     fn space(&self, _dir: &Path) -> Option<Space> {
         None
     }
-    /// Like [`space`](Self::space), but returns an earlier result if the disk is slow, so it may be
-    /// called on a runtime's thread.
+    /// Like [`space`](Self::space), but never waits, so it may be called on a runtime's thread. The
+    /// result is from the time of the previous call.
     fn recent_space(&self, dir: &Path) -> Option<Space> {
         self.space(dir)
     }
@@ -86,6 +86,10 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Makes the next read of a file come from the disk instead of the cache, if the system
     /// supports this.
     fn forget(&self, _path: &Path) {}
+    /// Whether this is part of a simulation, which must not wait for other threads.
+    fn is_simulated(&self) -> bool {
+        false
+    }
     /// Extra time that a sync takes on a simulated disk.
     fn hangs(&self) -> Duration {
         Duration::ZERO
@@ -262,12 +266,15 @@ impl Fs for RealFs {
 
     fn recent_space(&self, dir: &Path) -> Option<Space> {
         static SPACE: DiskProbe<Space> = DiskProbe::new();
-        SPACE.get(dir, space)
+        SPACE.previous(dir, space)
     }
 
     fn discard(&self, path: &Path) {
         let path = path.to_owned();
-        run_and_wait_briefly(move || drop(std::fs::remove_file(path)));
+        let (removed, done) = std::sync::mpsc::sync_channel(1);
+        drop(std::thread::Builder::new().spawn(move || removed.send(std::fs::remove_file(path))));
+        // On a healthy disk, the space is free again before the caller continues.
+        drop(done.recv_timeout(Duration::from_millis(30)));
     }
 
     fn forget(&self, path: &Path) {

@@ -186,7 +186,7 @@ impl SnapshotStore {
         self.fs.space(&self.dir)
     }
 
-    /// Like [`space`](Self::space), but never waits for a slow disk.
+    /// Like [`space`](Self::space), but never waits, and is from the time of the previous call.
     pub fn recent_space(&self) -> Option<Space> {
         self.fs.recent_space(&self.dir)
     }

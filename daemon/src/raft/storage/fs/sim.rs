@@ -299,6 +299,10 @@ impl State {
 }
 
 impl Fs for SimFs {
+    fn is_simulated(&self) -> bool {
+        true
+    }
+
     /// The first folder below the root is treated as a mounted disk.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.now(|state| {
