@@ -10,10 +10,12 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::mem;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use prometheus_client::metrics::counter::Counter;
+use rustix::event::{PollFd, PollFlags, poll};
 
 /// Capacity of the queue, in bytes.
 const CAPACITY: usize = 1 << 20;
@@ -136,6 +138,28 @@ impl Write for &LogQueue {
     }
 }
 
+/// A writer that waits even if its descriptor is non-blocking, as a pipe is that a parent process
+/// shares with an event loop.
+#[derive(Debug)]
+pub(super) struct Blocking<W>(pub(super) W);
+
+impl<W: Write + AsFd> Write for Blocking<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        loop {
+            match self.0.write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    poll(&mut [PollFd::new(&self.0, PollFlags::OUT)], None)?;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead as _, BufReader, PipeReader};
@@ -202,6 +226,18 @@ mod tests {
         queue.flush_before_exit();
         assert!(queue.state.lock().bytes <= LAST_LINES);
         read_all(reader);
+    }
+
+    #[test]
+    fn a_non_blocking_pipe_loses_no_lines_that_fit_in_the_queue() {
+        let (reader, writer) = io::pipe().unwrap();
+        rustix::io::ioctl_fionbio(&writer, true).unwrap();
+        let queue = start(Blocking(writer));
+        let line = "x".repeat(CAPACITY / 2);
+        queue.push(format!("{line}\n").as_bytes());
+        queue.flush_after_panic();
+        queue.push(b"last\n");
+        assert!(BufReader::new(reader).lines().take(2).map(Result::unwrap).eq([&line, "last"]));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
 use super::escape::Escaping;
-use super::log_queue::LogQueue;
+use super::log_queue::{Blocking, LogQueue};
 use super::moved_modules::translate_old_module_paths;
 use super::recent::Recent;
 
@@ -79,7 +79,9 @@ fn init_with_output_level(
     let format = config.log_format;
     std::thread::Builder::new()
         .name("log-output".to_owned())
-        .spawn(move || QUEUE.write_forever(io::stderr(), |count| gap_notice(count, format)))
+        .spawn(move || {
+            QUEUE.write_forever(Blocking(io::stderr()), |count| gap_notice(count, format))
+        })
         .map_err(CannotLog::Thread)?;
     HAS_WRITER.store(true, Ordering::Release);
     std::panic::set_hook(Box::new(|panic| {
