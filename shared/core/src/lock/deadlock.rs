@@ -35,6 +35,16 @@ fn is_free(position: QueuePosition, mode: Mode, taken: Occupancy) -> bool {
     if position.ordinary { taken.fits(mode) } else { taken == Occupancy::ONE_SHARER }
 }
 
+/// What the search for the shortest cycle has found out about the locks that it has passed. Without
+/// this, it would go through all holders and waiters of a lock again for each of its waiters.
+#[derive(Default)]
+struct Visited<'a> {
+    /// How far each queue has been listed for each mode.
+    queues: BTreeMap<(&'a Name, Mode), QueuePosition>,
+    /// The result of [`Search::lasting`] for each lock.
+    holders: BTreeMap<&'a Name, Vec<(Vec<TicketId>, &'a HeldGrant)>>,
+}
+
 struct Search<'a> {
     machine: &'a LockMachine,
     victims: &'a Victims,
@@ -281,9 +291,9 @@ impl<'a> Search<'a> {
         let ids: BTreeSet<TicketId> = stuck.iter().map(|(id, _)| *id).collect();
         let mut came: BTreeMap<TicketId, (TicketId, &'a Name)> = BTreeMap::new();
         let mut open = VecDeque::from([start]);
-        let mut listed = BTreeMap::new();
+        let mut visited = Visited::default();
         while let Some(id) = open.pop_front() {
-            for (next, name) in self.in_the_way(id, &ids, stuck, &mut listed) {
+            for (next, name) in self.in_the_way(id, &ids, stuck, &mut visited) {
                 if next == start {
                     return Some(self.spell(start, id, name, &came));
                 }
@@ -297,14 +307,13 @@ impl<'a> Search<'a> {
     }
 
     /// The stuck tickets whose owners hold, or are ahead at, the lock at which this ticket is
-    /// stuck. `listed` records how far each queue has been returned for each mode, so that a search
-    /// does not go through a long queue again for every ticket in it.
+    /// stuck. Leaves out the waiters that an earlier call has returned.
     fn in_the_way(
         &self,
         id: TicketId,
         ids: &BTreeSet<TicketId>,
         stuck: &BTreeSet<(TicketId, &'a Name)>,
-        listed: &mut BTreeMap<(&'a Name, Mode), QueuePosition>,
+        visited: &mut Visited<'a>,
     ) -> Vec<(TicketId, &'a Name)> {
         let state = &self.machine.state;
         let Some(ticket) = state.tickets.get(&id) else { return Vec::new() };
@@ -313,14 +322,16 @@ impl<'a> Search<'a> {
             let Some(lock) = state.locks.get(name).filter(|_| stuck.contains(&(id, name))) else {
                 continue;
             };
-            let holders = self.lasting(name, lock, ids).filter(|(_, h)| h.mode.conflicts(mode));
+            let lasting = || self.lasting(name, lock, ids).collect();
+            let holders = visited.holders.entry(name).or_insert_with(lasting).iter();
+            let holders = holders.filter(|(_, held)| held.mode.conflicts(mode));
             // An upgrade does not wait for the grant that it converts.
             let itself = self.can_wait_for_itself(ticket);
             let holders = holders.filter(|(_, held)| !itself || held.who() != ticket.who());
-            let holders = holders.flat_map(|(waiting, _)| waiting);
+            let holders = holders.flat_map(|(waiting, _)| waiting).copied();
             let holders = holders.filter(|other| itself || *other != id);
-            let done = listed.get(&(name, mode)).copied();
-            listed.insert((name, mode), done.map_or(position, |done| done.max(position)));
+            let done = visited.queues.get(&(name, mode)).copied();
+            visited.queues.insert((name, mode), done.map_or(position, |done| done.max(position)));
             let from = done.map_or(Bound::Unbounded, |done| Bound::Included(done.min(position)));
             let ahead = lock.queue.range((from, Bound::Excluded(position)));
             let ahead = ahead.filter(|(p, other)| ids.contains(&p.ticket) && other.conflicts(mode));

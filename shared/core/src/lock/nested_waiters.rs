@@ -64,7 +64,8 @@ impl LockMachine {
                 return true;
             }
         }
-        let stuck = self.stuck_tickets(&Vec::from_iter(step.rechecks.cycles.iter().copied()));
+        let suspects: Vec<TicketId> = step.rechecks.cycles.iter().copied().collect();
+        let stuck = self.stuck_tickets(&suspects);
         // As always, the youngest request of a cycle is refused.
         while let Some(id) = step.rechecks.cycles.pop_last() {
             if stuck.contains(&id)

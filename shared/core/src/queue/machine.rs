@@ -127,7 +127,10 @@ struct Entry {
     applied: Applied,
     /// What is left of [`ENTRY_BUDGET`].
     budget: usize,
-    /// The spare queues, least recently used first. They are listed when the entry first needs one.
+    /// The number of commands, each of which uses or removes at most one spare queue.
+    commands: usize,
+    /// The spare queues that the entry may need, least recently used first. They are listed when it
+    /// needs the first one.
     spare_queues: Option<BTreeSet<(u64, Name)>>,
 }
 
@@ -254,7 +257,8 @@ impl QueueMachine {
         self.index = at.index;
         let budget =
             if self.format.has(Rule::QueueEntryBudget) { ENTRY_BUDGET } else { usize::MAX };
-        let mut entry = Entry { applied: Applied::default(), budget, spare_queues: None };
+        let commands = batch.requests.len();
+        let mut entry = Entry { applied: Applied::default(), budget, commands, spare_queues: None };
         let forgotten = self.answers.forget(self.now_ms);
         entry.applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
         self.sweep_due(&mut entry);
@@ -416,7 +420,12 @@ impl QueueMachine {
     fn forget_spare_queue(&mut self, entry: &mut Entry) -> bool {
         let spare = entry.spare_queues.get_or_insert_with(|| {
             let spare = self.queues.iter().filter(|(_, queue)| queue.is_spare(self.now_ms));
-            spare.map(|(name, queue)| (queue.used_ms, name.clone())).collect()
+            let mut spare: Vec<_> = spare.map(|(name, queue)| (queue.used_ms, name)).collect();
+            if spare.len() > entry.commands {
+                spare.select_nth_unstable(entry.commands);
+                spare.truncate(entry.commands);
+            }
+            spare.into_iter().map(|(used_ms, name)| (used_ms, name.clone())).collect()
         });
         let Some((_, name)) = spare.pop_first() else { return false };
         self.ledger.update(&name, None);

@@ -73,21 +73,25 @@ fn acks_after_a_raised_group_limit_admit_a_bounded_number_and_pops_admit_the_res
 fn one_entry_forgets_the_same_spare_queues_as_an_entry_for_each_command() {
     let fill = |range: Range<u64>| range.map(|id| push_one(&format!("q{id}"), id));
     let purge = |id: u64| (format!("q{id}"), Command::Purge);
-    let mut together = Bench::default();
-    apply(&mut together, fill(0..QUEUES_MAX as u64));
-    for id in [7, 3, 5] {
+    let mut full = Bench::default();
+    apply(&mut full, fill(0..QUEUES_MAX as u64));
+    // Fewer spare queues than the entry needs, and more than it has commands.
+    for (more_spare, refusals) in [(0..0, 1), (100..120, 0)] {
+        let mut together = full.clone();
+        for id in [7, 3, 5].into_iter().chain(more_spare.rev()) {
+            together.now += 1;
+            apply(&mut together, [purge(id)].into_iter());
+        }
         together.now += 1;
-        apply(&mut together, [purge(id)].into_iter());
+        // After the first push has listed them, one of them is used, and another becomes spare.
+        let commands = fill(20_000..20_001).chain(fill(3..4)).chain([purge(9)]);
+        let commands: Vec<_> = commands.chain(fill(20_001..20_004)).collect();
+        let mut singly = together.clone();
+        let expected: Vec<_> =
+            commands.iter().flat_map(|one| apply(&mut singly, [one.clone()].into_iter())).collect();
+        let refused = expected.iter().filter(|it| matches!(it, Outcome::LimitReached(_)));
+        assert_eq!(refused.count(), refusals);
+        assert_eq!(apply(&mut together, commands.into_iter()), expected);
+        assert!(together.machine.footprints().keys().eq(singly.machine.footprints().keys()));
     }
-    together.now += 1;
-    // The first push lists the spare queues. Then one of them is used, and another becomes spare.
-    let commands: Vec<_> = (fill(20_000..20_001).chain(fill(3..4)).chain([purge(9)]))
-        .chain(fill(20_001..20_004))
-        .collect();
-    let mut singly = together.clone();
-    let expected: Vec<_> =
-        commands.iter().flat_map(|one| apply(&mut singly, [one.clone()].into_iter())).collect();
-    assert!(matches!(expected[4..], [Outcome::Pushed(_), Outcome::LimitReached(_)]));
-    assert_eq!(apply(&mut together, commands.into_iter()), expected);
-    assert!(together.machine.footprints().keys().eq(singly.machine.footprints().keys()));
 }
