@@ -12,7 +12,7 @@ use crate::ctx::Ctx;
 use crate::error::Failure;
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::output::style::Format;
+use crate::output::style::{Format, Verbosity};
 use crate::run;
 use crate::settings::installed::Installed;
 use crate::settings::{Settings, choice, format_of_raw, process_vars, style_of_raw};
@@ -46,6 +46,7 @@ pub(crate) fn main() -> ExitCode {
         out.note(&format!("{argument} is empty: check for an unset shell variable"));
     }
     if settings.is_cluster_unnamed
+        && settings.style.verbosity != Verbosity::Quiet
         && cli.command.needs() == SettingsScope::Cluster
         && let Some(note) = choice::note_if_ambiguous(&settings.endpoints)
     {

@@ -50,6 +50,7 @@ fn block_on(work: impl Future<Output = Result<Exit>>) -> Result<Exit> {
     match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(work);
+            runtime.block_on(crate::output::flush_notes());
             // Does not wait for a name lookup that still runs.
             runtime.shutdown_background();
             result

@@ -16,6 +16,7 @@ use std::time::Duration;
 use dsync_core::Code;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use serde_json::Value;
+use tokio::sync::RwLock;
 
 use crate::error::{Failure, Result};
 
@@ -24,6 +25,14 @@ use self::style::{Color, Format, Style, Verbosity};
 pub(crate) use dsync_ops::documents::ids;
 pub(crate) use dsync_ops::human;
 pub(crate) use dsync_ops::view::{self, Cell, Table, View};
+
+/// Each note of [`Output::note_aside`] holds a read lock until it is printed.
+static PENDING_NOTES: RwLock<()> = RwLock::const_new(());
+
+/// Waits briefly for the notes of [`Output::note_aside`], which would be lost if `dsctl` exited first.
+pub(crate) async fn flush_notes() {
+    drop(tokio::time::timeout(Duration::from_secs(1), PENDING_NOTES.write()).await);
+}
 
 /// Columns for running text: those of the terminal, within what reads well. Without one, lines are not
 /// broken, so that programs find them whole.
@@ -210,7 +219,11 @@ impl Output {
     /// Prints a note without waiting for stderr, because it may have no reader.
     pub(crate) fn note_aside(&self, text: String) {
         if self.verbosity != Verbosity::Quiet {
-            drop(tokio::task::spawn_blocking(move || line_to_stderr(&format_for_stderr(&text))));
+            let pending = PENDING_NOTES.try_read();
+            drop(tokio::task::spawn_blocking(move || {
+                line_to_stderr(&format_for_stderr(&text));
+                drop(pending);
+            }));
         }
     }
 

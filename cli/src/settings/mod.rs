@@ -51,6 +51,7 @@ pub(crate) const LOCK_IDS: &str = "DSYNC_LOCK_IDS";
 
 /// The settings of this run.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
     /// Whether the endpoints are the defaults, in which case some of them may have no node.
