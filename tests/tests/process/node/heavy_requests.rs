@@ -1,6 +1,6 @@
 //! Valid requests whose work could grow with the product of their size and of the stored data. Each
 //! of them would keep a role's thread busy for several times the limit here.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::resp::Resp;
 use dsync_tests::process::stats::Usage;
@@ -33,7 +33,7 @@ async fn a_long_filter_is_not_prepared_for_each_dead_letter() {
     call(&cluster, "POST /v1/queue/push-batch/q", &json!({ "jobs": jobs })).await.expect(200);
     let popped = call(&cluster, "POST /v1/queue/pop/q", &json!({ "max": 1_000 })).await.expect(200);
     let receipts = popped["items"].as_array().unwrap().iter().map(|job| job["receipt"].clone());
-    let failure = json!({ "receipt": Value::from_iter(receipts), "error": "Ошибка" });
+    let failure = json!({ "receipt": receipts.collect::<Value>(), "error": "Ошибка" });
     call(&cluster, "POST /v1/queue/nack/q", &failure).await.expect(200);
 
     let long = "Ж".repeat(450_000);

@@ -290,7 +290,8 @@ async fn before_the_upgrade_is_finished_they_say_what_is_left_out() {
     let is_soon =
         |line: &Value| line["at_ms"].is_null() && line["delay_ms"].as_u64() < Some(1 << 31);
     let lines: Vec<_> = lines.into_iter().filter(is_soon).collect();
-    let release = releases().pop().unwrap();
+    // That release has format 2.
+    let release = releases().into_iter().find(|folder| folder.ends_with("d86bcff")).unwrap();
     let old = Opened::start(&release, Role::Queue, false).await;
     let import =
         queue(&old.cluster, &format!("import moved {}", written(&new, "soon", &lines))).await;
