@@ -103,7 +103,7 @@ part() {
   case $1 in
     api) tests/suites/api; tests/suites/packaging/installed --whole ;;
     promises) DSYNC_QUEUE_SEEDS=1000 system_tests -E 'binary(=queue) & test(/^promises::/)' ;;
-    seldom) system_tests --lib -E "$seldom | $large_models" ;;
+    seldom) system_tests --lib -E "($seldom) | $large_models" ;;
     mutants) tests/suites/mutants/run ;;
     redis7 | valkey | redis8) with_server "$1" ;;
     releases) suite upgrade/releases --all ;;

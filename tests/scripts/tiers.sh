@@ -14,8 +14,9 @@ unit_targets=(--lib --bin dsctl "${core_programs[@]/#/--test=}")
 
 # Exhaustive searches, which take longer than all other unit tests together.
 models='package(dsync-core) & test(/^(cache::(model|membership)_tests|ratios|speed)::/)'
-# These have over a million states each, and are for --long alone.
-large_models='test(/::recent_items_with_(a_view_change|an_expired_owner)/)'
+# These have the most states, and are for --long alone.
+large_models='test(/::recent_items_with_(a_view_change|an_expired_owner)/)
+  | test(/::two_homes::(a_home_that_crashes_with_its_lines|leases_that_end_and_come_back)$/)'
 
 # The basic tier, by test program. Its tests must need neither root nor anything in requirements.sh.
 declare -A basic_tests=(
@@ -41,11 +42,33 @@ done
 store='binary(/^(cache|doctor|process|queue|queue_conformance)$/) & test(/redis/) - test(/^generated::/)'
 slow='binary(=process) | (test(/^(chaos|losses|redis|redis_model)::/) - binary(=doctor))'
 
-# What is slow and seldom fails, mostly a second variant of a test that stays. It is for --long alone.
-seldom='test(/^(admission::floods::seldom|node::busy|http::quick|redis_topologies)::/) | test(/^(http::sqs|libraries)::.*_on_redis$/)
-  | test(/^chaos::with_evictions/) | test(/^redis_model::(random_commands_are|however_few)/) | test(::a_prefix_token_sees_only_its_own_skipped)
-  | test(::redis_is_trimmed_when_it_fills_soon)'
+# Slow tests that have a quicker sibling in --rest. They are for --long alone. Each is a pattern for the start of a name.
+seldom_tests=(
+  '(admission::floods::seldom|node::busy|http::quick|redis_topologies)::'
+  'admission::floods::values_by_the_redis_protocol'
+  '.*::a_prefix_token_sees_only_its_own_skipped'
+  # The same test runs on Raft.
+  '(http::(sqs|frozen)|libraries|chaos|eviction|losses|removals|stalls|times|work)::.*_on_redis$'
+  'queue::full::.*::on_redis$'
+  'raft::released::.*_in_redis_'
+  'promises::a_full_redis_recovers'
+  # A sample of their histories runs, or another fault of the same kind.
+  'redis_model::(random_commands_|however_few)'
+  'chaos::with_evictions'
+  'redis::(nodes_and_redis_die_in_turn|three_nodes_become_six)'
+  'lost_answers::(a_node_with_write_back_resends|a_short_lived_write)'
+  'raft::replicas::a_(cache|queue)_node_with_another_state'
+  'raft::slow_disks::(a_slow_follower_|holders_keep|nobody_competes|a_token_is_created|a_leader_is_replaced_although_all)'
+  'rule_05::.*::(haproxy|cutting_nginx)$'
+  '.*::redis_is_trimmed_when_it_fills_soon'
+  # Shorter tests use the same client, page or rules.
+  'cli::shell_matrix::the_same_before_an_upgrade'
+  'http::sqs::a_worker_of_celery_outlasts'
+  'http::page::(figures_come_first|long_lists|it_says_when)'
+  'node::alerts::(jobs_that_die|lock_nodes_without_a_quorum)'
+)
+seldom="package(dsync-tests) & test(/^($(IFS='|' && echo "${seldom_tests[*]}"))/)"
 
 # The simulations of --rest: the usual faults of each role. --long has all of them.
-simulations='test(/^(deployment|queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(seeds_of_the_first|with_bad_links)/)
+simulations='test(/^(deployment|queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(the_first_seeds|with_bad_links)/)
   | test(/^cache::(three_nodes|with_a_store|with_hang_ups|with_write_back_planned)/)'

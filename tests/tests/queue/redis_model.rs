@@ -265,18 +265,29 @@ const KINDS_WITH_OPTIONS: [&str; 30] = [
     "SwapSchedule false",
 ];
 
-#[tokio::test]
-async fn random_commands_with_options_are_answered_alike() {
+/// Compares every `step`-th history with job options, and returns the outcomes that it has seen.
+async fn compare_with_options(step: usize) -> OutcomeCounts {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
     fence_all(scripts.connection(), Format(3));
     let mut seen = OutcomeCounts::new();
-    for seed in 0..seeds() {
+    for seed in (0..seeds()).step_by(step) {
         let setup = in_its_format(Setup { options: true, ..usual(seed) }, seeds(), &mut scripts);
         if let Err(why) = history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
     }
+    seen
+}
+
+#[tokio::test]
+async fn a_sample_of_random_commands_with_options_is_answered_alike() {
+    assert!(compare_with_options(7).await.len() > KINDS_WITH_OPTIONS.len());
+}
+
+#[tokio::test]
+async fn random_commands_with_options_are_answered_alike() {
+    let seen = compare_with_options(1).await;
     for kind in KINDS_WITH_OPTIONS {
         assert!(seen.contains_key(kind), "no {kind} in {seen:#?}");
     }

@@ -150,6 +150,12 @@ fn check_range(part: u64) {
     assert_eq!(total.missing(), [""; 0], "never seen");
 }
 
+/// The quick sibling of the next two tests. So few seeds need not show every kind of fault.
+#[test]
+fn the_first_seeds_keep_every_invariant() {
+    check_all("", 0..SEEDS / 4);
+}
+
 #[test]
 fn seeds_of_the_first_part_keep_every_invariant() {
     check_range(0);
