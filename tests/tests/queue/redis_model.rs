@@ -41,7 +41,7 @@ fn usual(seed: u64) -> Setup {
 
 /// The first third of the seeds has the keys and rules of format 3, the others those of the latest.
 fn in_its_format(setup: Setup, of: u64, scripts: &mut Scripts) -> Setup {
-    if setup.seed == of / 3 {
+    if setup.seed >= of / 3 {
         fence_all(scripts.connection(), Format::LATEST);
     }
     Setup { format: if setup.seed < of / 3 { Format(3) } else { Format::LATEST }, ..setup }
@@ -266,6 +266,7 @@ const KINDS_WITH_OPTIONS: [&str; 30] = [
 ];
 
 /// Compares every `step`-th history with job options, and returns the outcomes that it has seen.
+#[expect(clippy::panic, reason = "a test fails by panicking")]
 async fn compare_with_options(step: usize) -> OutcomeCounts {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
