@@ -21,7 +21,6 @@ use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::log::LogOptions;
 use crate::security::Security;
 use crate::server::Limits;
-use crate::task::run_blocking;
 use crate::telemetry::{HttpServer, Recent, Telemetry};
 
 /// Timeout of a stop, after which the process exits anyway.
@@ -40,15 +39,11 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
         .map_err(|error| CannotStart::internal(format!("cannot listen for signals: {error}")))?;
     let config = loaded.config.clone();
     let (node, http) = start(loaded, recent, 1).await?;
-    // The node is serving by now, so its threads must not wait for these files.
-    let recent = recent.clone();
-    run_blocking(move || {
-        exit_reason::forget(config.port);
-        data_dir::remember(&config);
-        super::stored_name::record_address(&config);
-        recent.starts.get_or_init(|| super::start_history::record(&config));
-    })
-    .await;
+    // These writes do not yield, so that a node that is killed right away has recorded its start.
+    exit_reason::forget(config.port);
+    data_dir::remember(&config);
+    super::stored_name::record_address(&config);
+    recent.starts.get_or_init(|| super::start_history::record(&config));
     let code = until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;
