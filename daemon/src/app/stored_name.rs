@@ -97,14 +97,15 @@ pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), R
         return Ok(());
     };
     // A node that was grown into a cluster may still have no `JOIN`, and would found a second one.
-    let is_alone = config.join.is_empty()
-        && config.peers.is_empty()
-        && !owners(Path::new(&before)).any(|owner| owner.has_other_members);
-    if is_alone && config.security.secret.is_none() {
+    let names_members = !config.join.is_empty() || !config.peers.is_empty();
+    let has_grown = owners(Path::new(&before)).any(|owner| owner.has_other_members);
+    if !names_members && !has_grown && config.security.secret.is_none() {
         return Ok(());
     }
     let message = format!("the default {now} does not exist, but this node has data in {before}");
-    let fix = format!("DATA_DIR={before} to use that data, or DATA_DIR={now} to start without it");
+    let join = if has_grown && !names_members { " and JOIN with the other members" } else { "" };
+    let fix =
+        format!("DATA_DIR={before} to use that data, or DATA_DIR={now}{join} to start without it");
     Err(Refused {
         problems: vec![Problem::new(Key::DataDir.name(), message, fix)],
         warnings: Vec::new(),

@@ -182,7 +182,7 @@ async fn a_node_that_has_grown_into_a_cluster_does_not_start_empty_in_another_fo
         cluster.nodes[1].listen
     );
     let moved = shell(cluster.folder(), &script).await;
-    assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
+    assert!(moved.expect(78).stderr.contains("and JOIN with the other members"), "{moved}");
 }
 
 #[tokio::test]
