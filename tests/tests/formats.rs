@@ -171,7 +171,9 @@ async fn start(dir: &Path, format: Format) -> Node {
         group.step(&me, &[]).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    leadership.clone().wait_for(|now| now.mine).await.unwrap();
+    let state =
+        leadership.clone().wait_for(|now| now.mine || now.stopped.is_some()).await.unwrap().clone();
+    assert_eq!(state.stopped, None);
     // A new leader's first entries may be refused.
     while engine.propose(&Command::Change(0)).await.is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;

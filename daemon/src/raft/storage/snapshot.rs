@@ -174,7 +174,7 @@ impl SnapshotStore {
             fs.sync_dir(parent).map_err(io_error("sync", parent))?;
         }
         remove_drafts(fs.as_ref(), dir).map_err(io_error("clear", dir))?;
-        let (drafts, publishing) = (AtomicU64::new(0), Mutex::new(()));
+        let (drafts, publishing) = (AtomicU64::new(first_draft_number()), Mutex::new(()));
         let newest = names(fs.as_ref(), dir)?.pop().map(|name| dir.join(name));
         let size = newest.and_then(|path| fs.open(&path).and_then(|file| file.size()).ok());
         let size = AtomicU64::new(size.unwrap_or(0));
@@ -310,6 +310,13 @@ impl SnapshotStore {
         drop(written);
         Ok(())
     }
+}
+
+/// Returns the number of a new store's first temporary file. A node that was stopped in this process
+/// may still be writing or removing its own, so no two stores use the same names.
+fn first_draft_number() -> u64 {
+    static STORES: AtomicU64 = AtomicU64::new(0);
+    STORES.fetch_add(1, Ordering::Relaxed) << 32
 }
 
 /// Opens and verifies the latest snapshot in a folder.

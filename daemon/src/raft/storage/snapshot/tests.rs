@@ -198,3 +198,14 @@ fn a_state_that_is_being_written_leaves_space_for_the_log() {
     let error = store.write_state(&SnapshotMeta::default(), &state).unwrap_err();
     assert_eq!((error.kind(), files(&fs).len()), (io::ErrorKind::StorageFull, 0));
 }
+
+#[test]
+fn a_stopped_store_does_not_remove_the_draft_of_its_successor() {
+    let fs = SimFs::default();
+    let unfinished = open(&fs).write(&snapshot(1, b"old")).unwrap();
+    let store = open(&fs);
+    let written = store.write(&snapshot(2, b"new")).unwrap();
+    drop(unfinished);
+    store.publish(written).unwrap();
+    assert_eq!(store.current().unwrap(), Some(snapshot(2, b"new")));
+}
