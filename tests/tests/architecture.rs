@@ -119,7 +119,7 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/raft/storage/identity",
             "daemon/src/raft/storage/fs",
             // What a cache node has and its memory does not.
-            "daemon/src/roles/cache/local/journal",
+            "daemon/src/roles/cache/directory/local/journal",
             // The drawn name of NODE_ID=auto, and what a dev cluster leaves.
             "daemon/src/app/config.rs",
             "daemon/src/app/dev.rs",

@@ -6,6 +6,7 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
+use dsync_core::cache::stream::Transaction;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
@@ -14,7 +15,7 @@ use dsync_core::{Code, Effect, queue};
 use futures::future::join;
 use tokio::time::Instant;
 
-use super::hidden::{Listing as _, reserved, without_probes};
+use super::hidden::{Listing as _, reserved, reserved_key, without_probes};
 use super::refused::Reply;
 use super::{NodeService, RunningRole};
 use crate::roles::cache::{CacheRole, CacheState, Hit};
@@ -43,6 +44,22 @@ impl NodeService {
         warn_of_unknown(head, call, &answer);
         self.account(head, kind, begun, &answer);
         answer
+    }
+
+    /// Counts each key of the Redis commands in one request as a request, as the directory does.
+    /// `keys` has the number of reads and of changes for each command.
+    fn account_for_redis_keys(&self, kind: RequestKind, keys: &[[u64; 2]], begun: Instant) {
+        let metrics = &self.parts.telemetry.metrics;
+        for (at, of) in [RequestKind::Get, RequestKind::Change].into_iter().enumerate() {
+            let mut count: u64 = keys.iter().filter_map(|counts| counts.get(at)).sum();
+            if of == kind && count > 0 {
+                metrics.request(kind, Outcome(Ok(())), begun.elapsed());
+                count -= 1;
+            }
+            if count > 0 {
+                metrics.untimed_requests(of, Outcome(Ok(())), count);
+            }
+        }
     }
 
     /// Forwarded requests are counted by the node that received them from the client.
@@ -115,9 +132,9 @@ impl NodeHandler for NodeService {
     ) -> NodeAnswer<CacheReply> {
         let begun = Instant::now();
         let (kind, request) = (request.spec().kind, request.widened());
-        let answer = if let (CacheRequest::Key(KeyRequest::Do { changes }), 0) =
-            (&request, head.hops)
-            && let Some(fault) = reserved(changes.iter().map(|(key, _)| key))
+        let keys = count_redis_keys(&request);
+        let answer = if head.hops == 0
+            && let Some(fault) = reserved_key(&request)
         {
             self.parts.forwarder.answer(Err(fault))
         } else if request.is_listing() {
@@ -126,6 +143,12 @@ impl NodeHandler for NodeService {
         } else {
             Box::pin(self.serve_cache(&head, request, call.deadline)).await
         };
+        if head.hops == 0
+            && let Ok(CacheReply::Ran(results)) = &answer.result
+        {
+            self.account_for_redis_keys(kind, keys.get(..results.len()).unwrap_or(&keys), begun);
+            return answer;
+        }
         warn_of_unknown(&head, &call, &answer);
         self.account(&head, kind, begun, &answer);
         answer
@@ -185,6 +208,19 @@ impl NodeHandler for NodeService {
         self.account(&head, kind, begun, &answer);
         answer
     }
+}
+
+/// Returns the number of reads and of changes in each Redis command of a request.
+fn count_redis_keys(request: &CacheRequest) -> Vec<[u64; 2]> {
+    let CacheRequest::Key(KeyRequest::Run { transactions, .. }) = request else {
+        return Vec::new();
+    };
+    let count = |transaction: &Transaction| {
+        let of_kind =
+            |is_read| transaction.steps.iter().filter(move |it| it.1.is_read() == is_read);
+        [true, false].map(|is_read| u64::try_from(of_kind(is_read).count()).unwrap_or(0))
+    };
+    transactions.iter().map(count).collect()
 }
 
 fn warn_of_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>) {

@@ -18,6 +18,16 @@ pub(super) fn reserved(mut names: impl Iterator<Item = impl AsRef<str>>) -> Opti
     Some(CausedFault::new(Code::InvalidArgument, text).hint("use another name"))
 }
 
+/// Applies [`reserved`] to the keys that a cache request changes.
+pub(super) fn reserved_key(request: &CacheRequest) -> Option<CausedFault> {
+    if let CacheRequest::Key(KeyRequest::Run { transactions, .. }) = request {
+        let steps = transactions.iter().flat_map(|transaction| &transaction.steps);
+        return reserved(steps.filter(|(_, step)| !step.is_read()).map(|(key, _)| key));
+    }
+    let CacheRequest::Key(KeyRequest::Do { changes }) = request else { return None };
+    reserved(changes.iter().map(|(key, _)| key))
+}
+
 /// A request whose reply may show probes.
 pub(super) trait Listing: ServiceRequest {
     /// True if its reply may show probes.

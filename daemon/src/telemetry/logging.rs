@@ -301,7 +301,7 @@ mod tests {
             });
         assert!(text.contains("selected") && text.lines().count() == 1, "{text}");
         let (text, _) = logged(&[("LOG_LEVEL", "off,dsd::roles::cache::deletes=warn")], || {
-            tracing::warn!(target: "dsd::roles::cache::api::abandoned", "selected");
+            tracing::warn!(target: "dsd::roles::cache::directory::abandoned", "selected");
         });
         assert!(text.contains("selected"), "{text}");
     }

@@ -192,7 +192,13 @@ fn comparable(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
             heartbeat_reply.beats.clear();
             heartbeat_reply.news.iter_mut().for_each(|news| news.stamps.clear());
         }
-        StoreReply::Done(_) | StoreReply::Found(QueryResult::Loading { .. }) => {}
+        StoreReply::Done(_)
+        | StoreReply::Found(
+            QueryResult::Loading { .. }
+            | QueryResult::ValueVersion(_)
+            | QueryResult::Items(_)
+            | QueryResult::Removal(..),
+        ) => {}
     }
     (result, bytes)
 }

@@ -40,6 +40,23 @@ impl Nodes {
         nodes
     }
 
+    /// Starts a node without the cache role, which forwards requests to these nodes.
+    pub async fn start_lock_node(&self) -> Cluster {
+        let lines = format!("CLUSTER_ADDRESSES={}", self.cluster.endpoints());
+        Cluster::start_plan(Plan { size: 1, role: Some(Role::Lock), lines, ..Plan::default() })
+            .await
+    }
+
+    /// Makes this node the leader of a cache on Raft.
+    pub async fn make_leader(&self, node: usize) {
+        let name = &self.cluster.nodes.get(node).expect("a node of that place").name;
+        let transfer = async || {
+            self.cluster.dsctl(&["raft", "transfer", name]).await;
+            (self.cluster.wait_for_leader().await.at == node).then_some(())
+        };
+        self.cluster.wait_until("the node to lead", transfer).await;
+    }
+
     /// Waits until so many nodes are in one view, and serve.
     pub async fn all_serve(&self, count: usize) {
         wait_until_ready("the cache nodes to serve", async || {

@@ -27,6 +27,11 @@ impl Resp {
         Self(BufReader::new(super::net().connect(address, PATIENCE).await.expect("it listens")))
     }
 
+    /// Like [`Self::open`], but returns `None` if the node is down.
+    pub async fn try_open(address: &str) -> Option<Self> {
+        Some(Self(BufReader::new(super::net().connect(address, PATIENCE).await.ok()?)))
+    }
+
     /// Sends bytes as they are; false if the node has closed the connection.
     pub async fn send(&mut self, bytes: &[u8]) -> bool {
         self.0.write_all(bytes).await.is_ok() && self.0.flush().await.is_ok()

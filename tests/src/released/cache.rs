@@ -1,5 +1,6 @@
 //! Nodes of a cache that write to their backing store.
 
+mod ordered;
 mod pins;
 
 use dsync_core::cache::command::{
@@ -9,15 +10,15 @@ use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::format::Format;
 
-use super::covered::{Covered, EPOCH_MS, FOURTH, THIRD, variants};
+use super::covered::{Covered, EPOCH_MS, FOURTH, SIXTH, THIRD, variants};
 use super::record::Source;
 use super::script::Script;
 use crate::cache::Random;
 use crate::cache::random::Now;
 
 variants! {
-    Command { Write Fence Replace TakeOver, since 3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence, since 4: BeginRemoval EndRemoval SetClock }
-    CommandResult { Written Fenced Full Is, since 3: NoRoom Evicted Claimed }
+    Command { Write Fence Replace TakeOver, since 3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence, since 4: BeginRemoval EndRemoval SetClock, since 6: Batch }
+    CommandResult { Written Fenced Full Is, since 3: NoRoom Evicted Claimed, since 6: Batch }
     Writer { Holder Home }
     WritePayload { Apply Put, since 4: Merged }
     Action { Set Delete Increment, since 3: Edit }
@@ -32,13 +33,19 @@ pub struct Values {
     random: Random,
     format: Format,
     covered: Covered,
+    sender: ordered::Sender,
 }
 
 impl Source for Values {
     type Machine = BackingMachine;
 
     fn new(seed: u64, format: Format) -> Self {
-        Self { random: Random::new(seed), format, covered: Covered::default() }
+        Self {
+            random: Random::new(seed),
+            format,
+            covered: Covered::default(),
+            sender: ordered::Sender::default(),
+        }
     }
 
     fn batch(&mut self, machine: &BackingMachine) -> Batch {
@@ -58,6 +65,9 @@ impl Source for Values {
             if let StoreRequest::Do(command) = request {
                 commands.push(command);
             }
+        }
+        if self.format >= SIXTH && self.random.chance(40) {
+            commands.extend(self.sender.commands(&mut self.random, machine));
         }
         // Mostly there is room, and at times for a few small values only.
         let limit = if self.random.chance(10) { 700 } else { 1 << 20 };

@@ -10,6 +10,8 @@ pub(super) const THIRD: Format = Format(3);
 pub(super) const FOURTH: Format = Format(4);
 /// Format 5.
 pub(super) const FIFTH: Format = Format(5);
+/// Format 6.
+pub(super) const SIXTH: Format = Format(6);
 /// The time of day at the beginning of cluster time, about.
 pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
 

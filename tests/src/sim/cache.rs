@@ -63,6 +63,8 @@ pub struct CacheSetup {
     pub lease_ms: u64,
     /// `WRITE_POLICY` of all nodes.
     pub write: WritePolicy,
+    /// Whether write-through nodes use the directory, as during an upgrade.
+    pub keeps_directory: bool,
     /// What happens to the nodes.
     pub faults: Faults,
     /// Faults happen up to this time, and work goes on a little longer.
@@ -163,6 +165,7 @@ impl CacheSetup {
             patience_ms: 500,
             lease_ms: 2_000,
             write: WritePolicy::Through,
+            keeps_directory: false,
             faults: Faults::All,
             until_ms: 20_000,
             mix,
@@ -272,6 +275,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
     let mut cache =
         CacheConfig { lease_ms: setup.lease_ms, write: setup.write, ..CacheConfig::default() };
+    cache.keeps_directory = setup.keeps_directory;
     if setup.mix.evicts {
         cache.memory_bytes = FEW_KEYS;
     }

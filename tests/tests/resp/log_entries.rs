@@ -61,3 +61,47 @@ async fn contended_rate_limits_share_entries() {
     client.expect(&[("MGET django multi", "*2 $3 480 $3 480"), ("PERSIST multi", ":1")]).await;
     assert!(entries.iter().all(|entries| *entries < 360), "{entries:?} for 480 requests each");
 }
+
+#[tokio::test]
+async fn contended_commands_that_need_the_old_value_share_entries() {
+    let nodes = Nodes::start(false, false, "").await;
+    at(&nodes, 0).await.ask("SET session value").await;
+    let window = ["MULTI", "SET window 0 NX EX 600", "INCR window", "EXEC"];
+    for commands in
+        [&["GETEX session EX 600"][..], &["INCRBYFLOAT sum 0.5"], &["GETSET last x"], &window]
+    {
+        let repeat = async |number| {
+            let mut client = at(&nodes, number % 3).await;
+            for _ in 0..ROUNDS {
+                let replies = client.pipeline(commands).await;
+                assert!(!replies.iter().any(|reply| reply.starts_with('-')), "{replies:?}");
+            }
+        };
+        let entries = entries_for(&nodes, join_all((0..CLIENTS).map(repeat))).await;
+        assert!(entries < 360, "{entries} for 480 times {commands:?}");
+    }
+    at(&nodes, 1).await.expect(&[("MGET sum window", "*2 $3 240 $3 480")]).await;
+}
+
+#[tokio::test]
+async fn a_pipeline_of_different_commands_shares_entries() {
+    let nodes = Nodes::start(false, false, "").await;
+    let commands =
+        |n| [format!("SETNX k{n} 1"), format!("EXPIRE k{n} 600"), format!("EXISTS k{n}")];
+    let all: Vec<String> = (0..250).flat_map(commands).collect();
+    let mut client = at(&nodes, 0).await;
+    let run = async { assert_eq!(client.pipeline(&all).await, [":1"; 750]) };
+    let entries = entries_for(&nodes, run).await;
+    assert!(entries < 30, "{entries}");
+}
+
+#[tokio::test]
+async fn a_flush_needs_few_entries_to_hide_many_keys() {
+    let nodes = Nodes::start(false, false, "").await;
+    let pairs = (0..30_000).flat_map(|n| [format!("k{n}"), "x".to_owned()]);
+    let mut client = at(&nodes, 0).await;
+    assert_eq!(client.call(["MSET".to_owned()].into_iter().chain(pairs)).await, "+OK");
+    let entries = entries_for(&nodes, client.expect(&[("FLUSHDB", "+OK")])).await;
+    at(&nodes, 1).await.expect(&[("GET k9999", "$-1"), ("DBSIZE", ":0")]).await;
+    assert!(entries < 50, "{entries}");
+}

@@ -11,6 +11,7 @@ mod like_redis;
 mod limits;
 mod log_entries;
 mod neighbours;
+mod order;
 mod removals;
 mod scans;
 mod sentinel;

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::{Resp, frame};
-use dsync_tests::process::{Cluster, Plan};
 use futures::future::join_all;
 use rustix::process::Signal;
 use tokio::time::timeout;
@@ -77,11 +75,7 @@ async fn deletes_outlive_their_callers(on_redis: bool) {
         let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
         at(&nodes, 2).await.ask(&format!("MGET {}", keys[..30].join(" "))).await;
         if !on_redis && fault == "kill" {
-            let transfer = async || {
-                nodes.cluster.dsctl(&["raft", "transfer", &names[2]]).await;
-                (nodes.cluster.wait_for_leader().await.at == 2).then_some(())
-            };
-            nodes.cluster.wait_until("the third node to lead", transfer).await;
+            nodes.make_leader(2).await;
         }
         match fault {
             "kill" => nodes.cluster.node(2).kill(),
@@ -139,6 +133,61 @@ async fn no_old_value_stays_after_a_write_has_timed_out_on_raft() {
 #[tokio::test]
 async fn no_old_value_stays_after_a_write_has_timed_out_on_redis() {
     writes_outlive_their_callers(true).await;
+}
+
+/// A client saves a session and gives up, while a parallel request prolongs the session.
+async fn a_renewal_does_not_cost_a_session_whose_save_has_timed_out(on_redis: bool) {
+    let mut nodes = Nodes::start(on_redis, false, "").await;
+    if !on_redis {
+        nodes.make_leader(2).await;
+    }
+    let keys = fill(&nodes, "session", 36).await;
+    let read = format!("MGET {}", keys.join(" "));
+    at(&nodes, 2).await.ask(&read).await;
+    nodes.cluster.node(2).kill();
+    let save_and_renew = async |key| {
+        let (save, renew) = ([format!("SET {key} new EX 600")], format!("EXPIRE {key} 900"));
+        tokio::join!(timeout(SECOND / 2, swallow(&nodes, &save)), until(&nodes, &renew, ":1")).0
+    };
+    join_all(keys.iter().map(save_and_renew)).await;
+    until(&nodes, &read, &format!("*36{}", " $3 new".repeat(36))).await;
+}
+
+#[tokio::test]
+async fn a_renewal_does_not_cost_a_session_whose_save_has_timed_out_on_raft() {
+    a_renewal_does_not_cost_a_session_whose_save_has_timed_out(false).await;
+}
+
+#[tokio::test]
+async fn a_renewal_does_not_cost_a_session_whose_save_has_timed_out_with_the_directory() {
+    a_renewal_does_not_cost_a_session_whose_save_has_timed_out(true).await;
+}
+
+#[tokio::test]
+async fn conditional_writes_and_pipelines_that_time_out_leave_no_old_or_endless_value_on_raft() {
+    let mut nodes = Nodes::start(false, false, "").await;
+    nodes.make_leader(2).await;
+    let keys = fill(&nodes, "k", 18).await;
+    let many = fill(&nodes, "many", 400).await;
+    nodes.cluster.node(2).kill();
+    let write = |(at, key): (usize, &String)| match at % 3 {
+        0 => vec![format!("SET {key} new XX")],
+        1 => vec![format!("GETSET {key} new")],
+        _ => vec![format!("SET {key} first"), format!("SET {key} new")],
+    };
+    let mset = format!("MSET {} new", many.join(" new "));
+    let expiries = many.iter().map(|key| format!("EXPIRE {key} 600"));
+    let mut pipelines: Vec<_> = keys.iter().enumerate().map(write).collect();
+    pipelines.push([mset].into_iter().chain(expiries).collect());
+    join_all(pipelines.iter().map(|commands| timeout(SECOND / 2, swallow(&nodes, commands)))).await;
+    until(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*18{}", " $3 new".repeat(18)))
+        .await;
+    let ttls: Vec<String> = many.iter().map(|key| format!("TTL {key}")).collect();
+    let none_is_endless = async || {
+        let replies = at(&nodes, 1).await.pipeline(&ttls).await;
+        replies.iter().all(|ttl| ttl.starts_with(':') && ttl != ":-1").then_some(())
+    };
+    nodes.cluster.wait_until("a time to live for every value", none_is_endless).await;
 }
 
 #[tokio::test]
@@ -235,9 +284,7 @@ async fn a_pipeline_without_its_caller_waits_for_no_memory_on_redis() {
 
 async fn a_late_delete_takes_a_pinned_value(is_passed_on: bool) {
     let mut nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
-    let lines = format!("CLUSTER_ADDRESSES={}", nodes.cluster.endpoints());
-    let plan = Plan { size: 1, role: Some(Role::Lock), lines, ..Plan::default() };
-    let other = Cluster::start_plan(plan).await;
+    let other = nodes.start_lock_node().await;
     let keys = fill(&nodes, "k", 30).await;
     let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
     let keys: Vec<_> = keys.iter().zip(homes).filter(|it| it.1 != 2).map(|it| it.0).collect();
@@ -304,4 +351,13 @@ async fn a_flush_outlives_its_caller_and_its_node_on_raft() {
 #[tokio::test]
 async fn a_flush_outlives_its_caller_and_its_node_on_redis() {
     flushes_outlive_their_callers(true).await;
+}
+
+#[tokio::test]
+async fn a_flush_is_answered_before_its_keys_are_deleted_with_the_directory() {
+    let nodes = Nodes::start(true, false, "").await;
+    fill(&nodes, "k", 10_000).await;
+    at(&nodes, 0).await.expect(&[("FLUSHDB", "+OK")]).await;
+    assert!(nodes.at(1).usage().await.unwrap().size.keys > 0);
+    at(&nodes, 1).await.expect(&[("GET k9999", "$-1"), ("DBSIZE", ":0")]).await;
 }

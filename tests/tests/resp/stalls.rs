@@ -13,11 +13,7 @@ use super::at;
 async fn stall(on_redis: bool) -> (Nodes, String, String) {
     let nodes = Nodes::start(on_redis, false, "CACHE_LEASE_MS=10000\n").await;
     if !on_redis {
-        let transfer = async || {
-            nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[0].name]).await;
-            (nodes.cluster.wait_for_leader().await.at == 0).then_some(())
-        };
-        nodes.cluster.wait_until("the first node to lead", transfer).await;
+        nodes.make_leader(0).await;
     }
     let mut keys = Vec::new();
     for key in (0..30).map(|number| format!("k{number}")) {
@@ -58,12 +54,38 @@ async fn a_write_that_starts_late_overwrites_nothing_on_redis() {
     a_write_that_starts_late_overwrites_nothing(true).await;
 }
 
-#[tokio::test]
-async fn a_marker_with_a_ttl_is_written_after_the_rest_of_its_transaction_on_raft() {
-    let (nodes, data, marker) = stall(false).await;
-    let commands = format!("MULTI,SET {data} new,SET {marker} new,EXPIRE {marker} 600,EXEC");
+async fn a_marker_is_written_after_the_earlier_commands(template: &str) {
+    let (nodes, data, marker) = stall(true).await;
+    let commands = template.replace("DATA", &data).replace("MARKER", &marker);
     let commands: Vec<&str> = commands.split(',').collect();
     let (mut writer, mut reader) = (at(&nodes, 0).await, at(&nodes, 1).await);
     assert!(timeout(Duration::from_secs(1), writer.pipeline(&commands)).await.is_err());
     assert_eq!(reader.ask(&format!("GET {marker}")).await, "$3 old");
+}
+
+#[tokio::test]
+async fn a_short_transaction_takes_effect_in_order_with_the_directory() {
+    let commands = "MULTI,SET DATA new,SET MARKER new,SET other new,EXEC";
+    a_marker_is_written_after_the_earlier_commands(commands).await;
+}
+
+#[tokio::test]
+async fn a_marker_with_a_ttl_is_written_after_the_rest_of_a_long_transaction_with_the_directory() {
+    let data = "SET DATA new,".repeat(100);
+    let commands = format!("MULTI,{data}SET MARKER new,EXPIRE MARKER 600,EXEC");
+    a_marker_is_written_after_the_earlier_commands(&commands).await;
+}
+
+#[tokio::test]
+async fn reads_do_not_wait_for_the_first_failed_home_of_a_new_redis() {
+    let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
+    let mut keys = (0..).map(|number| format!("k{number}"));
+    let mut key = keys.next().unwrap();
+    while nodes.home_of(&key).await != 2 {
+        key = keys.next().unwrap();
+    }
+    nodes.at(1).set(&key, "value").await.unwrap();
+    nodes.cluster.nodes[2].signal(Signal::STOP);
+    assert_eq!(at(&nodes, 0).await.ask(&format!("GET {key}")).await, "$5 value");
+    assert_eq!(nodes.at(0).view().await.unwrap().members.len(), 3, "the home is not replaced yet");
 }

@@ -16,8 +16,12 @@ const FAULTS: usize = 10;
 /// Nodes share their connections, also after a fault. Far fewer than this are usual.
 const CONNECTS: usize = 1_000;
 
-/// The setup of that name, for a seed.
+/// The setup of that name, for a seed. Odd seeds use the directory, and even ones ordered writes.
 fn setup(kind: &str, seed: u64) -> CacheSetup {
+    CacheSetup { keeps_directory: seed % 2 == 1, ..setup_of_kind(kind, seed) }
+}
+
+fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
     let usual = CacheSetup::new(seed);
     match kind {
         "three" => usual,
@@ -103,7 +107,7 @@ fn check(kind: &str, seed: u64) -> CacheRunStats {
 fn check_many(kind: &str, wanted: u64, enough: fn(&CacheRunStats) -> bool) -> CacheRunStats {
     let folder = tempfile::TempDir::new().unwrap();
     let mut total = CacheRunStats::default();
-    for seed in 0..seeds(wanted) {
+    for seed in 0..seeds(wanted).max(2) {
         total.add(check_apart("cache", kind, seed, folder.path()));
     }
     println!("{kind}: {total:#?}");

@@ -17,6 +17,7 @@ use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Action, Condition, Op, Outcome, Value};
 use dsync_core::cache::removal::{Removal, Scope};
+use dsync_core::cache::stream::BatchResult;
 use dsync_core::cache::view::{HeartbeatReply, Member, MemberHeartbeat, News, View};
 use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
@@ -26,6 +27,7 @@ use dsync_tests::wire::golden::{golden, hex};
 
 use self::reports::{inspected, line, report, stats};
 
+mod ordered;
 mod reports;
 
 fn name<T: TryFrom<String, Error = Fault>>(text: &str) -> T {
@@ -124,6 +126,7 @@ fn key_requests() -> Vec<KeyRequest> {
         KeyRequest::ClearFence { key: key() },
         KeyRequest::InvalidateExcept { prefix: "~".to_owned() },
         KeyRequest::Flush { prefixes: vec!["p".into()], outside: Some("~".into()), is_async: true },
+        KeyRequest::Run { transactions: vec![ordered::transaction()], late: Some(300) },
     ]
 }
 
@@ -153,7 +156,7 @@ fn what_format_3_adds() {
         golden(&turns, variants!(LoadTurn: Value Yours Busy)),
         golden(
             &key_requests(),
-            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept Flush),
+            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept Flush Run),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -249,12 +252,13 @@ fn replies() {
         CacheReply::Load(LoadTurn::Busy),
         CacheReply::Found(true),
         CacheReply::Usage(usage()),
+        CacheReply::Ran(ordered::results()),
     ];
     let text = [
         golden(&sources, variants!(Source: Shared Exclusive Modified Fetched Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Keys Stats Lost View LongKeys Load Found Usage),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Keys Stats Lost View LongKeys Load Found Usage Ran),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -284,6 +288,7 @@ fn what_the_memory_is_asked() {
         Command::BeginRemoval { id: 300, by: name("n"), scope: scope() },
         Command::EndRemoval(300),
         Command::SetClock(300),
+        Command::Batch(ordered::batch()),
     ];
     let queries = [
         Query::Get(key()),
@@ -293,6 +298,9 @@ fn what_the_memory_is_asked() {
         Query::Sample(vec![(300, 16)]),
         Query::Loading(key()),
         Query::KeysAndExpired { of: prefix(), after: Some(key()) },
+        Query::ValueVersion(key()),
+        Query::Items(vec![key()]),
+        Query::Removal(300),
     ];
     let asks = [
         StoreRequest::Do(Command::TakeOver { epoch: 3, skip: 300 }),
@@ -304,9 +312,12 @@ fn what_the_memory_is_asked() {
         golden(&written, variants!(WritePayload: Apply Put Merged)),
         golden(
             &commands,
-            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock),
+            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch),
         ),
-        golden(&queries, variants!(Query: Get Keys Size Usage Sample Loading KeysAndExpired)),
+        golden(
+            &queries,
+            variants!(Query: Get Keys Size Usage Sample Loading KeysAndExpired ValueVersion Items Removal),
+        ),
         golden(&asks, variants!(StoreRequest: Do Look Live)),
     ];
     insta::assert_snapshot!(text.concat());
@@ -322,6 +333,7 @@ fn what_the_memory_tells() {
         CommandResult::NoRoom(300),
         CommandResult::Evicted(300),
         CommandResult::Claimed(300),
+        CommandResult::Batch(BatchResult::Closed),
     ];
     let found = [
         QueryResult::Item { item: Item { version: 300, value: None }, ttl_ms: None, versions: 400 },
@@ -330,6 +342,9 @@ fn what_the_memory_tells() {
         QueryResult::Usage(usage()),
         QueryResult::Sample(vec![Candidate { key: key(), version: 300, bytes: 400 }]),
         QueryResult::Loading { is_claimed: true, expired: Some((item(), 400)) },
+        QueryResult::ValueVersion(Some(300)),
+        QueryResult::Items(Some(vec![ordered::held()])),
+        QueryResult::Removal(300, true),
     ];
     let heartbeat_reply = HeartbeatReply {
         view: view(),
@@ -344,8 +359,14 @@ fn what_the_memory_tells() {
         StoreReply::Seen(heartbeat_reply),
     ];
     let text = [
-        golden(&done, variants!(CommandResult: Written Fenced Full Is NoRoom Evicted Claimed)),
-        golden(&found, variants!(QueryResult: Item Keys Size Usage Sample Loading)),
+        golden(
+            &done,
+            variants!(CommandResult: Written Fenced Full Is NoRoom Evicted Claimed Batch),
+        ),
+        golden(
+            &found,
+            variants!(QueryResult: Item Keys Size Usage Sample Loading ValueVersion Items Removal),
+        ),
         golden(&reply, variants!(StoreReply: Done Found Seen)),
     ];
     insta::assert_snapshot!(text.concat());

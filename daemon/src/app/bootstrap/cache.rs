@@ -103,7 +103,7 @@ pub(super) async fn on_raft(
         let forwarder = Arc::clone(to_leader.forwarder());
         let limit = config.cache.memory_bytes;
         let backing = RaftBacking::start(to_leader, peers.clone(), limit, metrics);
-        let backing = BackingStore::Raft(backing);
+        let backing = BackingStore::Raft(backing.keeping_directory(cache.keeps_directory));
         let (stop, notes, store_mismatch) = (stop_role, notes(config), Arc::default());
         let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
         RunningRole::Cache(CacheRole::start(parts, cache))

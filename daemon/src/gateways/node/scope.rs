@@ -117,6 +117,9 @@ fn of_keys(request: &KeyRequest) -> NameScope<'_> {
         KeyRequest::Do { changes } => {
             NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
+        KeyRequest::Run { transactions, .. } => NameScope::Names(
+            transactions.iter().flat_map(|it| it.keys()).map(AsRef::as_ref).collect(),
+        ),
         KeyRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
         KeyRequest::Flush { prefixes, outside: None, .. } => {
             NameScope::Names(prefixes.iter().map(String::as_str).collect())

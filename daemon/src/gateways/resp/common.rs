@@ -25,6 +25,8 @@ pub(super) const BACKLOG_EACH: usize = 32 * 1024 * 1024;
 const KEPT_MAX: usize = 4_096;
 /// How long a cursor of `SCAN` is valid.
 const CURSOR_LIFE: Duration = Duration::from_secs(600);
+/// How long a node without the cache role assumes that the cache still uses the directory.
+const DIRECTORY_ASSUMED: Duration = Duration::from_secs(2);
 /// Number of locks that contended keys share.
 const TURNS: usize = 256;
 
@@ -63,6 +65,8 @@ pub(crate) struct Common {
     /// remaining TTL, and an expiry time computed from that would be off by a few milliseconds.
     moments: Mutex<BTreeMap<u64, (Key, i64)>>,
     turns: [tokio::sync::Mutex<()>; TURNS],
+    /// When a cache node last answered that it uses the directory.
+    met_directory: Mutex<Option<Instant>>,
 }
 
 impl Default for Common {
@@ -77,6 +81,7 @@ impl Default for Common {
             cursors: Mutex::default(),
             moments: Mutex::default(),
             turns: std::array::from_fn(|_| tokio::sync::Mutex::default()),
+            met_directory: Mutex::default(),
         }
     }
 }
@@ -108,6 +113,16 @@ impl Backlog {
 }
 
 impl Common {
+    /// Records that a cache node has answered that it uses the directory.
+    pub(super) fn note_directory(&self) {
+        *self.met_directory.lock() = Some(Instant::now());
+    }
+
+    /// Returns whether a cache node has recently answered that it uses the directory.
+    pub(super) fn has_met_directory(&self) -> bool {
+        self.met_directory.lock().is_some_and(|at| at.elapsed() < DIRECTORY_ASSUMED)
+    }
+
     /// A cursor for a `SCAN` that goes on after this key.
     pub(super) fn new_cursor(&self, after: Key) -> u64 {
         // JavaScript counts exactly up to 2^53.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::transport::run_cooperatively;
-use dsync_core::resp::batch::Batch;
+use dsync_core::resp::batch::KeyCommand;
 use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
 use dsync_core::resp::reply::{Failure, Reply, ReplyCombiner};
 use dsync_core::resp::request::Request;
@@ -46,8 +46,9 @@ struct Connection {
     wire: Wire,
     decoder: Decoder,
     session: Session,
-    /// Commands that were read, and wait for more of their kind.
-    batch: Batch,
+    /// Commands that were read, and wait for more to go with them.
+    batch: Vec<KeyCommand>,
+    batch_steps: usize,
     batch_bytes: usize,
     batch_memory: Share,
     /// When the command that is arriving must be complete.
@@ -76,7 +77,8 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
         decoder: Decoder::default(),
         batch_memory: state.memory.requests.new_reservation(),
         session: Session::new(state, caller, gone),
-        batch: Batch::default(),
+        batch: Vec::new(),
+        batch_steps: 0,
         batch_bytes: 0,
         due: None,
         hits: 0,
@@ -148,7 +150,10 @@ impl Connection {
                     let request = self.session.refuse_oversized_command(refusal);
                     Box::pin(self.batch_or_execute(request, 0, None)).await?;
                 }
-                Frame::Partial(_) if !self.batch.is_empty() => Box::pin(self.run_batch()).await?,
+                Frame::Partial(_) if !self.batch.is_empty() => {
+                    Box::pin(self.run_batch()).await?;
+                    self.hand_over_input_if_late().await?;
+                }
                 Frame::Partial(length) => self.receive(length, stop.as_mut()).await?,
             }
         }
@@ -208,7 +213,7 @@ impl Connection {
 
     async fn execute_command_part(&mut self, request: Request, is_last: bool) -> io::Result<()> {
         self.run_batch().await?;
-        let is_out = self.session.is_out_of_cache();
+        let is_out = self.session.begin_commands();
         let replies = attend(&mut self.wire, is_out, self.session.execute(request)).await?;
         for reply in replies {
             self.parts.get_or_insert_default().add(reply);
@@ -252,15 +257,15 @@ impl Connection {
         length: usize,
         memory: Option<Share>,
     ) -> io::Result<()> {
-        let has_room = self.batch.steps() < self.session.state.limits.in_flight_client
-            && self.batch_bytes < BATCH_BYTES;
-        if !(has_room && matches!(&request, Request::Keys(command) if self.batch.admits(command))) {
+        if !matches!(&request, Request::Keys(command) if self.joins_batch(command)) {
             self.run_batch().await?;
+            self.hand_over_rest_if_late().await?;
         }
         if self.session.ends {
             return Ok(());
         }
         if let Request::Keys(command) = request {
+            self.batch_steps += command.steps.len();
             self.batch.push(command);
             self.batch_bytes += length;
             if let Some(memory) = &memory {
@@ -268,10 +273,39 @@ impl Connection {
             }
             return Ok(());
         }
-        let is_out = self.session.is_out_of_cache();
+        let is_out = self.session.begin_commands();
         let replies =
             attend(&mut self.wire, is_out, Box::pin(self.session.execute(request))).await?;
-        self.reply(&replies).await
+        self.reply(&replies).await?;
+        self.hand_over_input_if_late().await
+    }
+
+    /// Returns whether a command need not wait for the results of the batch.
+    fn joins_batch(&self, command: &KeyCommand) -> bool {
+        let Some(last) = self.batch.last() else { return true };
+        self.batch_steps < self.session.state.limits.in_flight_client
+            && self.batch_bytes < BATCH_BYTES
+            && (last.class() == command.class() || !self.session.uses_directory())
+    }
+
+    /// Ends the connection if a write has an unknown outcome, and passes the rest of its pipeline
+    /// to the cache as late writes. Otherwise the write could take effect without them.
+    async fn hand_over_rest_if_late(&mut self) -> io::Result<()> {
+        if self.session.has_late_write && !self.wire.gone.is_cancelled() {
+            self.wire.send().await?;
+            self.wire.is_closed = true;
+            self.wire.gone.cancel();
+            self.session.ends = false;
+        }
+        Ok(())
+    }
+
+    async fn hand_over_input_if_late(&mut self) -> io::Result<()> {
+        if self.wire.input.is_empty() {
+            self.session.has_late_write &= self.wire.gone.is_cancelled();
+            return Ok(());
+        }
+        self.hand_over_rest_if_late().await
     }
 
     async fn run_batch(&mut self) -> io::Result<()> {
@@ -279,8 +313,8 @@ impl Connection {
             return Ok(());
         }
         let batch = std::mem::take(&mut self.batch);
-        self.batch_bytes = 0;
-        let is_out = self.session.is_out_of_cache();
+        (self.batch_steps, self.batch_bytes) = (0, 0);
+        let is_out = self.session.begin_commands();
         // Box this large future. Otherwise every command would copy its storage three times.
         let replies = attend(&mut self.wire, is_out, Box::pin(self.session.run(batch))).await?;
         self.reply(&replies).await?;

@@ -23,8 +23,8 @@ const CHECK: Duration = Duration::from_secs(1);
 const REFUSAL_WAIT: Duration = Duration::from_millis(10);
 
 impl Store<'_> {
-    /// Deletes the keys of a database, or of all.
-    pub(super) async fn flush(self, db: Option<u8>, is_async: bool) -> Result<(), Failure> {
+    /// Deletes the keys of a database, or of all. Returns as soon as no node serves them.
+    pub(super) async fn flush(self, db: Option<u8>) -> Result<(), Failure> {
         let mut prefixes = db.map_or_else(|| vec![String::new()], |db| keys::escaped(db).to_vec());
         // The keys of the first database have no common prefix.
         let mut outside = (db == Some(0)).then_some(keys::ESCAPE);
@@ -33,29 +33,24 @@ impl Store<'_> {
         {
             prefixes.extend(own.iter().filter(|own| !own.starts_with(escape)).cloned());
         }
-        self.invalidate(&prefixes, outside, is_async).await
+        self.invalidate(&prefixes, outside).await
     }
 
     /// Deletes the keys that match a pattern.
     pub(super) async fn clear(self, db: u8, pattern: &[u8]) -> Result<(), Failure> {
         let begin = glob::literal_prefix(pattern);
         if pattern == b"*" {
-            return self.flush(Some(db), false).await;
+            return self.flush(Some(db)).await;
         }
         if pattern.strip_suffix(b"*") == Some(&begin) {
-            return self.invalidate(&keys::prefixes(db, &begin), None, false).await;
+            return self.invalidate(&keys::prefixes(db, &begin), None).await;
         }
         Walk::new(Self { caller: Caller::Ignored, ..self }, db, pattern, None).delete().await
     }
 
     /// Deletes the keys under the `wanted` prefixes that the token may access. If `outside` is set,
     /// also deletes every key that does not start with it.
-    async fn invalidate(
-        self,
-        wanted: &[String],
-        outside: Option<&str>,
-        is_async: bool,
-    ) -> Result<(), Failure> {
+    async fn invalidate(self, wanted: &[String], outside: Option<&str>) -> Result<(), Failure> {
         let prefixes = self.node.prefixes().map_or_else(
             || wanted.to_vec(),
             |own| {
@@ -67,7 +62,7 @@ impl Store<'_> {
         let request = KeyRequest::Flush {
             prefixes: prefixes.clone(),
             outside: outside.map(str::to_owned),
-            is_async: is_async || is_gone,
+            is_async: true,
         };
         let result = if is_gone {
             self.flush_in_background(request.into()).await

@@ -132,8 +132,8 @@ impl Store<'_> {
             }
             Listing::Count => Reply::count(walk(b"*").count().await?),
             Listing::Clear(pattern) => self.clear(db, pattern).await.and(Ok(Reply::Nil))?,
-            Listing::Flush { is_all, is_async } => {
-                self.flush((!is_all).then_some(db), *is_async).await.and(Ok(Reply::OK))?
+            Listing::Flush { is_all } => {
+                self.flush((!is_all).then_some(db)).await.and(Ok(Reply::OK))?
             }
         })
     }

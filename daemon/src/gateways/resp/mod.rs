@@ -3,19 +3,20 @@
 //! `dsync_core::resp` decides what commands mean; this module reads, writes and asks the cache. Rules:
 //! - A `GET` that a copy at this node answers is parsed, looked up and written in the connection's own loop.
 //! - All else passes [`super::node`], like the requests of HTTP: rights, prefixes, retries, metrics.
-//! - Commands are answered in their order. [`dsync_core::resp::batch`] says which run side by side.
-//! - The pending commands of a disconnected client are not executed later, except for deletes,
-//!   flushes and unconditional writes, which are passed to the cache to finish.
+//! - Commands are answered in their order. With ordered writes they also take effect in that order;
+//!   with the directory, [`dsync_core::resp::batch`] says which run side by side.
+//! - The pending writes of a disconnected client are passed to the cache, which finishes them.
 //!
 //! ```text
 //! wire ──▶ connection ──┬─ hit ─────────────────────────────────▶ wire
-//!                       └─ session: token, transaction ──▶ store, listing, sentinel
+//!                       └─ session: token, transaction ──▶ ordered, store, listing, sentinel
 //! ```
 
 mod common;
 mod connection;
 mod flush;
 mod listing;
+mod ordered;
 mod refusals;
 mod sentinel;
 mod session;

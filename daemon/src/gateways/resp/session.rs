@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dsync_core::Code;
 use dsync_core::access::Right;
 use dsync_core::error::CausedFault;
-use dsync_core::resp::batch::Batch;
+use dsync_core::resp::batch::KeyCommand;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
 use dsync_core::resp::keys::name_of_text;
@@ -47,6 +47,11 @@ pub(super) struct Session {
     /// becomes invalid.
     caller: watch::Sender<Option<Node>>,
     pub(super) gone: CancellationToken,
+    /// A version that the cache had reached while the client was still there.
+    known_version: u64,
+    /// Whether a write of the last commands has an unknown outcome, and is being finished as a late
+    /// write. The rest of its pipeline must then be finished too: it may have the time to live.
+    pub(super) has_late_write: bool,
     sentinel: Sentinel,
     /// For the name of a key in the cache.
     name: String,
@@ -71,6 +76,8 @@ impl Session {
             transaction: Transaction::default(),
             caller,
             gone,
+            known_version: 0,
+            has_late_write: false,
             sentinel: Sentinel::default(),
             name: String::new(),
         };
@@ -239,13 +246,31 @@ impl Session {
             reply_memory: &self.reply_memory,
             together,
             caller: Caller::Waits(&self.gone),
+            known_version: self.known_version,
         })
     }
 
+    pub(super) fn uses_directory(&self) -> bool {
+        self.store().is_ok_and(Store::uses_directory)
+    }
+
+    /// Prepares for commands on keys. Returns whether the node cannot serve, in which case it may
+    /// have been paused, and does nothing for a client that has left in the meantime.
+    pub(super) fn begin_commands(&mut self) -> bool {
+        let state = self.node.as_ref().and_then(|node| node.access.cache_state());
+        let is_out = state.is_some_and(|state| state.cannot_serve.is_some());
+        if self.gone.is_cancelled() {
+            return is_out && !self.has_late_write;
+        }
+        self.has_late_write = false;
+        self.known_version = state.filter(|_| !is_out).map_or(0, |state| state.known_version);
+        is_out
+    }
+
     /// Carries out commands on keys.
-    pub(super) async fn run(&mut self, batch: Batch) -> Vec<Reply> {
+    pub(super) async fn run(&mut self, commands: Vec<KeyCommand>) -> Vec<Reply> {
         let Ok(store) = self.store() else { return vec![not_authenticated()] };
-        let results = store.run(batch, false).await;
+        let results = store.run_pipeline(commands).await;
         results.into_iter().map(|result| self.reply_for(result)).collect()
     }
 
@@ -257,6 +282,7 @@ impl Session {
             self.ends |= failure.is_outage()
                 && !self.gone.is_cancelled()
                 && (!is_cache || self.is_out_of_cache());
+            self.has_late_write |= matches!(failure, Failure::Unknown(_)) && !self.uses_directory();
             self.transaction.has_failed_reservation |= failure == Failure::OutOfMemory;
             failure.reply()
         })
@@ -265,9 +291,7 @@ impl Session {
     /// Executes a single command outside of a pipeline batch. Most commands have one reply.
     pub(super) async fn execute(&mut self, request: Request) -> Vec<Reply> {
         if let Request::Keys(command) = request {
-            let mut batch = Batch::default();
-            batch.push(command);
-            return Box::pin(self.run(batch)).await;
+            return Box::pin(self.run(vec![command])).await;
         }
         if matches!(request, Request::Sentinel(_)) {
             let reply = Box::pin(self.ask(request)).await.ok();

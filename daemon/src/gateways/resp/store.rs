@@ -27,7 +27,7 @@ const ATTEMPTS_MAX: u64 = 64;
 /// A write that took longer has moved the moment at which its key expires by too much.
 const LATE: Duration = Duration::from_millis(100);
 /// Time limit of questions about the cache: clients ask them while they connect.
-const GLANCE: Duration = Duration::from_millis(500);
+pub(super) const GLANCE: Duration = Duration::from_millis(500);
 /// A batch with more steps than this yields to other tasks while it checks for local hits.
 const LONG_BATCH: usize = 1_024;
 /// Replies of at most this many bytes skip the memory reservation.
@@ -80,9 +80,11 @@ pub(super) struct Store<'a> {
     /// Maximum number of keys in progress.
     pub(super) together: usize,
     pub(super) caller: Caller<'a>,
+    /// A version that the cache had reached while the client was still there.
+    pub(super) known_version: u64,
 }
 
-fn was_abandoned() -> Failure {
+pub(super) fn was_abandoned() -> Failure {
     Failure::Unknown("the command was abandoned".to_owned())
 }
 
@@ -91,7 +93,7 @@ pub(super) fn unexpected() -> Failure {
 }
 
 /// Tries to reserve `bytes` for replies without waiting. Returns whether it succeeded.
-fn try_grow(share: &Share, bytes: usize) -> bool {
+pub(super) fn try_grow(share: &Share, bytes: usize) -> bool {
     bytes <= UNTRACKED_BYTES_MAX
         || (share.account().reserved_bytes() + bytes <= REPLIES_MAX && share.try_grow(bytes))
 }
@@ -273,7 +275,7 @@ impl Store<'_> {
         Ok(replies)
     }
 
-    fn record_step_stats(self, step: &Step, reply: &Reply) {
+    pub(super) fn record_step_stats(self, step: &Step, reply: &Reply) {
         if matches!(step, Step::Get | Step::GetAndExpire(_) | Step::Take) {
             self.common.lookups.add([*reply != Reply::Nil, *reply == Reply::Nil]);
         } else if matches!(step, Step::TooLong(_)) {

@@ -1,26 +1,32 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
-//! A transaction on one key is one atomic change. Libraries also wrap every pipeline in a
-//! transaction, so a transaction on several keys runs like a pipeline, except that its last command
-//! never overtakes earlier changes.
+//! With ordered writes, a transaction is one atomic change unless it is too large. With the
+//! directory, that holds only for a transaction on one key. Any other transaction runs command by
+//! command. Libraries also wrap every pipeline in a transaction, so with the directory a long one
+//! runs like a pipeline, except that its last command never overtakes earlier changes.
 
 use std::collections::BTreeSet;
+use std::iter::Peekable;
+use std::vec;
 
 use dsync_core::cache::op::{Condition, Key};
-use dsync_core::resp::batch::{Batch, Gather, KeyCommand};
+use dsync_core::resp::batch::{Batch, Class, Gather, KeyCommand};
 use dsync_core::resp::client::ClientCommand;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, Request};
 use dsync_core::resp::step::Step;
 
 use super::common::{BACKLOG_EACH, Backlog, Common};
+use super::ordered::Executed;
 use super::session::Session;
-use super::store::{Caller, Store};
+use super::store::Caller;
 use super::wire::OWN_BYTES;
 use crate::inbound::memory::PATIENCE;
 
 /// Memory of a queued command for each of its keys, besides its bytes.
 const STEP_BYTES: usize = 256;
+/// With the directory, a transaction of at most this many commands takes effect in order.
+const IN_ORDER_MAX: usize = 100;
 /// Memory overhead of each key in [`Queue::stale_keys`], excluding the key's bytes.
 const KEY_BYTES: usize = 48;
 const TOO_LONG: &str = "command not executed: the replies are too long";
@@ -199,9 +205,24 @@ impl Session {
                 keys.extend(command.keys());
             }
         }
-        match keys.first().filter(|_| keys.len() == 1 && !lists).map(|key| (*key).clone()) {
+        let only_key = keys.first().filter(|_| keys.len() == 1 && !lists).map(|key| (*key).clone());
+        if key.is_some() && only_key.is_none() {
+            return Reply::Error(OTHER_THAN_WATCHED.to_owned());
+        }
+        if !(keys.is_empty() || lists || self.uses_directory()) {
+            let commands = queue.requests.iter().filter_map(as_key_command).cloned().collect();
+            let watched = key.map(|key| (key, unchanged));
+            match async { self.store()?.run_atomically(commands, watched).await }.await {
+                Ok(Executed::Commands(results)) => {
+                    return self.reply_to_all(queue.requests, results).await;
+                }
+                Ok(Executed::WatchFailed) => return Reply::NilArray,
+                Ok(Executed::NotAtomically) => {}
+                Err(failure) => return self.reply_for(Err(failure)),
+            }
+        }
+        match only_key {
             Some(key) => self.exec_on_key(&key, unchanged, queue.requests).await,
-            None if key.is_some() => Reply::Error(OTHER_THAN_WATCHED.to_owned()),
             None => self.exec_in_order(queue.requests).await,
         }
     }
@@ -210,23 +231,16 @@ impl Session {
         let Ok(store) = self.store() else { return };
         for keys in keys.chunks(store.together) {
             let steps = keys.iter().map(|key| (key.clone(), Step::TooLong(0))).collect();
-            let mut batch = Batch::default();
-            batch.push(KeyCommand { steps, gather: Gather::Status });
-            store.run(batch, true).await;
+            store.run_pipeline(vec![KeyCommand { steps, gather: Gather::Status }]).await;
             self.reply_memory.shrink_to(0);
         }
     }
 
     async fn exec_on_key(&mut self, key: &Key, unchanged: Condition, all: Vec<Request>) -> Reply {
-        let (mut batch, mut others) = (Batch::default(), Vec::new());
-        for request in all {
+        let mut batch = Batch::default();
+        for command in all.iter().filter_map(as_key_command) {
             tokio::task::coop::consume_budget().await;
-            others.push(if let Request::Keys(command) = request {
-                batch.push(command);
-                None
-            } else {
-                Some(request)
-            });
+            batch.push(command.clone());
         }
         let (mut keys, pending) = batch.split();
         let steps = keys.remove(key).unwrap_or_default().steps;
@@ -236,12 +250,21 @@ impl Session {
             Ok(None) => return Reply::NilArray,
             Err(failure) => return self.reply_for(Err(failure)),
         };
-        let mut of_keys = pending.results(of_steps.into_iter().map(Ok)).into_iter();
-        let mut replies = Vec::with_capacity(others.len());
-        for other in others {
-            replies.push(match other {
-                Some(request) => self.execute_queued_command(request).await,
-                None => self.reply_for(of_keys.next().unwrap_or(Ok(Reply::Nil))),
+        self.reply_to_all(all, pending.results(of_steps.into_iter().map(Ok))).await
+    }
+
+    /// Executes the commands that are not on keys, given the results of those that are.
+    async fn reply_to_all(
+        &mut self,
+        all: Vec<Request>,
+        of_keys: Vec<Result<Reply, Failure>>,
+    ) -> Reply {
+        let (mut replies, mut of_keys) = (Vec::with_capacity(all.len()), of_keys.into_iter());
+        for request in all {
+            replies.push(if matches!(request, Request::Keys(_)) {
+                self.reply_for(of_keys.next().unwrap_or(Ok(Reply::Nil)))
+            } else {
+                self.execute_queued_command(request).await
             });
         }
         Reply::Array(replies)
@@ -276,7 +299,7 @@ impl Session {
     /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
     async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
         let (mut replies, mut is_down) = (Vec::with_capacity(all.len()), false);
-        let together = self.state.limits.in_flight_client;
+        let (together, is_long) = (self.state.limits.in_flight_client, all.len() > IN_ORDER_MAX);
         // The last command is often the TTL of a marker, whose value must not be written early.
         let last_key = match all.last() {
             Some(Request::Keys(command)) => command.keys().next().cloned(),
@@ -286,7 +309,7 @@ impl Session {
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
             let is_handed_over = if let Request::Keys(command) = &request {
-                self.gone.is_cancelled() || command.steps.iter().any(|(_, step)| step.is_removal())
+                self.gone.is_cancelled() || self.has_late_write || command.removes()
             } else {
                 matches!(request, Request::Listing(_, Listing::Flush { .. } | Listing::Clear(_)))
                     && !self.is_out_of_cache()
@@ -306,24 +329,18 @@ impl Session {
                 replies.push(self.execute_queued_command(request).await);
                 continue;
             };
-            let mut batch = Batch::default();
-            batch.push(first);
-            loop {
-                let may_overtake = all.len() > 1 && batch.steps() < together;
-                let joins = |next: &Request| {
-                    let Request::Keys(next) = next else { return false };
-                    let is_marker = next.keys().any(|key| Some(key) == last_key.as_ref());
-                    batch.admits_in_order(next)
-                        || (may_overtake && !is_marker && batch.admits(next))
-                };
-                let Some(Request::Keys(next)) = all.next_if(joins) else { break };
-                batch.push(next);
-            }
             let results = match self.store() {
-                Ok(store) if is_down => {
-                    Store { caller: Caller::Gone, ..store }.run(batch, true).await
+                Ok(mut store) => {
+                    store.caller = if is_down { Caller::Gone } else { store.caller };
+                    if store.uses_directory() {
+                        let together = if is_long { together } else { 0 };
+                        store
+                            .run(take_batch(first, &mut all, together, last_key.as_ref()), true)
+                            .await
+                    } else {
+                        store.run_pipeline(take_pipeline(first, &mut all, together)).await
+                    }
                 }
-                Ok(store) => store.run(batch, true).await,
                 Err(failure) => return failure.reply(),
             };
             is_down |= results.iter().any(|result| result.as_ref().is_err_and(Failure::is_outage));
@@ -331,4 +348,43 @@ impl Session {
         }
         Reply::Array(replies)
     }
+}
+
+/// The commands of a transaction that have not been executed yet.
+type Rest = Peekable<vec::IntoIter<Request>>;
+
+const fn as_key_command(request: &Request) -> Option<&KeyCommand> {
+    if let Request::Keys(command) = request { Some(command) } else { None }
+}
+
+/// Returns `first` and the next commands that the directory executes together with it. While the
+/// batch has fewer than `together` steps, commands on different keys may overtake each other,
+/// except for those on the key `marker`.
+fn take_batch(first: KeyCommand, rest: &mut Rest, together: usize, marker: Option<&Key>) -> Batch {
+    let mut batch = Batch::from_iter([first]);
+    loop {
+        let may_overtake = rest.len() > 1 && batch.steps() < together;
+        let joins = |next: &Request| {
+            as_key_command(next).is_some_and(|next| {
+                let is_marker = next.keys().any(|key| Some(key) == marker);
+                batch.admits_in_order(next) || (may_overtake && !is_marker && batch.admits(next))
+            })
+        };
+        let Some(Request::Keys(next)) = rest.next_if(joins) else { return batch };
+        batch.push(next);
+    }
+}
+
+/// Returns `first` and the next reads, or the next writes, up to about `together` steps.
+fn take_pipeline(first: KeyCommand, rest: &mut Rest, together: usize) -> Vec<KeyCommand> {
+    let is_read = |command: &KeyCommand| command.class() == Class::Read;
+    let (reads, mut steps, mut commands) = (is_read(&first), first.steps.len(), vec![first]);
+    let joins = |next: &Request| as_key_command(next).is_some_and(|next| is_read(next) == reads);
+    while steps < together
+        && let Some(Request::Keys(next)) = rest.next_if(joins)
+    {
+        steps += next.steps.len();
+        commands.push(next);
+    }
+    commands
 }

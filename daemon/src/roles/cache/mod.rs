@@ -1,22 +1,23 @@
-//! The cache role: local reads that are never stale.
+//! The cache role: reads that are never stale.
 //!
 //! Requests arrive at [`CacheRole::call`]. The state machines in `dsync_core::cache` decide; the
-//! modules here add messages and time:
-//! - `api`: the requests of clients; `invalidation`: those that delete many keys;
-//! - `local`: the cache lines of this node, and the requests that wait for them;
-//! - `home`: the directory of the keys that this node is the home of, and revocations;
+//! modules here add messages and time. The view selects one of two modes:
+//! - `replica`: on Raft, writes and reads go to the leader in batches;
+//! - `directory`: with Redis or write-back, nodes hold copies of keys, which their homes revoke.
+//!
+//! Both modes use the other modules:
+//! - `api`: the requests of clients;
 //! - `backing`: the backing store; `eviction`: keeps it below its size limit;
-//! - `membership`: heartbeats, the view, and the leases between nodes;
-//! - `transport`: batched requests to other nodes and to the backing store;
-//! - `shared`: the state that these modules share.
+//! - `membership`: heartbeats and the view;
+//! - `transport`: requests to other nodes and to the backing store;
+//! - `shared`: the state of the node.
 
 mod api;
 mod backing;
+mod directory;
 mod eviction;
-mod home;
-mod invalidation;
-mod local;
 mod membership;
+mod replica;
 mod shared;
 mod transport;
 
@@ -43,14 +44,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::api::requests::TOGETHER;
 use self::api::requests::admit;
 pub use self::backing::{BackingState, BackingStore, RaftBacking, RedisBacking, noop};
-use self::home::Home;
-use self::local::journal::Journal;
-use self::local::table::Table;
+use self::directory::home::Home;
+use self::directory::local::journal::Journal;
+use self::directory::local::table::Table;
+pub(crate) use self::directory::many_keys::TOGETHER;
 use self::membership::active_view::ActiveView;
 use self::membership::members::{Members, ViewNotifier};
+use self::replica::Replica;
 use self::shared::{Cache, Counters, Shared};
 pub use self::transport::peers::Peers;
 use crate::cluster::forward::Forwarder;
@@ -89,6 +91,10 @@ pub struct CacheState {
     pub expiring: u64,
     /// Number of keys that have expired so far.
     pub expired: u64,
+    /// Whether the cache is known to use the directory, which cannot run Redis commands itself.
+    pub uses_directory: bool,
+    /// A version that the cache has certainly reached, or 0 with Redis.
+    pub known_version: u64,
 }
 
 /// What the role needs.
@@ -125,17 +131,22 @@ impl CacheRole {
         let journal = Arc::new(Journal::open(&notes, me.node.as_str(), me.writes_back));
         let (notifier, rung) = ViewNotifier::new();
         let standing = Arc::new(Mutex::new(Membership::new(me.clone())));
+        let replica = match &backing {
+            BackingStore::Raft(raft) => Some(Replica::start(raft.clone(), me.incarnation, &stop)),
+            BackingStore::Redis(_) => None,
+        };
         let shared = Shared {
             active: RwLock::new(ActiveView::default()),
+            replica,
             table: Table::new(&config, seed, 0, &journal),
             home: Home::new(&me, seed.rotate_left(17)),
             backing,
             peers,
-            write_queues: api::merging::WriteQueues::default(),
-            to_homes: transport::outbox::Outbox::default(),
-            to_store: transport::outbox::Outbox::default(),
-            to_holders: transport::outbox::Outbox::default(),
-            partial_batches: home::batches::PartialBatches::default(),
+            write_queues: directory::merging::WriteQueues::default(),
+            to_homes: directory::outbox::Outbox::default(),
+            to_store: directory::outbox::Outbox::default(),
+            to_holders: directory::outbox::Outbox::default(),
+            partial_batches: directory::home::batches::PartialBatches::default(),
             notifier,
             stop,
             store_mismatch,
@@ -145,14 +156,14 @@ impl CacheRole {
             heartbeat_failure: Mutex::default(),
             adopted: watch::Sender::new(0),
             opening: Mutex::default(),
-            fenced: home::fences::Fenced::default(),
+            fenced: directory::home::fences::Fenced::default(),
             invalidations: Mutex::default(),
             version_history: Mutex::default(),
             journal,
-            removals: invalidation::removals::Removals::default(),
-            abandoned: api::abandoned::Abandoned::default(),
-            room: eviction::capacity::Room::default(),
-            evictions: eviction::at_home::Evictions::default(),
+            removals: directory::invalidation::removals::Removals::default(),
+            abandoned: directory::abandoned::Abandoned::default(),
+            room: eviction::Room::default(),
+            evictions: directory::evictions::Evictions::default(),
             watchers: api::loads::Watchers::default(),
             counters: Counters::default(),
             me,
@@ -191,7 +202,14 @@ impl CacheRole {
     pub fn state(&self) -> CacheState {
         let (now, active) = (self.cache.now(), self.cache.shared.active.read());
         let (expiring, expired) = (active.news.expiring, active.news.expired);
-        CacheState { cannot_serve: active.unavailable_reason(now), expiring, expired }
+        let replica = self.cache.shared.replica.as_ref();
+        CacheState {
+            cannot_serve: active.unavailable_reason(now),
+            expiring,
+            expired,
+            uses_directory: replica.is_none_or(|it| active.view.epoch > 0 && !it.is_active()),
+            known_version: replica.map_or(0, Replica::known_version),
+        }
     }
 
     /// Returns a problem if the cache is evicting values before they are read.
@@ -205,8 +223,12 @@ impl CacheRole {
     pub async fn write_back(&self) {
         let (cache, shared) = (&self.cache, &*self.cache.shared);
         shared.journal.close();
+        let has_unfinished_changes = || {
+            shared.abandoned.has_unfinished_changes()
+                || shared.replica.as_ref().is_some_and(Replica::has_late_writes)
+        };
         while (shared.table.dirty() > 0 && self.has_lease())
-            || (shared.abandoned.has_unfinished_changes() && self.state().cannot_serve.is_none())
+            || (has_unfinished_changes() && self.state().cannot_serve.is_none())
         {
             cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -328,6 +350,7 @@ impl CacheRole {
             return answer;
         }
         if matches!(request, CacheRequest::Invalidate { .. })
+            && self.cache.ordered().is_none()
             && let Some(answer) = Box::pin(self.where_it_is_known(head, &request, until)).await
         {
             return answer;
@@ -346,8 +369,12 @@ impl CacheRole {
     ) -> Option<NodeAnswer<CacheReply>> {
         let keys = !matches!(
             request,
-            CacheRequest::Key(KeyRequest::Inspect { .. } | KeyRequest::Line { .. })
-                | CacheRequest::Stats
+            // Late commands stay behind the earlier commands of their connection.
+            CacheRequest::Key(
+                KeyRequest::Inspect { .. }
+                    | KeyRequest::Line { .. }
+                    | KeyRequest::Run { late: Some(_), .. }
+            ) | CacheRequest::Stats
                 | CacheRequest::Lost { .. }
                 | CacheRequest::View
         );

@@ -1,4 +1,5 @@
-//! Rules for finishing a change whose caller has disconnected or does not learn the outcome.
+//! The directory's rules for finishing a change whose caller has disconnected or does not learn the
+//! outcome. Ordered writes have [their own rule](super::stream::late).
 //!
 //! Most cache adapters never retry a command, so the node finishes deletes and unconditional
 //! writes. Otherwise the outdated value would stay. This depends only on the command, not on how
@@ -59,10 +60,16 @@ pub enum WriteStep {
     Evict,
 }
 
-/// Decides how to finish `write`, given the item that the store has now.
-pub fn next_write_step(write: &Op, stored: &Item<Value>, known: u64) -> WriteStep {
+/// Decides how to finish `write`, given the item that the store has now. `value_version` is the
+/// version at which its value was stored, because a new time to live does not make a value newer.
+pub fn next_write_step(
+    write: &Op,
+    stored: &Item<Value>,
+    value_version: u64,
+    known: u64,
+) -> WriteStep {
     match &stored.value {
-        Some(_) if stored.version <= known => {
+        Some(_) if value_version <= known => {
             let condition = Condition::Version(stored.version);
             let action = Edit { condition, ..write.action.edit() }.into();
             WriteStep::Replace(Op { request: write.request, action })

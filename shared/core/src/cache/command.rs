@@ -5,14 +5,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::eviction::{Candidate, Policy, Run, Usage};
-use super::item::{Item, Session};
+use super::item::{Expiry, Item, Session};
 use super::merge::Merged;
 use super::op::{Key, Op, Outcome, Tag, Value};
 use super::removal::Scope;
+use super::stream::{BatchResult, WriteBatch};
 use super::view::{HeartbeatReply, Member, View};
 use crate::Effect;
 use crate::name::Name;
 use crate::priority_queue::{OrderKey, Priority};
+use crate::resp::plan::Held;
 
 /// Identifies a write, unique among all writes.
 pub type WriteId = u128;
@@ -140,6 +142,8 @@ pub enum Command {
     EndRemoval(u64),
     /// Sets the offset of Unix time from cluster time, in milliseconds. Redis uses its own clock.
     SetClock(u64),
+    /// Executes a batch of [ordered writes](super::stream). Since format 6, and only on Raft.
+    Batch(WriteBatch),
 }
 
 impl Command {
@@ -159,6 +163,7 @@ impl Command {
             | Self::BeginRemoval { .. }
             | Self::EndRemoval(_)
             | Self::SetClock(_)
+            | Self::Batch(_)
             | Self::Invalidating(_) => return (Priority::Work, OrderKey::NONE),
         };
         (priority, OrderKey::of(key.as_str()))
@@ -199,12 +204,20 @@ pub enum CommandResult {
     Evicted(u64),
     /// Result of `Claim`: the ticket of the load.
     Claimed(u64),
+    /// Result of `Batch`.
+    Batch(BatchResult),
 }
 
 impl Command {
     /// Returns the operation if this command is a write that the store evaluates.
     pub const fn op(&self) -> Option<&Op> {
         if let Self::Write { write, .. } = self { write.op() } else { None }
+    }
+
+    /// Returns whether the command depends on the wall clock, which the leader must then log first.
+    pub fn uses_wall_clock(&self) -> bool {
+        matches!(self, Self::Batch(batch) if batch.uses_wall_clock())
+            || self.op().is_some_and(|op| matches!(op.action.edit().expiry, Expiry::At(_)))
     }
 
     /// Whether this result is no proof that an earlier copy of the command, which was not answered, had no effect. That
@@ -219,6 +232,7 @@ impl Command {
             CommandResult::Written { outcome: None, .. }
             | CommandResult::Is(_)
             | CommandResult::Evicted(_)
+            | CommandResult::Batch(_)
             | CommandResult::Claimed(_) => false,
         }
     }
@@ -253,6 +267,13 @@ pub enum Query {
         /// Start after this key.
         after: Option<Key>,
     },
+    /// The version at which the value of a key was stored. A new time to live does not change it.
+    /// Since format 6, like all that follow.
+    ValueVersion(Key),
+    /// Several keys, from one state of the store. Only on Raft.
+    Items(Vec<Key>),
+    /// The progress of the removal with this id. Only on Raft.
+    Removal(u64),
 }
 
 /// Maximum number of keys in a page: the backing store does nothing else while it lists them.
@@ -277,7 +298,7 @@ impl Selector {
         }
     }
 
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         match self {
             Self::Prefix(prefix) => prefix.len(),
             Self::Tag(tag) => tag.as_str().len(),
@@ -317,6 +338,13 @@ pub enum QueryResult {
         /// The value that has expired, if it is still kept, and for how many milliseconds it has been expired.
         expired: Option<(Item<Value>, u64)>,
     },
+    /// Result of `ValueVersion`, or `None` if the key is missing.
+    ValueVersion(Option<u64>),
+    /// Result of `Items`: as many of the first keys as fit into a reply, but at least one. `None`
+    /// if the store is not in the ordered mode, because a node may then have a newer value.
+    Items(Option<Vec<Held>>),
+    /// Result of `Removal`: the number of keys that it has deleted, and whether it is finished.
+    Removal(u64, bool),
 }
 
 /// A key in a list.
@@ -437,6 +465,7 @@ impl Command {
                 key.as_str().len()
             }
             Self::Invalidating(of) => of.size(),
+            Self::Batch(batch) => batch.size(),
             Self::BeginRemoval { scope, .. } => scope.any.iter().map(Selector::size).sum(),
             Self::Fence { .. }
             | Self::TakeOver { .. }

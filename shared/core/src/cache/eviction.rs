@@ -170,11 +170,16 @@ pub struct Candidate {
 /// Neighbours in the order of eviction: the rank of the first, counted from the oldest, and their number.
 pub type Run = (u64, u64);
 
+/// Returns how many of `all` evictable keys are not young.
+pub(super) const fn old_keys(all: u64) -> u64 {
+    all - all.div_ceil(YOUNG)
+}
+
 /// Where to look for keys that free so many bytes. `is_urgent`: a write waits, so young keys go if there are no
 /// others. `random` are any bits.
 pub fn sample(usage: &Usage, bytes: u64, is_urgent: bool, random: u64) -> Vec<Run> {
     let all = usage.evictable;
-    let old = all - all.div_ceil(YOUNG);
+    let old = old_keys(all);
     if old == 0 {
         return if is_urgent && all > 0 { vec![(0, all)] } else { Vec::new() };
     }

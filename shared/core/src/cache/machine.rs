@@ -14,17 +14,24 @@ use super::eviction::{Policy, Usage};
 use super::item::Item;
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::{Key, Value};
-use super::records::Records;
+use super::records::{Record, Records};
 use super::removal::{REMOVALS_MAX, Removal, Scope};
+use super::stream::REPLY_BYTES;
 use super::view::{News, View};
 use crate::doctor::{PROBE_NAME, is_probe};
 use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::raft::LogPosition;
+use crate::resp::plan::Held;
 use crate::tunable_limit::TunableLimit;
 use crate::unique_numbers::Origin;
 
+mod batches;
+mod hidden;
+mod transaction;
 mod write;
+
+pub(super) use self::batches::Streams;
 
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
@@ -51,6 +58,7 @@ pub struct BackingMachine {
     pub(super) invalidations: Invalidations,
     /// The pending removals, sorted by id.
     pub(super) removals: Vec<Removal>,
+    pub(super) streams: Streams,
     /// `None`: the cluster has no origin yet, so it is unknown whether it is new.
     pub(super) policy: Option<Policy>,
     /// Number of keys that were evicted so far.
@@ -145,6 +153,16 @@ impl BackingMachine {
         self.gate.serving()
     }
 
+    /// Returns whether the store accepts [ordered writes](super::stream).
+    pub fn is_ordered(&self) -> bool {
+        self.streams.is_open
+    }
+
+    /// Returns the version of the last change.
+    pub fn versions(&self) -> u64 {
+        self.gate.versions()
+    }
+
     /// Builds the store's status for a heartbeat reply, including the leader's `stamps`.
     pub fn heartbeat_status(&self, stamps: Vec<(Name, u64)>) -> News {
         News {
@@ -175,6 +193,9 @@ impl BackingMachine {
     /// When an empty log entry would remove something. Rounded to seconds, because many keys may
     /// expire one after the other.
     pub fn next_deadline(&self) -> Option<u64> {
+        if !self.hiding_removals().is_empty() {
+            return Some(self.now_ms);
+        }
         Some(self.records.next_due()?.div_ceil(1_000).saturating_mul(1_000))
     }
 
@@ -189,7 +210,9 @@ impl BackingMachine {
         while left > 0 && self.marks.sweep_one(self.now_ms) {
             left -= 1;
         }
-        let results = batch.commands.iter().map(|command| self.execute_command(command)).collect();
+        self.continue_removals();
+        let execute = |command| self.execute_command(at.term, command);
+        let results = batch.commands.iter().map(execute).collect();
         if !self.format.has(Rule::CountExpiredKeys) {
             // Snapshots in older formats omit this counter, so keeping it would make replicas
             // diverge.
@@ -233,12 +256,36 @@ impl BackingMachine {
             Query::Sample(runs) => QueryResult::Sample(self.records.sample(runs)),
             Query::Loading(key) => QueryResult::Loading {
                 is_claimed: self.marks.get(now, key).load.is_some(),
-                expired: self.records.expired(now, key).map(|record| {
-                    let item = Item { version: record.version, value: Some(record.value.clone()) };
-                    (item, now.saturating_sub(self.records.until(record).unwrap_or(now)))
-                }),
+                expired: self.expired_item(now, key),
             },
+            Query::ValueVersion(key) => {
+                QueryResult::ValueVersion(self.visible_record(now, key).map(Record::value_version))
+            }
+            Query::Items(keys) => {
+                QueryResult::Items(self.is_ordered().then(|| self.items(now, keys)))
+            }
+            Query::Removal(id) => {
+                let (deleted, is_finished) = self.removal_progress(*id);
+                QueryResult::Removal(deleted, is_finished)
+            }
         })
+    }
+
+    /// Returns the first of `keys` that fit into a reply.
+    fn items(&self, now: u64, keys: &[Key]) -> Vec<Held> {
+        let mut bytes = 0;
+        let fits = |held: &Held| {
+            bytes += held.size();
+            bytes <= REPLY_BYTES
+        };
+        keys.iter().map(|key| self.held(now, key)).take_while(fits).collect()
+    }
+
+    /// Returns the value that is kept after it has expired, and for how long it has been expired.
+    fn expired_item(&self, now: u64, key: &Key) -> Option<(Item<Value>, u64)> {
+        let record = self.records.expired(now, key).filter(|it| !self.is_hidden(key, it))?;
+        let item = Item { version: record.version, value: Some(record.value.clone()) };
+        Some((item, now.saturating_sub(self.records.until(record).unwrap_or(now))))
     }
 
     fn page(
@@ -249,7 +296,8 @@ impl BackingMachine {
         after: Option<&Key>,
         limit: u32,
     ) -> Result<QueryResult, Key> {
-        let (keys, more) = self.records.page(now, of, with_expired, after, limit)?;
+        let (records, hiding) = (self.records.matching(of, after), self.hiding_removals());
+        let (keys, more) = self.records.page(now, records, hiding, with_expired, limit)?;
         Ok(QueryResult::Keys { keys, more })
     }
 
@@ -270,7 +318,7 @@ impl BackingMachine {
     }
 
     fn item(&self, now: u64, key: &Key) -> (Item<Value>, Option<u64>) {
-        let Some(record) = self.records.get(now, key) else {
+        let Some(record) = self.visible_record(now, key) else {
             return (Item { version: self.gate.versions(), value: None }, None);
         };
         (
@@ -279,7 +327,7 @@ impl BackingMachine {
         )
     }
 
-    fn execute_command(&mut self, command: &Command) -> CommandResult {
+    fn execute_command(&mut self, term: u64, command: &Command) -> CommandResult {
         match command {
             Command::Write { key, by, id, write } => self.write(key, by, *id, write),
             Command::Fence { partition, node, session, skip } => {
@@ -297,6 +345,10 @@ impl BackingMachine {
                 let serves = *epoch == self.view.epoch && self.gate.take_over(*epoch, *skip);
                 if self.gate.versions() > before && self.format.has(Rule::CacheLoads) {
                     self.invalidations.cover_all(self.gate.versions());
+                }
+                if serves {
+                    self.streams.is_open =
+                        self.view.is_ordered() && self.format.has(Rule::OrderedWrites);
                 }
                 CommandResult::Is(serves)
             }
@@ -323,13 +375,14 @@ impl BackingMachine {
             }
             Command::BeginRemoval { id, by, scope } => self.begin_removal(*id, by, scope),
             Command::EndRemoval(id) => {
-                self.removals.retain(|removal| removal.id != *id);
+                self.end_removal(*id);
                 CommandResult::Is(true)
             }
             Command::SetClock(ahead) => {
                 self.records.clock = *ahead;
                 CommandResult::Is(true)
             }
+            Command::Batch(batch) => CommandResult::Batch(self.execute_batch(term, batch)),
         }
     }
 

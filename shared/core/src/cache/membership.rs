@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use super::session::with_margin;
 use super::silence::Silence;
 use super::snapshot::RAFT_RUN;
-use super::view::{HeartbeatReply, Member, View, next_view, view_anew, view_without};
+use super::view::{HeartbeatReply, Member, ORDERED_RUN, View, next_view, view_anew, view_without};
 use crate::name::Name;
 use crate::vec_map::{VecMap, VecSet};
 
@@ -365,8 +365,11 @@ impl Membership {
             // The first home that serves skips the unknown versions of earlier epochs.
             let served = !self.view.is_anew() || reply.serving == self.view.epoch;
             let settled = now >= self.all_over() && served;
-            let next = if forgotten {
-                let keeps = reply.run == RAFT_RUN;
+            let next = if forgotten && reply.view == self.view && reply.run == ORDERED_RUN {
+                // The store has lost nothing: its upgrade was finished.
+                View { run: reply.run.clone(), ..next_view(&self.view, &live, settled) }
+            } else if forgotten {
+                let keeps = [RAFT_RUN, ORDERED_RUN].contains(&reply.run.as_str());
                 view_anew(&self.view, &reply.view, &reply.run, &live, keeps)
             } else {
                 next_view(&self.view, &live, settled)

@@ -1,10 +1,14 @@
 //! The coherent cache: decisions of nodes, homes and the backing store.
 //!
-//! Every key has a *home*: a node that serves all requests for the key, one at a time. The value is
-//! in the *backing store*. A node that has a *cache line* of the key reads it without asking any
-//! other node. The home knows the holders, and revokes their lines before another node may write. A
-//! line is valid only while the lease of its session is valid. So a disconnected node stops reading
-//! by itself, and a home never waits longer than a lease for a node that does not answer.
+//! The cache has two modes. On Raft, it is a state machine on a log, and [`stream`] specifies how
+//! writes reach it. With Redis or write-back, and until an upgrade is finished, it uses a directory.
+//!
+//! In the directory, every key has a *home*: a node that serves all requests for the key, one at a
+//! time. The value is in the *backing store*. A node that has a *cache line* of the key reads it
+//! without asking any other node. The home knows the holders, and revokes their lines before another
+//! node may write. A line is valid only while the lease of its session is valid. So a disconnected
+//! node stops reading by itself, and a home never waits longer than a lease for a node that does not
+//! answer.
 //!
 //! - [`mod@line`]: a key at a node; [`line_events`]: its inputs and effects.
 //! - [`directory`]: a key at its home.
@@ -48,6 +52,7 @@ pub mod session;
 pub mod silence;
 pub mod snapshot;
 pub mod store;
+pub mod stream;
 pub mod view;
 
 #[cfg(test)]

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::backing::KeyState;
 use super::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector, WriteId};
 use super::cost;
-use super::eviction::{Candidate, LOCK_BYTES_MAX, Run, SAMPLE_MAX};
+use super::eviction::{self, Candidate, LOCK_BYTES_MAX, Run, SAMPLE_MAX};
 use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
+use super::removal::{Removal, covers};
 use crate::rank_map::RankMap;
 use crate::tree::Tree;
 use crate::tunable_limit;
@@ -47,6 +48,16 @@ pub(super) struct Record {
     #[serde(skip)]
     #[record(tag = 2, since = 4)]
     pub(super) is_moment: bool,
+    /// The version at which the value was stored if only the time to live has changed since, and
+    /// otherwise 0.
+    #[serde(skip)]
+    #[record(tag = 3, since = 6)]
+    pub(super) value_at: u64,
+    /// When a node accepted the write that last created or overwrote the key, by the clock of the
+    /// leader that executed it. 0 if that is unknown.
+    #[serde(skip)]
+    #[record(tag = 4, since = 6)]
+    pub(super) accepted_ms: u64,
 }
 
 /// What format 3 adds to the record of a key that expires.
@@ -119,6 +130,11 @@ impl Record {
     /// Returns the version at which the key was last created or unconditionally overwritten.
     pub(super) fn last_overwrite_version(&self) -> u64 {
         if self.set_at == 0 { self.version } else { self.set_at }
+    }
+
+    /// Returns the version at which the value was stored.
+    pub(super) fn value_version(&self) -> u64 {
+        if self.value_at == 0 { self.version } else { self.value_at }
     }
 }
 
@@ -204,6 +220,15 @@ impl Records {
             Some(Candidate { key: key.clone(), version: *version, bytes })
         };
         runs.iter().flat_map(run).take(size(SAMPLE_MAX)).filter_map(candidate).collect()
+    }
+
+    /// Chooses a key to evict without knowing how often keys are read. It starts with the keys that
+    /// have just ceased to be young, because the oldest ones have survived many samples.
+    pub(super) fn victim(&self, is_spared: &dyn Fn(&Key) -> bool) -> Option<Key> {
+        let first = eviction::old_keys(self.evictable()).saturating_sub(1);
+        let later = self.evictable.ranks_from(usize::try_from(first).unwrap_or(0));
+        let mut keys = later.chain(self.evictable.iter()).map(|((_, key), ())| key);
+        keys.find(|key| !is_spared(key)).cloned()
     }
 
     /// The traits of a key.
@@ -367,22 +392,12 @@ impl Records {
         }
     }
 
-    /// One page of matching keys, and whether there are more. `with_expired`: also those that are kept
-    /// after they have expired.
-    ///
-    /// # Errors
-    /// The key to continue after: all keys up to it have expired, and there are more.
-    pub(super) fn page(
-        &self,
-        now: u64,
-        of: &Selector,
-        with_expired: bool,
+    /// Returns the records that match a selector, including expired ones, sorted by key.
+    pub(super) fn matching<'a>(
+        &'a self,
+        of: &'a Selector,
         after: Option<&Key>,
-        limit: u32,
-    ) -> Result<(Vec<KeyView>, bool), Key> {
-        let is_gone = |key: &Key, record: &Record| {
-            if with_expired { self.is_due(now, key, record) } else { self.is_over(now, record) }
-        };
+    ) -> Box<dyn Iterator<Item = (&'a Key, &'a Record)> + 'a> {
         match of {
             Selector::Prefix(prefix) => {
                 let from = match after {
@@ -392,22 +407,39 @@ impl Records {
                     Some(_) | None => Bound::Included(prefix.as_str()),
                 };
                 let all = self.by_key.range_from::<str>(from);
-                let begin = all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str()));
-                page(self, now, is_gone, begin, limit)
+                Box::new(all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str())))
             }
             Selector::Tag(tag) => {
                 let from = Bound::Excluded((tag.clone(), after.cloned()));
                 let all = self.by_tag.range((from, Bound::Unbounded));
-                let keys = all.map_while(|(of, key)| key.as_ref().filter(|_| of == tag));
-                page(
-                    self,
-                    now,
-                    is_gone,
-                    keys.filter_map(|key| self.by_key.get_key_value(key)),
-                    limit,
-                )
+                let keys = all.map_while(move |(of, key)| key.as_ref().filter(|_| of == tag));
+                Box::new(keys.filter_map(|key| self.by_key.get_key_value(key)))
             }
         }
+    }
+
+    /// One page of `records`, without those that a removal in `hiding` covers, and whether there are
+    /// more. `with_expired`: also those that are kept after they have expired.
+    ///
+    /// # Errors
+    /// The key to continue after: all keys up to it have expired or are hidden, and there are more.
+    pub(super) fn page<'a>(
+        &self,
+        now: u64,
+        records: impl Iterator<Item = (&'a Key, &'a Record)>,
+        hiding: &[Removal],
+        with_expired: bool,
+        limit: u32,
+    ) -> Result<(Vec<KeyView>, bool), Key> {
+        let is_gone = |key: &Key, record: &Record| {
+            let is_over = if with_expired {
+                self.is_due(now, key, record)
+            } else {
+                self.is_over(now, record)
+            };
+            is_over || covers(hiding, key.as_str(), &record.value.tags, record.version)
+        };
+        page(self, now, is_gone, records, limit)
     }
 }
 

@@ -40,6 +40,12 @@ impl Scope {
             || self.any.iter().any(|of| of.matches(key, tags))
     }
 
+    /// Returns the total length of its prefixes and tags.
+    pub(super) fn size(&self) -> usize {
+        self.any.iter().map(Selector::size).sum::<usize>()
+            + self.outside.as_deref().map_or(0, str::len)
+    }
+
     /// Returns selectors that together match every key in the scope, and possibly other keys.
     pub fn covering_selectors(&self) -> Vec<Selector> {
         if self.outside.is_some() {

@@ -8,12 +8,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::backing::WriteFence;
 use super::eviction::Policy;
-use super::machine::BackingMachine;
+use super::machine::{BackingMachine, Streams};
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
 use super::removal::Removal;
-use super::view::{Member, View};
+use super::view::{Member, ORDERED_RUN, View};
 use crate::fault::{Code, Fault};
 use crate::format::{Format, Rule};
 use crate::name::Name;
@@ -23,9 +23,11 @@ use crate::tree::Tree;
 use crate::unique_numbers::Restore;
 use crate::vec_map::VecSet;
 
-/// The latest snapshot version. It adds pending removals, the clock offset, the count of expired
-/// keys, and the optional fields of key records.
-pub const SNAPSHOT_VERSION: u32 = 4;
+/// The latest snapshot version. It adds the state of [ordered writes](super::stream).
+pub const SNAPSHOT_VERSION: u32 = 5;
+/// The first snapshot version with pending removals, the clock offset, the count of expired keys,
+/// and the optional fields of key records.
+const APPENDIX_VERSION: u32 = 4;
 /// The first snapshot version with a [`Tail`]. Version 2 is unused: format 1 nodes read that number
 /// from a format 2 snapshot, and therefore refuse it.
 const TAIL_VERSION: u32 = 3;
@@ -45,6 +47,7 @@ pub struct Snapshot {
     head: Head,
     tail: Option<Tail>,
     end: End,
+    streams: Option<Streams>,
 }
 
 /// The fields that format 4 stores after the appendix of a snapshot.
@@ -80,9 +83,9 @@ struct Tail {
 
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let has_appendix = self.head.version == SNAPSHOT_VERSION;
-        let mut parts =
-            to.serialize_tuple(1 + usize::from(self.tail.is_some()) + usize::from(has_appendix))?;
+        let has_appendix = self.head.version >= APPENDIX_VERSION;
+        let optional = [self.tail.is_some(), has_appendix, self.streams.is_some()];
+        let mut parts = to.serialize_tuple(1 + optional.into_iter().filter(|has| *has).count())?;
         parts.serialize_element(&self.head)?;
         if let Some(tail) = &self.tail {
             parts.serialize_element(tail)?;
@@ -90,6 +93,9 @@ impl Serialize for Snapshot {
         if has_appendix {
             let appendix = Appendix::of(self.head.records.values());
             parts.serialize_element(&(appendix.map_err(ser::Error::custom)?, &self.end))?;
+        }
+        if let Some(streams) = &self.streams {
+            parts.serialize_element(streams)?;
         }
         parts.end()
     }
@@ -106,18 +112,20 @@ impl<'de> Deserialize<'de> for Snapshot {
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Snapshot, A::Error> {
                 let missing = |part| de::Error::invalid_length(part, &self);
                 let mut head: Head = parts.next_element()?.ok_or_else(|| missing(0))?;
-                let has_tail = [TAIL_VERSION, SNAPSHOT_VERSION].contains(&head.version);
+                let has_tail = (TAIL_VERSION..=SNAPSHOT_VERSION).contains(&head.version);
                 let tail = if has_tail { parts.next_element()? } else { None };
-                if head.version != SNAPSHOT_VERSION {
-                    return Ok(Snapshot { head, tail, end: End::default() });
+                if !(APPENDIX_VERSION..=SNAPSHOT_VERSION).contains(&head.version) {
+                    return Ok(Snapshot { head, tail, end: End::default(), streams: None });
                 }
                 let (appendix, end): (Appendix, End) =
                     parts.next_element()?.ok_or_else(|| missing(2))?;
                 appendix.add_to(head.records.values_mut()).map_err(de::Error::custom)?;
-                Ok(Snapshot { head, tail, end })
+                let has_streams = head.version == SNAPSHOT_VERSION;
+                let streams = if has_streams { parts.next_element()? } else { None };
+                Ok(Snapshot { head, tail, end, streams })
             }
         }
-        from.deserialize_tuple(3, Parts)
+        from.deserialize_tuple(4, Parts)
     }
 }
 
@@ -142,13 +150,16 @@ impl BackingMachine {
             gone: self.records.gone.clone(),
         };
         let Records { clock, expired, .. } = self.records;
-        Snapshot { head, tail, end: End { removals: self.removals.clone(), clock, expired } }
+        let end = End { removals: self.removals.clone(), clock, expired };
+        let streams = self.format.has(Rule::OrderedWrites).then(|| self.streams.clone());
+        Snapshot { head, tail, end, streams }
     }
 
     /// Returns the snapshot version that the active format uses.
     fn snapshot_version(&self) -> u32 {
         match self.format {
-            format if format.has(Rule::Records) => SNAPSHOT_VERSION,
+            format if format.has(Rule::OrderedWrites) => SNAPSHOT_VERSION,
+            format if format.has(Rule::Records) => APPENDIX_VERSION,
             format if format.has(Rule::CacheEdits) => TAIL_VERSION,
             _ => FIRST_VERSION,
         }
@@ -159,6 +170,8 @@ impl BackingMachine {
     pub fn backup(&self, now_ms: u64) -> Snapshot {
         let mut backup = self.frozen();
         backup.head.now_ms = self.now_ms.max(now_ms);
+        // A restore does not use the results of batches, and they may contain deleted values.
+        backup.streams = backup.streams.map(|_| Streams::default());
         backup
     }
 
@@ -168,10 +181,10 @@ impl BackingMachine {
     /// `Incompatible`: a version that this program does not support.
     pub fn restore(snapshot: Snapshot) -> Result<Self, Fault> {
         let Head { version, index, now_ms, limit, view, gate, records, gone } = snapshot.head;
-        if ![FIRST_VERSION, TAIL_VERSION, SNAPSHOT_VERSION].contains(&version) {
+        if version != FIRST_VERSION && !(TAIL_VERSION..=SNAPSHOT_VERSION).contains(&version) {
             let text = format!(
-                "the cache snapshot has version {version}, this program supports {FIRST_VERSION}, \
-                 {TAIL_VERSION} and {SNAPSHOT_VERSION}"
+                "the cache snapshot has version {version}, this program supports {FIRST_VERSION} \
+                 and {TAIL_VERSION} to {SNAPSHOT_VERSION}"
             );
             return Err(Fault::new(Code::Incompatible, text));
         }
@@ -188,6 +201,7 @@ impl BackingMachine {
             marks,
             invalidations,
             removals,
+            streams: snapshot.streams.unwrap_or_default(),
             policy,
             evicted,
             limit,
@@ -207,13 +221,14 @@ impl BackingMachine {
             marks: Marks::default(),
             invalidations: Invalidations::default(),
             removals: Vec::new(),
+            streams: self.streams.clone(),
             ..*self
         }
     }
 
     /// Creates a machine from a backup, to replace this one. Time continues, no version is used
-    /// twice, and no write is accepted until a home of a later epoch takes over, which first waits
-    /// for all leases that may still be valid. Versions are also not below `floor`, which increases
+    /// twice, and the directory cannot write until a home of a later epoch takes over, which first
+    /// waits for all leases that may still be valid. Versions are also not below `floor`, which increases
     /// with time: another cluster may have continued from that backup, and be lost.
     ///
     /// # Errors
@@ -236,7 +251,7 @@ impl BackingMachine {
         let silent: VecSet<Member> = known.into_iter().flatten().cloned().collect();
         let view = View {
             epoch: here.epoch.max(there.epoch).saturating_add(1),
-            run: RAFT_RUN.to_owned(),
+            run: if here.run == ORDERED_RUN { ORDERED_RUN } else { RAFT_RUN }.to_owned(),
             members: here.members.clone(),
             silent: silent.into_iter().collect(),
             back: here.back || there.back,
@@ -248,6 +263,7 @@ impl BackingMachine {
         if self.format.has(Rule::CacheLoads) {
             machine.invalidations.cover_all(machine.gate.versions());
         }
+        machine.streams = self.streams.after_restore(machine.gate.versions());
         machine.index = self.index;
         if self.format.has(Rule::RestoreKeepsTimeLeft) {
             // Remaining times stay the same, even if this cluster has been running for a different

@@ -15,6 +15,10 @@ use crate::vec_map::VecSet;
 /// Number of partitions of the keys; each has one home.
 pub const PARTITIONS: u16 = 1_024;
 
+/// The run of a Raft store whose format supports [ordered writes](super::stream). The nodes see
+/// the run change when the upgrade is finished, and then install a new view.
+pub const ORDERED_RUN: &str = "raft/ordered";
+
 /// One run of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
@@ -51,6 +55,11 @@ impl View {
         self.member(node).is_some_and(|member| member.incarnation == incarnation)
     }
 
+    /// Returns whether the members use [ordered writes](super::stream) instead of the directory.
+    pub fn is_ordered(&self) -> bool {
+        self.run == ORDERED_RUN && !self.members.iter().any(|member| member.writes_back)
+    }
+
     /// The longest lease of any node in this view or an earlier one.
     pub fn longest_lease(&self) -> u64 {
         self.members.iter().chain(&self.silent).map(|member| member.lease_ms).max().unwrap_or(0)
@@ -76,7 +85,12 @@ impl View {
     /// All changes were written to the backing store before they were acknowledged, as far as
     /// known.
     pub fn writes_through(&self) -> bool {
-        !self.is_anew() && !self.members.iter().chain(&self.silent).any(|member| member.writes_back)
+        !self.is_anew() && !self.has_write_back()
+    }
+
+    /// Returns whether a member, or a node that may still have a lease, uses write-back.
+    pub fn has_write_back(&self) -> bool {
+        self.members.iter().chain(&self.silent).any(|member| member.writes_back)
     }
 
     /// Versions to skip when this view replaces the previous one, because some may be lost.

@@ -382,6 +382,11 @@ rules! {
         ExpiryBudget,
         /// A `wound-wait` request is refused if it would preempt too many grants.
         VictimLimit,
+        /// A cache on Raft takes numbered batches of writes from each node, instead of using the
+        /// directory, unless a node uses write-back.
+        OrderedWrites,
+        /// A cached key whose time to live is changed remembers the version of its value.
+        ValueVersions,
     }
 }
 

@@ -26,6 +26,8 @@ pub struct CacheConfig {
     pub write: WritePolicy,
     /// `CACHE_MAX_DIRTY_MS`: maximum time until a change is written to the backing store.
     pub max_dirty_ms: u64,
+    /// Keeps the directory in use on Raft, as during an upgrade. Only tests set this.
+    pub keeps_directory: bool,
 }
 
 impl Default for CacheConfig {
@@ -38,6 +40,7 @@ impl Default for CacheConfig {
             lease_ms: 2_000,
             write: WritePolicy::Through,
             max_dirty_ms: 200,
+            keeps_directory: false,
         }
     }
 }
@@ -56,6 +59,7 @@ pub(super) fn cache(values: &mut Values) -> CacheConfig {
         lease_ms: milliseconds(values, Key::CacheLeaseMs, default.lease_ms, 100, 60_000),
         write,
         max_dirty_ms: milliseconds(values, Key::CacheMaxDirtyMs, default.max_dirty_ms, 10, 60_000),
+        ..default
     }
 }
 

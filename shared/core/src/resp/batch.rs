@@ -1,4 +1,4 @@
-//! Commands on keys, and which of them are carried out side by side.
+//! Commands on keys, and which of them the directory carries out side by side.
 //!
 //! A change takes a round trip to the store, so a pipeline would be slow if each waited for the one before. But a
 //! client may rely on the order: it takes a lock and reads, or writes and releases. So only neighbours of one
@@ -27,7 +27,7 @@ pub enum Gather {
 }
 
 /// A command on keys.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyCommand {
     /// What it does to each.
     pub steps: Vec<(Key, Step)>,
@@ -81,6 +81,20 @@ impl KeyCommand {
         self.steps.first().map_or(Class::Read, |(_, step)| Class::of(step))
     }
 
+    /// Returns whether it removes a value unconditionally.
+    pub fn removes(&self) -> bool {
+        self.steps.iter().any(|(_, step)| step.is_removal())
+    }
+
+    /// Returns its result if the request that carried it has failed. A read has no effect anyway.
+    ///
+    /// # Errors
+    /// Always.
+    pub fn failed(&self, failure: &Failure) -> Result<Reply, Failure> {
+        let failure = failure.clone();
+        Err(if self.class() == Class::Read { failure.of_read() } else { failure })
+    }
+
     /// Its keys.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.steps.iter().map(|(key, _)| key)
@@ -88,7 +102,7 @@ impl KeyCommand {
 }
 
 /// The steps of a batch on one key.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeySteps {
     /// The steps, in their order.
     pub steps: Vec<Step>,
@@ -166,7 +180,25 @@ impl Batch {
     }
 }
 
+impl FromIterator<KeyCommand> for Batch {
+    fn from_iter<I: IntoIterator<Item = KeyCommand>>(commands: I) -> Self {
+        let mut batch = Self::default();
+        commands.into_iter().for_each(|command| batch.push(command));
+        batch
+    }
+}
+
 impl Pending {
+    /// Separates the steps of commands, in their order, from what is needed to reply to them.
+    pub fn split(commands: impl IntoIterator<Item = KeyCommand>) -> (Vec<(Key, Step)>, Self) {
+        let (mut steps, mut shapes) = (Vec::new(), Vec::new());
+        for command in commands {
+            shapes.push((command.gather, command.class(), command.steps.len()));
+            steps.extend(command.steps);
+        }
+        (steps, Self(shapes))
+    }
+
     /// The result of each command, from those of all steps in their order.
     pub fn results(
         self,

@@ -75,7 +75,7 @@ pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step,
             let by = integer(by)?.checked_neg();
             Step::Add(by.ok_or_else(|| Reply::error("decrement would overflow"))?)
         }
-        ("incrbyfloat", [by]) => Step::AddFloat(float(by)?),
+        ("incrbyfloat", [by]) => Step::AddFloat(float(by)?.to_bits()),
         ("append", [bytes]) => Step::Append(value(bytes)?),
         ("strlen", []) => Step::Length,
         ("getrange" | "substr", [from, to]) => Step::Range(integer(from)?, integer(to)?),

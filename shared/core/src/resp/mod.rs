@@ -1,10 +1,12 @@
 //! The Redis protocol (RESP2 and RESP3): what its commands mean for the cache.
 //!
 //! ```text
-//! bytes ── frame ──▶ arguments ── request ──▶ steps on keys ── plan ──▶ one read, one edit, or both ──▶ reply
+//! bytes ── frame ──▶ arguments ── request ──▶ steps on keys ── plan ──▶ an edit of each key ──▶ reply
 //! ```
-//! All that a command, a transaction or a script does to one key is a list of [`step::Step`]s. [`plan`] turns the
-//! list into one change of the cache, on condition of the version that was read. So it is atomic.
+//! All that a command, a transaction or a script does to one key is a list of [`step::Step`]s, and
+//! [`plan`] turns the list into one edit. With [ordered writes](crate::cache::stream), the state
+//! machine does that for all keys at once. With the directory, the node reads the key and sends the
+//! edit on condition of the version that it has read.
 //!
 //! - [`frame`]: commands in the stream of bytes; [`reply`]: replies, and the errors for faults.
 //! - [`table`]: the commands; [`request`], `key_commands`, [`client`]: their arguments.
@@ -26,6 +28,7 @@ pub mod request;
 pub mod script;
 pub mod sentinel;
 pub mod step;
+pub mod step_result;
 pub mod table;
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
 //! Turns the steps on one key into one change of the cache.
 //!
-//! If the cache has the change itself, or the steps do not depend on what the key holds, it is sent at once:
+//! With ordered writes, the state machine has the key and calls [`in_store`]. The rest is for the
+//! directory. If the cache has the change itself, or the steps do not depend on what the key holds, it is sent at once:
 //! [`without_reading`]. Otherwise the key is read, and the result is written on condition of the version that was
 //! read: [`after_reading`]. The caller tries again if somebody was faster.
 
 use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 use super::number::whole;
 use super::reply::{Failure, Reply};
@@ -15,10 +18,10 @@ use crate::cache::item::Expiry;
 use crate::cache::op::{Condition, Outcome, TTL_STORED_MAX_MS, VALUE_MAX, Value};
 
 /// Maximum size of all values that the steps of one change compute: the node does nothing else meanwhile.
-const COMPUTED_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const COMPUTED_MAX: usize = 16 * 1024 * 1024;
 
 /// A key, as it was read.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Held {
     /// Its value, if it exists.
     pub value: Option<Value>,
@@ -31,6 +34,16 @@ pub struct Held {
 }
 
 impl Held {
+    /// Returns the approximate size in a reply.
+    pub fn size(&self) -> usize {
+        const OVERHEAD: usize = 64;
+        OVERHEAD
+            + self.value.as_ref().map_or(0, |value| {
+                let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
+                value.bytes.as_slice().len() + tags
+            })
+    }
+
     /// The condition that the key is still as it was read.
     pub const fn unchanged(&self) -> Condition {
         if self.value.is_some() { Condition::Version(self.version) } else { Condition::Absent }
@@ -212,6 +225,39 @@ fn native(step: &Step, now_ms: i64) -> Option<Plan> {
 pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     let condition = held.unchanged();
     evaluate(steps, held, condition, now_ms)
+}
+
+/// What steps do to a key that nothing else can change meanwhile.
+#[derive(Debug)]
+pub struct Evaluation {
+    /// The change, if there is one.
+    pub edit: Option<Edit>,
+    /// Whether the new value does not depend on the old one.
+    pub overwrites: bool,
+    /// The reply to each step.
+    pub replies: Vec<Reply>,
+    /// The total size of the values that the steps computed, in bytes.
+    pub computed: usize,
+}
+
+/// Evaluates steps on a key in the store. Returns `None` if they compute too much.
+pub fn in_store(steps: &[Step], held: Held, now_ms: i64) -> Option<Evaluation> {
+    let is_missing = held.value.is_none();
+    let plan = if steps.first().is_some_and(replaces) {
+        evaluate(steps, Held::default(), Condition::Always, now_ms)
+    } else {
+        after_reading(steps, held, now_ms)
+    };
+    let Replies::Known(replies) = plan.replies else { return None };
+    let exact =
+        plan.edit.as_ref().zip(plan.moment).and_then(|(it, at)| with_absolute_expiry(it, at));
+    // An attempt to change a missing key cancels its load, because the source has changed.
+    let cancel_load = (is_missing && steps.iter().any(Step::may_store_value))
+        .then(|| Edit::new(EditKind::Delete));
+    let overwrites =
+        steps.iter().any(|step| matches!(step, Step::Set(_, When::Always | When::Present, ..)));
+    let edit = exact.or(plan.edit).or(cancel_load);
+    Some(Evaluation { edit, overwrites, replies, computed: plan.computed })
 }
 
 /// Like [`after_reading`], for a key that is not under `WATCH`. Where possible, a rate limiter's

@@ -24,7 +24,7 @@ const SCAN_KEYS: usize = 10_000;
 const SETTINGS_MAX: usize = 64;
 
 /// What a command asks for.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// Nothing but this reply, which may be an error.
     Answer(Reply),
@@ -106,8 +106,6 @@ pub enum Listing {
     Flush {
         /// Whether all databases are flushed (`FLUSHALL`).
         is_all: bool,
-        /// Whether the `ASYNC` option was given.
-        is_async: bool,
     },
     /// A script that deletes the keys of a pattern.
     Clear(Vec<u8>),
@@ -118,7 +116,7 @@ impl Listing {
     /// an admin may do.
     pub fn audit_text_if_admin_only(&self, db: u8) -> Option<String> {
         match self {
-            Self::Flush { is_all: true, .. } => Some("FLUSHALL".to_owned()),
+            Self::Flush { is_all: true } => Some("FLUSHALL".to_owned()),
             Self::Flush { .. } => Some(format!("FLUSHDB of database {db}")),
             Self::Clear(pattern) if glob::literal_prefix(pattern).is_empty() => {
                 Some(format!("clear {} of database {db}", shown(pattern)))
@@ -273,8 +271,7 @@ fn listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
         ("randomkey", _) => Ok(Listing::Random),
         ("dbsize", _) => Ok(Listing::Count),
         ("flushdb" | "flushall", _) if is_flush_mode => {
-            let is_async = arguments.iter().any(|mode| is(mode, "async"));
-            Ok(Listing::Flush { is_all: name == "flushall", is_async })
+            Ok(Listing::Flush { is_all: name == "flushall" })
         }
         _ => Err(Reply::syntax()),
     }

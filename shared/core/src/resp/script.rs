@@ -8,6 +8,8 @@ mod known;
 mod tests;
 mod words;
 
+use serde::{Deserialize, Serialize};
+
 pub use self::counter::Counter;
 pub(super) use self::counter::Increment;
 pub use self::known::{by_digest, recognise};
@@ -26,13 +28,47 @@ pub enum Script {
     Clear(Vec<u8>),
 }
 
-/// What a script does to its key. The key is *owned* if it holds the first argument.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A command or an option that a script uses. Append only: the variant's number is stored on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Word {
+    /// `DEL` or `UNLINK`.
+    Del,
+    /// `PERSIST`.
+    Persist,
+    /// `PTTL`.
+    Pttl,
+    /// `EXPIRE`.
+    Expire,
+    /// `PEXPIRE`.
+    Pexpire,
+    /// The option `EX`.
+    Ex,
+    /// The option `PX`.
+    Px,
+}
+
+impl Word {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Del => "del",
+            Self::Persist => "persist",
+            Self::Pttl => "pttl",
+            Self::Expire => "expire",
+            Self::Pexpire => "pexpire",
+            Self::Ex => "ex",
+            Self::Px => "px",
+        }
+    }
+}
+
+/// What a script does to its key. The key is *owned* if it holds the first argument. Append only:
+/// the variant's number is stored on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Meaning {
     /// If the key is owned, the reply to this command, with the second argument if it takes one; otherwise 0.
-    IfOwned(&'static str),
+    IfOwned(Word),
     /// The same, which answers `OK` or nil.
-    StatusIfOwned(&'static str),
+    StatusIfOwned(Word),
     /// Deletes an owned key; -1 if it is missing, 0 if it is another's.
     ReleaseOrMissing,
     /// Renews an owned key, unless the time is not positive.
@@ -52,7 +88,7 @@ pub enum Meaning {
     /// Takes a key that is missing, or that begins with the same token of the given length; `OK` or nil.
     TakeOrReenter,
     /// Sets a missing key with this option for its time; `OK` or nil.
-    Add(&'static str),
+    Add(Word),
     /// Sets the first argument if the key holds the second, perhaps with a time; `OK` or 0.
     Swap,
     /// `INCRBY`. True: nil if the key is missing.
@@ -72,8 +108,25 @@ pub enum Meaning {
     Count(Counter),
 }
 
+impl Meaning {
+    pub(super) const fn may_store_value(self) -> bool {
+        matches!(
+            self,
+            Self::RenewOrTake
+                | Self::Take
+                | Self::TakeOrReenter
+                | Self::Add(_)
+                | Self::Swap
+                | Self::Increment(_)
+                | Self::TakeWithStatus
+                | Self::TakeOrSetAgain
+                | Self::Count(_)
+        )
+    }
+}
+
 /// A known script, with its arguments.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScriptCall {
     pub(super) meaning: Meaning,
     pub(super) arguments: Vec<Bytes>,
@@ -116,7 +169,7 @@ impl<'a> Run<'a> {
             Meaning::Count(counter) => self.run_counter(counter)?,
             Meaning::TakeOrReenter => self.take_or_reenter(first)?,
             Meaning::Add(unit) if is_missing => {
-                self.call("set", &[first, unit.as_bytes(), self.argument(2)?])?
+                self.call("set", &[first, unit.as_str().as_bytes(), self.argument(2)?])?
             }
             Meaning::Swap if !is_missing && self.slot.bytes() == self.argument(2)? => {
                 match self.arguments {
@@ -152,8 +205,8 @@ impl<'a> Run<'a> {
     fn run_as_lock_owner(&mut self, meaning: Meaning) -> Result<Option<Reply>, Reply> {
         let one = Reply::Integer(1);
         Ok(Some(match meaning {
-            Meaning::IfOwned(name) => self.with_time(name)?,
-            Meaning::StatusIfOwned(name) => self.with_time(name).and(Ok(Reply::OK))?,
+            Meaning::IfOwned(name) => self.with_time(name.as_str())?,
+            Meaning::StatusIfOwned(name) => self.with_time(name.as_str()).and(Ok(Reply::OK))?,
             Meaning::ReleaseOrMissing => self.call("del", &[])?,
             Meaning::RenewIfPositive if !self.has_time()? => one,
             Meaning::RenewIfPositive | Meaning::RenewOrTake => self.with_time("pexpire")?,

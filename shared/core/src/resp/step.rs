@@ -1,6 +1,11 @@
 //! What commands do to one key.
+//!
+//! Since format 6, steps are stored in the log and executed by every replica. So the enums here are
+//! append only, and a change of what a step does needs a new format.
 
 use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
 
 use super::number::{self, count};
 use super::reply::Reply;
@@ -8,7 +13,7 @@ use super::script::ScriptCall;
 use crate::cache::op::{Bytes, TTL_STORED_MAX_MS, VALUE_MAX};
 
 /// When a key expires after a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum End {
     /// As before.
     Kept,
@@ -38,7 +43,7 @@ impl End {
 }
 
 /// A condition on the value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum When {
     /// None.
     Always,
@@ -53,7 +58,7 @@ pub enum When {
 }
 
 /// What a command that sets a value answers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SetReply {
     /// `OK`, or nil.
     Status,
@@ -64,7 +69,7 @@ pub enum SetReply {
 }
 
 /// A condition on the time to live. A key without one lives longest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum IfTtl {
     /// `NX`.
     None,
@@ -77,7 +82,7 @@ pub enum IfTtl {
 }
 
 /// One command, as far as it concerns one key.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Step {
     /// `GET`.
     Get,
@@ -106,8 +111,8 @@ pub enum Step {
     GetAndExpire(End),
     /// `INCRBY`.
     Add(i64),
-    /// `INCRBYFLOAT`.
-    AddFloat(f64),
+    /// `INCRBYFLOAT`, with the bits of an `f64`.
+    AddFloat(u64),
     /// `APPEND`.
     Append(Bytes),
     /// `SETRANGE`.
@@ -149,6 +154,63 @@ pub(super) struct Slot {
 }
 
 impl Step {
+    /// Returns whether this step never changes its key.
+    pub const fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Self::Get
+                | Self::Exists
+                | Self::Length
+                | Self::Type
+                | Self::Range(..)
+                | Self::TimeLeft(_)
+                | Self::EndTime(_)
+        )
+    }
+
+    /// Returns whether this step can store a value, and so can need more room.
+    pub const fn may_store_value(&self) -> bool {
+        if let Self::Script(call) = self {
+            return call.meaning.may_store_value();
+        }
+        matches!(
+            self,
+            Self::Set(..)
+                | Self::Add(_)
+                | Self::AddFloat(_)
+                | Self::Append(_)
+                | Self::Overwrite(..)
+        )
+    }
+
+    /// Returns the size of the values and other arguments of variable length.
+    pub fn argument_bytes(&self) -> usize {
+        let compared = |when: &When| match when {
+            When::Equal(value) | When::Different(value) => value.as_slice().len(),
+            When::Always | When::Absent | When::Present => 0,
+        };
+        match self {
+            Self::Set(value, when, ..) => value.as_slice().len() + compared(when),
+            Self::Delete(when) => compared(when),
+            Self::Append(value) | Self::Overwrite(_, value) => value.as_slice().len(),
+            Self::Expire(_, conditions) => conditions.len(),
+            Self::Script(call) => call.arguments.iter().map(|it| it.as_slice().len() + 4).sum(),
+            Self::Get
+            | Self::Exists
+            | Self::Length
+            | Self::Type
+            | Self::Range(..)
+            | Self::TimeLeft(_)
+            | Self::EndTime(_)
+            | Self::TooLong(_)
+            | Self::Take
+            | Self::GetAndExpire(_)
+            | Self::Add(_)
+            | Self::AddFloat(_)
+            | Self::Persist => 0,
+        }
+    }
+
     /// Returns whether this step only removes a value. A removal cannot make the cache stale, no
     /// matter how late it is applied.
     pub const fn is_removal(&self) -> bool {
@@ -217,7 +279,7 @@ impl Slot {
             }
             Step::AddFloat(by) => {
                 let now = previous.map_or(Ok(0.0), |value| number::float(value.as_slice()))?;
-                self.edit(number::sum(now, *by)?.into_bytes())?;
+                self.edit(number::sum(now, f64::from_bits(*by))?.into_bytes())?;
                 Reply::value(self.value.clone())
             }
             Step::Append(more) => self.append(more.as_slice())?,
@@ -262,7 +324,7 @@ impl Slot {
 
     fn time(&self, unit: i64, ms: Option<i64>) -> Reply {
         let without = if self.value.is_some() { -1 } else { -2 };
-        Reply::Integer(ms.map_or(without, |ms| ms.saturating_add(unit / 2) / unit))
+        Reply::Integer(ms.map_or(without, |ms| ms.saturating_add(unit / 2) / unit.max(1)))
     }
 
     /// Returns whether the key existed.

@@ -7,7 +7,7 @@ use super::frame::{ARGUMENT_MAX, Decoder, Frame};
 use super::key_commands::key_command;
 use super::plan::{Held, after_reading, ending_at, without_reading};
 use super::reply::{Failure, Reply};
-use super::script::{Meaning, Script, ScriptCall, recognise};
+use super::script::{Meaning, Script, ScriptCall, Word, recognise};
 use super::sentinel::is_neighbour;
 use super::step::Step;
 use super::table::is_redis;
@@ -63,7 +63,7 @@ fn a_command_that_was_done_in_part_does_not_say_that_nothing_was_done() {
 
 #[test]
 fn a_script_is_known_whatever_its_layout() {
-    let release = Some(Script::OnKey(Meaning::IfOwned("del")));
+    let release = Some(Script::OnKey(Meaning::IfOwned(Word::Del)));
     let plain =
         "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
     assert_eq!(recognise(plain.as_bytes()), release);
@@ -93,7 +93,7 @@ fn a_script_changes_only_the_key_that_it_owns() {
         (Meaning::RenewOrTake, 50),
         (Meaning::RenewIfPositive, 50),
         (Meaning::RenewOrPersist, 50_000),
-        (Meaning::StatusIfOwned("pexpire"), 50),
+        (Meaning::StatusIfOwned(Word::Pexpire), 50),
     ] {
         assert_eq!((edit(meaning, "me"), edit(meaning, "you")), (renewed(ms), None), "{meaning:?}");
     }

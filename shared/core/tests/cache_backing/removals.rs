@@ -121,7 +121,12 @@ fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts(
 fn an_abandoned_write_replaces_only_a_value_that_is_certainly_older() {
     let write = Op { request: 1, action: plain() };
     let step = |version, text: Option<&str>| {
-        next_write_step(&write, &Item { version, value: text.map(|text| value(text, &[])) }, 5)
+        next_write_step(
+            &write,
+            &Item { version, value: text.map(|text| value(text, &[])) },
+            version,
+            5,
+        )
     };
     let action = set(value("1", &[]), Condition::Version(5), Some(9_000));
     assert_eq!(step(5, Some("old")), WriteStep::Replace(Op { request: 1, action }));

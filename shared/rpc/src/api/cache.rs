@@ -128,6 +128,10 @@ pub enum CacheReply {
     Found(bool),
     /// Reply to `Usage` and `SetPolicy`.
     Usage(Usage),
+    /// Reply to `KeyRequest::Run`: the results of the first commands. The others were not executed.
+    /// It is empty if the cache uses the directory.
+    #[doc(hidden)]
+    Ran(#[doc(hidden)] Vec<dsync_core::cache::stream::WriteResult>),
 }
 
 /// The result of a read.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dsync_core::access::ClusterTokens;
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
+use dsync_core::cache::stream::Transaction;
 use dsync_core::format::{Format, Rule};
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::schedule::ScheduleRequest;
@@ -338,7 +339,12 @@ const KEYS: Spec = read("cache keys", Kind::LookAtCache, FIRST);
 fn key_request_spec(request: &KeyRequest) -> Spec {
     match request {
         KeyRequest::Get { .. } => GET,
-        KeyRequest::Do { .. } => CHANGE,
+        KeyRequest::Run { transactions, .. }
+            if transactions.iter().all(Transaction::is_read_only) =>
+        {
+            GET
+        }
+        KeyRequest::Do { .. } | KeyRequest::Run { .. } => CHANGE,
         KeyRequest::Inspect { .. } => INSPECT,
         KeyRequest::Line { .. } => LINE,
         KeyRequest::Keys { .. } => KEYS,

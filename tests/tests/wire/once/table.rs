@@ -384,14 +384,15 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency
             let fenced = Edit { fence: Some(1), ..Edit::new(EditKind::Increment(1)) };
             vec![change(fenced.into())]
         }
-        // They change no value: `cache/loads.rs` and the random histories of the stores repeat them. The last two
+        // They change no value: `cache/loads.rs` and the random histories of the stores repeat them. The last three
         // do, but nobody repeats them.
         CacheRequest::Key(
             KeyRequest::Load { .. }
             | KeyRequest::RenewLoad { .. }
             | KeyRequest::ClearFence { .. }
             | KeyRequest::InvalidateExcept { .. }
-            | KeyRequest::Flush { .. },
+            | KeyRequest::Flush { .. }
+            | KeyRequest::Run { .. },
         )
         | CacheRequest::SetPolicy(_) => Vec::new(),
         CacheRequest::Get { .. }

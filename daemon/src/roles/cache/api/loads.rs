@@ -8,12 +8,13 @@ use std::time::Duration;
 use dsync::api::{GetResult, LoadTurn, Source};
 use dsync_core::Code;
 use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
-use dsync_core::cache::op::Key;
+use dsync_core::cache::edit::EditKind;
+use dsync_core::cache::op::{Action, Key, Op};
 use dsync_core::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::roles::cache::invalidation::removals::is_removed;
+use crate::roles::cache::directory::invalidation::removals::is_removed;
 use crate::roles::cache::shared::{Cache, count, unexpected};
 use crate::roles::leader::stopping;
 
@@ -61,6 +62,17 @@ pub(crate) struct LoadRequest {
     pub(crate) stale_ms: u64,
     /// Until when it waits for another loader.
     pub(crate) waits_until: Instant,
+}
+
+/// Refuses the result of a load that got no ticket, because the cache was full.
+pub(crate) fn check_ticket(op: &Op) -> Result<(), CausedFault> {
+    let Action::Edit(edit) = &op.action else { return Ok(()) };
+    if !matches!(edit.kind, EditKind::Fill { ticket: 0, .. }) {
+        return Ok(());
+    }
+    let text = "cannot store the loaded value: the cache was full when the load began";
+    let full = CausedFault { retryable: true, ..CausedFault::new(Code::LimitReached, text) };
+    Err(full.hint("see `dsctl cache policy`"))
 }
 
 impl Cache {
@@ -138,7 +150,9 @@ impl Cache {
                 },
                 CommandResult::Full { .. } => break,
                 CommandResult::Fenced => return Err(self.unavailable("the cache view is changing")),
-                CommandResult::Written { .. } | CommandResult::Evicted(_) => {
+                CommandResult::Written { .. }
+                | CommandResult::Evicted(_)
+                | CommandResult::Batch(_) => {
                     return Err(unexpected());
                 }
             }

@@ -18,7 +18,7 @@ use dsync_core::name::Name;
 use tokio::time::Instant;
 
 use crate::roles::cache::CacheRole;
-use crate::roles::cache::local::table::TableStats;
+use crate::roles::cache::directory::local::table::TableStats;
 use crate::task::join_few;
 use crate::telemetry::{CacheCounters as Now, CacheMetrics};
 
@@ -152,6 +152,7 @@ impl CacheRole {
     /// Statistics, including those of the backing store.
     pub(crate) async fn stats(&self, until: Instant) -> CacheStats {
         let mut stats = self.figures(&self.cache.shared.table.figures());
+        stats.misses += self.cache.shared.counters.forwarded.load(Ordering::Relaxed);
         let by = until.min(Instant::now() + NODE_TIMEOUT);
         let size = self.cache.ask_memory(&StoreRequest::Look(Query::Size), by).await;
         stats.memory = match size {
@@ -185,7 +186,7 @@ impl CacheRole {
             transitions,
             epoch,
             serving,
-            past: read(&shared.counters.past),
+            past: read(&shared.counters.past) + read(&shared.counters.forwarded),
             asked: read(&shared.counters.asked),
             unpinned: read(&shared.counters.unpinned),
             calls: shared.peers.calls(),

@@ -1,6 +1,5 @@
 //! Answers the requests of clients at this node.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync::api::{
@@ -15,10 +14,9 @@ use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
 use dsync_core::cache::removal::{Scope, covers};
+use dsync_core::cache::stream::{REPLY_BYTES, Transaction};
 use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Rule};
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::loads::LoadRequest;
@@ -26,14 +24,8 @@ use crate::roles::cache::shared::{Cache, unexpected};
 use crate::roles::cache::{CacheRole, may_ask_another};
 use crate::roles::leader::stopping;
 
-/// Maximum size of the values in one reply, so that it fits into a frame.
-const REPLY_BYTES: usize = 900 * 1024;
 /// Size of the other data for each value.
 const VALUE_OVERHEAD: usize = 64;
-/// Maximum number of keys that are read or changed in parallel.
-pub(crate) const TOGETHER: usize = 64;
-/// The same at the beginning of a request for many keys: their values may be large.
-const TOGETHER_FIRST: usize = 4;
 /// A request stops waiting for a loader so long before its time is over.
 const LAST_LOOK: Duration = Duration::from_millis(500);
 /// Maximum total size of the prefixes in one flush. It is small because every heartbeat reply
@@ -48,7 +40,10 @@ impl CacheRole {
         request: CacheRequest,
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
-        let format = if let CacheRequest::Key(request) = &request {
+        let format = if let CacheRequest::Key(KeyRequest::Run { .. }) = &request {
+            // The reply says if the cache cannot run these commands.
+            Format::FIRST
+        } else if let CacheRequest::Key(request) = &request {
             request.min_store_format()
         } else {
             request.spec().since
@@ -59,7 +54,13 @@ impl CacheRole {
         match request {
             CacheRequest::Key(request) => self.about_keys(head.request_id, request, until).await,
             CacheRequest::Invalidate { of } => {
-                self.invalidate_once(head.request_id, of, until).await.map(CacheReply::Invalidated)
+                let (id, scope) = (head.request_id, Scope::new(vec![of.clone()], None));
+                let deleted =
+                    match Box::pin(self.cache.remove_ordered(id, &scope, false, until)).await? {
+                        Some(deleted) => deleted,
+                        None => self.invalidate_once(id, of, until).await?,
+                    };
+                Ok(CacheReply::Invalidated(deleted))
             }
             CacheRequest::Keys { of, after, limit } => {
                 self.short_keys(of, after.map(Into::into), limit, until).await
@@ -127,19 +128,35 @@ impl CacheRole {
                 Command::RenewLoad { key, ticket, lease_ms }
             }
             KeyRequest::InvalidateExcept { prefix } => {
-                let flushing = self.flush(Scope::new(Vec::new(), Some(prefix)), false, until);
-                return Box::pin(flushing).await.map(CacheReply::Invalidated);
+                let scope = Scope::new(Vec::new(), Some(prefix));
+                return Box::pin(self.remove_all(scope, false, until)).await;
             }
             KeyRequest::Flush { prefixes, outside, is_async } => {
                 let scope =
                     Scope::new(prefixes.into_iter().map(Selector::Prefix).collect(), outside);
-                return Box::pin(self.flush(scope, is_async, until))
-                    .await
-                    .map(CacheReply::Invalidated);
+                return Box::pin(self.remove_all(scope, is_async, until)).await;
+            }
+            KeyRequest::Run { transactions, late } => {
+                let running = self.cache.run_transactions(transactions, late, until);
+                return running.await.map(CacheReply::Ran);
             }
             KeyRequest::ClearFence { key } => Command::ClearFence(key),
         };
         Ok(CacheReply::Found(self.cache.run(command, until).await? == CommandResult::Is(true)))
+    }
+
+    async fn remove_all(
+        &self,
+        scope: Scope,
+        is_async: bool,
+        until: Instant,
+    ) -> Result<CacheReply, CausedFault> {
+        let deleted =
+            match self.cache.remove_ordered(rand::random(), &scope, is_async, until).await? {
+                Some(deleted) => deleted,
+                None => self.flush(scope, is_async, until).await?,
+            };
+        Ok(CacheReply::Invalidated(deleted))
     }
 
     async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, CausedFault> {
@@ -154,70 +171,16 @@ impl CacheRole {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
+        if let Some(read) = self.cache.read_ordered(keys, max_stale_ms, until).await? {
+            return Ok(CacheReply::Read(read));
+        }
         if let [only] = keys {
             return Ok(CacheReply::Read(vec![self.cache.get(only, max_stale_ms, until).await?]));
         }
         Box::pin(self.read_many(keys, max_stale_ms, until)).await
     }
 
-    async fn read_many(
-        &self,
-        keys: &[Key],
-        max_stale_ms: Option<u64>,
-        until: Instant,
-    ) -> Result<CacheReply, CausedFault> {
-        let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
-        // Values beyond the reply's size limit are fetched for nothing: start with few, and add
-        // more while they fit.
-        let (mut rest, mut some) = (keys, TOGETHER_FIRST);
-        while !rest.is_empty() {
-            let (now, later) = rest.split_at(some.min(rest.len()));
-            let read = self.read_some(now, room, max_stale_ms, until).await?;
-            let is_full = read.len() < now.len();
-            room -= read.iter().map(size).sum::<usize>();
-            all.extend(read);
-            // The reply always has at least one value, and the client requests the remaining keys.
-            if is_full {
-                break;
-            }
-            (rest, some) = (later, (some * 2).min(TOGETHER));
-        }
-        Ok(CacheReply::Read(all))
-    }
-
-    /// Reads `keys` concurrently, and returns the leading results that fit into `max_bytes`. The
-    /// other results are dropped as they arrive.
-    async fn read_some(
-        &self,
-        keys: &[Key],
-        max_bytes: usize,
-        max_stale_ms: Option<u64>,
-        until: Instant,
-    ) -> Result<Vec<GetResult>, CausedFault> {
-        let mut read: Vec<Option<GetResult>> =
-            keys.iter().map(|key| self.cache.hit(key.as_str())).collect();
-        let missing = keys.iter().zip(&read).enumerate().filter(|(_, (_, got))| got.is_none());
-        let fetches = missing.map(|(place, (key, _))| {
-            let (cache, key) = (self.cache.clone(), key.clone());
-            async move { (place, cache.get(&key, max_stale_ms, until).await) }
-        });
-        let mut fetches: FuturesUnordered<_> = fetches.collect();
-        let mut bytes: usize = read.iter().flatten().map(size).sum();
-        loop {
-            while bytes > max_bytes {
-                bytes -= read.pop().flatten().as_ref().map_or(0, size);
-            }
-            if read.iter().all(Option::is_some) {
-                return Ok(read.into_iter().flatten().collect());
-            }
-            let (place, got) = fetches.next().await.ok_or_else(unexpected)?;
-            if let Some(place) = read.get_mut(place) {
-                bytes += size(place.insert(got?));
-            }
-        }
-    }
-
-    /// Executes the changes of one key in order, and those of different keys in parallel.
+    /// Executes changes, and returns a result for each.
     async fn change(
         &self,
         request: u128,
@@ -226,35 +189,17 @@ impl CacheRole {
     ) -> Vec<Result<Changed, CausedFault>> {
         // Nodes of the first format do not derive ids, and may get a repetition with this one.
         let named = self.cache.shared.backing.format().has(Rule::DerivedWriteIds);
-        let op = |request, action| {
-            if named { Op::named(request, action) } else { Op { request, action } }
+        let with_id = |((key, action), place)| {
+            let request = request.wrapping_add(place);
+            (key, if named { Op::named(request, action) } else { Op { request, action } })
         };
-        // Fast path: most requests change a single key, so there is nothing to run concurrently.
-        let changes = match <[_; 1]>::try_from(changes) {
-            Ok([(key, action)]) => {
-                return vec![self.cache.accept(key, op(request, action)).run(until).await];
-            }
-            Err(several) => several,
-        };
-        let mut of_keys: BTreeMap<Key, Vec<_>> = BTreeMap::new();
-        for ((key, action), place) in changes.into_iter().zip(0..) {
-            let accepted = self.cache.accept(key.clone(), op(request.wrapping_add(place), action));
-            of_keys.entry(key).or_default().push((place, accepted));
+        let mut changes: Vec<_> = changes.into_iter().zip(0..).map(with_id).collect();
+        let mut results = self.cache.change_ordered(&changes, until).await;
+        changes.drain(..results.len());
+        if !changes.is_empty() {
+            results.extend(self.change_many(changes, until).await);
         }
-        let mut made = Vec::with_capacity(of_keys.len());
-        for changes in of_keys.into_values() {
-            made.push(async move {
-                let mut made = Vec::with_capacity(changes.len());
-                for (place, accepted) in changes {
-                    made.push((place, Box::pin(accepted.run(until)).await));
-                }
-                made
-            });
-        }
-        let made = futures::stream::iter(made).buffer_unordered(TOGETHER);
-        let mut made: Vec<_> = made.collect::<Vec<_>>().await.into_iter().flatten().collect();
-        made.sort_unstable_by_key(|(place, _)| *place);
-        made.into_iter().map(|(_, changed)| changed).collect()
+        results
     }
 
     /// A page for clients that cannot read long keys. It is not empty if more follow: they could not go on.
@@ -322,7 +267,7 @@ impl Cache {
 }
 
 /// Size of a value in a reply.
-fn size(got: &GetResult) -> usize {
+pub(crate) fn size(got: &GetResult) -> usize {
     let value = got.value.as_ref().map_or(0, |value| {
         let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
         value.bytes.as_slice().len() + tags
@@ -347,6 +292,7 @@ pub(crate) fn admit(request: &CacheRequest) -> Result<(), CausedFault> {
             changes.iter().try_for_each(|(_, action)| check_stored(action))?;
             changes.len()
         }
+        KeyRequest::Run { transactions, .. } => return Ok(Transaction::check_all(transactions)?),
         KeyRequest::Load { lease_ms: 0, .. } => {
             return Err(CausedFault::new(
                 Code::InvalidArgument,

@@ -11,12 +11,13 @@ use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, Query, QueryResult, StoreReply, StoreRequest,
 };
 use dsync_core::cache::edit::EditKind;
-use dsync_core::cache::item::{Expiry, Operation as _};
 use dsync_core::cache::snapshot::RAFT_RUN;
-use dsync_core::cache::view::HeartbeatReply;
+use dsync_core::cache::stream::WriteBatch;
+use dsync_core::cache::view::{HeartbeatReply, ORDERED_RUN};
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::node::Role;
+use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -38,6 +39,9 @@ pub struct RaftBacking {
     limit: KeyLimit,
     /// The last term in which this node was the leader and had applied all earlier entries.
     caught_up_term: Arc<AtomicU64>,
+    /// The version of the last change that this node has applied.
+    applied_version: Arc<AtomicU64>,
+    keeps_directory: bool,
 }
 
 impl RaftBacking {
@@ -51,6 +55,7 @@ impl RaftBacking {
     ) -> Self {
         let engine = to_leader.engine().clone();
         let limit = KeyLimit { configured: limit, engine: Core::clone(&engine) };
+        let applied_version = engine.peek(|state| Arc::clone(&state.version));
         let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);
         Self {
             to_leader,
@@ -59,7 +64,45 @@ impl RaftBacking {
             beats: Arc::default(),
             limit,
             caught_up_term: Arc::default(),
+            applied_version,
+            keeps_directory: false,
         }
+    }
+
+    /// Sets [`CacheConfig::keeps_directory`](dsync_core::config::CacheConfig::keeps_directory).
+    #[must_use]
+    pub fn keeping_directory(self, keeps_directory: bool) -> Self {
+        Self { keeps_directory, ..self }
+    }
+
+    /// Returns the client that routes calls to the leader.
+    pub(crate) fn leader_client(&self) -> &LeaderClient<BackingState> {
+        &self.to_leader
+    }
+
+    /// Returns the version of the last change that this node has applied.
+    pub(crate) fn applied_version(&self) -> u64 {
+        self.applied_version.load(Ordering::Relaxed)
+    }
+
+    /// Returns the node's clock in milliseconds. It keeps running while the process is paused.
+    pub(crate) fn now_ms(&self) -> u64 {
+        millis(self.peers.net().boot_time())
+    }
+
+    /// Sends a request once to the node at `address`. With `may_relay`, that node may be a follower
+    /// that reaches the leader when this node does not.
+    pub(crate) async fn send_to(
+        &self,
+        address: &str,
+        request: StoreRequest,
+        may_relay: bool,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
+        let is_relayed = may_relay && self.passes_on(address);
+        let call = if is_relayed { CacheCall::PassOn(request) } else { CacheCall::Memory(request) };
+        let reply = self.peers.call(address, 0, call, until).await?.into_store_reply();
+        reply.ok_or_else(|| CausedFault::unknown(format!("{address} sent an unexpected reply")))
     }
 
     /// The Raft engine.
@@ -136,26 +179,33 @@ impl RaftBacking {
             engine.read(within, |_| ()).await.map_err(read_fault)?;
             self.caught_up_term.store(term, Ordering::Relaxed);
         }
-        let sets_absolute_expiry = requests.iter().any(|request| {
-            let StoreRequest::Do(command) = request else { return false };
-            command.op().is_some_and(|op| matches!(op.expiry(), Expiry::At(_)))
-        });
+        let sets_absolute_expiry = requests.iter().any(
+            |request| matches!(request, StoreRequest::Do(command) if command.uses_wall_clock()),
+        );
         let ((_, now), wall_ms) = (leader_time()?, self.to_leader.forwarder().wall_ms());
         let correction =
             engine.peek(|state| state.machine.clock_correction(now, wall_ms, sets_absolute_expiry));
         let Some(command) = correction else { return Ok(()) };
-        let done = self.execute_command(&command, until).await;
+        let done = self.execute_command(command, until).await;
         done.map(drop).map_err(|fault| CausedFault::unavailable(fault.message))
     }
 
     async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
+        let received_ms = self.now_ms();
         // Do not synchronise the clock for heartbeats, because a lease renewal must not wait for a
         // log write.
         if !matches!(ask, StoreRequest::Live(_)) {
             self.sync_clock(std::slice::from_ref(ask), until).await?;
         }
         match ask {
-            StoreRequest::Do(command) => self.execute_command(command, until).await,
+            StoreRequest::Do(Command::Batch(batch)) => {
+                let mut batch = WriteBatch { received_ms, ..batch.clone() };
+                if self.engine().check_room().is_err() {
+                    batch.refuse_new_data();
+                }
+                self.execute_command(Command::Batch(batch), until).await
+            }
+            StoreRequest::Do(command) => self.execute_command(command.clone(), until).await,
             StoreRequest::Look(query) => self.look(query, until).await.map(StoreReply::Found),
             StoreRequest::Live(heartbeat) => {
                 self.live(heartbeat, until).await.map(StoreReply::Seen)
@@ -174,15 +224,15 @@ impl RaftBacking {
 
     async fn execute_command(
         &self,
-        command: &Command,
+        command: Command,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
-        if adds(command)
+        if adds(&command)
             && let Some(full) = self.refusal_if_full()
         {
             return Ok(StoreReply::Done(full));
         }
-        let proposed = self.proposer.submit(command.clone());
+        let proposed = self.proposer.submit(command);
         match tokio::time::timeout_at(until, proposed).await {
             Ok(done) => Ok(StoreReply::Done(done?)),
             Err(_) => Err(CausedFault::unknown("the quorum did not answer in time")),
@@ -242,9 +292,12 @@ impl RaftBacking {
                 .stamps_of_nodes_in_view(machine.view(), noted_in.unwrap_or(0));
             let news = (machine.format().has(Rule::HeartbeatNews))
                 .then(|| machine.heartbeat_status(stamps));
-            (machine.view().clone(), machine.serving(), news)
+            let is_ordered = machine.format().has(Rule::OrderedWrites) && !self.keeps_directory;
+            let run = if is_ordered { ORDERED_RUN } else { RAFT_RUN };
+            (machine.view().clone(), machine.serving(), run, news)
         };
-        let (view, serving, news) = self.engine().read(within, look).await.map_err(read_fault)?;
+        let (view, serving, run, news) =
+            self.engine().read(within, look).await.map_err(read_fault)?;
         // If the term changed, another leader may have renewed leases in the meantime, so this
         // node's record of heartbeats may be incomplete.
         if noted_in.is_none() || term() != noted_in {
@@ -256,7 +309,7 @@ impl RaftBacking {
             beats.push(before);
             beats.sort();
         }
-        Ok(HeartbeatReply { view, serving, run: RAFT_RUN.to_owned(), beats, news })
+        Ok(HeartbeatReply { view, serving, run: run.to_owned(), beats, news })
     }
 }
 
@@ -268,7 +321,7 @@ pub(super) fn adds(command: &Command) -> bool {
     !matches!(op.action.edit().kind, EditKind::Delete | EditKind::Remove { .. } | EditKind::Touch)
 }
 
-/// Runs `query` at time `now`. The returned flag is true if the value has expired by `now`, but not
+/// Runs `query` at time `now`. The returned flag is true if a value has expired by `now`, but not
 /// yet by the time of the last log entry. `Err` holds the query to continue with.
 pub(super) fn run_query(
     state: &BackingState,
@@ -276,12 +329,18 @@ pub(super) fn run_query(
     query: &Query,
 ) -> Result<(QueryResult, bool), Query> {
     let found = state.machine.look_at_some(now, query)?;
-    let over = is_absent(&found) && !is_absent(&state.machine.look(0, query));
+    let missing = missing_keys(&found);
+    let over = missing.contains(&true) && missing_keys(&state.machine.look(0, query)) != missing;
     Ok((found, over))
 }
 
-fn is_absent(found: &QueryResult) -> bool {
-    matches!(found, QueryResult::Item { item, .. } if item.value.is_none())
+/// Returns for each key in a result whether it is missing.
+fn missing_keys(found: &QueryResult) -> Vec<bool> {
+    if let QueryResult::Items(Some(items)) = found {
+        return items.iter().map(|held| held.value.is_none()).collect();
+    }
+    let QueryResult::Item { item, .. } = found else { return Vec::new() };
+    vec![item.value.is_none()]
 }
 
 /// A request in progress.
@@ -317,14 +376,7 @@ impl LeaderCall for StoreCall<'_> {
         address: &str,
         until: Instant,
     ) -> Result<NodeAnswer<StoreReply>, CausedFault> {
-        let ask = self.ask.clone();
-        let passes_on = !self.handed_on && self.backing.passes_on(address);
-        let call = if passes_on { CacheCall::PassOn(ask) } else { CacheCall::Memory(ask) };
-        let Some(reply) =
-            self.backing.peers.call(address, 0, call, until).await?.into_store_reply()
-        else {
-            return Err(CausedFault::unknown(format!("{address} sent an unexpected reply")));
-        };
+        let reply = self.backing.send_to(address, self.ask.clone(), !self.handed_on, until).await?;
         Ok(self.backing.to_leader.forwarder().answer(Ok(reply)))
     }
 }

@@ -1,6 +1,8 @@
 //! The machine of the backing store, for the Raft engine.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
@@ -21,6 +23,8 @@ pub struct BackingState {
     pub(super) machine: BackingMachine,
     /// Cluster time at which an empty entry would have an effect.
     deadline: watch::Sender<Option<u64>>,
+    /// The version of the last change, for readers who must not wait for the machine's lock.
+    pub(super) version: Arc<AtomicU64>,
 }
 
 impl Default for BackingState {
@@ -32,7 +36,11 @@ impl Default for BackingState {
 impl BackingState {
     /// An empty store.
     pub fn new() -> Self {
-        Self { machine: BackingMachine::new(), deadline: watch::Sender::new(None) }
+        Self {
+            machine: BackingMachine::new(),
+            deadline: watch::Sender::new(None),
+            version: Arc::default(),
+        }
     }
 
     /// The machine.
@@ -40,7 +48,8 @@ impl BackingState {
         &self.machine
     }
 
-    fn tell_deadline(&self) {
+    fn publish(&self) {
+        self.version.store(self.machine.versions(), Ordering::Relaxed);
         let deadline = self.machine.next_deadline();
         self.deadline.send_if_modified(|known| std::mem::replace(known, deadline) != deadline);
     }
@@ -57,7 +66,7 @@ impl Machine for BackingState {
 
     fn apply(&mut self, at: LogPosition, batch: Batch) -> Vec<CommandResult> {
         let done = self.machine.apply(at, &batch);
-        self.tell_deadline();
+        self.publish();
         done
     }
 
@@ -98,7 +107,7 @@ impl Machine for BackingState {
 
     fn replace(&mut self, _: u64, machine: BackingMachine) -> BackingMachine {
         let former = std::mem::replace(&mut self.machine, machine);
-        self.tell_deadline();
+        self.publish();
         former
     }
 

@@ -76,6 +76,12 @@ impl ActiveView {
         }
     }
 
+    /// Returns whether every change is in the backing store before it is acknowledged. Once this
+    /// node serves in a view that [is anew](View::is_anew), no unknown node can have a lease.
+    pub(crate) fn writes_through(&self) -> bool {
+        self.view.writes_through() || (self.serving && !self.view.has_write_back())
+    }
+
     /// Number and record of a key's home node.
     pub(crate) fn home(&self, key: &Key) -> Option<(usize, &Member)> {
         let number = self.homes.get(partition_of(key))?;

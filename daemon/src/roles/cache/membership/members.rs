@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::roles::cache::backing::BackingStore;
-use crate::roles::cache::local::table::recent_items_capacity;
+use crate::roles::cache::directory::local::table::recent_items_capacity;
 use crate::roles::cache::shared::Cache;
 use crate::task::spawn;
 use crate::telemetry::wall_ms;
@@ -192,6 +192,9 @@ impl Members {
         match reply {
             Ok(StoreReply::Seen(seen)) => {
                 self.cache.record_heartbeat_reply(begun, &seen);
+                if let (Some(replica), Some(news)) = (&shared.replica, &seen.news) {
+                    replica.record_heartbeat(sent, news.versions);
+                }
                 let now = self.cache.now();
                 let mut standing = self.standing.lock();
                 let actions = standing.on_store_read(sent, now, &seen);
@@ -263,6 +266,9 @@ impl Members {
             if writes_back { 0 } else { recent_items_capacity(&cache.shared.config) };
         cache.shared.home.begin(view.epoch, recent_bytes);
         let epoch = view.epoch;
+        if let Some(replica) = &cache.shared.replica {
+            replica.set_active(view.is_ordered());
+        }
         cache.shared.active.write().adopt(view, cache.now());
         cache.shared.adopted.send_replace(epoch);
         // Changes that could not be written in time are lost, and reported.

@@ -1,6 +1,4 @@
-//! The cache view, and the leases and sessions between its nodes.
+//! The cache view: the live nodes, and the mode that they use.
 
 pub(super) mod active_view;
 pub(super) mod members;
-pub(super) mod session_end;
-pub(super) mod sessions;

@@ -17,7 +17,26 @@ use crate::cache::removal::covers;
 use crate::cache::view::partition_of;
 use crate::format::Rule;
 
+/// When an [ordered write](crate::cache::stream) was accepted. The default is for the directory.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Acceptance {
+    /// The time by the leader's clock, or 0 if it is unknown.
+    pub(super) at_ms: u64,
+    /// Whether the value counts as new although its edit has a condition, like that of `SET XX`.
+    pub(super) overwrites: bool,
+}
+
 impl BackingMachine {
+    /// Removes a key that has expired, unless its value is kept for readers who wait for a load.
+    pub(super) fn drop_if_due(&mut self, key: &Key) {
+        let now = self.now_ms;
+        if self.records.next_due().is_some_and(|due| due <= now)
+            && self.records.expired(now, key).is_none()
+        {
+            self.records.drop_if_over(now, key);
+        }
+    }
+
     pub(super) fn write(
         &mut self,
         key: &Key,
@@ -26,11 +45,7 @@ impl BackingMachine {
         write: &WritePayload,
     ) -> CommandResult {
         let now = self.now_ms;
-        if self.records.next_due().is_some_and(|due| due <= now)
-            && self.records.expired(now, key).is_none()
-        {
-            self.records.drop_if_over(now, key);
-        }
+        self.drop_if_due(key);
         let known = self.records.known(now, self.gate.versions(), key);
         let (change, edit) = match write {
             WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => {
@@ -63,7 +78,7 @@ impl BackingMachine {
                 if let Some(item) = &mut changed {
                     item.version = item.version.saturating_add(write.skipped_version_count());
                 }
-                match self.take(key, &edit, changed, (id, outcome)) {
+                match self.take(key, &edit, changed, (id, outcome), Acceptance::default()) {
                     Ok(outcome) => outcome,
                     Err(full) => return full,
                 }
@@ -88,7 +103,7 @@ impl BackingMachine {
 
     /// Returns whether `edit` is a `Remove` that must keep the current value, because the value is
     /// too new or is not evictable.
-    fn is_remove_of_protected_value(&self, key: &Key, edit: &Edit) -> bool {
+    pub(super) fn is_remove_of_protected_value(&self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
         let is_evictable = self.policy == Some(Policy::Evict)
             && (self.format.has(Rule::EvictOutdatedPins) || !self.records.traits(key).is_lock)
@@ -99,12 +114,13 @@ impl BackingMachine {
     }
 
     /// Executes an edit that leads to this item, if the mark of the key lets it pass and there is room.
-    fn take(
+    pub(super) fn take(
         &mut self,
         key: &Key,
         edit: &Edit,
         changed: Option<Item<Value>>,
         last: LastWrite,
+        acceptance: Acceptance,
     ) -> Result<Option<Outcome>, CommandResult> {
         let now = self.now_ms;
         let mut mark = self.marks.get(now, key);
@@ -136,11 +152,8 @@ impl BackingMachine {
                 self.gate.took(version);
             }
             Some(Item { version, value: Some(value) }) => {
-                let record = self.build_next_record(
-                    before,
-                    edit,
-                    Record { value, version, last, ..Record::default() },
-                );
+                let new = Record { value, version, last, ..Record::default() };
+                let record = self.build_next_record(before, edit, new, acceptance);
                 let mut traits = self.traits(key, edit, &record);
                 mark.outlive(self.records.until(&record));
                 let is_new_lock = traits.is_lock && before.is_none();
@@ -174,7 +187,13 @@ impl BackingMachine {
     }
 
     /// Completes the record `new` with its expiry time and the fields inherited from `before`.
-    fn build_next_record(&self, before: Option<&Record>, edit: &Edit, new: Record) -> Record {
+    fn build_next_record(
+        &self,
+        before: Option<&Record>,
+        edit: &Edit,
+        new: Record,
+        acceptance: Acceptance,
+    ) -> Record {
         let is_moment = match edit.expiry {
             Expiry::At(_) => true,
             Expiry::Kept | Expiry::AfterIfNone(_) => before.is_some_and(|record| record.is_moment),
@@ -182,12 +201,16 @@ impl BackingMachine {
         };
         let now = self.now_ms.saturating_add(if is_moment { self.records.clock } else { 0 });
         let until = edit.expiry.until(now, before.and_then(|record| record.until));
-        let continued =
-            before.filter(|_| self.format.has(Rule::DurableRemovals) && !edit.replaces());
+        let overwrites = edit.replaces() || acceptance.overwrites;
+        let continued = before.filter(|_| self.format.has(Rule::DurableRemovals) && !overwrites);
+        let touched =
+            before.filter(|_| self.format.has(Rule::ValueVersions) && edit.kind == EditKind::Touch);
         Record {
             until,
             is_moment,
             set_at: continued.map_or(0, Record::last_overwrite_version),
+            value_at: touched.map_or(0, Record::value_version),
+            accepted_ms: continued.map_or(acceptance.at_ms, |record| record.accepted_ms),
             ..new
         }
     }
@@ -274,9 +297,11 @@ impl BackingMachine {
     pub(super) fn claim(&mut self, key: &Key, id: WriteId, lease_ms: u64) -> CommandResult {
         let now = self.now_ms;
         // Before a view serves, the versions that may be lost are not skipped yet.
-        if self.gate.serving() == 0 || self.gate.serving() != self.view.epoch {
+        let is_serving = self.gate.serving() != 0 && self.gate.serving() == self.view.epoch;
+        if !is_serving && !self.is_ordered() {
             return CommandResult::Fenced;
         }
+        self.drop_if_hidden(key);
         let mut mark = self.marks.get(now, key);
         if self.records.get(now, key).is_some() || mark.load.is_some_and(|load| load.holder != id) {
             return CommandResult::Is(false);
@@ -310,13 +335,22 @@ impl BackingMachine {
         for (key, version) in keys {
             let is_same = self.records.by_key.get(key).is_some_and(|one| one.version == *version);
             if self.policy == Some(Policy::Evict) && is_same && !self.records.traits(key).is_lock {
-                self.records.remove(key);
-                let mut mark = self.marks.get(self.now_ms, key);
-                mark.outlive(Some(self.now_ms));
-                self.marks.put(key, mark);
-                self.evicted = self.evicted.saturating_add(1);
+                self.evict_key(key);
             }
         }
         CommandResult::Evicted(self.evicted - before)
+    }
+
+    pub(super) fn evict_key(&mut self, key: &Key) {
+        self.remove_key(key);
+        self.evicted = self.evicted.saturating_add(1);
+    }
+
+    /// Removes a key without a record of the write. Its fence stays for as long as after a delete.
+    pub(super) fn remove_key(&mut self, key: &Key) {
+        self.records.remove(key);
+        let mut mark = self.marks.get(self.now_ms, key);
+        mark.outlive(Some(self.now_ms));
+        self.marks.put(key, mark);
     }
 }

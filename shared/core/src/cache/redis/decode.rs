@@ -15,6 +15,8 @@ use crate::cache::view::{HeartbeatReply, MemberHeartbeat, News};
 use crate::name::Name;
 use crate::redis::reply::{Read, Reply};
 
+const ONLY_ON_RAFT: &str = "ordered cache writes need STORE=raft";
+
 /// Decodes the reply to the call that [`encode`](super::encode) created from `request`. `run` is the
 /// run of the server that sent it.
 ///
@@ -39,6 +41,7 @@ pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreRe
             | Command::SetClock(_)
             | Command::ClearFence(_),
         ) => StoreReply::Done(CommandResult::Is(reply.count()? > 0)),
+        StoreRequest::Do(Command::Batch(_)) => return Err(ONLY_ON_RAFT.to_owned()),
         StoreRequest::Live(_) => StoreReply::Seen(seen(run, reply)?),
         StoreRequest::Look(query) => StoreReply::Found(found(query, reply)?),
     })
@@ -64,6 +67,8 @@ fn found(query: &Query, reply: Reply) -> Read<QueryResult> {
         Query::Size => QueryResult::Size(usage(reply)?.size),
         Query::Usage => QueryResult::Usage(usage(reply)?),
         Query::Sample(_) => QueryResult::Sample(sample(reply)?),
+        Query::ValueVersion(_) => QueryResult::ValueVersion(reply.count_or_none()?),
+        Query::Items(_) | Query::Removal(_) => return Err(ONLY_ON_RAFT.to_owned()),
     })
 }
 

@@ -64,7 +64,8 @@ fn encode_command(command: &Command, limit: u64) -> Args {
             args
         }
         Command::EndRemoval(id) => vec![b"D".to_vec(), number(*id)],
-        Command::SetClock(_) => vec![b"K".to_vec()],
+        // Redis has its own clock, and never gets ordered writes. `K` does nothing.
+        Command::SetClock(_) | Command::Batch(_) => vec![b"K".to_vec()],
         Command::ClearFence(key) => vec![b"X".to_vec(), text(key)],
     }
 }
@@ -166,7 +167,11 @@ fn encode_query(query: &Query, limit: u64) -> Args {
     match query {
         Query::Get(key) => vec![b"G".to_vec(), text(key)],
         Query::Loading(key) => vec![b"L".to_vec(), text(key)],
-        Query::Size | Query::Usage => vec![b"Z".to_vec(), number(limit)],
+        Query::ValueVersion(key) => vec![b"C".to_vec(), text(key)],
+        // Redis is never asked the last two, and `decode` refuses their replies.
+        Query::Size | Query::Usage | Query::Items(_) | Query::Removal(_) => {
+            vec![b"Z".to_vec(), number(limit)]
+        }
         Query::Sample(runs) => {
             let runs = runs.iter().filter(|(_, count)| *count > 0);
             let ranks = runs.flat_map(|(first, count)| [*first, first.saturating_add(count - 1)]);

@@ -1,5 +1,6 @@
 //! Requests about keys of any length, and their forms for earlier versions.
 
+use dsync_core::cache::stream::Transaction;
 use dsync_core::format::{Format, Rule};
 use dsync_core::public_api::cache::{Action, LongKey, LongKeyView, Selector};
 use serde::{Deserialize, Serialize};
@@ -86,6 +87,18 @@ pub enum KeyRequest {
         #[doc(hidden)]
         is_async: bool,
     },
+    /// Executes the commands of a Redis client in order, each of them atomically. The reply is
+    /// `CacheReply::Ran`. Since format 6.
+    #[doc(hidden)]
+    Run {
+        /// The commands.
+        #[doc(hidden)]
+        transactions: Vec<Transaction>,
+        /// Set if the client has gone: a version that the cache had reached before it left. The
+        /// node then replies at once, and finishes the commands later.
+        #[doc(hidden)]
+        late: Option<u64>,
+    },
 }
 
 /// The result of [`KeyRequest::Load`].
@@ -131,6 +144,7 @@ impl KeyRequest {
             | Self::RenewLoad { .. }
             | Self::ClearFence { .. }
             | Self::Flush { .. }
+            | Self::Run { .. }
             | Self::InvalidateExcept { .. } => return None,
         })
     }
@@ -152,6 +166,7 @@ impl KeyRequest {
             | Self::ClearFence { .. }
             | Self::InvalidateExcept { .. } => Rule::CacheEdits.since(),
             Self::Flush { .. } => Rule::DurableRemovals.since(),
+            Self::Run { .. } => Rule::OrderedWrites.since(),
         }
     }
 }

@@ -33,6 +33,10 @@
 --   k:KEY          b: the version at which it was last set anew, if it was changed since
 --   r      HASH    id -> "<last version> <node>", and lines "p<prefix>", "t<tag>" or "o<prefix>" (all others): removals
 --
+-- Since format 6:
+--
+--   k:KEY          c: the version at which the value was stored, if only the time to live has changed since
+--
 -- OUTCOME: S set, D0 D1 deleted, N<sum>, U<version> unmet, X no number, O overflow, P put, F<token> stale fence,
 -- L superseded load, R being removed, Q no room for pins.
 -- TRAITS: the bytes that it counts for; L if it may be a lock; +<ms> if it is kept so long after it has expired.

@@ -32,6 +32,13 @@ local function gets()
   return answers
 end
 
+-- C, key. Returns the version at which the value was stored, or -1 if the key is missing.
+local function value_version()
+  local record = base .. 'k:' .. ARGV[2]
+  local held = call('HMGET', record, 'n', 'c', 'z')
+  return held[1] and ttl_of(record, held[3]) and tonumber(held[2] or held[1]) or -1
+end
+
 -- L, key
 local function loading()
   local record = base .. 'k:' .. ARGV[2]
@@ -93,6 +100,7 @@ local function sample()
 end
 
 if ARGV[1] == 'G' then return gets() end
+if ARGV[1] == 'C' then return value_version() end
 if ARGV[1] == 'K' then return keys() end
 if ARGV[1] == 'L' then return loading() end
 if ARGV[1] == 'S' then return sample() end

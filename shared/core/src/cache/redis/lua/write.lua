@@ -8,8 +8,8 @@ local argv = ARGV
 
 -- The key, the id of the write, and what the key has: its version, tags, traits, last outcome, and its mark.
 local key, record, id, present, tags, z, last_outcome, mark
--- Its field `b`.
-local set_at
+-- Its fields `b` and `c`.
+local set_at, value_at
 -- Its record is still there, although it has expired.
 local is_kept
 -- False if a call of several writes knows that no session is fenced off; that no key has a time to live.
@@ -127,6 +127,11 @@ local function changed(version, outcome, sent)
     if not set_at and has(Rule.DurableRemovals) then call('HSET', record, 'b', present) end
   elseif set_at then
     call('HDEL', record, 'b')
+  end
+  if edit.kind == 'T' then
+    if not value_at and has(Rule.ValueVersions) then call('HSET', record, 'c', present) end
+  elseif value_at then
+    call('HDEL', record, 'c')
   end
   list(version)
   save(key, mark)
@@ -261,9 +266,9 @@ end
 local function write(at)
   key, id, is_kept, ttl = argv[at + 2], argv[at + 6], false, nil
   record = base .. 'k:' .. key
-  local held = call('HMGET', record, 'n', 'i', 'o', 't', 'z', 'b')
+  local held = call('HMGET', record, 'n', 'i', 'o', 't', 'z', 'b', 'c')
   local last = held[2]
-  present, last_outcome, tags, z, set_at = held[1], held[3], held[4] or '', held[5], held[6]
+  present, last_outcome, tags, z, set_at, value_at = held[1], held[3], held[4] or '', held[5], held[6], held[7]
   -- Only a record with a time to be kept outlasts its key.
   if z and find(z, '+', 1, true) and not time_left() then present, is_kept, last = false, true, nil end
   if not held[1] then

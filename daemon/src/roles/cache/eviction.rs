@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
-use dsync_core::cache::command::{Query, QueryResult};
+use dsync_core::cache::command::{Command, Query, QueryResult, Writer};
 use dsync_core::cache::eviction::{
     Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, is_unpinned_lock_write,
     sample, victims,
 };
-use dsync_core::cache::op::{Key, Op, Outcome};
+use dsync_core::cache::op::{Action, Key, Outcome};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
 use dsync_core::error::CausedFault;
@@ -69,10 +69,9 @@ impl Cache {
     }
 
     /// Takes note of a change that may take room.
-    pub(crate) fn will_write(&self, key: &Key, op: &Op) {
+    pub(crate) fn will_write(&self, key: &Key, value_bytes: usize) {
         let room = &self.shared.room;
-        let value = op.action.value().map_or(0, |value| value.bytes.as_slice().len());
-        let bytes = u64::try_from(key.as_str().len() + value).unwrap_or(0) + OVERHEAD;
+        let bytes = u64::try_from(key.as_str().len() + value_bytes).unwrap_or(0) + OVERHEAD;
         if room.written.fetch_add(bytes, Ordering::Relaxed) + bytes
             >= self.shared.config.memory_bytes / 100
         {
@@ -84,11 +83,9 @@ impl Cache {
     /// Increments the `unpinned` counter if this write stored a lock-like key (a small value set
     /// with NX and a TTL) without protection from eviction. The store does not report that, so it
     /// is inferred from the last known usage.
-    pub(crate) fn count_unpinned_lock_write(&self, key: &Key, op: &Op, outcome: Outcome) {
+    pub(crate) fn count_unpinned_lock_write(&self, key: &Key, action: &Action, outcome: Outcome) {
         if outcome == Outcome::Set
-            && self
-                .last_usage()
-                .is_some_and(|usage| is_unpinned_lock_write(&usage, key, &op.action))
+            && self.last_usage().is_some_and(|usage| is_unpinned_lock_write(&usage, key, action))
         {
             count(&self.shared.counters.unpinned);
         }
@@ -206,8 +203,15 @@ impl Cache {
         if let Some(CacheAnswer::Reads(counts)) = answer { counts } else { Vec::new() }
     }
 
-    /// Has the homes of these keys evict them.
+    /// Evicts keys. With the directory, their homes do that, because they must revoke all copies.
     async fn evict(&self, victims: Vec<Candidate>) {
+        if self.ordered().is_some() {
+            let by = Writer::Home(self.shared.active.read().view.epoch);
+            let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
+            // The next look at the store shows whether this has succeeded.
+            drop(self.run(Command::Evict { by, keys }, Instant::now() + ANSWER).await);
+            return;
+        }
         let mut of_homes: BTreeMap<(Member, u64), Vec<(Key, u64)>> = BTreeMap::new();
         for Candidate { key, version, .. } in victims {
             if let Some(home) = self.home_of(&key) {
@@ -237,7 +241,7 @@ impl Cache {
 }
 
 /// Why so many bytes do not fit, whatever is evicted.
-fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
+pub(crate) fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
     let (limit, pinned) = (usage.size.limit, usage.pinned_bytes);
     if bytes > limit {
         let text = format!("the key needs {bytes} bytes, but the cache is limited to {limit}");

@@ -14,9 +14,9 @@ use dsync_core::name::Name;
 use tokio::time::Instant;
 
 use super::RecentItem;
-use crate::roles::cache::local::table::Revoked;
+use crate::roles::cache::directory::local::table::Revoked;
+use crate::roles::cache::directory::outbox::{BATCH_BYTES, BATCH_MAX, split_into_batches};
 use crate::roles::cache::shared::{Cache, count};
-use crate::roles::cache::transport::outbox::{BATCH_BYTES, BATCH_MAX, split_into_batches};
 use crate::task::spawn;
 
 /// A revocation that a home must deliver to the node `from`.

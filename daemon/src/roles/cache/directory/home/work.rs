@@ -63,7 +63,8 @@ impl Executed {
             CommandResult::Fenced
             | CommandResult::Is(_)
             | CommandResult::Evicted(_)
-            | CommandResult::Claimed(_) => None,
+            | CommandResult::Claimed(_)
+            | CommandResult::Batch(_) => None,
         }
     }
 }

@@ -12,6 +12,7 @@ use dsync::peer::CacheCall;
 use dsync_core::cache::abandoned::{
     WriteStep, next_write_step, removal, should_finish_without_caller,
 };
+use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
@@ -29,6 +30,9 @@ use crate::task::spawn;
 const UNFINISHED_MAX: usize = 100_000;
 /// Maximum total size of the values of abandoned writes. Further writes only evict the old value.
 const VALUE_BYTES_MAX: usize = 16 << 20;
+/// How often an abandoned write is attempted while other clients change the key. They may only
+/// have renewed its time to live, or have stored the same value in a retry.
+const REPLACE_ATTEMPTS: usize = 8;
 /// How long a change may run before the node reads the store's version, which it needs if the
 /// change is abandoned. The delay saves that read for fast changes.
 const STALLED_AFTER: Duration = Duration::from_millis(200);
@@ -263,11 +267,18 @@ impl Cache {
         known: u64,
         until: Instant,
     ) -> Result<bool, CausedFault> {
-        // If the key changes after the first read, a retry by the client may have stored the same
-        // value.
-        for _ in 0..2 {
+        for _ in 0..REPLACE_ATTEMPTS {
             let (stored, ..) = self.read_memory(key, until).await?;
-            match next_write_step(write, &stored, known) {
+            let mut value_version = stored.version;
+            // If the key changes between the two reads, the conditional write below fails.
+            if value_version > known
+                && self.shared.backing.format().has(Rule::ValueVersions)
+                && let QueryResult::ValueVersion(Some(version)) =
+                    self.look(Query::ValueVersion(key.clone()), until).await?
+            {
+                value_version = version;
+            }
+            match next_write_step(write, &stored, value_version, known) {
                 WriteStep::Done => return Ok(true),
                 WriteStep::Evict => break,
                 WriteStep::Replace(op) => match self.change(key, op, until).await {

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use super::revocation_batches::PendingRevocation;
 use super::{HomeWork, Task, WorkKind};
-use crate::roles::cache::eviction::at_home::Revoked;
+use crate::roles::cache::directory::evictions::Revoked;
+use crate::roles::cache::directory::store_batches::StoreOp;
 use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX};
-use crate::roles::cache::transport::store_batches::StoreOp;
 use crate::task::spawn;
 
 impl Cache {

@@ -25,11 +25,11 @@ use self::recent::RecentItems;
 pub(super) use self::work::{Executed, HomeWork, Task, WorkKind};
 use super::local::lost_writes::UnwrittenKey;
 
-pub(super) mod batches;
-pub(super) mod fences;
+pub(crate) mod batches;
+pub(crate) mod fences;
 mod recent;
-pub(super) mod revocation;
-pub(super) mod revocation_batches;
+pub(crate) mod revocation;
+pub(crate) mod revocation_batches;
 mod unwritten;
 mod work;
 

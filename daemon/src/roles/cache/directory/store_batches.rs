@@ -16,9 +16,9 @@ use dsync_core::format::Rule;
 use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};
-use super::store_calls::AttemptHistory;
-use crate::roles::cache::home::{Executed, HomeWork, RecentItem};
+use crate::roles::cache::directory::home::{Executed, HomeWork, RecentItem};
 use crate::roles::cache::shared::{ANSWER, Cache, count};
+use crate::roles::cache::transport::store_calls::AttemptHistory;
 use crate::task::spawn;
 
 /// An operation on one key that is waiting to be sent to the backing store.

@@ -1,4 +1,4 @@
 //! Deletes many keys at once, by prefix or by tag.
 
-pub(super) mod removals;
-pub(super) mod requests;
+pub(crate) mod removals;
+pub(crate) mod requests;

@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::roles::cache::directory::home_batches::VIEW_CHANGED;
+use crate::roles::cache::directory::outbox::BATCH_BYTES;
 use crate::roles::cache::shared::{Cache, count};
-use crate::roles::cache::transport::home_batches::VIEW_CHANGED;
-use crate::roles::cache::transport::outbox::BATCH_BYTES;
 
 /// Minimum time for which a partly answered batch is kept. Its sender normally asks for the
 /// remaining answers immediately.

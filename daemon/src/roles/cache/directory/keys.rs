@@ -15,11 +15,10 @@ use std::time::Duration;
 
 use dsync::api::{Changed, GetResult, Source};
 use dsync::peer::{CacheAnswer, HomeCall};
-use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::item::Item;
 use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
 use dsync_core::cache::merge::{Merged, can_merge};
-use dsync_core::cache::op::{Action, Key, Op, Outcome, Value};
+use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::view::News;
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
@@ -27,11 +26,13 @@ use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::roles::cache::eviction::capacity::pinned_limit_error;
-use crate::roles::cache::invalidation::removals::is_removed;
-use crate::roles::cache::local::table::{KeyLine, ReadResult, WaiterReply, Waiting};
+use crate::roles::cache::api::loads::check_ticket;
+use crate::roles::cache::api::ordered::result_of;
+use crate::roles::cache::directory::home_batches::VIEW_CHANGED;
+use crate::roles::cache::directory::invalidation::removals::is_removed;
+use crate::roles::cache::directory::local::table::{KeyLine, ReadResult, WaiterReply, Waiting};
+use crate::roles::cache::eviction::pinned_limit_error;
 use crate::roles::cache::shared::{Cache, count};
-use crate::roles::cache::transport::home_batches::VIEW_CHANGED;
 use crate::roles::leader::stopping;
 
 /// Pauses between attempts: the first and the longest one.
@@ -112,6 +113,9 @@ impl Cache {
     ) -> Result<GetResult, CausedFault> {
         let (mut pause, mut first) = (PAUSE, true);
         loop {
+            if let Some(got) = self.read_if_ordered(key, max_stale_ms, until).await? {
+                return Ok(got);
+            }
             let found = self.with(false, |ctx| self.shared.table.read(key, ctx));
             let why = match found {
                 ReadResult::Here { item, state, until } => {
@@ -139,6 +143,21 @@ impl Cache {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// Reads a key if the cache is in the ordered mode, to which it may have switched while the
+    /// request was waiting.
+    async fn read_if_ordered(
+        &self,
+        key: &Key,
+        max_stale_ms: Option<u64>,
+        until: Instant,
+    ) -> Result<Option<GetResult>, CausedFault> {
+        if self.ordered().is_none() {
+            return Ok(None);
+        }
+        let read = Box::pin(self.read_ordered(std::slice::from_ref(key), max_stale_ms, until));
+        Ok(read.await?.and_then(|mut all| all.pop()))
     }
 
     fn got(&self, item: Item<Value>, from: Source, until: Option<u64>) -> GetResult {
@@ -194,7 +213,7 @@ impl Cache {
         let (may, covered) = {
             let active = self.shared.active.read();
             let now = self.now();
-            let may = now < active.until && active.view.writes_through() && !active.closing;
+            let may = now < active.until && active.writes_through() && !active.closing;
             (may, active.session(key, now).is_some())
         };
         // With a session, a cache line can be requested. This is skipped only after an attempt.
@@ -212,7 +231,7 @@ impl Cache {
         }
         // The conditions must still hold when the answer arrives.
         let active = self.shared.active.read();
-        if self.now() >= active.until || !active.view.writes_through() {
+        if self.now() >= active.until || !active.writes_through() {
             return None;
         }
         drop(active);
@@ -227,6 +246,10 @@ impl Cache {
 
     /// A copy that is recent enough, without counting a read.
     pub(crate) fn recent(&self, key: &Key, most: u64) -> Option<GetResult> {
+        if let Some(replica) = self.ordered() {
+            let (held, age) = replica.read_stale(key, most)?;
+            return Some(result_of(held, Source::Stale(age)));
+        }
         let (item, session, until) = self.shared.table.kept(key)?;
         let now = self.now();
         if until.is_some_and(|until| now >= until) {
@@ -261,21 +284,19 @@ impl Cache {
         until: Instant,
         is_wanted: &(dyn Fn() -> bool + Sync),
     ) -> Result<Changed, CausedFault> {
-        if let Action::Edit(edit) = &op.action
-            && let EditKind::Fill { ticket: 0, .. } = edit.kind
-        {
-            let full = CausedFault::new(
-                Code::LimitReached,
-                "cannot store the loaded value: the cache was full when the load began",
-            );
-            return Err(CausedFault { retryable: true, ..full }.hint("see `dsctl cache policy`"));
-        }
+        check_ticket(&op)?;
         count(&self.shared.counters.writes);
-        self.will_write(key, &op);
+        self.will_write(key, op.action.value().map_or(0, |value| value.bytes.as_slice().len()));
         let (mut pause, mut is_contended) = (PAUSE, false);
         loop {
             if !is_wanted() {
                 return Err(self.unavailable("the change was cancelled"));
+            }
+            if self.ordered().is_some()
+                && let Some(result) =
+                    Box::pin(self.change_ordered(&[(key.clone(), op.clone())], until)).await.pop()
+            {
+                return result;
             }
             let attempt = if is_contended {
                 Box::pin(self.change_at_home(key, op.clone().into(), until)).await
@@ -302,7 +323,7 @@ impl Cache {
                 }
                 Attempt::Done(changed) => {
                     self.shared.abandoned.observe_version(changed.version);
-                    self.count_unpinned_lock_write(key, &op, changed.outcome);
+                    self.count_unpinned_lock_write(key, &op.action, changed.outcome);
                     return Ok(changed);
                 }
                 Attempt::Contended if Instant::now() + PAUSE_MAX < until => {

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::journal::Journal;
 use super::lines::{Lines, States, Transitions};
-use crate::roles::cache::invalidation::removals::is_removed;
+use crate::roles::cache::directory::invalidation::removals::is_removed;
 use crate::roles::cache::membership::active_view::ActiveView;
 
 /// The cache line of a key at this node.

@@ -10,7 +10,7 @@ use dsync_core::cache::op::Key;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::roles::cache::home::Executed;
+use crate::roles::cache::directory::home::Executed;
 use crate::roles::cache::shared::Cache;
 use crate::task::spawn;
 

@@ -5,7 +5,7 @@ use dsync_core::cache::op::Key;
 use dsync_core::name::Name;
 
 use super::{Home, KeyEntry};
-use crate::roles::cache::local::lost_writes::UnwrittenKey;
+use crate::roles::cache::directory::local::lost_writes::UnwrittenKey;
 
 impl Home {
     /// The keys that a node may change by itself in this session, or in any.

@@ -1,0 +1,214 @@
+//! Sends commands to a cache with [ordered writes](dsync_core::cache::stream), which executes them
+//! itself. If the cache uses the directory instead, [`Store::run`] executes them key by key.
+
+use std::collections::VecDeque;
+
+use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader};
+use dsync_core::Code;
+use dsync_core::cache::op::{Condition, Key};
+use dsync_core::cache::stream::{TRANSACTION_BYTES, TRANSACTION_STEPS, Transaction, WriteResult};
+use dsync_core::resp::batch::{Batch, Gather, KeyCommand, Pending};
+use dsync_core::resp::reply::{Failure, Reply};
+use dsync_core::resp::step::Step;
+use tokio::time::Instant;
+
+use super::store::{Caller, GLANCE, Store, try_grow, unexpected, was_abandoned};
+use crate::gateways::node::ANSWER_TIMEOUT;
+
+/// The result of a command or a step.
+type Answer = Result<Reply, Failure>;
+
+/// What has become of a transaction.
+pub(super) enum Executed {
+    /// The result of each of its commands.
+    Commands(Vec<Answer>),
+    /// The watched key has changed.
+    WatchFailed,
+    /// It was not executed, because it is too large or the cache uses the directory.
+    NotAtomically,
+}
+
+impl Store<'_> {
+    /// Returns whether the cache is known to use the directory.
+    pub(super) fn uses_directory(self) -> bool {
+        let state = self.node.access.cache_state();
+        state.map_or_else(|| self.common.has_met_directory(), |state| state.uses_directory)
+    }
+
+    /// Executes commands, and returns the result of each. With ordered writes, each command is
+    /// atomic unless it is too large, and the commands take effect in their order.
+    pub(super) async fn run_pipeline(mut self, commands: Vec<KeyCommand>) -> Vec<Answer> {
+        let (mut rest, mut answers) = (VecDeque::from(commands), Vec::new());
+        let (mut is_ordered, mut down) = (!self.uses_directory(), None::<Failure>);
+        while !rest.is_empty() {
+            let count = if is_ordered { count_for_one_request(&rest) } else { count_alike(&rest) };
+            let removes = || rest.iter().take(count.max(1)).any(KeyCommand::removes);
+            let done = match &down {
+                // An earlier command may still take effect, and these may carry its time to live.
+                Some(failure) if matches!(failure, Failure::Unknown(_)) || removes() => {
+                    self.caller = Caller::Gone;
+                    self.run_first(&mut rest, count, &mut is_ordered).await
+                }
+                Some(failure) => rest.drain(..count.max(1)).map(|_| Err(failure.clone())).collect(),
+                None => self.run_first(&mut rest, count, &mut is_ordered).await,
+            };
+            let failures = || done.iter().filter_map(|answer| answer.as_ref().err());
+            let unknown = failures().find(|failure| matches!(failure, Failure::Unknown(_)));
+            down = unknown.or_else(|| failures().find(|it| stops_pipeline(it))).cloned().or(down);
+            answers.extend(done);
+        }
+        answers
+    }
+
+    /// Executes up to `count` commands, removes them from `rest` and returns their results. If
+    /// `count` is 0, the first command is too large for one request.
+    async fn run_first(
+        self,
+        rest: &mut VecDeque<KeyCommand>,
+        count: usize,
+        is_ordered: &mut bool,
+    ) -> Vec<Answer> {
+        if !*is_ordered {
+            return self.run(rest.drain(..count).collect(), false).await;
+        }
+        let transactions: Vec<_> = rest
+            .iter()
+            .take(count)
+            .map(|command| Transaction::new(command.steps.clone()))
+            .collect();
+        let results = match self.submit(transactions).await {
+            Ok(results) => results,
+            Err(failure) => return rest.drain(..count).map(|it| it.failed(&failure)).collect(),
+        };
+        if results.first().map_or(count == 0, |first| *first == WriteResult::TooLarge) {
+            let Some(command) = rest.pop_front() else { return Vec::new() };
+            return Box::pin(self.run_in_parts(command)).await;
+        }
+        *is_ordered = !results.is_empty();
+        let results = results.into_iter().take_while(|result| *result != WriteResult::TooLarge);
+        let answer = |result| Some(self.answers(vec![rest.pop_front()?], result));
+        results.map_while(answer).flatten().collect()
+    }
+
+    /// Executes a command that is too large to be atomic, one key after the other.
+    async fn run_in_parts(self, command: KeyCommand) -> Vec<Answer> {
+        if command.steps.len() == 1 {
+            return self.run(Batch::from_iter([command]), false).await;
+        }
+        let (steps, pending) = Pending::split([command]);
+        let part = |step| KeyCommand { steps: vec![step], gather: Gather::Only };
+        pending.results(self.run_pipeline(steps.into_iter().map(part).collect()).await)
+    }
+
+    /// Executes the commands of a transaction as one atomic change, if that is possible.
+    pub(super) async fn run_atomically(
+        self,
+        commands: Vec<KeyCommand>,
+        watched: Option<(Key, Condition)>,
+    ) -> Result<Executed, Failure> {
+        let steps = commands.iter().flat_map(|command| command.steps.iter().cloned()).collect();
+        let transaction = Transaction { steps, watched };
+        if !transaction.fits() {
+            return Ok(Executed::NotAtomically);
+        }
+        let is_read = transaction.is_read_only();
+        let results = self.submit(vec![transaction]).await;
+        match results.map_err(|it| if is_read { it.of_read() } else { it })?.pop() {
+            None | Some(WriteResult::TooLarge) => Ok(Executed::NotAtomically),
+            Some(WriteResult::WatchFailed) => Ok(Executed::WatchFailed),
+            Some(WriteResult::Changed(..)) => Err(Failure::Full),
+            Some(result) => Ok(Executed::Commands(self.answers(commands, result))),
+        }
+    }
+
+    /// Returns the results of the commands that formed one transaction.
+    fn answers(self, commands: Vec<KeyCommand>, result: WriteResult) -> Vec<Answer> {
+        let WriteResult::Steps(results) = result else {
+            let is_full = matches!(result, WriteResult::Changed(..));
+            let failure = if is_full { Failure::Full } else { unexpected() };
+            return commands.iter().map(|_| Err(failure.clone())).collect();
+        };
+        let (steps, pending) = Pending::split(commands);
+        let reply = |((_, step), result): (&(Key, Step), _)| {
+            let reply = Reply::from(result);
+            self.record_step_stats(step, &reply);
+            Ok(reply)
+        };
+        pending.results(steps.iter().zip(results).map(reply))
+    }
+
+    /// Sends transactions to the cache, and reserves the memory for their results. Returns the
+    /// results of the first ones, or none if the cache cannot run them.
+    async fn submit(self, transactions: Vec<Transaction>) -> Result<Vec<WriteResult>, Failure> {
+        if transactions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_read = transactions.iter().all(Transaction::is_read_only);
+        if self.caller.is_gone() {
+            let handing_over = self.send(transactions, Some(self.known_version));
+            let is_refused = !is_read && handing_over.await?.is_empty();
+            return if is_refused { Ok(Vec::new()) } else { Err(was_abandoned()) };
+        }
+        let again = is_read.then(|| transactions.clone());
+        let results = self.caller.wait_for(self.send(transactions, None)).await??;
+        let bytes = results.iter().map(WriteResult::size).sum();
+        if try_grow(self.reply_memory, bytes) {
+            return Ok(results);
+        }
+        let Some(transactions) = again else {
+            // The writes have taken effect, so their results are sent even without a reservation.
+            drop(self.reserve_reply_memory(bytes).await);
+            return Ok(results);
+        };
+        drop(results);
+        self.reserve_reply_memory(bytes).await?;
+        self.caller.wait_for(self.send(transactions, None)).await?
+    }
+
+    async fn send(
+        self,
+        transactions: Vec<Transaction>,
+        late: Option<u64>,
+    ) -> Result<Vec<WriteResult>, Failure> {
+        let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
+        let request = CacheRequest::Key(KeyRequest::Run { transactions, late });
+        let until = Instant::now() + if late.is_some() { GLANCE } else { ANSWER_TIMEOUT };
+        let results = match self.node.ask(request, &head, until).await.map(|served| served.reply) {
+            Ok(CacheReply::Ran(results)) => results,
+            Ok(_) => return Err(unexpected()),
+            // The cache nodes run an earlier release.
+            Err(fault) if fault.code == Code::Incompatible => Vec::new(),
+            // One key has a reserved name. Run the commands key by key, so that only that one fails.
+            Err(fault) if fault.code == Code::InvalidArgument => return Ok(Vec::new()),
+            Err(fault) => return Err(fault.into()),
+        };
+        if results.is_empty() {
+            self.common.note_directory();
+        }
+        Ok(results)
+    }
+}
+
+/// Returns whether the commands after this failure would wait in vain.
+const fn stops_pipeline(failure: &Failure) -> bool {
+    failure.is_outage() || matches!(failure, Failure::OutOfMemory | Failure::TooLong(_))
+}
+
+/// Returns how many of the first commands fit into one request.
+fn count_for_one_request(commands: &VecDeque<KeyCommand>) -> usize {
+    let (mut steps, mut bytes) = (0, 0);
+    let fits = |command: &&KeyCommand| {
+        steps += command.steps.len();
+        steps <= TRANSACTION_STEPS && {
+            bytes += command.steps.iter().map(Transaction::step_size).sum::<usize>();
+            bytes <= TRANSACTION_BYTES
+        }
+    };
+    commands.iter().take_while(fits).count()
+}
+
+/// Returns how many of the first commands the directory may execute side by side.
+fn count_alike(commands: &VecDeque<KeyCommand>) -> usize {
+    let class = commands.front().map(KeyCommand::class);
+    commands.iter().take_while(|command| Some(command.class()) == class).count()
+}

@@ -1,0 +1,259 @@
+//! Carries out what cache lines and homes request from other nodes and from the backing store.
+
+use std::time::Duration;
+
+use dsync::peer::CacheAnswer;
+use dsync_core::cache::command::{Command, CommandResult, WritePayload as Put, Writer};
+use dsync_core::cache::item::{Item, Session};
+use dsync_core::cache::line_events::{Change, Revocation, WritePolicy, WriteResult};
+use dsync_core::cache::merge::{Merged, overwrites};
+use dsync_core::cache::op::{Key, Outcome, Value};
+use dsync_core::cache::store::hash_of;
+use dsync_core::cache::view::{Member, partition_of};
+use dsync_core::format::Rule;
+use tokio::time::Instant;
+
+use super::home::{Executed, HomeWork};
+use super::home_batches::VIEW_CHANGED;
+use super::local::table::{Ctx, Revoked, Work};
+use super::store_batches::StoreOp;
+use crate::roles::cache::shared::{Cache, PAUSE_MAX, count};
+use crate::roles::cache::transport::store_calls::{Answered, AttemptHistory};
+use crate::task::spawn;
+
+/// How long a home node tries to read a key before the request fails.
+const READ: Duration = Duration::from_secs(2);
+
+impl Cache {
+    /// Runs a state change of a cache line in the current context.
+    pub(crate) fn with<R>(
+        &self,
+        gives_up: bool,
+        step: impl FnOnce(Ctx<'_>) -> (R, Vec<Work>),
+    ) -> R {
+        let (result, work) = {
+            let active = self.shared.active.read();
+            let policy = if active.flushing_sessions > 0 {
+                WritePolicy::Through
+            } else {
+                self.shared.config.write
+            };
+            step(Ctx { now: self.now(), active: &active, policy, gives_up })
+        };
+        self.perform(work);
+        result
+    }
+
+    /// Executes what cache lines request.
+    pub(crate) fn perform(&self, work: Vec<Work>) {
+        for work in work {
+            match work {
+                Work::Ask { key, request, right, session } => {
+                    self.request_key_access_from_home(key, request, right, session);
+                }
+                Work::Write { key, id, change: Change::Apply(change), session }
+                    // A batch reply omits the value, so the write id must identify it. In older
+                    // formats, an earlier write of another value may have the same id.
+                    if overwrites(&change.op.action) && self.shared.backing.format().has(Rule::DerivedWriteIds) =>
+                {
+                    self.send_to_store(key, StoreOp::Overwrite { id, change, session });
+                }
+                Work::Write { key, id, change, session } => {
+                    let (cache, history) = (self.clone(), AttemptHistory::first_attempt());
+                    spawn(async move { cache.write(key, id, session, change, history).await });
+                }
+                Work::Lost { key, version, certain } => self.lose(&key, version, certain),
+            }
+        }
+    }
+
+    /// Returns when the node uses a later epoch.
+    pub(crate) async fn epoch_over(&self, epoch: u64) {
+        let mut adopted = self.shared.adopted.subscribe();
+        if adopted.wait_for(|now| *now > epoch).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Returns when the member is not in the view any more.
+    pub(crate) async fn gone(&self, member: &Member) {
+        let mut adopted = self.shared.adopted.subscribe();
+        while self.shared.active.read().view.has(&member.node, member.incarnation) {
+            if adopted.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Handles the information in an answer that grants nothing.
+    pub(crate) fn apply_hints(&self, key: &Key, session: Session, answer: CacheAnswer) {
+        if let CacheAnswer::View(view) = answer {
+            self.shared.notifier.view(view);
+        } else if answer == CacheAnswer::Over {
+            let mut active = self.shared.active.write();
+            if let Some(number) = active.home(key).map(|(number, _)| number) {
+                active.over(number, session, self.now());
+            }
+        }
+    }
+
+    /// Returns the home node of `key` and the epoch of the current view.
+    pub(crate) fn home_of(&self, key: &Key) -> Option<(Member, u64)> {
+        let active = self.shared.active.read();
+        active.home(key).map(|(_, member)| (member.clone(), active.view.epoch))
+    }
+
+    /// The epoch in which this node serves as a home node now.
+    pub(crate) fn serves(&self) -> Option<u64> {
+        let active = self.shared.active.read();
+        let may = active.serving
+            && !active.view.is_ordered()
+            && !active.closing
+            && self.now() < active.until;
+        may.then_some(active.view.epoch)
+    }
+
+    /// Writes the change of a cache line until the backing store has answered.
+    pub(crate) async fn write(
+        &self,
+        key: Key,
+        id: u64,
+        session: Session,
+        change: Change<Value, Merged>,
+        history: AttemptHistory,
+    ) {
+        let shared = &*self.shared;
+        let by = Writer::Holder(shared.me.node.clone(), session);
+        let flush = matches!(change, Change::Put(_));
+        let (write_id, write) = match change {
+            Change::Apply(change) => (change.op.request, change.into()),
+            Change::Put(Item { version, value }) => {
+                let value = value.unwrap_or_default();
+                // The numbers of other nodes' requests and writes must not match: two nodes may
+                // have started in the same millisecond, and both count from 1.
+                let run = hash_of(shared.me.incarnation, &shared.me.node);
+                let write_id = (u128::from(run) << 64) | u128::from(id);
+                (write_id, Put::Put { value, version })
+            }
+        };
+        let command = Command::Write { key: key.clone(), by, id: write_id, write };
+        let wanted = || shared.table.awaits_write(&key, id);
+        let (sent, written, repeated) = self.retry_command(history, command, wanted).await;
+        if repeated {
+            // An earlier copy may still be in transit, and would take effect after later changes.
+            // Ending the session makes the home node fence it off before anybody else gets the key.
+            Box::pin(self.end_session(&key, session, flush)).await;
+        }
+        let written = match written {
+            Answered::Done(CommandResult::Written { item, outcome, ttl_ms }) => {
+                let until = ttl_ms.map(|ttl| sent + ttl);
+                WriteResult::Done { item, outcome, until }
+            }
+            Answered::Done(CommandResult::Full { used, limit }) => {
+                if flush {
+                    // It is written again immediately if a request waits for the key.
+                    tokio::time::sleep(PAUSE_MAX).await;
+                }
+                WriteResult::Not(Outcome::Full { used, limit })
+            }
+            Answered::Done(CommandResult::NoRoom(bytes)) => {
+                if flush {
+                    drop(self.wait_for_room(bytes, Instant::now() + PAUSE_MAX).await);
+                }
+                WriteResult::Not(Outcome::NoRoom(bytes))
+            }
+            // The cache line stays dirty, and is written again while the session lasts.
+            Answered::NotDone(_) if flush => {
+                tokio::time::sleep(PAUSE_MAX).await;
+                WriteResult::Not(Outcome::Unmet(None))
+            }
+            Answered::Done(_) | Answered::NotDone(_) => WriteResult::Fenced,
+            Answered::Unknown => WriteResult::Unknown,
+        };
+        self.complete_cache_line_write(&key, id, written);
+    }
+
+    /// Reports the result of write `id` to the key's cache line.
+    pub(crate) fn complete_cache_line_write(
+        &self,
+        key: &Key,
+        id: u64,
+        written: WriteResult<Value, Outcome>,
+    ) {
+        let version = if let WriteResult::Done { item, .. } = &written { item.version } else { 0 };
+        self.with(false, |ctx| {
+            let step = self.shared.table.step(key, ctx, |line, env| line.written(env, id, written));
+            ((), step)
+        });
+        self.shared.abandoned.notify_write_finished(id, version);
+    }
+
+    /// Returns a cache line to its home.
+    pub(crate) async fn give_back(&self, key: &Key, revocation: Revocation) -> CacheAnswer {
+        let table = &self.shared.table;
+        count(&self.shared.counters.revoked);
+        match self.with(true, |ctx| table.revoke(key, revocation, ctx)) {
+            Revoked::Now(kept) => CacheAnswer::Acknowledged { kept },
+            Revoked::Over => CacheAnswer::Over,
+            Revoked::Later(answer, attempt) => {
+                let lease = Duration::from_millis(self.shared.config.lease_ms);
+                if let Ok(Ok(kept)) = tokio::time::timeout(lease, answer).await {
+                    return CacheAnswer::Acknowledged { kept };
+                }
+                table.forget_ack(key, revocation.id, attempt);
+                CacheAnswer::NotNow("a write to the backing store is in progress".to_owned())
+            }
+        }
+    }
+
+    pub(crate) async fn read_for_home(
+        &self,
+        epoch: u64,
+        key: Key,
+        history: AttemptHistory,
+    ) -> Vec<HomeWork> {
+        // Allow extra time, because reading a key that has just expired requires a commit.
+        let until = history.begun + READ + self.shared.backing.extra_commit_timeout();
+        let found = self.read_memory(&key, until).await.ok();
+        self.shared.home.read(epoch, &key, found)
+    }
+
+    pub(crate) async fn execute(
+        &self,
+        epoch: u64,
+        key: Key,
+        request: u64,
+        change: Merged,
+        mut history: AttemptHistory,
+    ) -> Vec<HomeWork> {
+        let shared = &*self.shared;
+        let node = shared.home.executor();
+        let executed = loop {
+            let session = shared.home.executing(epoch);
+            let (by, id) = (Writer::Holder(node.clone(), session), change.op.request);
+            let command = Command::Write { key: key.clone(), by, id, write: change.clone().into() };
+            let is_home = || self.is_home_in(epoch);
+            let (_, done, repeated) = self.retry_command(history, command, is_home).await;
+            if repeated {
+                // An earlier copy of the write may still be in transit. Make the store reject
+                // writes of this and earlier sessions before the key is used again.
+                shared.home.execute_anew(session);
+                self.fence_off(partition_of(&key), &node, session, 0).await;
+            }
+            break match done {
+                // It was fenced off because of another key in the partition: nothing was done.
+                Answered::Done(CommandResult::Fenced)
+                    if shared.home.executing(epoch) != session =>
+                {
+                    history = AttemptHistory::first_attempt();
+                    continue;
+                }
+                Answered::Done(done) => Executed::from_result(&done)
+                    .unwrap_or_else(|| Executed::Not(VIEW_CHANGED.to_owned())),
+                Answered::NotDone(why) => Executed::Not(why.message),
+                Answered::Unknown => Executed::Unknown,
+            };
+        };
+        shared.home.executed(epoch, &key, request, executed)
+    }
+}

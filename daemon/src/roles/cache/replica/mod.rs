@@ -1,0 +1,86 @@
+//! The cache as a state machine on the Raft log. [`dsync_core::cache::stream`] specifies it.
+//!
+//! This module sends the writes and reads of one node to the leader. It has its own state, and
+//! knows nothing of the directory.
+
+mod reads;
+mod writes;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dsync_core::cache::eviction::Usage;
+use dsync_core::cache::stream::SenderId;
+use dsync_core::error::CausedFault;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use self::reads::Reads;
+pub(crate) use self::writes::Unfinished;
+use self::writes::Writes;
+use super::backing::RaftBacking;
+use crate::task::spawn;
+
+/// The pause before a failed or refused call to the leader is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
+
+/// One node's access to the replicated cache. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Replica(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    backing: RaftBacking,
+    /// Whether the node's view is [ordered](dsync_core::cache::view::View::is_ordered).
+    is_active: AtomicBool,
+    writes: Writes,
+    reads: Reads,
+    /// Why the last call to the leader failed, unless a later one has succeeded.
+    last_failure: Mutex<Option<CausedFault>>,
+}
+
+impl Replica {
+    /// Starts the tasks that send writes and reads. They run until `stop` is cancelled.
+    pub(crate) fn start(backing: RaftBacking, incarnation: u64, stop: &CancellationToken) -> Self {
+        let sender = SenderId { node: backing.engine().transport().raft_id(), incarnation };
+        let replica = Self(Arc::new(Inner {
+            backing,
+            is_active: AtomicBool::new(false),
+            writes: Writes::new(sender),
+            reads: Reads::default(),
+            last_failure: Mutex::default(),
+        }));
+        spawn(stop.clone().run_until_cancelled_owned(Box::pin(replica.clone().send_writes())));
+        spawn(stop.clone().run_until_cancelled_owned(Box::pin(replica.clone().send_reads())));
+        replica
+    }
+
+    /// Returns whether the node sends its requests this way, and not through the directory.
+    pub(crate) fn is_active(&self) -> bool {
+        self.0.is_active.load(Ordering::Relaxed)
+    }
+
+    /// Records the mode of the view that the node has adopted.
+    pub(crate) fn set_active(&self, is_active: bool) {
+        self.0.is_active.store(is_active, Ordering::Relaxed);
+    }
+
+    /// Returns how full the node's own replica is.
+    pub(crate) fn usage(&self) -> Usage {
+        self.0.backing.engine().peek(|state| state.machine().usage(0))
+    }
+
+    /// Returns why a request has not been answered so far.
+    pub(crate) fn delay_reason(&self) -> String {
+        let failure = self.0.last_failure.lock();
+        let late = "the leader of the cache nodes did not answer in time";
+        failure.as_ref().map_or(late, |fault| &fault.message).to_owned()
+    }
+
+    /// Records that the store has refused a request because it has not switched its mode yet.
+    fn note_switch(&self) {
+        let fault = CausedFault::unavailable("the cache view is changing");
+        *self.0.last_failure.lock() = Some(fault);
+    }
+}

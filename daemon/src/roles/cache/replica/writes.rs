@@ -1,0 +1,275 @@
+//! Sends the node's writes to the leader, one numbered batch at a time.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dsync::api::NodeAnswer;
+use dsync_core::Effect;
+use dsync_core::cache::command::{Command, CommandResult, StoreReply, StoreRequest};
+use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, WriteResult};
+use dsync_core::error::CausedFault;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{RETRY_PAUSE, Replica};
+use crate::roles::leader::LeaderCall;
+
+/// How long the leader has to answer a batch before it is resent. The time doubles with each copy,
+/// so that copies do not pile up at a leader with a slow disk.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT_MAX: Duration = Duration::from_secs(16);
+
+/// The writes that are not finished, and the callers who wait for them.
+#[derive(Debug)]
+pub(super) struct Writes {
+    state: Mutex<State>,
+    submitted: Notify,
+    /// The highest version in a reply of the leader.
+    version: AtomicU64,
+}
+
+#[derive(Debug)]
+struct State {
+    outbox: Outbox,
+    callers: BTreeMap<Ticket, oneshot::Sender<Vec<WriteResult>>>,
+}
+
+impl Writes {
+    pub(super) fn new(sender: SenderId) -> Self {
+        let state = State { outbox: Outbox::new(sender), callers: BTreeMap::new() };
+        Self { state: Mutex::new(state), submitted: Notify::new(), version: AtomicU64::new(0) }
+    }
+}
+
+impl State {
+    fn finish(&mut self, requests: Vec<(Ticket, Vec<WriteResult>)>) {
+        for (ticket, results) in requests {
+            if let Some(caller) = self.callers.remove(&ticket) {
+                drop(caller.send(results));
+            }
+        }
+    }
+}
+
+/// Why a request has no results.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unfinished {
+    /// None of its writes was executed, and none will be.
+    Withdrawn,
+    /// Its writes may have been executed. The node finishes them as late writes.
+    Continues,
+}
+
+/// A request in the outbox. If this is dropped before the results arrive, the request becomes late.
+struct Submitted<'a> {
+    writes: &'a Writes,
+    /// `None` once nothing is left to do.
+    ticket: Option<Ticket>,
+    /// Whether the request is finished without its caller even if it was not sent yet.
+    outlives_caller: bool,
+}
+
+impl Submitted<'_> {
+    fn give_up(&mut self, may_withdraw: bool) -> Unfinished {
+        let Some(ticket) = self.ticket.take() else { return Unfinished::Continues };
+        let mut state = self.writes.state.lock();
+        state.callers.remove(&ticket);
+        if may_withdraw && state.outbox.withdraw(ticket) {
+            return Unfinished::Withdrawn;
+        }
+        state.outbox.abandon(ticket);
+        Unfinished::Continues
+    }
+}
+
+impl Drop for Submitted<'_> {
+    fn drop(&mut self) {
+        self.give_up(!self.outlives_caller);
+    }
+}
+
+impl Replica {
+    /// Returns a version that the store has certainly reached.
+    pub(crate) fn known_version(&self) -> u64 {
+        self.0.writes.version.load(Ordering::Relaxed).max(self.0.backing.applied_version())
+    }
+
+    /// Returns whether the node has unfinished writes whose callers have gone.
+    pub(crate) fn has_late_writes(&self) -> bool {
+        self.0.writes.state.lock().outbox.has_late_writes()
+    }
+
+    /// Executes writes in order, and returns their results. If there are fewer results than writes,
+    /// the others were not executed, because one was too large or the cache uses the directory.
+    ///
+    /// # Errors
+    /// The results did not arrive before `until`.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the writes are finished as late writes. Without `outlives_caller`,
+    /// that happens only if they may have reached the leader.
+    pub(crate) async fn write(
+        &self,
+        writes: Vec<Write>,
+        outlives_caller: bool,
+        until: Instant,
+    ) -> Result<Vec<WriteResult>, Unfinished> {
+        let must_finish = outlives_caller && writes.iter().any(Write::removes);
+        let (caller, mut results) = oneshot::channel();
+        let ticket = self.submit(writes, self.known_version(), Some(caller));
+        let mut request =
+            Submitted { writes: &self.0.writes, ticket: Some(ticket), outlives_caller };
+        if let Ok(Ok(results)) = timeout_at(until, &mut results).await {
+            request.ticket = None;
+            return Ok(results);
+        }
+        let unfinished = request.give_up(!must_finish);
+        results.try_recv().map_err(|_| unfinished)
+    }
+
+    /// Queues writes whose caller has gone. The store had reached version `known` before it left.
+    pub(crate) fn write_late(&self, writes: Vec<Write>, known: u64) {
+        self.submit(writes, known, None);
+    }
+
+    fn submit(
+        &self,
+        writes: Vec<Write>,
+        known: u64,
+        caller: Option<oneshot::Sender<Vec<WriteResult>>>,
+    ) -> Ticket {
+        let mut state = self.0.writes.state.lock();
+        let ticket = state.outbox.submit(writes, known, self.0.backing.now_ms());
+        match caller {
+            Some(caller) => drop(state.callers.insert(ticket, caller)),
+            None => state.outbox.abandon(ticket),
+        }
+        drop(state);
+        self.0.writes.submitted.notify_one();
+        ticket
+    }
+
+    pub(super) async fn send_writes(self) {
+        let (backing, mut timeout) = (&self.0.backing, FIRST_TIMEOUT);
+        loop {
+            while self.0.writes.state.lock().outbox.is_empty() {
+                self.0.writes.submitted.notified().await;
+            }
+            // Other connections may have commands that are not read yet.
+            tokio::task::yield_now().await;
+            let until = Instant::now() + timeout + backing.engine().extra_commit_timeout();
+            let sent = backing.leader_client().call(&CurrentBatch(&self), until).await.result;
+            let is_executed = match sent {
+                Ok(result) => {
+                    timeout = FIRST_TIMEOUT;
+                    result.is_none_or(|result| self.handle_result(&result))
+                }
+                Err(fault) => {
+                    if fault.effect != Effect::None && Instant::now() + FIRST_TIMEOUT / 2 > until {
+                        timeout = (timeout * 2).min(TIMEOUT_MAX);
+                    }
+                    *self.0.last_failure.lock() = Some(fault);
+                    false
+                }
+            };
+            if !is_executed {
+                self.give_back_if_inactive();
+                sleep(RETRY_PAUSE).await;
+            }
+            let dropped = self.0.writes.state.lock().outbox.take_dropped();
+            if dropped > 0 {
+                tracing::warn!(
+                    dropped,
+                    "could not finish interrupted writes or deletes: their keys may keep old values"
+                );
+            }
+        }
+    }
+
+    /// Answers the callers of a batch. Returns whether the store has executed it.
+    fn handle_result(&self, result: &BatchResult) -> bool {
+        let mut state = self.0.writes.state.lock();
+        match result {
+            BatchResult::Done { results, versions } => {
+                self.0.writes.version.fetch_max(*versions, Ordering::Relaxed);
+                *self.0.last_failure.lock() = None;
+                let finished = state.outbox.answered(results);
+                state.finish(finished);
+            }
+            BatchResult::Closed => {
+                state.outbox.answered(&[]);
+                self.note_switch();
+            }
+            BatchResult::Outdated => {
+                let text = "the cache has seen later writes from this node's data folder: \
+                            another process may use a copy of it";
+                *self.0.last_failure.lock() = Some(CausedFault::unknown(text));
+                for ticket in state.outbox.give_up_batch() {
+                    state.callers.remove(&ticket);
+                }
+            }
+        }
+        matches!(result, BatchResult::Done { .. })
+    }
+
+    fn give_back_if_inactive(&self) {
+        if !self.is_active() {
+            let mut state = self.0.writes.state.lock();
+            let requests = state.outbox.give_back();
+            state.finish(requests);
+        }
+    }
+}
+
+/// Sends the outbox's current batch. Each copy is built just before it is sent, so that it tells
+/// which callers have gone while there was no leader.
+struct CurrentBatch<'a>(&'a Replica);
+
+impl CurrentBatch<'_> {
+    async fn send<F: Future<Output = Result<StoreReply, CausedFault>>>(
+        &self,
+        deliver: impl FnOnce(StoreRequest) -> F,
+    ) -> Result<Option<BatchResult>, CausedFault> {
+        let (backing, state) = (&self.0.0.backing, &self.0.0.writes.state);
+        let Some(batch) = state.lock().outbox.send(backing.now_ms()) else { return Ok(None) };
+        match deliver(StoreRequest::Do(Command::Batch(batch))).await {
+            Ok(StoreReply::Done(CommandResult::Batch(result))) => Ok(Some(result)),
+            Ok(_) => Err(CausedFault::unknown("the leader sent an unexpected reply")),
+            Err(fault) => {
+                if fault.effect == Effect::None {
+                    state.lock().outbox.not_delivered();
+                }
+                Err(fault)
+            }
+        }
+    }
+}
+
+impl LeaderCall for CurrentBatch<'_> {
+    /// `None` if all writes were withdrawn.
+    type Reply = Option<BatchResult>;
+
+    fn is_long_poll(&self) -> bool {
+        false
+    }
+
+    fn was_handed_on(&self) -> bool {
+        false
+    }
+
+    async fn here(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
+        self.send(|request| self.0.0.backing.serve(request, until)).await
+    }
+
+    async fn there(
+        &self,
+        address: &str,
+        until: Instant,
+    ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
+        let backing = &self.0.0.backing;
+        let result = self.send(|request| backing.send_to(address, request, true, until)).await?;
+        Ok(backing.leader_client().forwarder().answer(Ok(result)))
+    }
+}

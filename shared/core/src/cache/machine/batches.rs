@@ -1,0 +1,311 @@
+//! Executes the numbered batches of [ordered writes](crate::cache::stream).
+
+use serde::{Deserialize, Serialize};
+
+use super::BackingMachine;
+use super::hidden::Sweeps;
+use super::write::Acceptance;
+use crate::cache::abandoned;
+use crate::cache::command::{CommandResult, WriteId};
+use crate::cache::edit::{Edit, EditKind};
+use crate::cache::item::Expiry;
+use crate::cache::merge::merged_write_ends_with;
+use crate::cache::op::{Key, Op, Outcome};
+use crate::cache::stream::late::{self, Age, Position};
+use crate::cache::stream::{BatchResult, REPLY_BYTES, Request, Write, WriteBatch, WriteResult};
+use crate::node::RaftId;
+use crate::tunable_limit::TunableLimit;
+use crate::vec_map::VecMap;
+
+/// How long the result of a node's last batch is kept. It is longer than a node resends a batch.
+const RESULT_KEPT_MS: u64 = 6 * late::AGE_MAX_MS;
+/// A batch ends once its writes have computed or returned values of this total size.
+static BATCH_VALUE_BYTES: TunableLimit = TunableLimit::new("cache: values of a batch", 1, 1 << 20);
+/// A batch ends once it has evicted or swept this many keys.
+static BATCH_REMOVALS: TunableLimit = TunableLimit::new("cache: removals of a batch", 1, 4_096);
+
+/// The state of the ordered mode.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(in crate::cache) struct Streams {
+    /// Whether the store accepts batches, and not the writes of the directory.
+    pub(in crate::cache) is_open: bool,
+    senders: VecMap<RaftId, LastBatch>,
+    /// The term of the last batch.
+    term: u64,
+    /// The version before the first batch of that term.
+    term_start: u64,
+    pub(super) sweeps: Sweeps,
+}
+
+/// The last batch of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct LastBatch {
+    /// The incarnation of the node, and the number of the batch.
+    id: (u64, u64),
+    result: BatchResult,
+    /// The cluster time of its execution.
+    executed_ms: u64,
+    /// The latest acceptance time of any of the node's requests in this term.
+    accepted_ms: u64,
+}
+
+impl Streams {
+    /// Returns the state to continue with after a restore, which has raised the versions to
+    /// `versions`.
+    pub(in crate::cache) fn after_restore(&self, versions: u64) -> Self {
+        // Before the first batch nothing is set, because older formats do not store this state.
+        let term_start = if self.senders.is_empty() { 0 } else { versions };
+        Self { term_start, sweeps: Sweeps::default(), ..self.clone() }
+    }
+}
+
+/// The work that a batch may still do.
+#[derive(Debug)]
+pub(super) struct Budget {
+    pub(super) value_bytes: usize,
+    pub(super) removals: usize,
+}
+
+/// The budget of the batch is used up, and the write has changed none of its keys.
+#[derive(Debug)]
+pub(super) struct Interrupted;
+
+/// What the writes of one request share.
+#[derive(Debug)]
+pub(super) struct Context<'a> {
+    pub(super) budget: &'a mut Budget,
+    /// Set if the caller has gone.
+    pub(super) late: Option<Position>,
+    /// The acceptance time to store with new values. It is 0 for a late request, so that its values
+    /// never count as newer than those of another late request.
+    pub(super) accepted_ms: u64,
+    /// The size that the remaining results may have.
+    pub(super) reply_bytes: usize,
+}
+
+/// An edit to apply, with what is stored beside its value.
+pub(super) struct KeyEdit<'a> {
+    pub(super) key: &'a Key,
+    pub(super) edit: &'a Edit,
+    /// The request id, or 0 for a Redis command.
+    pub(super) id: WriteId,
+    /// Whether the new value does not depend on the old one.
+    pub(super) overwrites: bool,
+}
+
+impl BackingMachine {
+    pub(super) fn execute_batch(&mut self, term: u64, batch: &WriteBatch) -> BatchResult {
+        let (node, id) = (batch.sender.node, (batch.sender.incarnation, batch.number));
+        match self.streams.senders.get(&node) {
+            Some(last) if last.id == id => return last.result.clone(),
+            Some(last) if last.id > id => return BatchResult::Outdated,
+            Some(_) | None => {}
+        }
+        let (now, streams) = (self.now_ms, &mut self.streams);
+        let is_new_term = std::mem::replace(&mut streams.term, term) != term;
+        if is_new_term {
+            streams.term_start = self.gate.versions();
+        }
+        for last in streams.senders.values_mut() {
+            if is_new_term {
+                last.accepted_ms = 0;
+            }
+            if now.saturating_sub(last.executed_ms) > RESULT_KEPT_MS {
+                last.result = BatchResult::Outdated;
+            }
+        }
+        let mut accepted_ms = streams.senders.get(&node).map_or(0, |last| last.accepted_ms);
+        let result = if streams.is_open {
+            self.execute_requests(batch, &mut accepted_ms)
+        } else {
+            BatchResult::Closed
+        };
+        let kept = result.without_messages();
+        self.streams
+            .senders
+            .insert(node, LastBatch { id, result: kept, executed_ms: now, accepted_ms });
+        result
+    }
+
+    fn execute_requests(&mut self, batch: &WriteBatch, accepted_ms: &mut u64) -> BatchResult {
+        let mut budget =
+            Budget { value_bytes: BATCH_VALUE_BYTES.get(), removals: BATCH_REMOVALS.get() };
+        // The offset keeps the times positive at a leader that has only just started.
+        let received_ms = batch.received_ms.saturating_add(2 * late::AGE_MAX_MS);
+        let mut results = Vec::with_capacity(batch.requests.len());
+        for request in &batch.requests {
+            // A delay in the network makes a request look younger. It must still not look newer
+            // than the node's later requests.
+            *accepted_ms = received_ms.saturating_sub(request.age_ms).max(*accepted_ms);
+            let mut of_request = Vec::with_capacity(request.writes.len());
+            let done = self.execute_request(request, *accepted_ms, &mut budget, &mut of_request);
+            results.push(of_request);
+            if done.is_err() {
+                break;
+            }
+        }
+        BatchResult::Done { results: results.into(), versions: self.gate.versions() }
+    }
+
+    fn execute_request(
+        &mut self,
+        request: &Request,
+        accepted_ms: u64,
+        budget: &mut Budget,
+        results: &mut Vec<WriteResult>,
+    ) -> Result<(), Interrupted> {
+        let (term_start, request_start) = (self.streams.term_start, self.gate.versions());
+        let late =
+            request.late.map(|known| Position { known, accepted_ms, term_start, request_start });
+        let mut context = Context {
+            budget,
+            late,
+            accepted_ms: if late.is_some() { 0 } else { accepted_ms },
+            reply_bytes: REPLY_BYTES.saturating_sub(request.reply_bytes),
+        };
+        for write in &request.writes {
+            if context.budget.value_bytes == 0 {
+                return Err(Interrupted);
+            }
+            let result = self.execute_write(write, &mut context)?;
+            if result == WriteResult::TooLarge {
+                results.push(result);
+                break;
+            }
+            results.push(if late.is_some() { WriteResult::Late } else { result });
+        }
+        Ok(())
+    }
+
+    fn execute_write(
+        &mut self,
+        write: &Write,
+        context: &mut Context<'_>,
+    ) -> Result<WriteResult, Interrupted> {
+        match write {
+            Write::Change(key, op) => {
+                let outcome = self.execute_change(key, op, context)?;
+                Ok(WriteResult::Changed(outcome, self.item(self.now_ms, key).0.version))
+            }
+            Write::Transaction(transaction) => self.execute_transaction(transaction, context),
+            Write::Remove { id, by, scope } => {
+                self.hide_keys(*id, by, scope, context.budget).map(WriteResult::Removed)
+            }
+            Write::Refused(keys) => {
+                keys.iter().try_for_each(|key| self.remove_outdated(key, true, context))?;
+                // Equal numbers say that the disk or the memory is full, and not the cache's share.
+                let used = self.used();
+                Ok(WriteResult::Changed(Outcome::Full { used, limit: used }, 0))
+            }
+        }
+    }
+
+    fn execute_change(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        context: &mut Context<'_>,
+    ) -> Result<Outcome, Interrupted> {
+        self.drop_if_hidden(key);
+        let last = self.records.known(self.now_ms, 0, key).last;
+        if let Some((id, Some(outcome))) = last
+            && (id == op.request || merged_write_ends_with(id, op.request))
+        {
+            return Ok(outcome);
+        }
+        let edit = op.action.edit();
+        let overwrites = !edit.deletes() && late::outdates_value(&edit);
+        let as_sent = KeyEdit { key, edit: &edit, id: op.request, overwrites };
+        let Some(position) = context.late.filter(|_| !late::is_guarded(&edit)) else {
+            return self.apply_edit(&as_sent, &|_| false, context);
+        };
+        let record = self.records.get(self.now_ms, key);
+        let age = record.map(|record| position.age_of(record));
+        let adds_ttl = edit.kind == EditKind::Touch
+            && edit.expiry != Expiry::Never
+            && record.is_some_and(|record| record.until.is_none());
+        if age == Some(Age::Older) || (age == Some(Age::Unclear) && adds_ttl) {
+            let outcome = self.apply_edit(&as_sent, &|_| false, context)?;
+            if !lacks_room(outcome) {
+                return Ok(outcome);
+            }
+        }
+        if age == Some(Age::Newer) || !late::outdates_value(&edit) {
+            return Ok(Outcome::Unmet(None));
+        }
+        let Op { request: id, action } = abandoned::removal(op, u64::MAX);
+        let removal = KeyEdit { key, edit: &action.edit(), id, overwrites: false };
+        self.apply_edit(&removal, &|_| false, context)
+    }
+
+    /// Removes a value that a write has made outdated, unless the write is late and the value is
+    /// newer. With `if_evictable`, the value stays if the cache may not evict it.
+    pub(super) fn remove_outdated(
+        &mut self,
+        key: &Key,
+        if_evictable: bool,
+        context: &mut Context<'_>,
+    ) -> Result<(), Interrupted> {
+        self.drop_if_hidden(key);
+        if self.age_of(key, context) != Some(Age::Newer) {
+            let edit = Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable });
+            let removal = KeyEdit { key, edit: &edit, id: 0, overwrites: false };
+            self.apply_edit(&removal, &|_| false, context)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the age of a key's value, or `None` if the key is missing or the request is not late.
+    pub(super) fn age_of(&self, key: &Key, context: &Context<'_>) -> Option<Age> {
+        Some(context.late?.age_of(self.records.get(self.now_ms, key)?))
+    }
+
+    /// Applies an edit, and makes room for it if necessary. Keys for which `is_spared` returns true
+    /// are not evicted.
+    pub(super) fn apply_edit(
+        &mut self,
+        change: &KeyEdit<'_>,
+        is_spared: &dyn Fn(&Key) -> bool,
+        context: &mut Context<'_>,
+    ) -> Result<Outcome, Interrupted> {
+        let KeyEdit { key, edit, id, overwrites } = *change;
+        self.drop_if_due(key);
+        let (item, _) = self.item(self.now_ms, key);
+        if self.is_remove_of_protected_value(key, edit) {
+            return Ok(Outcome::Unmet(Some(item.version)));
+        }
+        let (changed, outcome) = edit.apply(&item);
+        let acceptance = Acceptance { at_ms: context.accepted_ms, overwrites };
+        loop {
+            let changed = changed.clone().item(self.gate.versions().saturating_add(1));
+            let refusal = match self.take(key, edit, changed, (id, Some(outcome)), acceptance) {
+                Ok(taken) => return Ok(taken.unwrap_or(outcome)),
+                Err(CommandResult::NoRoom(bytes)) => Outcome::NoRoom(bytes),
+                Err(_) => Outcome::Full { used: self.used(), limit: self.limit },
+            };
+            if context.budget.removals == 0 {
+                return Err(Interrupted);
+            }
+            // The write cannot wait for the nodes to evict, because later writes would overtake it.
+            let is_freed = self.sweep_hidden_keys(context.budget)
+                || self.evict_for(refusal, &|other| other == key || is_spared(other));
+            if !is_freed {
+                return Ok(refusal);
+            }
+            context.budget.removals = context.budget.removals.saturating_sub(1);
+        }
+    }
+
+    /// Evicts one key if that helps a write that was refused. Returns whether it did.
+    fn evict_for(&mut self, refusal: Outcome, is_spared: &dyn Fn(&Key) -> bool) -> bool {
+        let Outcome::NoRoom(bytes) = refusal else { return false };
+        let can_fit = self.pinned_bytes().saturating_add(bytes) <= self.limit;
+        let victim = can_fit.then(|| self.records.victim(is_spared)).flatten();
+        victim.inspect(|key| self.evict_key(key)).is_some()
+    }
+}
+
+/// Returns whether a write was refused because the cache is full.
+pub(super) const fn lacks_room(outcome: Outcome) -> bool {
+    matches!(outcome, Outcome::Full { .. } | Outcome::NoRoom(_) | Outcome::PinsFull)
+}

@@ -1,0 +1,164 @@
+//! Flushes and invalidations in the ordered mode. The machine hides the values that a
+//! [removal](crate::cache::removal) covers at once, and deletes some of them with each log entry.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::BackingMachine;
+use super::batches::{Budget, Interrupted};
+use crate::cache::command::CommandResult;
+use crate::cache::op::Key;
+use crate::cache::records::Record;
+use crate::cache::removal::{Removal, Scope, covers};
+use crate::name::Name;
+use crate::tunable_limit::TunableLimit;
+use crate::vec_map::VecMap;
+
+/// How many keys each log entry examines for pending removals.
+static KEYS_PER_ENTRY: TunableLimit = TunableLimit::new("cache: hidden keys", 1, 1_024);
+/// How many keys a write examines at a time. Small invalidations therefore finish at once.
+const KEYS_PER_WRITE: usize = 128;
+/// How long the count of a finished removal is kept for repeated requests.
+const COUNT_KEPT_MS: u64 = 30_000;
+/// Maximum number of counts that are kept.
+const COUNTS_MAX: usize = 1_024;
+
+/// The progress of the pending removals, and the results of the latest ones.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Sweeps {
+    pending: VecMap<u64, Sweep>,
+    /// Oldest first.
+    finished: VecDeque<Finished>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Sweep {
+    /// The index of the current one among the scope's covering selectors.
+    selector: usize,
+    /// The last key of that selector that was examined.
+    after: Option<Key>,
+    deleted: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Finished {
+    id: u64,
+    deleted: u64,
+    at_ms: u64,
+}
+
+impl BackingMachine {
+    /// Returns the removals whose values are hidden. With the directory, the nodes hide them.
+    pub(super) fn hiding_removals(&self) -> &[Removal] {
+        if self.streams.is_open { &self.removals } else { &[] }
+    }
+
+    pub(super) fn is_hidden(&self, key: &Key, record: &Record) -> bool {
+        covers(self.hiding_removals(), key.as_str(), &record.value.tags, record.version)
+    }
+
+    /// Returns the record of a key that has not expired and is not hidden.
+    pub(super) fn visible_record(&self, now: u64, key: &Key) -> Option<&Record> {
+        self.records.get(now, key).filter(|record| !self.is_hidden(key, record))
+    }
+
+    /// Starts a removal, unless it is known. Returns the number of its keys if it is finished.
+    pub(super) fn hide_keys(
+        &mut self,
+        id: u64,
+        by: &Name,
+        scope: &Scope,
+        budget: &mut Budget,
+    ) -> Result<Option<u64>, Interrupted> {
+        if !self.streams.sweeps.finished.iter().any(|finished| finished.id == id) {
+            if budget.removals == 0 || self.begin_removal(id, by, scope) == CommandResult::Is(false)
+            {
+                return Err(Interrupted);
+            }
+            self.sweep(id, KEYS_PER_WRITE, budget);
+        }
+        let (deleted, is_finished) = self.removal_progress(id);
+        Ok(is_finished.then_some(deleted))
+    }
+
+    /// Returns how many keys a removal has deleted so far, and whether it is finished.
+    pub(super) fn removal_progress(&self, id: u64) -> (u64, bool) {
+        let Sweeps { pending, finished } = &self.streams.sweeps;
+        if self.removals.iter().any(|removal| removal.id == id) {
+            return (pending.get(&id).map_or(0, |sweep| sweep.deleted), false);
+        }
+        (finished.iter().rfind(|one| one.id == id).map_or(0, |one| one.deleted), true)
+    }
+
+    /// Does the work of one log entry. The removals take turns, so a large one delays no other.
+    pub(super) fn continue_removals(&mut self) {
+        let (now, finished) = (self.now_ms, &mut self.streams.sweeps.finished);
+        while finished.front().is_some_and(|one| now.saturating_sub(one.at_ms) > COUNT_KEPT_MS) {
+            finished.pop_front();
+        }
+        let pending = self.hiding_removals();
+        let turn = usize::try_from(self.index).unwrap_or(0).checked_rem(pending.len());
+        if let Some(id) = turn.and_then(|turn| pending.get(turn)).map(|removal| removal.id) {
+            let keys = KEYS_PER_ENTRY.get();
+            self.sweep(id, keys, &mut Budget { value_bytes: 0, removals: keys });
+        }
+    }
+
+    /// Deletes some hidden values for a write that needs room. Returns false if there are none.
+    pub(super) fn sweep_hidden_keys(&mut self, budget: &mut Budget) -> bool {
+        let first = self.hiding_removals().first().map(|removal| removal.id);
+        first.inspect(|id| self.sweep(*id, KEYS_PER_WRITE, budget)).is_some()
+    }
+
+    /// Examines up to `most` keys for a removal, and ends the removal if no key is left.
+    fn sweep(&mut self, id: u64, most: usize, budget: &mut Budget) {
+        let Some(removal) = self.removals.iter().find(|removal| removal.id == id) else { return };
+        let (selectors, mut left) = (removal.scope.covering_selectors(), most);
+        while left > 0 {
+            let sweep = self.streams.sweeps.pending.get_or_default(id);
+            let Some(selector) = selectors.get(sweep.selector) else { break };
+            let keys: Vec<Key> = (self.records.matching(selector, sweep.after.as_ref()))
+                .take(left)
+                .map(|(key, _)| key.clone())
+                .collect();
+            sweep.after = keys.last().filter(|_| keys.len() == left).cloned();
+            sweep.selector += usize::from(sweep.after.is_none());
+            left -= keys.len().max(1);
+            keys.iter().for_each(|key| self.drop_if_hidden(key));
+        }
+        budget.removals = budget.removals.saturating_sub(most - left);
+        if self.streams.sweeps.pending.get_or_default(id).selector >= selectors.len() {
+            self.end_removal(id);
+        }
+    }
+
+    pub(super) fn end_removal(&mut self, id: u64) {
+        self.removals.retain(|removal| removal.id != id);
+        let Sweeps { pending, finished } = &mut self.streams.sweeps;
+        if let Some(Sweep { deleted, .. }) = pending.remove(&id) {
+            finished.push_back(Finished { id, deleted, at_ms: self.now_ms });
+            finished.drain(..finished.len().saturating_sub(COUNTS_MAX));
+        }
+    }
+
+    /// Deletes the value of a key if it is hidden, and counts it for the first removal that hid it.
+    pub(super) fn drop_if_hidden(&mut self, key: &Key) {
+        let pending = self.hiding_removals();
+        if pending.is_empty() {
+            return;
+        }
+        let Some(record) = self.records.by_key.get(key) else { return };
+        let hides = |removal: &&Removal| {
+            covers(std::slice::from_ref(removal), key.as_str(), &record.value.tags, record.version)
+        };
+        let first = pending.iter().filter(hides).min_by_key(|removal| removal.up_to);
+        let Some(id) = first.map(|removal| removal.id) else { return };
+        if self.records.get(self.now_ms, key).is_some() {
+            self.streams.sweeps.pending.get_or_default(id).deleted += 1;
+            // Like any delete, this takes a version, by which a replica can tell that it is current.
+            self.gate.took(self.gate.versions().saturating_add(1));
+        }
+        self.remove_key(key);
+    }
+}

@@ -1,0 +1,87 @@
+//! The rule for a write whose caller has gone.
+//!
+//! Cache adapters give up after a timeout, do not repeat the command, and may write the key again
+//! through another node. So a late write must remove the value that it has made outdated, and must
+//! not replace a value that was written after it. The machine compares each key's value with the
+//! write:
+//!
+//! | the value is | what happens |
+//! |---|---|
+//! | [older](Age::Older) | The write runs as it was sent. |
+//! | [newer](Age::Newer) | The value stays. |
+//! | [of unclear age](Age::Unclear) | A delete deletes it, and a write of a value evicts it. A time to live is set if the key has none. |
+//! | missing | The key is not created, because it may have been deleted after the write. A load of it is cancelled. |
+//!
+//! A transaction runs as it was sent only if all values that it would change are older. Otherwise
+//! its older values are treated like those of unclear age.
+//!
+//! # Exceptions
+//! - A fenced key is not evicted, and neither is any key unless the policy is `evict`.
+//! - A copy that was already on its way when the caller left runs as it was sent.
+//! - The node must stay alive, and it drops late writes beyond [`WRITES_MAX`] or [`AGE_MAX_MS`].
+
+use crate::cache::edit::{Edit, EditKind};
+use crate::cache::op::Condition;
+use crate::cache::records::Record;
+
+/// Maximum number of late writes that a node keeps.
+pub const WRITES_MAX: usize = 100_000;
+/// Maximum total size of the late writes that keep their values.
+pub(super) const BYTES_MAX: usize = 16 << 20;
+/// How long a node tries to finish a late write. After an election, the machine cannot tell that
+/// a value of an earlier term is newer, so a very old delete would remove current data.
+pub const AGE_MAX_MS: u64 = 600_000;
+
+/// The age of a value, compared with a late write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Age {
+    /// The value was stored before the caller left, or by the late request itself. A new time to
+    /// live does not make a value newer.
+    Older,
+    /// The value was set by a write that a node accepted after the late one.
+    Newer,
+    /// Neither is certain.
+    Unclear,
+}
+
+/// The position of a late request in the history of the cache.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::cache) struct Position {
+    /// A version that the store had reached before the caller left.
+    pub(in crate::cache) known: u64,
+    /// When its node accepted the request, by the clock of the current leader.
+    pub(in crate::cache) accepted_ms: u64,
+    /// The version before the current leader's first batch. The times of earlier values come from
+    /// another clock.
+    pub(in crate::cache) term_start: u64,
+    /// The version before the request's own first write.
+    pub(in crate::cache) request_start: u64,
+}
+
+impl Position {
+    pub(in crate::cache) fn age_of(self, record: &Record) -> Age {
+        let stored = record.value_version();
+        if stored <= self.known || stored > self.request_start {
+            Age::Older
+        } else if record.last_overwrite_version() > self.term_start
+            && record.accepted_ms > self.accepted_ms
+        {
+            Age::Newer
+        } else {
+            Age::Unclear
+        }
+    }
+}
+
+/// Returns whether the caller expects `edit` to remove or replace any value that the key has.
+pub(in crate::cache) fn outdates_value(edit: &Edit) -> bool {
+    edit.deletes()
+        || (matches!(edit.kind, EditKind::Set(_) | EditKind::Store(_))
+            && matches!(edit.condition, Condition::Always | Condition::Present))
+}
+
+/// Returns whether `edit` itself names the state that it applies to, so that no delay can make it
+/// replace a newer value.
+pub(in crate::cache) const fn is_guarded(edit: &Edit) -> bool {
+    matches!(edit.condition, Condition::Version(_)) || matches!(edit.kind, EditKind::Fill { .. })
+}

@@ -1,0 +1,42 @@
+//! Ordered writes: how a cache with `STORE=raft` runs every write in order, and once.
+//!
+//! Each node puts the writes of its clients into an [`Outbox`], and sends them to the leader in
+//! numbered [batches](WriteBatch). It sends one batch at a time, and resends it until it has the
+//! result. The [state machine](super::machine) executes the writes itself, so no node reads a key in
+//! order to change it. Reads go to the leader, and see one state of the machine.
+//!
+//! # Invariants
+//! - **W1 Once.** A batch takes effect at most once, however often it is sent and whichever leader
+//!   receives it. The machine keeps the number and the result of each node's last batch. It answers
+//!   a copy with that result, and refuses lower numbers and earlier runs of the node.
+//! - **W2 Order.** The writes that a node accepts take effect in the order in which it accepted
+//!   them. If the machine runs out of its work budget, it executes only the beginning of a batch,
+//!   and the node sends the rest in its next batch.
+//! - **W3 Certainty.** A write that is reported as not done never takes effect. So only the machine
+//!   refuses a batch, and a node withdraws a write only if no copy of it can have reached a leader.
+//! - **W4 Atomicity.** A [`Transaction`] changes all of its keys or none of them.
+//! - **W5 Late writes.** A write whose caller has gone leaves no older value, replaces no newer one
+//!   and creates no key. [`late`] has the rule and its exceptions.
+//! - **W6 Removals.** From the entry that records a flush or an invalidation on, no read or write
+//!   sees a value that it covers. Later entries delete those values and count them.
+//! - **W7 One mode.** The machine accepts either batches or the writes of the
+//!   [directory](super::directory), never both. The mode changes only when the nodes take over a
+//!   [view](super::view::View::is_ordered), and by then no lease of an earlier view is valid.
+//! - **W8 Restores.** A restore replaces the keys, and keeps the mode and the batch numbers.
+//!
+//! The model checker in `model_tests` runs the outbox and the machine against these invariants.
+
+pub mod late;
+mod message;
+#[cfg(test)]
+mod model_tests;
+mod outbox;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+pub use self::message::{
+    BatchResult, REPLY_BYTES, Request, SenderId, Write, WriteBatch, WriteResult,
+};
+pub use self::outbox::{Outbox, Ticket};
+pub use self::transaction::{TRANSACTION_BYTES, TRANSACTION_STEPS, Transaction};

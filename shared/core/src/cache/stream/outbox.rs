@@ -1,0 +1,252 @@
+//! The writes that a node has accepted, until the leader has answered them.
+
+use std::collections::VecDeque;
+
+use super::late;
+use super::message::{Request, SenderId, Write, WriteBatch, WriteResult};
+use crate::tunable_limit::TunableLimit;
+
+/// A batch takes no further write once it has this size. With a last transaction of the maximum
+/// size, it still fits into a log entry.
+static BATCH_BYTES: TunableLimit = TunableLimit::new("cache: bytes of a batch", 1, 256 * 1024);
+
+/// Identifies a request in an [`Outbox`].
+pub type Ticket = u64;
+
+/// A request with writes that are not known to be executed.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Pending {
+    ticket: Ticket,
+    accepted_ms: u64,
+    /// A version that the store had reached when the request was accepted.
+    known: u64,
+    writes: Vec<Write>,
+    /// The results of the writes that were executed, and are no longer in `writes`.
+    results: Vec<WriteResult>,
+    /// Set once the caller has gone: what the request counts for towards the limits of late writes.
+    late: Option<Load>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+struct Load {
+    writes: usize,
+    bytes: usize,
+}
+
+impl Load {
+    fn of(writes: &[Write]) -> Self {
+        Self { writes: writes.len(), bytes: writes.iter().map(Write::size).sum() }
+    }
+}
+
+impl Pending {
+    fn is_overdue(&self, now_ms: u64) -> bool {
+        self.late.is_some() && now_ms.saturating_sub(self.accepted_ms) > late::AGE_MAX_MS
+    }
+
+    fn is_finished(&self) -> bool {
+        self.writes.is_empty() || self.results.last() == Some(&WriteResult::TooLarge)
+    }
+}
+
+/// The queue of a node's writes. Requests are sent in the order of their arrival, so each waits at
+/// most for what the other connections had submitted before it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Outbox {
+    sender: SenderId,
+    /// The number of the current batch.
+    number: u64,
+    last_ticket: Ticket,
+    queue: VecDeque<Pending>,
+    /// How many writes of each of the first requests are in the current batch.
+    batch: Vec<usize>,
+    /// How many copies of the current batch may have reached a leader. While there is none, the
+    /// batch can still change.
+    copies: u64,
+    late: Load,
+    /// How many late writes were dropped since the last call of `take_dropped`.
+    dropped: usize,
+}
+
+impl Outbox {
+    /// Creates the empty outbox of a node that has just started.
+    pub fn new(sender: SenderId) -> Self {
+        Self {
+            sender,
+            number: 1,
+            last_ticket: 0,
+            queue: VecDeque::new(),
+            batch: Vec::new(),
+            copies: 0,
+            late: Load::default(),
+            dropped: 0,
+        }
+    }
+
+    /// Returns whether all writes are finished.
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Returns whether there are writes whose callers have gone.
+    pub fn has_late_writes(&self) -> bool {
+        self.late.writes > 0
+    }
+
+    /// Queues the writes of a request. `known` is a version that the store has reached.
+    pub fn submit(&mut self, writes: Vec<Write>, known: u64, now_ms: u64) -> Ticket {
+        self.last_ticket += 1;
+        let (ticket, results) = (self.last_ticket, Vec::with_capacity(writes.len()));
+        let pending = Pending { ticket, accepted_ms: now_ms, known, writes, results, late: None };
+        self.queue.push_back(pending);
+        ticket
+    }
+
+    /// Removes a request if none of its writes was or can be executed. Returns whether it did.
+    pub fn withdraw(&mut self, ticket: Ticket) -> bool {
+        let is_untouched = |at: &usize| {
+            !self.may_have_arrived(*at)
+                && self.queue.get(*at).is_some_and(|pending| pending.results.is_empty())
+        };
+        let Some(at) = self.position(ticket).filter(is_untouched) else { return false };
+        self.queue.remove(at);
+        true
+    }
+
+    /// Marks a request as [late](super::late), because its caller has gone.
+    pub fn abandon(&mut self, ticket: Ticket) {
+        let Some(at) = self.position(ticket) else { return };
+        let may_have_arrived = self.may_have_arrived(at);
+        let Some(pending) = self.queue.get_mut(at).filter(|it| it.late.is_none()) else { return };
+        let mut load = Load::of(&pending.writes);
+        if self.late.writes + load.writes > late::WRITES_MAX && !may_have_arrived {
+            self.dropped += load.writes;
+            self.queue.remove(at);
+            return;
+        }
+        if self.late.bytes + load.bytes > late::BYTES_MAX {
+            pending.writes.iter_mut().for_each(Write::discard_values);
+            load.bytes = 0;
+        }
+        pending.late = Some(load);
+        self.late.writes += load.writes;
+        self.late.bytes += load.bytes;
+    }
+
+    /// Returns a copy of the current batch to send, or `None` if there is nothing to send. The copy
+    /// counts as delivered until [`Self::not_delivered`] is called.
+    pub fn send(&mut self, now_ms: u64) -> Option<WriteBatch> {
+        if self.copies == 0 {
+            self.fill_batch(now_ms);
+        }
+        if self.batch.is_empty() {
+            return None;
+        }
+        self.copies += 1;
+        let request = |(pending, count): (&Pending, &usize)| {
+            let count = if pending.is_overdue(now_ms) { 0 } else { *count };
+            Request {
+                age_ms: now_ms.saturating_sub(pending.accepted_ms),
+                late: pending.late.map(|_| pending.known),
+                reply_bytes: pending.results.iter().map(WriteResult::size).sum(),
+                writes: pending.writes.iter().take(count).cloned().collect(),
+            }
+        };
+        let requests = self.queue.iter().zip(&self.batch).map(request).collect();
+        Some(WriteBatch { sender: self.sender, number: self.number, received_ms: 0, requests })
+    }
+
+    /// Records that the last copy certainly did not reach the log.
+    pub fn not_delivered(&mut self) {
+        self.copies = self.copies.saturating_sub(1);
+    }
+
+    /// Handles the results of the current batch, and returns the requests that are now finished.
+    /// The writes without a result were not executed, and go into the next batch.
+    pub fn answered(&mut self, results: &[Vec<WriteResult>]) -> Vec<(Ticket, Vec<WriteResult>)> {
+        for (pending, mut results) in self.queue.iter_mut().zip(results.iter().map(Vec::as_slice)) {
+            // No caller is left to split a large transaction, and a late one needs no reply.
+            if let ([earlier @ .., WriteResult::TooLarge], Some(_)) = (results, pending.late) {
+                results = earlier;
+            }
+            pending.writes.drain(..results.len().min(pending.writes.len()));
+            pending.results.extend_from_slice(results);
+        }
+        let mut finished = Vec::new();
+        for pending in self.end_batch().into_iter().rev() {
+            if pending.is_finished() {
+                self.release(&pending);
+                finished.push((pending.ticket, pending.results));
+            } else {
+                self.queue.push_front(pending);
+            }
+        }
+        finished.reverse();
+        finished
+    }
+
+    /// Gives up the requests of the current batch, whose outcome will never be known.
+    pub fn give_up_batch(&mut self) -> Vec<Ticket> {
+        let requests = self.end_batch();
+        requests.iter().for_each(|pending| self.release(pending));
+        requests.into_iter().map(|pending| pending.ticket).collect()
+    }
+
+    /// Removes all requests, because the cache has switched to the directory. Returns each with the
+    /// results of the writes that were executed. Does nothing while a batch is unanswered.
+    pub fn give_back(&mut self) -> Vec<(Ticket, Vec<WriteResult>)> {
+        if self.copies > 0 {
+            return Vec::new();
+        }
+        self.dropped += std::mem::take(&mut self.late).writes;
+        self.queue.drain(..).map(|pending| (pending.ticket, pending.results)).collect()
+    }
+
+    /// Returns how many late writes were dropped since the last call.
+    pub fn take_dropped(&mut self) -> usize {
+        std::mem::take(&mut self.dropped)
+    }
+
+    fn position(&self, ticket: Ticket) -> Option<usize> {
+        self.queue.binary_search_by_key(&ticket, |pending| pending.ticket).ok()
+    }
+
+    fn may_have_arrived(&self, position: usize) -> bool {
+        self.copies > 0 && position < self.batch.len()
+    }
+
+    fn fill_batch(&mut self, now_ms: u64) {
+        while self.queue.front().is_some_and(|pending| pending.is_overdue(now_ms))
+            && let Some(overdue) = self.queue.pop_front()
+        {
+            self.dropped += overdue.writes.len();
+            self.release(&overdue);
+        }
+        self.batch.clear();
+        let (mut bytes, most) = (0, BATCH_BYTES.get());
+        for pending in &self.queue {
+            if bytes >= most {
+                break;
+            }
+            let fits = |write: &&Write| {
+                let before = bytes;
+                bytes += write.size();
+                before < most
+            };
+            self.batch.push(pending.writes.iter().take_while(fits).count());
+        }
+    }
+
+    /// Moves on to the next batch number, and takes the requests of the batch out of the queue.
+    fn end_batch(&mut self) -> Vec<Pending> {
+        let count = std::mem::take(&mut self.batch).len().min(self.queue.len());
+        (self.number, self.copies) = (self.number + 1, 0);
+        self.queue.drain(..count).collect()
+    }
+
+    fn release(&mut self, pending: &Pending) {
+        let load = pending.late.unwrap_or_default();
+        self.late.writes -= load.writes;
+        self.late.bytes -= load.bytes;
+    }
+}

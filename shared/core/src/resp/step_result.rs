@@ -1,0 +1,107 @@
+//! The reply to one step, in the form in which nodes store it and send it to each other.
+
+use serde::{Deserialize, Serialize};
+
+use super::reply::Reply;
+use crate::cache::op::Bytes;
+
+/// The size that a result counts for, besides its value.
+const OVERHEAD: usize = 16;
+/// The size that an error counts for. It is fixed, so that no decision depends on a wording.
+const ERROR_BYTES: usize = 160;
+
+/// The reply to one step. Append only: the variant's number is stored on disk.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum StepResult {
+    /// `OK`.
+    Ok,
+    /// A value, or nil.
+    Value(Option<Bytes>),
+    /// A number.
+    Integer(i64),
+    /// The reply to `TYPE`: whether the key exists.
+    Type(bool),
+    /// A value and a time to live, as some scripts return them.
+    ValueAndTime(Option<Bytes>, i64),
+    /// A count and a time to live, as some scripts return them.
+    CountAndTime(i64, i64),
+    /// An error. Its message is empty in the answer to a repeated batch.
+    Error(String),
+}
+
+impl StepResult {
+    /// Returns the size that the result counts for in a reply.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Value(Some(value)) | Self::ValueAndTime(Some(value), _) => {
+                OVERHEAD + value.as_slice().len()
+            }
+            Self::Error(_) => ERROR_BYTES,
+            Self::Ok
+            | Self::Value(None)
+            | Self::ValueAndTime(None, _)
+            | Self::Integer(_)
+            | Self::Type(_)
+            | Self::CountAndTime(..) => OVERHEAD,
+        }
+    }
+
+    pub(crate) const fn is_error(&self) -> bool {
+        matches!(self, Self::Error(_))
+    }
+
+    pub(crate) fn clear_message(&mut self) {
+        if let Self::Error(message) = self {
+            message.clear();
+        }
+    }
+}
+
+impl From<Reply> for StepResult {
+    fn from(reply: Reply) -> Self {
+        match reply {
+            Reply::Status("OK") => Self::Ok,
+            Reply::Status(kind) => Self::Type(kind == "string"),
+            Reply::Error(message) => Self::Error(message),
+            Reply::Integer(number) => Self::Integer(number),
+            Reply::Bulk(value) => Self::Value(Some(value)),
+            Reply::Part(all, part) => {
+                Self::Value(Some(all.as_slice().get(part).unwrap_or_default().into()))
+            }
+            Reply::Array(pair) => match &pair[..] {
+                [Reply::Integer(count), Reply::Integer(ms)] => Self::CountAndTime(*count, *ms),
+                [Reply::Bulk(value), Reply::Integer(ms)] => {
+                    Self::ValueAndTime(Some(value.clone()), *ms)
+                }
+                [Reply::Nil, Reply::Integer(ms)] => Self::ValueAndTime(None, *ms),
+                _ => Self::Error(String::new()),
+            },
+            Reply::Nil => Self::Value(None),
+            // No step returns these.
+            Reply::Text(_) | Reply::NilArray | Reply::Map(_) | Reply::Set(_) | Reply::Push(_) => {
+                Self::Error(String::new())
+            }
+        }
+    }
+}
+
+impl From<StepResult> for Reply {
+    fn from(result: StepResult) -> Self {
+        match result {
+            StepResult::Ok => Self::OK,
+            StepResult::Value(value) => Self::value(value),
+            StepResult::Integer(number) => Self::Integer(number),
+            StepResult::Type(exists) => Self::Status(if exists { "string" } else { "none" }),
+            StepResult::ValueAndTime(value, ms) => {
+                Self::Array(vec![Self::value(value), Self::Integer(ms)])
+            }
+            StepResult::CountAndTime(count, ms) => {
+                Self::Array(vec![Self::Integer(count), Self::Integer(ms)])
+            }
+            StepResult::Error(message) if message.is_empty() => {
+                Self::error("the command is not valid for the value of this key")
+            }
+            StepResult::Error(message) => Self::Error(message),
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Writes on Raft run in order, once and atomically, while nodes are killed or change their mode.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dsync::api::Source;
+use dsync_core::node::Role;
+use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::resp::Resp;
+use dsync_tests::released::data::Opened;
+use dsync_tests::released::releases;
+use futures::future::join_all;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
+
+use super::at;
+
+const WRITERS: u64 = 6;
+/// The clients give up long before an election is over.
+const TIMEOUT: Duration = Duration::from_millis(300);
+
+/// What a writer has sent. Each of its writes appends its own number to a key.
+#[derive(Default)]
+struct Sent {
+    /// The first number of each connection.
+    connections: Vec<usize>,
+    acknowledged: Vec<usize>,
+}
+
+/// Returns a pipeline whose writes have the numbers `first` to `first + 2`.
+fn pipeline(writer: u64, first: usize) -> Vec<String> {
+    let append = |key, offset| format!("APPEND {key}{writer} {},", first + offset);
+    let transaction = [
+        "MULTI".to_owned(),
+        append("log", 1),
+        append("left", 1),
+        append("right", 1),
+        "EXEC".to_owned(),
+    ];
+    [vec![append("log", 0)], transaction.into(), vec![append("log", 2)]].concat()
+}
+
+async fn write(addresses: &[String], writer: u64, seed: u64, is_over: &Cell<bool>) -> Sent {
+    let (mut random, mut sent, mut next) =
+        (StdRng::seed_from_u64(seed + writer), Sent::default(), 0);
+    while !is_over.get() {
+        let Some(mut client) = Resp::try_open(&addresses[random.random_range(0..3)]).await else {
+            continue;
+        };
+        sent.connections.push(next);
+        let mut is_healthy = true;
+        while is_healthy && !is_over.get() {
+            let replies = timeout(TIMEOUT, client.pipeline(&pipeline(writer, next))).await;
+            let replies = replies.unwrap_or_default();
+            let is_done = |at: usize| {
+                replies.get(at).is_some_and(|it| it.starts_with([':', '*']) && !it.contains('-'))
+            };
+            let done = [0, 5, 6].map(is_done);
+            sent.acknowledged.extend((0..3).filter(|at| done[*at]).map(|at| next + at));
+            (is_healthy, next) = (done == [true; 3], next + 3);
+            sleep(Duration::from_millis(random.random_range(0..20))).await;
+        }
+    }
+    sent
+}
+
+/// Reads the two keys of a transaction again and again, and returns how often that succeeded.
+async fn read(addresses: &[String], is_over: &Cell<bool>) -> usize {
+    let mut reads = 0;
+    for (address, writer) in addresses.iter().cycle().zip((0..WRITERS).cycle()) {
+        if is_over.get() {
+            break;
+        }
+        let Some(mut client) = Resp::try_open(address).await else { continue };
+        let reply = timeout(TIMEOUT, client.ask(&format!("MGET left{writer} right{writer}"))).await;
+        if let ["*2", _, left, _, right] =
+            reply.unwrap_or_default().split(' ').collect::<Vec<_>>()[..]
+        {
+            assert_eq!(left, right, "half of a transaction");
+            reads += 1;
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+    reads
+}
+
+async fn check(client: &mut Resp, writer: u64, sent: &Sent) {
+    let reply = client.ask(&format!("MGET log{writer} left{writer} right{writer}")).await;
+    let numbers = |text: &str| text.split(',').filter_map(|it| it.parse().ok()).collect();
+    let values: Vec<Vec<usize>> = reply.split(' ').skip(2).step_by(2).map(numbers).collect();
+    let (log, unique) = (&values[0], values[0].iter().collect::<BTreeSet<_>>());
+    assert_eq!(log.len(), unique.len(), "writer {writer}: a write was repeated");
+    let lost = sent.acknowledged.iter().find(|number| !unique.contains(number));
+    assert_eq!(lost, None, "writer {writer}: an acknowledged write was lost");
+    let transactions: Vec<usize> = log.iter().copied().filter(|number| number % 3 == 1).collect();
+    assert!(
+        values[1] == transactions && values[2] == transactions,
+        "writer {writer}: half of a transaction"
+    );
+    let ends = sent.connections.iter().skip(1).copied().chain([usize::MAX]);
+    for (first, end) in sent.connections.iter().copied().zip(ends) {
+        let of_connection = log.iter().filter(|number| (first..end).contains(number));
+        assert!(
+            of_connection.is_sorted(),
+            "writer {writer}: the connection from {first} on is out of order"
+        );
+    }
+    assert!(sent.acknowledged.len() > 30, "writer {writer} made no progress");
+}
+
+#[tokio::test]
+async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_killed() {
+    let seed = std::env::var("DSYNC_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut nodes = Nodes::start(false, false, "").await;
+    let addresses: Vec<String> =
+        nodes.cluster.nodes.iter().map(|node| node.listen.clone()).collect();
+    for writer in 0..WRITERS {
+        let create = format!("MSET log{writer} , left{writer} , right{writer} ,");
+        assert_eq!(at(&nodes, 0).await.ask(&create).await, "+OK");
+    }
+    let (mut random, is_over) = (StdRng::seed_from_u64(seed), Cell::new(false));
+    let kill = async {
+        for round in 0..4 {
+            sleep(Duration::from_millis(random.random_range(200..800))).await;
+            let leader = nodes.cluster.wait_for_leader().await.at;
+            let victim =
+                if round % 2 == 0 { leader } else { (leader + random.random_range(1..3)) % 3 };
+            nodes.cluster.node(victim).kill();
+            sleep(Duration::from_millis(random.random_range(0..1_500))).await;
+            nodes.cluster.spawn_all().await;
+            nodes.all_serve(3).await;
+        }
+        is_over.set(true);
+    };
+    let writers =
+        join_all((0..WRITERS).map(|writer| write(&addresses, writer, seed << 8, &is_over)));
+    let (sent, reads, ()) = tokio::join!(writers, read(&addresses, &is_over), kill);
+    assert!(reads > 30, "{reads} reads");
+    let mut client = at(&nodes, 0).await;
+    for (writer, sent) in (0..).zip(&sent) {
+        check(&mut client, writer, sent).await;
+    }
+}
+
+#[tokio::test]
+async fn an_mget_never_sees_half_of_an_mset_from_a_node_without_the_cache_role() {
+    let nodes = Nodes::start(false, false, "").await;
+    let other = nodes.start_lock_node().await;
+    let (mut writer, mut reader) = (Resp::open(&other.nodes[0].listen).await, at(&nodes, 1).await);
+    let keys: Vec<String> = (0..50).map(|n| format!("k{n}")).collect();
+    let mset = |value: usize| format!("MSET {} {value}", keys.join(&format!(" {value} ")));
+    other
+        .wait_until("a way to the cache", async || {
+            (writer.ask(&mset(0)).await == "+OK").then_some(())
+        })
+        .await;
+    let writing = async {
+        for value in 1..=100 {
+            assert_eq!(writer.ask(&mset(value)).await, "+OK");
+        }
+    };
+    let reading = async {
+        loop {
+            let reply = reader.ask(&format!("MGET {}", keys.join(" "))).await;
+            let values: BTreeSet<&str> = reply.split(' ').skip(2).step_by(2).collect();
+            assert_eq!(values.len(), 1, "{reply}");
+            if values.contains("100") {
+                break;
+            }
+        }
+    };
+    tokio::join!(writing, reading);
+}
+
+#[tokio::test]
+async fn write_back_can_be_turned_on_and_off_under_load() {
+    let mut nodes = Nodes::start(false, false, "WRITE_POLICY=through\n").await;
+    let (mut client, is_over) = (at(&nodes, 0).await, Cell::new(false));
+    let count = async {
+        let (mut acknowledged, mut unknown) = (0, 0);
+        while !is_over.get() {
+            let reply = client.ask("INCR counter").await;
+            assert!(!reply.is_empty(), "the connection has ended");
+            acknowledged += usize::from(reply.starts_with(':'));
+            unknown += usize::from(reply.contains("unknown"));
+        }
+        acknowledged..=acknowledged + unknown
+    };
+    let switch = async {
+        for (from, to, source) in
+            [("through", "back", Source::Modified), ("back", "through", Source::Memory)]
+        {
+            let node = nodes.cluster.node(2);
+            node.signal(Signal::TERM);
+            assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
+            node.edit(&format!("WRITE_POLICY={from}"), &format!("WRITE_POLICY={to}"));
+            nodes.cluster.spawn_all().await;
+            nodes.all_serve(3).await;
+            let has_effect = async || {
+                nodes.at(2).set("own", "value").await.ok()?;
+                let got = nodes.at(2).got("own", None).await.ok()?;
+                (got.from == source).then_some(())
+            };
+            nodes.cluster.wait_until("the effect of the write policy", has_effect).await;
+        }
+        is_over.set(true);
+    };
+    let (expected, ()) = tokio::join!(count, switch);
+    let counter = nodes.at(1).get("counter").await.unwrap().unwrap();
+    assert!(expected.contains(&counter.parse().unwrap()), "{counter} is not in {expected:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn finishing_an_upgrade_switches_the_mode_under_load_without_an_error() {
+    let release = releases().into_iter().find(|folder| folder.ends_with("f438843")).unwrap();
+    let (nodes, is_over) = (Opened::start(&release, Role::Cache, false).await, Cell::new(false));
+    let source = async || nodes.ask(&["cache", "get", "counter0"]).await["state"].clone();
+    let count = async |number: usize| {
+        let node = &nodes.cluster.nodes[number % nodes.cluster.nodes.len()];
+        let (mut client, mut count) = (Resp::open(&node.listen).await, 0);
+        let commands = [format!("INCR counter{number}"), format!("GET counter{number}")];
+        while !is_over.get() {
+            count += 1;
+            let expected = [format!(":{count}"), format!("${} {count}", count.to_string().len())];
+            assert_eq!(client.pipeline(&commands).await, expected);
+        }
+    };
+    let finish = async {
+        sleep(Duration::from_millis(500)).await;
+        assert_ne!(source().await, "memory");
+        let is_finished = async || {
+            (nodes.cluster.dsctl(&["cluster", "upgrade", "--finish"]).await.code == 0).then_some(())
+        };
+        nodes.cluster.wait_until("the end of the upgrade", is_finished).await;
+        nodes
+            .cluster
+            .wait_until("the switch", async || (source().await == "memory").then_some(()))
+            .await;
+        sleep(Duration::from_millis(500)).await;
+        is_over.set(true);
+    };
+    nodes.ask(&["cache", "set", "counter0", "0"]).await;
+    tokio::join!(join_all((0..6).map(&count)), finish);
+}
