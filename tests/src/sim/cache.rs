@@ -273,9 +273,8 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     });
     let shared = Arc::new(Work { journal, ..Work::default() });
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
-    let mut cache =
-        CacheConfig { lease_ms: setup.lease_ms, write: setup.write, ..CacheConfig::default() };
-    cache.keeps_directory = setup.keeps_directory;
+    let CacheSetup { lease_ms, write, keeps_directory, .. } = setup;
+    let mut cache = CacheConfig { lease_ms, write, keeps_directory, ..CacheConfig::default() };
     if setup.mix.evicts {
         cache.memory_bytes = FEW_KEYS;
     }

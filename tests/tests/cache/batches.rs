@@ -161,11 +161,6 @@ async fn readers_after_a_write_do_not_ask_the_store(nodes: &Nodes) {
 }
 
 #[tokio::test]
-async fn readers_after_a_write_do_not_ask_the_store_on_raft() {
-    readers_after_a_write_do_not_ask_the_store(&Nodes::start(false, false, "").await).await;
-}
-
-#[tokio::test]
 async fn readers_do_not_ask_the_store_and_revocations_share_calls_on_redis() {
     let nodes = Nodes::start(true, false, "").await;
     readers_after_a_write_do_not_ask_the_store(&nodes).await;

@@ -13,7 +13,7 @@ const ROOM: usize = 100;
 
 /// One shard of so many keys.
 async fn small() -> Nodes {
-    Nodes::start(false, false, &format!("CACHE_BYTES=16MB\nCACHE_ENTRIES={ROOM}\n")).await
+    Nodes::start(true, false, &format!("CACHE_BYTES=16MB\nCACHE_ENTRIES={ROOM}\n")).await
 }
 
 fn names(of: &str, count: usize) -> Vec<Key> {

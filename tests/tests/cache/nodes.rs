@@ -33,10 +33,11 @@ async fn a_value_goes_from_node_to_node(on_redis: bool) {
     assert_eq!(a.get("k").await.unwrap().as_deref(), Some("one"), "not the absence it had");
     let got = a.got("k", None).await.unwrap();
     assert_eq!((got.version, got.ttl_ms), (first, None));
-    assert_ne!(got.from, Source::Memory, "it has a line");
+    // Only the directory has cache lines.
+    assert_eq!(got.from == Source::Memory, !on_redis);
     for client in [&b, &c] {
         assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
-        assert_eq!(client.got("k", None).await.unwrap().from, Source::Shared);
+        assert_eq!(client.got("k", None).await.unwrap().from == Source::Shared, on_redis);
     }
     let second = c.set("k", "two").await.unwrap();
     assert!(second > first);
@@ -46,12 +47,10 @@ async fn a_value_goes_from_node_to_node(on_redis: bool) {
     let seen = a.inspect("k").await.unwrap();
     assert_eq!(seen.memory, Some((second, 3)));
     assert_eq!(seen.lines.len(), 3);
-    assert!(
-        seen.lines.iter().all(|(_, line)| line.as_ref().unwrap().version == Some(second)),
-        "{seen:?}"
-    );
-    assert!(seen.directory.contains("shared"), "{seen:?}");
-    assert_eq!(seen.holders.len(), 3);
+    let copy = on_redis.then_some(second);
+    assert!(seen.lines.iter().all(|(_, line)| line.as_ref().unwrap().version == copy), "{seen:?}");
+    assert_eq!(seen.directory.contains("shared"), on_redis, "{seen:?}");
+    assert_eq!(seen.holders.len(), if on_redis { 3 } else { 0 });
     conditions(&nodes).await;
     many(&nodes).await;
     one_key_again_and_again(&nodes).await;
@@ -308,7 +307,7 @@ async fn an_emptied_redis_gives_no_version_twice() {
 /// C4: whatever is read and written, the copies of a node take no more than they may.
 async fn copies_stay_within_their_limit(policy: &str) {
     let lines = format!("CACHE_BYTES=1MiB\nCACHE_POLICY={policy}\n");
-    let nodes = Nodes::start(false, false, &lines).await;
+    let nodes = Nodes::start(true, false, &lines).await;
     let [a, b] = [nodes.at(0), nodes.at(1)];
     // One large value needs the place of thousands of small ones.
     for part in 0..12 {

@@ -143,7 +143,7 @@ async fn what_is_written_is_there_after_a_restart() {
     let heartbeat_reply = live(&backing, 1).await;
     assert_eq!(
         (heartbeat_reply.view.epoch, heartbeat_reply.serving, heartbeat_reply.run.as_str()),
-        (0, 0, "raft")
+        (0, 0, "raft/ordered")
     );
     assert_eq!(heartbeat_reply.beats.len(), 1);
     assert_eq!(

@@ -1,8 +1,8 @@
-//! The cache: three nodes read a key from their own memory, and never get a stale value.
+//! The cache: all nodes return the latest value, and keep serving when their leader is killed.
 
 use std::time::Duration;
 
-use dsync::cache::{CacheClient, Inspected, Read, Source};
+use dsync::cache::{CacheClient, Read};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::client_of;
@@ -10,69 +10,49 @@ use super::narration::since;
 use super::{Narrator, Stage, StepError};
 
 const KEY: &str = "theme";
-/// Time for a change that waits twice for the lease of a dead node.
+/// Time for a request that waits for an election.
 const WAIT: Duration = Duration::from_secs(10);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Several nodes have copies of a key, and a change first revokes them.
+/// A key is set at one node, and read at the others.
 pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("Each node reads a key from its own memory, and the value is never stale");
+    narrator.step("Every node serves every key, and the value is never stale");
     let nodes = clients(stage);
     let [first, second, third] = &nodes[..] else {
         return Err(StepError::new("expected three cache nodes"));
     };
     all_serve(&nodes).await?;
-    let blue = first.set(KEY, "blue").await?;
-    narrator.fact(
-        format_args!("set {KEY}=blue at {}", blue.served_by),
-        format_args!("version {}", blue.version),
-    );
-    for node in [second, third] {
-        let fetched = node.get(KEY).await?;
-        let begun = Instant::now();
-        let again = node.get(KEY).await?;
+    for (color, writer, readers) in
+        [("blue", first, [second, third]), ("green", third, [first, second])]
+    {
+        let set = writer.set(KEY, color).await?;
         narrator.fact(
-            format_args!("{} reads {} twice", fetched.served_by, text(&fetched)),
-            format_args!(
-                "{}, then {} in {}",
-                name(fetched.source),
-                name(again.source),
-                since(begun)
-            ),
+            format_args!("set {KEY}={color} at {}", set.served_by),
+            format_args!("version {}", set.version),
         );
-        if text(&again) != "blue" || !is_local(again.source) {
-            return Err(StepError::new(format!(
-                "the read returned a wrong value, or was not a local hit: {again:?}"
-            )));
-        }
-    }
-    let seen = first.inspect(KEY).await?;
-    narrator.fact("nodes with a copy, according to the key's home", lines(&seen));
-    let green = third.set(KEY, "green").await?;
-    narrator.fact(
-        format_args!("set {KEY}=green at {}: the copies are revoked first", green.served_by),
-        format_args!("version {}", green.version),
-    );
-    for node in [first, second] {
-        let read = node.get(KEY).await?;
-        narrator.fact(format_args!("{} reads", read.served_by), text(&read));
-        if text(&read) != "green" || read.version != green.version {
-            return Err(StepError::new(format!("a stale value: {read:?}")));
+        for node in readers {
+            let read = node.get(KEY).await?;
+            narrator.fact(format_args!("{} reads", read.served_by), text(&read));
+            if text(&read) != color || read.version != set.version {
+                return Err(StepError::new(format!("a stale value: {read:?}")));
+            }
         }
     }
     Ok(())
 }
 
-/// The home of the key is killed: the values survive, and a write only waits for its lease.
-pub(super) async fn lose_home(stage: &mut Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("The home of the key is killed");
+/// The leader of the cache is killed: the values survive, and requests only wait for an election.
+pub(super) async fn lose_leader(
+    stage: &mut Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator.step("The leader of the cache is killed");
     let nodes = clients(stage);
-    let any = nodes.first().ok_or_else(|| StepError::new("there is no cache node"))?;
-    let home = any.inspect(KEY).await?.home.ok_or_else(|| StepError::new("the key has no home"))?;
-    let number = stage.caches.number(&home)?;
+    let leader = stage.caches.leader().await?.node;
+    let number = stage.caches.number(&leader)?;
     stage.caches.kill(number).await?;
-    narrator.say(format_args!("kill {home}, the home of {KEY}, without a shutdown"));
+    narrator.say(format_args!("kill {leader}, the leader, without a shutdown"));
     let live = nodes.iter().enumerate().filter(|(at, _)| *at != number);
     let live: Vec<CacheClient> = live.map(|(_, node)| node.clone().timeout(WAIT)).collect();
     let [reader, writer] = &live[..] else {
@@ -80,13 +60,13 @@ pub(super) async fn lose_home(stage: &mut Stage, narrator: &mut Narrator) -> Res
     };
     let begun = Instant::now();
     let read = reader.get(KEY).await?;
-    narrator.fact(format_args!("{} can still read {}", read.served_by, text(&read)), since(begun));
-    let begun = Instant::now();
-    let red = writer.set(KEY, "red").await?;
     narrator.fact(
-        format_args!("{} sets red, after the leases of {home} have expired", red.served_by),
+        format_args!("{} reads {} after the election", read.served_by, text(&read)),
         since(begun),
     );
+    let begun = Instant::now();
+    let red = writer.set(KEY, "red").await?;
+    narrator.fact(format_args!("{} sets red", red.served_by), since(begun));
     let read = reader.get(KEY).await?;
     narrator.fact(format_args!("{} reads", read.served_by), text(&read));
     if text(&read) != "red" {
@@ -97,7 +77,7 @@ pub(super) async fn lose_home(stage: &mut Stage, narrator: &mut Narrator) -> Res
     let back =
         nodes.get(number).ok_or_else(|| StepError::new("the killed cache node did not restart"))?;
     let read = back.get(KEY).await?;
-    narrator.fact(format_args!("{home} is back with an empty memory, and reads"), text(&read));
+    narrator.fact(format_args!("{leader} is back, and reads"), text(&read));
     if text(&read) != "red" {
         return Err(StepError::new(format!("a stale value: {read:?}")));
     }
@@ -122,22 +102,6 @@ async fn all_serve(nodes: &[CacheClient]) -> Result<(), StepError> {
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-fn lines(seen: &Inspected) -> String {
-    let line = |(node, line): &(String, Result<dsync::cache::LineView, String>)| match line {
-        Ok(line) => format!("{node} {}", line.state),
-        Err(why) => format!("{node}: {why}"),
-    };
-    seen.lines.iter().map(line).collect::<Vec<_>>().join("  ")
-}
-
-fn is_local(source: Source) -> bool {
-    matches!(source, Source::Shared | Source::Exclusive)
-}
-
-fn name(source: Source) -> &'static str {
-    source.as_str()
 }
 
 fn text(read: &Read) -> String {

@@ -132,7 +132,7 @@ async fn tour(narrator: &mut Narrator, data: &DataDir, recent: &Recent) -> Resul
     within(Box::pin(jobs::show(&mut stage, narrator))).await?;
     within(Box::pin(retries::show(&stage, narrator))).await?;
     within(Box::pin(coherence::show(&stage, narrator))).await?;
-    within(Box::pin(coherence::lose_home(&mut stage, narrator))).await?;
+    within(Box::pin(coherence::lose_leader(&mut stage, narrator))).await?;
     within(Box::pin(peers::show(&stage, narrator))).await?;
     within(Box::pin(stage.caches.stop())).await?;
     within(Box::pin(stage.queues.stop())).await?;

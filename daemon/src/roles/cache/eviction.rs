@@ -50,6 +50,17 @@ pub(crate) struct Room {
     pub(crate) turnover: Mutex<Turnover>,
 }
 
+impl Room {
+    /// Asks the node to make room for this many bytes. The receiver tells when there was room, or
+    /// that there can be none.
+    pub(crate) fn request(&self, bytes: u64) -> oneshot::Receiver<Result<(), CausedFault>> {
+        let (sender, made) = oneshot::channel();
+        self.waiters.lock().push((bytes, sender));
+        self.wanted.notify_one();
+        made
+    }
+}
+
 impl Cache {
     /// How full the backing store was a moment ago, if it has answered.
     pub(crate) fn last_usage(&self) -> Option<Usage> {
@@ -100,9 +111,7 @@ impl Cache {
         bytes: u64,
         until: Instant,
     ) -> Result<(), CausedFault> {
-        let (room, (sender, made)) = (&self.shared.room, oneshot::channel());
-        room.waiters.lock().push((bytes, sender));
-        room.wanted.notify_one();
+        let made = self.shared.room.request(bytes);
         let late = || self.unavailable("the cache is full, and no key could be evicted in time");
         tokio::time::timeout_at(until, made).await.map_err(|_| late())?.map_err(|_| late())?
     }

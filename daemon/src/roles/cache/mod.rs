@@ -131,8 +131,11 @@ impl CacheRole {
         let journal = Arc::new(Journal::open(&notes, me.node.as_str(), me.writes_back));
         let (notifier, rung) = ViewNotifier::new();
         let standing = Arc::new(Mutex::new(Membership::new(me.clone())));
+        let room = Arc::<eviction::Room>::default();
         let replica = match &backing {
-            BackingStore::Raft(raft) => Some(Replica::start(raft.clone(), me.incarnation, &stop)),
+            BackingStore::Raft(raft) => {
+                Some(Replica::start(raft.clone(), Arc::clone(&room), me.incarnation, &stop))
+            }
             BackingStore::Redis(_) => None,
         };
         let shared = Shared {
@@ -162,7 +165,7 @@ impl CacheRole {
             journal,
             removals: directory::invalidation::removals::Removals::default(),
             abandoned: directory::abandoned::Abandoned::default(),
-            room: eviction::Room::default(),
+            room,
             evictions: directory::evictions::Evictions::default(),
             watchers: api::loads::Watchers::default(),
             counters: Counters::default(),

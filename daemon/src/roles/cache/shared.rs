@@ -96,7 +96,7 @@ pub(crate) struct Shared {
     pub(crate) removals: Removals,
     pub(crate) abandoned: Abandoned,
     pub(crate) version_history: Mutex<VersionHistory>,
-    pub(crate) room: Room,
+    pub(crate) room: Arc<Room>,
     pub(crate) evictions: Evictions,
     pub(crate) watchers: Watchers,
     pub(crate) counters: Counters,
@@ -144,6 +144,29 @@ impl Cache {
     ) -> BoxFuture<'a, Result<StoreReply, CausedFault>> {
         count(&self.shared.counters.asked);
         Box::pin(self.shared.backing.ask(req, until))
+    }
+
+    /// Whether the node stops: from then on it serves only what it still has.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.shared.active.read().leaving
+    }
+
+    /// The error if there is no answer now.
+    pub(crate) fn unavailable(&self, why: &str) -> CausedFault {
+        let mut cause = self.shared.backing.failure();
+        let text = if self.now() < self.shared.active.read().until {
+            why.to_owned()
+        } else {
+            cause = cause.or_else(|| self.shared.heartbeat_failure.lock().clone());
+            let problem = self.shared.problem.lock().clone().map(|problem| problem.what.message);
+            let name = self.shared.backing.name();
+            let problem = problem.unwrap_or_else(|| format!("{name} does not answer this node"));
+            format!("{why}; this node has no lease: {problem}")
+        };
+        CausedFault { cause, ..CausedFault::unavailable(text) }.hint(
+            "`dsctl cache view` shows the cache nodes; reads with --max-stale accept an \
+                 older copy",
+        )
     }
 
     /// Reads a key, its remaining time and the latest version of all keys from the backing store.

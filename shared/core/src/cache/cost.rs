@@ -16,6 +16,9 @@ const TAG: u64 = 90;
 /// A mark, and its places in the tree and in the order of expiry.
 const MARK: u64 = 260;
 
+/// About the memory that a key with a time to live takes besides its name and its value.
+pub(super) const ENTRY_OVERHEAD: u64 = RECORD + EXPIRY;
+
 /// The memory of the text of a key.
 pub fn of_key(key: &Key) -> u64 {
     allocated(SHARED + key.as_str().len())

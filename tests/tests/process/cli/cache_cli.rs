@@ -86,10 +86,7 @@ async fn a_key_is_set_read_changed_and_deleted_with_the_promised_fields() {
     assert_eq!((&got["value"], &got["served_by"]), (&"one".into(), &"node-cache-2".into()));
     assert_eq!((&got["tags"][0], version(&got)), (&"t".into(), first.clone()));
     assert!(got["ttl_ms"].as_u64().unwrap() > 3_500_000, "{got}");
-    // The next read is answered from the node's own memory.
-    let again = cache_at(&nodes, 1, &["get", "k"]).await.ok();
-    let own: [Value; 2] = ["shared".into(), "exclusive".into()];
-    assert!(own.contains(&again["state"]), "{again}");
+    assert_eq!(got["state"], "memory");
 
     refused(&nodes, &["set", "k", "x", "--nx"], 73, &format!("version {first}")).await;
     let unmet = refused(&nodes, &["set", "other", "x", "--xx"], 73, "no key other").await;
@@ -202,12 +199,13 @@ async fn bad_input_is_64_and_names_the_value() {
 }
 
 #[tokio::test]
-async fn a_key_and_the_nodes_are_looked_at() {
-    let mut nodes = start().await;
+async fn the_copies_of_a_key_and_the_nodes_are_looked_at_with_the_directory() {
+    let mut nodes = Nodes::start(true, false, "").await;
     let set = cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
     for node in 0..3 {
         cache_at(&nodes, node, &["get", "k"]).await.ok();
     }
+    assert_eq!(cache_at(&nodes, 1, &["get", "k"]).await.ok()["state"], "shared");
     let seen = cache(&nodes, &["inspect", "k"]).await.ok();
     let fields = [
         ("/key", Is::Text),
@@ -246,6 +244,17 @@ async fn a_key_and_the_nodes_are_looked_at() {
     let lost = cache(&nodes, &["lost"]).await.ok();
     shape::document(&lost, "CacheLostList", &[("/unreachable", Is::List)]);
     assert!(items(&lost).is_empty(), "{lost}");
+    a_dead_node_is_a_row(&mut nodes).await;
+}
+
+#[tokio::test]
+async fn a_key_and_the_nodes_are_looked_at() {
+    let mut nodes = start().await;
+    let set = cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
+    let seen = cache(&nodes, &["inspect", "k"]).await.ok();
+    let fields = [("/home", Is::Text), ("/directory", Is::Text), ("/lines/2/state", Is::Text)];
+    shape::document(&seen, "CacheInspection", &fields);
+    assert_eq!(version(&seen), version(&set));
     a_dead_node_is_a_row(&mut nodes).await;
 }
 

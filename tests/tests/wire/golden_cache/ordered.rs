@@ -56,7 +56,8 @@ fn ordered_writes() {
         StepResult::CountAndTime(2, 300),
         StepResult::Error("e".to_owned()),
     ];
-    let done = BatchResult::Done { results: vec![results()].into(), versions: 300 };
+    let done =
+        BatchResult::Done { results: vec![results()].into(), versions: 300, room: Some(400) };
     let text = [
         golden(&writes, variants!(Write: Change Transaction Remove Refused)),
         golden(

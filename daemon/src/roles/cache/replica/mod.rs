@@ -20,6 +20,7 @@ use self::reads::Reads;
 pub(crate) use self::writes::Unfinished;
 use self::writes::Writes;
 use super::backing::RaftBacking;
+use super::eviction::Room;
 use crate::task::spawn;
 
 /// The pause before a failed or refused call to the leader is repeated.
@@ -34,6 +35,7 @@ struct Inner {
     backing: RaftBacking,
     /// Whether the node's view is [ordered](dsync_core::cache::view::View::is_ordered).
     is_active: AtomicBool,
+    room: Arc<Room>,
     writes: Writes,
     reads: Reads,
     /// Why the last call to the leader failed, unless a later one has succeeded.
@@ -42,11 +44,17 @@ struct Inner {
 
 impl Replica {
     /// Starts the tasks that send writes and reads. They run until `stop` is cancelled.
-    pub(crate) fn start(backing: RaftBacking, incarnation: u64, stop: &CancellationToken) -> Self {
+    pub(crate) fn start(
+        backing: RaftBacking,
+        room: Arc<Room>,
+        incarnation: u64,
+        stop: &CancellationToken,
+    ) -> Self {
         let sender = SenderId { node: backing.engine().transport().raft_id(), incarnation };
         let replica = Self(Arc::new(Inner {
             backing,
             is_active: AtomicBool::new(false),
+            room,
             writes: Writes::new(sender),
             reads: Reads::default(),
             last_failure: Mutex::default(),

@@ -20,6 +20,8 @@ use crate::roles::leader::LeaderCall;
 /// so that copies do not pile up at a leader with a slow disk.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(16);
+/// How long a batch waits for the node to evict keys.
+const EVICTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The writes that are not finished, and the callers who wait for them.
 #[derive(Debug)]
@@ -34,11 +36,13 @@ pub(super) struct Writes {
 struct State {
     outbox: Outbox,
     callers: BTreeMap<Ticket, oneshot::Sender<Vec<WriteResult>>>,
+    /// The free memory of an evicting store after the last batch.
+    room: Option<u64>,
 }
 
 impl Writes {
     pub(super) fn new(sender: SenderId) -> Self {
-        let state = State { outbox: Outbox::new(sender), callers: BTreeMap::new() };
+        let state = State { outbox: Outbox::new(sender), callers: BTreeMap::new(), room: None };
         Self { state: Mutex::new(state), submitted: Notify::new(), version: AtomicU64::new(0) }
     }
 }
@@ -159,6 +163,7 @@ impl Replica {
             }
             // Other connections may have commands that are not read yet.
             tokio::task::yield_now().await;
+            self.wait_for_eviction().await;
             let until = Instant::now() + timeout + backing.engine().extra_commit_timeout();
             let sent = backing.leader_client().call(&CurrentBatch(&self), until).await.result;
             let is_executed = match sent {
@@ -188,11 +193,25 @@ impl Replica {
         }
     }
 
+    /// Lets the node evict before a batch that may not fit. The machine would make room by itself,
+    /// but it does not know which keys are read.
+    async fn wait_for_eviction(&self) {
+        let bytes = {
+            let mut state = self.0.writes.state.lock();
+            let Some(room) = state.room else { return };
+            Some(state.outbox.next_growth(self.0.backing.now_ms())).filter(|bytes| *bytes > room)
+        };
+        if let Some(bytes) = bytes {
+            drop(tokio::time::timeout(EVICTION_TIMEOUT, self.0.room.request(bytes)).await);
+        }
+    }
+
     /// Answers the callers of a batch. Returns whether the store has executed it.
     fn handle_result(&self, result: &BatchResult) -> bool {
         let mut state = self.0.writes.state.lock();
         match result {
-            BatchResult::Done { results, versions } => {
+            BatchResult::Done { results, versions, room } => {
+                state.room = *room;
                 self.0.writes.version.fetch_max(*versions, Ordering::Relaxed);
                 *self.0.last_failure.lock() = None;
                 let finished = state.outbox.answered(results);

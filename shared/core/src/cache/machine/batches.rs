@@ -8,6 +8,7 @@ use super::write::Acceptance;
 use crate::cache::abandoned;
 use crate::cache::command::{CommandResult, WriteId};
 use crate::cache::edit::{Edit, EditKind};
+use crate::cache::eviction::Policy;
 use crate::cache::item::Expiry;
 use crate::cache::merge::merged_write_ends_with;
 use crate::cache::op::{Key, Op, Outcome};
@@ -144,7 +145,9 @@ impl BackingMachine {
                 break;
             }
         }
-        BatchResult::Done { results: results.into(), versions: self.gate.versions() }
+        let evicts = self.policy == Some(Policy::Evict) && self.limit > 0;
+        let room = evicts.then(|| self.limit.saturating_sub(self.used()));
+        BatchResult::Done { results: results.into(), versions: self.gate.versions(), room }
     }
 
     fn execute_request(

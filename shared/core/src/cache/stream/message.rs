@@ -6,11 +6,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::transaction::Transaction;
-use crate::cache::abandoned;
 use crate::cache::edit::EditKind;
 use crate::cache::item::{Expiry, Operation as _};
 use crate::cache::op::{Key, Op, Outcome};
 use crate::cache::removal::Scope;
+use crate::cache::{abandoned, cost};
 use crate::name::Name;
 use crate::node::RaftId;
 use crate::resp::step_result::StepResult;
@@ -108,6 +108,8 @@ pub enum BatchResult {
         results: Arc<[Vec<WriteResult>]>,
         /// The version of the last change.
         versions: u64,
+        /// How many more bytes fit before the machine has to evict, or `None` if it does not evict.
+        room: Option<u64>,
     },
     /// The store is not in the ordered mode. No copy of the batch was or will be executed.
     Closed,
@@ -176,6 +178,19 @@ impl Write {
         }
     }
 
+    /// Returns an estimate of the memory that the write needs if all of its keys are new.
+    pub(super) fn growth(&self) -> u64 {
+        let of_value = |bytes: usize| cost::ENTRY_OVERHEAD + u64::try_from(bytes).unwrap_or(0);
+        match self {
+            Self::Change(_, op) if adds_data(op) => of_value(self.size()),
+            Self::Transaction(transaction) => {
+                let steps = transaction.steps.iter().filter(|(_, step)| step.may_store_value());
+                steps.map(Transaction::step_size).map(of_value).sum()
+            }
+            Self::Change(..) | Self::Remove { .. } | Self::Refused(_) => 0,
+        }
+    }
+
     /// Returns whether the write removes a value. Such a write is finished even if its caller gets
     /// an error, because frameworks ignore errors and would then read the old value.
     pub fn removes(&self) -> bool {
@@ -210,7 +225,7 @@ impl BatchResult {
     /// Returns the result as the machine keeps it. Error messages are left out, because replicas
     /// compare their states, and a later release may reword a message.
     pub(in crate::cache) fn without_messages(&self) -> Self {
-        let Self::Done { results, versions } = self else { return self.clone() };
+        let Self::Done { results, versions, room } = self else { return self.clone() };
         let has_error = |result: &WriteResult| matches!(result, WriteResult::Steps(steps) if steps.iter().any(StepResult::is_error));
         if !results.iter().flatten().any(has_error) {
             return self.clone();
@@ -221,6 +236,6 @@ impl BatchResult {
                 steps.iter_mut().for_each(StepResult::clear_message);
             }
         }
-        Self::Done { results: results.into(), versions: *versions }
+        Self::Done { results: results.into(), versions: *versions, room: *room }
     }
 }

@@ -156,6 +156,17 @@ impl Outbox {
         Some(WriteBatch { sender: self.sender, number: self.number, received_ms: 0, requests })
     }
 
+    /// Returns an estimate of the memory that the next batch needs in the store, or 0 if the batch
+    /// may have been executed already.
+    pub fn next_growth(&mut self, now_ms: u64) -> u64 {
+        if self.copies > 0 {
+            return 0;
+        }
+        self.fill_batch(now_ms);
+        let requests = self.queue.iter().zip(&self.batch);
+        requests.flat_map(|(it, count)| it.writes.iter().take(*count)).map(Write::growth).sum()
+    }
+
     /// Records that the last copy certainly did not reach the log.
     pub fn not_delivered(&mut self) {
         self.copies = self.copies.saturating_sub(1);
