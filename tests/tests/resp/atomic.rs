@@ -68,13 +68,13 @@ async fn several_keys_keep_their_order(nodes: &Nodes) {
 }
 
 async fn what_cannot_be_atomic_is_refused(client: &mut Resp) {
-    let several = "-ERR WATCH of several keys is not supported: dsync changes each key separately";
+    let several = "-ERR WATCH of several keys is not supported";
     let spoiled = "-EXECABORT Transaction discarded because of previous errors.";
     client.expect(&[("WATCH x", "+OK"), ("WATCH y", several), ("MULTI", "+OK")]).await;
     client.expect(&[("SET x 1", "+QUEUED"), ("EXEC", spoiled)]).await;
     let other = client.pipeline(&["WATCH x", "MULTI", "SET y 1", "EXEC"]).await;
     assert!(other[3].starts_with("-EXECABORT") && other[3].contains("only the watched key"));
-    assert!(client.ask("MSETNX x 1 y 1").await.contains("each key separately"));
+    assert!(client.ask("MSETNX x 1 y 1").await.contains("of several keys is not supported"));
     assert!(client.call(["EVAL", RELEASE, "2", "x", "y", "v"]).await.contains("exactly one key"));
     for script in ["return 1", &RELEASE.replace("==", "~="), &format!("{RELEASE} return 1")] {
         assert!(

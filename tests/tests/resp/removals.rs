@@ -191,6 +191,45 @@ async fn conditional_writes_and_pipelines_that_time_out_leave_no_old_or_endless_
 }
 
 #[tokio::test]
+async fn a_session_survives_two_saves_that_time_out_on_raft() {
+    let mut nodes = Nodes::start(false, false, "").await;
+    nodes.make_leader(2).await;
+    let keys = fill(&nodes, "session", 10).await;
+    nodes.cluster.node(2).kill();
+    // Without a majority, both saves are certain to time out.
+    nodes.cluster.nodes[1].signal(Signal::STOP);
+    let save_twice = async |key| {
+        for value in ["first", "second"] {
+            drop(timeout(SECOND / 5, swallow(&nodes, &[format!("SET {key} {value}")])).await);
+        }
+    };
+    join_all(keys.iter().map(save_twice)).await;
+    tokio::time::sleep(SECOND / 2).await;
+    nodes.cluster.nodes[1].signal(Signal::CONT);
+    let wanted = format!("*10{}", " $6 second".repeat(10));
+    until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
+}
+
+#[tokio::test]
+async fn a_pipeline_that_outwaits_an_outage_still_gets_its_times_to_live_on_raft() {
+    let nodes = Nodes::start(false, false, "").await;
+    nodes.make_leader(2).await;
+    let keys = fill(&nodes, "k", 600).await;
+    let (mut first, mut second) = (at(&nodes, 0).await, at(&nodes, 0).await);
+    let others = &nodes.cluster.nodes[1..];
+    others.iter().for_each(|node| node.signal(Signal::STOP));
+    // The first batch stays unanswered, so the pipeline behind it is not sent before its timeout.
+    drop(timeout(SECOND / 5, first.ask("SET other x")).await);
+    let expiries: Vec<String> = keys.iter().map(|key| format!("EXPIRE {key} 600")).collect();
+    let replies = second.pipeline(&expiries).await;
+    others.iter().for_each(|node| node.signal(Signal::CONT));
+    assert!(replies[0].starts_with("-ERR outcome unknown"), "{}", replies[0]);
+    for key in [&keys[0], &keys[599]] {
+        until(&nodes, &format!("PERSIST {key}"), ":1").await;
+    }
+}
+
+#[tokio::test]
 async fn an_abandoned_write_spares_a_later_write_at_the_same_node_on_raft() {
     let mut nodes = Nodes::start(false, false, "").await;
     nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;

@@ -7,7 +7,7 @@ use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader};
 use dsync_core::Code;
 use dsync_core::cache::op::{Condition, Key};
 use dsync_core::cache::stream::{TRANSACTION_BYTES, TRANSACTION_STEPS, Transaction, WriteResult};
-use dsync_core::resp::batch::{Batch, Gather, KeyCommand, Pending};
+use dsync_core::resp::batch::{Batch, Class, Gather, KeyCommand, Pending};
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::step::Step;
 use tokio::time::Instant;
@@ -28,6 +28,31 @@ pub(super) enum Executed {
     NotAtomically,
 }
 
+/// How the commands of a pipeline are grouped into requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grouping {
+    /// Reads and writes share requests, and so log entries.
+    Mixed,
+    /// Reads have their own requests, because their replies are too long to share a few entries.
+    ReadsApart,
+    /// The cache uses the directory.
+    Directory,
+}
+
+impl Grouping {
+    /// Returns how many of the first commands go into one request, or 0 if the first is too large.
+    fn count(self, commands: &VecDeque<KeyCommand>) -> usize {
+        let starts_with_read = commands.front().is_some_and(|first| first.class() == Class::Read);
+        match self {
+            Self::Directory => count_alike(commands),
+            Self::ReadsApart if starts_with_read => {
+                count_for_one_request(commands).min(count_alike(commands))
+            }
+            Self::Mixed | Self::ReadsApart => count_for_one_request(commands),
+        }
+    }
+}
+
 impl Store<'_> {
     /// Returns whether the cache is known to use the directory.
     pub(super) fn uses_directory(self) -> bool {
@@ -39,18 +64,20 @@ impl Store<'_> {
     /// atomic unless it is too large, and the commands take effect in their order.
     pub(super) async fn run_pipeline(mut self, commands: Vec<KeyCommand>) -> Vec<Answer> {
         let (mut rest, mut answers) = (VecDeque::from(commands), Vec::new());
-        let (mut is_ordered, mut down) = (!self.uses_directory(), None::<Failure>);
+        let mut grouping =
+            if self.uses_directory() { Grouping::Directory } else { Grouping::Mixed };
+        let mut down = None::<Failure>;
         while !rest.is_empty() {
-            let count = if is_ordered { count_for_one_request(&rest) } else { count_alike(&rest) };
+            let count = grouping.count(&rest);
             let removes = || rest.iter().take(count.max(1)).any(KeyCommand::removes);
             let done = match &down {
                 // An earlier command may still take effect, and these may carry its time to live.
                 Some(failure) if matches!(failure, Failure::Unknown(_)) || removes() => {
                     self.caller = Caller::Gone;
-                    self.run_first(&mut rest, count, &mut is_ordered).await
+                    self.run_first(&mut rest, count, &mut grouping).await
                 }
                 Some(failure) => rest.drain(..count.max(1)).map(|_| Err(failure.clone())).collect(),
-                None => self.run_first(&mut rest, count, &mut is_ordered).await,
+                None => self.run_first(&mut rest, count, &mut grouping).await,
             };
             let failures = || done.iter().filter_map(|answer| answer.as_ref().err());
             let unknown = failures().find(|failure| matches!(failure, Failure::Unknown(_)));
@@ -66,9 +93,9 @@ impl Store<'_> {
         self,
         rest: &mut VecDeque<KeyCommand>,
         count: usize,
-        is_ordered: &mut bool,
+        grouping: &mut Grouping,
     ) -> Vec<Answer> {
-        if !*is_ordered {
+        if *grouping == Grouping::Directory {
             return self.run(rest.drain(..count).collect(), false).await;
         }
         let transactions: Vec<_> = rest
@@ -84,7 +111,11 @@ impl Store<'_> {
             let Some(command) = rest.pop_front() else { return Vec::new() };
             return Box::pin(self.run_in_parts(command)).await;
         }
-        *is_ordered = !results.is_empty();
+        match results.last() {
+            None => *grouping = Grouping::Directory,
+            Some(WriteResult::TooLarge) => *grouping = Grouping::ReadsApart,
+            Some(_) => {}
+        }
         let results = results.into_iter().take_while(|result| *result != WriteResult::TooLarge);
         let answer = |result| Some(self.answers(vec![rest.pop_front()?], result));
         results.map_while(answer).flatten().collect()
@@ -207,7 +238,7 @@ fn count_for_one_request(commands: &VecDeque<KeyCommand>) -> usize {
     commands.iter().take_while(fits).count()
 }
 
-/// Returns how many of the first commands the directory may execute side by side.
+/// Returns how many of the first commands are of the same class.
 fn count_alike(commands: &VecDeque<KeyCommand>) -> usize {
     let class = commands.front().map(KeyCommand::class);
     commands.iter().take_while(|command| Some(command.class()) == class).count()

@@ -30,10 +30,9 @@ const IN_ORDER_MAX: usize = 100;
 /// Memory overhead of each key in [`Queue::stale_keys`], excluding the key's bytes.
 const KEY_BYTES: usize = 48;
 const TOO_LONG: &str = "command not executed: the replies are too long";
-const SEVERAL_WATCHED: &str =
-    "WATCH of several keys is not supported: dsync changes each key separately";
+const SEVERAL_WATCHED: &str = "WATCH of several keys is not supported";
 const OTHER_THAN_WATCHED: &str = "EXECABORT Transaction discarded: after WATCH it can use only \
-    the watched key, because dsync changes each key separately";
+    the watched key";
 
 /// What a client has begun.
 #[derive(Default)]

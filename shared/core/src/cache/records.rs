@@ -1,28 +1,26 @@
 //! All keys of the backing store in the nodes, sorted by name.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
 use super::backing::KeyState;
-use super::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector, WriteId};
+use super::command::WriteId;
 use super::cost;
 use super::eviction::{self, Candidate, LOCK_BYTES_MAX, Run, SAMPLE_MAX};
 use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
-use super::removal::{Removal, covers};
+use crate::node::RaftId;
 use crate::rank_map::RankMap;
 use crate::tree::Tree;
 use crate::tunable_limit;
+
+mod listing;
 
 /// Overhead of a key in bytes, besides its name, value and tags, as the legacy policy counts it.
 pub(super) const OVERHEAD: u64 = 256;
 /// How long the last write of a deleted key is remembered, in milliseconds.
 pub(super) const GONE_MS: u64 = 60_000;
-/// Maximum number of expired keys that one request for a page skips.
-static LOOKS: tunable_limit::TunableLimit =
-    tunable_limit::TunableLimit::new("cache: keys passed over", 1, 4_096);
 /// Maximum number of deleted keys whose last write is remembered.
 pub(super) static GONE_MAX: tunable_limit::TunableLimit =
     tunable_limit::TunableLimit::new("cache: deleted keys", 1, 65_536);
@@ -58,6 +56,10 @@ pub(super) struct Record {
     #[serde(skip)]
     #[record(tag = 4, since = 6)]
     pub(super) accepted_ms: u64,
+    /// The Raft id of the node that sent the last write of the value, or 0 if that is unknown.
+    #[serde(skip)]
+    #[record(tag = 5, since = 6)]
+    pub(super) sender: RaftId,
 }
 
 /// What format 3 adds to the record of a key that expires.
@@ -355,6 +357,11 @@ impl Records {
         }
     }
 
+    /// Returns whether a key is among the recently deleted ones.
+    pub(super) fn was_deleted(&self, key: &Key) -> bool {
+        self.gone.contains_key(key)
+    }
+
     /// The highest sequence number of a deleted key that is still remembered; 0: none.
     pub(super) fn last_gone(&self) -> u64 {
         self.gone_order.last_key_value().map_or(0, |(number, _)| *number)
@@ -391,87 +398,4 @@ impl Records {
             self.forget(&key);
         }
     }
-
-    /// Returns the records that match a selector, including expired ones, sorted by key.
-    pub(super) fn matching<'a>(
-        &'a self,
-        of: &'a Selector,
-        after: Option<&Key>,
-    ) -> Box<dyn Iterator<Item = (&'a Key, &'a Record)> + 'a> {
-        match of {
-            Selector::Prefix(prefix) => {
-                let from = match after {
-                    Some(after) if after.as_str() >= prefix.as_str() => {
-                        Bound::Excluded(after.as_str())
-                    }
-                    Some(_) | None => Bound::Included(prefix.as_str()),
-                };
-                let all = self.by_key.range_from::<str>(from);
-                Box::new(all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str())))
-            }
-            Selector::Tag(tag) => {
-                let from = Bound::Excluded((tag.clone(), after.cloned()));
-                let all = self.by_tag.range((from, Bound::Unbounded));
-                let keys = all.map_while(move |(of, key)| key.as_ref().filter(|_| of == tag));
-                Box::new(keys.filter_map(|key| self.by_key.get_key_value(key)))
-            }
-        }
-    }
-
-    /// One page of `records`, without those that a removal in `hiding` covers, and whether there are
-    /// more. `with_expired`: also those that are kept after they have expired.
-    ///
-    /// # Errors
-    /// The key to continue after: all keys up to it have expired or are hidden, and there are more.
-    pub(super) fn page<'a>(
-        &self,
-        now: u64,
-        records: impl Iterator<Item = (&'a Key, &'a Record)>,
-        hiding: &[Removal],
-        with_expired: bool,
-        limit: u32,
-    ) -> Result<(Vec<KeyView>, bool), Key> {
-        let is_gone = |key: &Key, record: &Record| {
-            let is_over = if with_expired {
-                self.is_due(now, key, record)
-            } else {
-                self.is_over(now, record)
-            };
-            is_over || covers(hiding, key.as_str(), &record.value.tags, record.version)
-        };
-        page(self, now, is_gone, records, limit)
-    }
-}
-
-fn page<'a>(
-    all: &Records,
-    now: u64,
-    is_gone: impl Fn(&Key, &Record) -> bool,
-    records: impl Iterator<Item = (&'a Key, &'a Record)>,
-    limit: u32,
-) -> Result<(Vec<KeyView>, bool), Key> {
-    let limit = usize::try_from(limit.clamp(1, PAGE_MAX)).unwrap_or(1);
-    let (mut keys, mut bytes, mut over) = (Vec::new(), 0, 0);
-    for (key, record) in records {
-        if is_gone(key, record) {
-            over += 1;
-            if over < LOOKS.get() {
-                continue;
-            }
-            return if keys.is_empty() { Err(key.clone()) } else { Ok((keys, true)) };
-        }
-        let tags: usize = record.value.tags.iter().map(|tag| tag.as_str().len()).sum();
-        bytes += key.as_str().len() + tags;
-        if keys.len() == limit || (bytes > PAGE_BYTES && !keys.is_empty()) {
-            return Ok((keys, true));
-        }
-        keys.push(KeyView {
-            key: key.clone(),
-            version: record.version,
-            bytes: u64::try_from(record.value.bytes.as_slice().len()).unwrap_or(u64::MAX),
-            ttl_ms: all.ttl_ms(now, record),
-            tags: record.value.tags.clone(),
-        });
-    }
-    Ok((keys, false))
 }

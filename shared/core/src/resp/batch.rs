@@ -239,8 +239,6 @@ fn gathered(
             replies.into_iter().find(|reply| *reply != Reply::OK).unwrap_or(Reply::OK)
         }
         Gather::NoneSet if ones > 0 => Reply::Integer(0),
-        Gather::NoneSet => Reply::error(
-            "MSETNX of several keys is not supported: dsync changes each key separately",
-        ),
+        Gather::NoneSet => Reply::error("MSETNX of several keys is not supported"),
     })
 }

@@ -353,8 +353,6 @@ fn call(script: Script, keys: i64, words: &[&[u8]], db: u8) -> Result<Request, R
             let steps = vec![(stored(db, key)?, step)];
             Ok(Request::Keys(KeyCommand { steps, gather: Gather::Only }))
         }
-        (Script::OnKey(_), _) => Err(Reply::error(
-            "this script needs exactly one key: dsync changes each key separately",
-        )),
+        (Script::OnKey(_), _) => Err(Reply::error("this script needs exactly one key")),
     }
 }

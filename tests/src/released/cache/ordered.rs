@@ -4,7 +4,7 @@ use dsync_core::cache::command::{Command, Selector};
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::{Action, Op};
 use dsync_core::cache::removal::Scope;
-use dsync_core::cache::stream::{Request, SenderId, Transaction, Write, WriteBatch};
+use dsync_core::cache::stream::{Late, Request, SenderId, Transaction, Write, WriteBatch};
 use dsync_core::cache::view::{ORDERED_RUN, View};
 use dsync_core::name::Name;
 use dsync_core::resp::step::Step;
@@ -40,13 +40,16 @@ impl Sender {
         self.number += 1;
         let request = |_| Request {
             age_ms: random.below(500),
-            late: random.chance(30).then(|| machine.versions().saturating_sub(random.below(20))),
+            late: random.chance(30).then(|| Late {
+                known: machine.versions().saturating_sub(random.below(20)),
+                is_in_order: random.chance(50),
+            }),
             reply_bytes: 0,
             writes: (0..=random.below(3)).map(|_| self.write(random)).collect(),
         };
         let requests = (0..2).map(request).collect();
         commands.push(Command::Batch(WriteBatch {
-            sender: SenderId { node: random.below(2), incarnation: 1 },
+            sender: SenderId { node: 1 + random.below(2), incarnation: 1 },
             number: self.number - random.below(2),
             received_ms: machine.now_ms(),
             requests,
@@ -59,7 +62,7 @@ impl Sender {
             0 => {
                 let scope = Scope::new(vec![Selector::Prefix(random.key().to_string())], None);
                 let by = Name::parse("node", "n").expect("a valid name");
-                Write::Remove { id: random.below(1_000), by, scope }
+                Write::Remove { id: random.below(1_000), by, scope, is_counted: random.chance(50) }
             }
             1 => Write::Refused(vec![random.key()]),
             2..=4 => {

@@ -79,9 +79,12 @@ pub(crate) async fn the_cache_is_full(cell: &Cell<'_>) {
     }
     driver.tell(&format!("MSET first small c {large}"));
     driver.expect("failed").await;
-    let in_part = reply(&driver, &format!("multi SET second small ; SET c {large} ; DEL a")).await;
-    assert_eq!(in_part, "True failed:none 1");
-    assert_eq!(reply(&driver, "MGET second a c d").await, "small nil nil nil");
+    // A transaction is refused as a whole, and it may use the room that it frees.
+    let writes = format!("multi SET second small ; SET c {large}");
+    assert_eq!(reply(&driver, &writes).await, "failed:none failed:none");
+    assert_eq!(reply(&driver, "MGET first second c d").await, "nil nil nil nil");
+    assert_eq!(reply(&driver, &format!("{writes} ; DEL a")).await, "True True 1");
+    assert_eq!(reply(&driver, "MGET second a").await, "small nil");
     assert_eq!(cell.observer.value("b").await.map(|value| value.len()), Some(400_000));
 }
 

@@ -2,7 +2,7 @@
 
 use dsync_core::cache::op::{Condition, Outcome};
 use dsync_core::cache::stream::{
-    BatchResult, Request, SenderId, Transaction, Write, WriteBatch, WriteResult,
+    BatchResult, Late, Request, SenderId, Transaction, Write, WriteBatch, WriteResult,
 };
 use dsync_core::resp::plan::Held;
 use dsync_core::resp::step::Step;
@@ -19,7 +19,12 @@ pub(super) fn transaction() -> Transaction {
 
 pub(super) fn batch() -> WriteBatch {
     let writes = vec![Write::Transaction(transaction())];
-    let request = Request { age_ms: 300, late: Some(400), reply_bytes: 500, writes };
+    let request = Request {
+        age_ms: 300,
+        late: Some(Late { known: 400, is_in_order: true }),
+        reply_bytes: 500,
+        writes,
+    };
     let sender = SenderId { node: 7, incarnation: 8 };
     WriteBatch { sender, number: 9, received_ms: 600, requests: vec![request] }
 }
@@ -44,7 +49,7 @@ fn ordered_writes() {
     let writes = [
         Write::Change(key(), op()),
         Write::Transaction(transaction()),
-        Write::Remove { id: 300, by: name("n"), scope: scope() },
+        Write::Remove { id: 300, by: name("n"), scope: scope(), is_counted: true },
         Write::Refused(vec![key()]),
     ];
     let step_results = [

@@ -199,7 +199,7 @@ impl Cache {
     ) -> Result<Option<u64>, CausedFault> {
         let Some(replica) = self.ordered() else { return Ok(None) };
         let (id, by) = (hash_of(0, &(request, scope)), self.shared.me.node.clone());
-        let removal = vec![Write::Remove { id, by, scope: scope.clone() }];
+        let removal = vec![Write::Remove { id, by, scope: scope.clone(), is_counted: !is_async }];
         match self.write_at_leader(replica, removal, until).await?.pop() {
             None => Ok(None),
             Some(_) if is_async => Ok(Some(0)),

@@ -120,9 +120,12 @@ impl Replica {
         outlives_caller: bool,
         until: Instant,
     ) -> Result<Vec<WriteResult>, Unfinished> {
-        let must_finish = outlives_caller && writes.iter().any(Write::removes);
+        // dsync's own clients repeat a write that had no effect, so it is better to withdraw it.
+        // Redis clients do not, and the write may carry the time to live of an earlier one.
+        let is_repeated = |write: &Write| matches!(write, Write::Change(..)) && !write.removes();
+        let must_finish = outlives_caller && !writes.iter().all(is_repeated);
         let (caller, mut results) = oneshot::channel();
-        let ticket = self.submit(writes, self.known_version(), Some(caller));
+        let ticket = self.submit(writes, caller);
         let mut request =
             Submitted { writes: &self.0.writes, ticket: Some(ticket), outlives_caller };
         if let Ok(Ok(results)) = timeout_at(until, &mut results).await {
@@ -135,21 +138,14 @@ impl Replica {
 
     /// Queues writes whose caller has gone. The store had reached version `known` before it left.
     pub(crate) fn write_late(&self, writes: Vec<Write>, known: u64) {
-        self.submit(writes, known, None);
+        self.0.writes.state.lock().outbox.submit_late(writes, known, self.0.backing.now_ms());
+        self.0.writes.submitted.notify_one();
     }
 
-    fn submit(
-        &self,
-        writes: Vec<Write>,
-        known: u64,
-        caller: Option<oneshot::Sender<Vec<WriteResult>>>,
-    ) -> Ticket {
-        let mut state = self.0.writes.state.lock();
+    fn submit(&self, writes: Vec<Write>, caller: oneshot::Sender<Vec<WriteResult>>) -> Ticket {
+        let (known, mut state) = (self.known_version(), self.0.writes.state.lock());
         let ticket = state.outbox.submit(writes, known, self.0.backing.now_ms());
-        match caller {
-            Some(caller) => drop(state.callers.insert(ticket, caller)),
-            None => state.outbox.abandon(ticket),
-        }
+        state.callers.insert(ticket, caller);
         drop(state);
         self.0.writes.submitted.notify_one();
         ticket

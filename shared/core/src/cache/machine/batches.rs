@@ -13,7 +13,9 @@ use crate::cache::item::Expiry;
 use crate::cache::merge::merged_write_ends_with;
 use crate::cache::op::{Key, Op, Outcome};
 use crate::cache::stream::late::{self, Age, Position};
-use crate::cache::stream::{BatchResult, REPLY_BYTES, Request, Write, WriteBatch, WriteResult};
+use crate::cache::stream::{
+    BatchResult, Late, REPLY_BYTES, Request, Write, WriteBatch, WriteResult,
+};
 use crate::node::RaftId;
 use crate::tunable_limit::TunableLimit;
 use crate::vec_map::VecMap;
@@ -77,6 +79,7 @@ pub(super) struct Context<'a> {
     pub(super) budget: &'a mut Budget,
     /// Set if the caller has gone.
     pub(super) late: Option<Position>,
+    sender: RaftId,
     /// The acceptance time to store with new values. It is 0 for a late request, so that its values
     /// never count as newer than those of another late request.
     pub(super) accepted_ms: u64,
@@ -139,7 +142,12 @@ impl BackingMachine {
             // than the node's later requests.
             *accepted_ms = received_ms.saturating_sub(request.age_ms).max(*accepted_ms);
             let mut of_request = Vec::with_capacity(request.writes.len());
-            let done = self.execute_request(request, *accepted_ms, &mut budget, &mut of_request);
+            let done = self.execute_request(
+                request,
+                (batch.sender.node, *accepted_ms),
+                &mut budget,
+                &mut of_request,
+            );
             results.push(of_request);
             if done.is_err() {
                 break;
@@ -153,16 +161,19 @@ impl BackingMachine {
     fn execute_request(
         &mut self,
         request: &Request,
-        accepted_ms: u64,
+        (sender, accepted_ms): (RaftId, u64),
         budget: &mut Budget,
         results: &mut Vec<WriteResult>,
     ) -> Result<(), Interrupted> {
         let (term_start, request_start) = (self.streams.term_start, self.gate.versions());
-        let late =
-            request.late.map(|known| Position { known, accepted_ms, term_start, request_start });
+        let late = request.late.map(|Late { known, is_in_order }| {
+            let in_order_at = is_in_order.then_some(sender);
+            Position { known, in_order_at, accepted_ms, term_start, request_start }
+        });
         let mut context = Context {
             budget,
             late,
+            sender,
             accepted_ms: if late.is_some() { 0 } else { accepted_ms },
             reply_bytes: REPLY_BYTES.saturating_sub(request.reply_bytes),
         };
@@ -191,9 +202,9 @@ impl BackingMachine {
                 Ok(WriteResult::Changed(outcome, self.item(self.now_ms, key).0.version))
             }
             Write::Transaction(transaction) => self.execute_transaction(transaction, context),
-            Write::Remove { id, by, scope } => {
-                self.hide_keys(*id, by, scope, context.budget).map(WriteResult::Removed)
-            }
+            Write::Remove { id, by, scope, is_counted } => self
+                .hide_keys(*id, by, scope, *is_counted, context.budget)
+                .map(WriteResult::Removed),
             Write::Refused(keys) => {
                 keys.iter().try_for_each(|key| self.remove_outdated(key, true, context))?;
                 // Equal numbers say that the disk or the memory is full, and not the cache's share.
@@ -278,7 +289,8 @@ impl BackingMachine {
             return Ok(Outcome::Unmet(Some(item.version)));
         }
         let (changed, outcome) = edit.apply(&item);
-        let acceptance = Acceptance { at_ms: context.accepted_ms, overwrites };
+        let acceptance =
+            Acceptance { sender: context.sender, at_ms: context.accepted_ms, overwrites };
         loop {
             let changed = changed.clone().item(self.gate.versions().saturating_add(1));
             let refusal = match self.take(key, edit, changed, (id, Some(outcome)), acceptance) {

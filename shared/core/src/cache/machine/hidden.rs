@@ -10,7 +10,7 @@ use super::batches::{Budget, Interrupted};
 use crate::cache::command::CommandResult;
 use crate::cache::op::Key;
 use crate::cache::records::Record;
-use crate::cache::removal::{Removal, Scope, covers};
+use crate::cache::removal::{REMOVALS_MAX, Removal, Scope, covers};
 use crate::name::Name;
 use crate::tunable_limit::TunableLimit;
 use crate::vec_map::VecMap;
@@ -34,10 +34,12 @@ pub(super) struct Sweeps {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Sweep {
-    /// The index of the current one among the scope's covering selectors.
+    /// The index of the current selector. The keys outside the scope's prefix follow the last one.
     selector: usize,
     /// The last key of that selector that was examined.
     after: Option<Key>,
+    /// Whether nobody waits for the count, so that a later removal of the same scope can take over.
+    is_replaceable: bool,
     deleted: u64,
 }
 
@@ -69,13 +71,26 @@ impl BackingMachine {
         id: u64,
         by: &Name,
         scope: &Scope,
+        is_counted: bool,
         budget: &mut Budget,
     ) -> Result<Option<u64>, Interrupted> {
-        if !self.streams.sweeps.finished.iter().any(|finished| finished.id == id) {
-            if budget.removals == 0 || self.begin_removal(id, by, scope) == CommandResult::Is(false)
-            {
+        let Sweeps { pending, finished } = &self.streams.sweeps;
+        if !pending.contains_key(&id) && !finished.iter().any(|finished| finished.id == id) {
+            if budget.removals == 0 {
                 return Err(Interrupted);
             }
+            let is_replaced = |earlier: &&Removal| {
+                let sweep = pending.get(&earlier.id);
+                !is_counted && earlier.scope == *scope && sweep.is_some_and(|it| it.is_replaceable)
+            };
+            if let Some(earlier) = self.removals.iter().find(is_replaced).map(|earlier| earlier.id)
+            {
+                self.end_removal(earlier);
+            }
+            if self.begin_removal(id, by, scope) == CommandResult::Is(false) {
+                return Err(Interrupted);
+            }
+            self.streams.sweeps.pending.get_or_default(id).is_replaceable = !is_counted;
             self.sweep(id, KEYS_PER_WRITE, budget);
         }
         let (deleted, is_finished) = self.removal_progress(id);
@@ -92,6 +107,7 @@ impl BackingMachine {
     }
 
     /// Does the work of one log entry. The removals take turns, so a large one delays no other.
+    /// But if no further removal can start, writes may be waiting for one to finish.
     pub(super) fn continue_removals(&mut self) {
         let (now, finished) = (self.now_ms, &mut self.streams.sweeps.finished);
         while finished.front().is_some_and(|one| now.saturating_sub(one.at_ms) > COUNT_KEPT_MS) {
@@ -99,6 +115,7 @@ impl BackingMachine {
         }
         let pending = self.hiding_removals();
         let turn = usize::try_from(self.index).unwrap_or(0).checked_rem(pending.len());
+        let turn = if pending.len() >= REMOVALS_MAX { Some(0) } else { turn };
         if let Some(id) = turn.and_then(|turn| pending.get(turn)).map(|removal| removal.id) {
             let keys = KEYS_PER_ENTRY.get();
             self.sweep(id, keys, &mut Budget { value_bytes: 0, removals: keys });
@@ -114,21 +131,25 @@ impl BackingMachine {
     /// Examines up to `most` keys for a removal, and ends the removal if no key is left.
     fn sweep(&mut self, id: u64, most: usize, budget: &mut Budget) {
         let Some(removal) = self.removals.iter().find(|removal| removal.id == id) else { return };
-        let (selectors, mut left) = (removal.scope.covering_selectors(), most);
+        let (Scope { any, outside }, mut left) = (removal.scope.clone(), most);
+        let parts = any.len() + usize::from(outside.is_some());
         while left > 0 {
             let sweep = self.streams.sweeps.pending.get_or_default(id);
-            let Some(selector) = selectors.get(sweep.selector) else { break };
-            let keys: Vec<Key> = (self.records.matching(selector, sweep.after.as_ref()))
-                .take(left)
-                .map(|(key, _)| key.clone())
-                .collect();
+            let records = match (any.get(sweep.selector), &outside) {
+                (Some(selector), _) => self.records.matching(selector, sweep.after.as_ref()),
+                (None, Some(prefix)) if sweep.selector < parts => {
+                    self.records.outside(prefix, sweep.after.as_ref())
+                }
+                (None, _) => break,
+            };
+            let keys: Vec<Key> = records.take(left).map(|(key, _)| key.clone()).collect();
             sweep.after = keys.last().filter(|_| keys.len() == left).cloned();
             sweep.selector += usize::from(sweep.after.is_none());
             left -= keys.len().max(1);
             keys.iter().for_each(|key| self.drop_if_hidden(key));
         }
         budget.removals = budget.removals.saturating_sub(most - left);
-        if self.streams.sweeps.pending.get_or_default(id).selector >= selectors.len() {
+        if self.streams.sweeps.pending.get_or_default(id).selector >= parts {
             self.end_removal(id);
         }
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::BackingMachine;
 use super::batches::{Context, Interrupted, KeyEdit, lacks_room};
-use crate::cache::edit::EditKind;
+use crate::cache::edit::{Edit, EditKind};
+use crate::cache::eviction::Policy;
 use crate::cache::marks::Mark;
 use crate::cache::op::{Key, Outcome};
 use crate::cache::records::{Record, Traits};
@@ -70,10 +71,7 @@ impl BackingMachine {
         let keys = Keys::of(transaction);
         let evaluations = self.evaluate(&keys, context);
         if context.late.is_some() {
-            match evaluations.filter(|all| self.changes_only_older_values(&keys, all, context)) {
-                Some(all) => drop(self.apply_all(&keys, &all, context)?),
-                None => self.remove_what_is_outdated(&keys, context)?,
-            }
+            self.execute_late(&keys, evaluations, context)?;
             return Ok(WriteResult::Late);
         }
         let Some(mut evaluations) = evaluations else { return Ok(WriteResult::TooLarge) };
@@ -116,46 +114,70 @@ impl BackingMachine {
         Some(all)
     }
 
-    fn changes_only_older_values(
-        &self,
-        keys: &Keys<'_>,
-        evaluations: &[Evaluation],
-        context: &Context<'_>,
-    ) -> bool {
-        keys.groups.iter().zip(evaluations).all(|(KeySteps { key, steps, .. }, evaluation)| {
-            match self.age_of(key, context) {
-                Some(Age::Older) => true,
-                Some(Age::Newer | Age::Unclear) => steps.iter().all(Step::is_read),
-                None => evaluation.edit.as_ref().is_none_or(|edit| edit.deletes()),
-            }
-        })
-    }
-
-    /// Applies the [rule for late writes](crate::cache::stream::late) to a transaction that cannot
-    /// run as it was sent.
-    fn remove_what_is_outdated(
+    /// Applies the [rule for late writes](crate::cache::stream::late).
+    fn execute_late(
         &mut self,
         keys: &Keys<'_>,
+        evaluations: Option<Vec<Evaluation>>,
         context: &mut Context<'_>,
     ) -> Result<(), Interrupted> {
-        for KeySteps { key, steps, .. } in &keys.groups {
-            if steps.iter().any(Step::replaces_or_removes_value) {
-                let deletes = |step: &Step| step.is_removal() && !matches!(step, Step::TooLong(_));
-                self.remove_outdated(key, !steps.iter().any(deletes), context)?;
-                continue;
+        let ages: Vec<_> = keys.groups.iter().map(|it| self.age_of(it.key, context)).collect();
+        // Skipping a key looks like an eviction, which only an evicting cache may do. A transaction
+        // that only deletes can always be split.
+        let may_skip = self.policy == Some(Policy::Evict)
+            || !keys.groups.iter().flat_map(|it| &it.steps).any(Step::may_store_value);
+        let has_older = ages.contains(&Some(Age::Older));
+        let runs_on = |key: &Key, age: Option<Age>| match age {
+            Some(age) => age == Age::Older,
+            None => !may_skip && has_older && !self.records.was_deleted(key),
+        };
+        let runs: Vec<bool> =
+            keys.groups.iter().zip(&ages).map(|(it, age)| runs_on(it.key, *age)).collect();
+        let is_harmless_to_skip = |steps: &[Step], is_missing: bool, evaluation: &Evaluation| {
+            steps.iter().all(Step::is_read)
+                || (may_skip && steps.iter().any(Step::replaces_or_removes_value))
+                || (is_missing && evaluation.edit.as_ref().is_none_or(Edit::deletes))
+        };
+        let mut evaluations = evaluations.filter(|all| {
+            keys.groups.iter().zip(&ages).zip(&runs).zip(all).all(|(((group, age), runs), it)| {
+                *runs || is_harmless_to_skip(&group.steps, age.is_none(), it)
+            })
+        });
+        // This comes first because it can be repeated if the batch is interrupted.
+        for (at, (group, runs)) in keys.groups.iter().zip(runs).enumerate() {
+            match evaluations.as_mut().and_then(|all| all.get_mut(at)) {
+                Some(_) if runs => continue,
+                Some(evaluation) => evaluation.edit = None,
+                None => {}
             }
-            // The value may come from an earlier command of the same pipeline, and must not stay
-            // without the time to live that was sent with it.
-            let held = self.held(self.now_ms, key);
-            let expire = steps.iter().rfind(|step| matches!(step, Step::Expire(..)));
-            if let Some(expire) = expire.filter(|_| held.ttl_ms.is_none())
-                && self.age_of(key, context) != Some(Age::Newer)
-                && let Some(Evaluation { edit: Some(edit), .. }) =
-                    plan::in_store(std::slice::from_ref(expire), held, self.wall_ms())
-            {
-                let change = KeyEdit { key, edit: &edit, id: 0, overwrites: false };
-                self.apply_edit(&change, &|_| false, context)?;
-            }
+            self.skip_late_steps(group, may_skip, context)?;
+        }
+        evaluations.map_or(Ok(()), |all| self.apply_all(keys, &all, context).map(drop))
+    }
+
+    /// Handles a key on which late steps do not run. Without `may_delete`, its value stays unless it
+    /// can be evicted.
+    fn skip_late_steps(
+        &mut self,
+        KeySteps { key, steps, .. }: &KeySteps<'_>,
+        may_delete: bool,
+        context: &mut Context<'_>,
+    ) -> Result<(), Interrupted> {
+        if steps.iter().any(Step::replaces_or_removes_value) {
+            let deletes = |step: &Step| step.is_removal() && !matches!(step, Step::TooLong(_));
+            return self.remove_outdated(key, !(may_delete && steps.iter().any(deletes)), context);
+        }
+        // The value may come from an earlier command of the same pipeline, and must not stay
+        // without the time to live that was sent with it.
+        let held = self.held(self.now_ms, key);
+        let expire = steps.iter().rfind(|step| matches!(step, Step::Expire(..)));
+        if let Some(expire) = expire.filter(|_| held.ttl_ms.is_none())
+            && self.age_of(key, context) != Some(Age::Newer)
+            && let Some(Evaluation { edit: Some(edit), .. }) =
+                plan::in_store(std::slice::from_ref(expire), held, self.wall_ms())
+        {
+            let change = KeyEdit { key, edit: &edit, id: 0, overwrites: false };
+            self.apply_edit(&change, &|_| false, context)?;
         }
         Ok(())
     }

@@ -16,10 +16,13 @@ use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::removal::covers;
 use crate::cache::view::partition_of;
 use crate::format::Rule;
+use crate::node::RaftId;
 
-/// When an [ordered write](crate::cache::stream) was accepted. The default is for the directory.
+/// Where and when an [ordered write](crate::cache::stream) was accepted. The default is for the directory.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Acceptance {
+    /// The node that accepted it.
+    pub(super) sender: RaftId,
     /// The time by the leader's clock, or 0 if it is unknown.
     pub(super) at_ms: u64,
     /// Whether the value counts as new although its edit has a condition, like that of `SET XX`.
@@ -210,6 +213,7 @@ impl BackingMachine {
             is_moment,
             set_at: continued.map_or(0, Record::last_overwrite_version),
             value_at: touched.map_or(0, Record::value_version),
+            sender: touched.map_or(acceptance.sender, |record| record.sender),
             accepted_ms: continued.map_or(acceptance.at_ms, |record| record.accepted_ms),
             ..new
         }

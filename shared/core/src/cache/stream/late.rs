@@ -12,8 +12,13 @@
 //! | [of unclear age](Age::Unclear) | A delete deletes it, and a write of a value evicts it. A time to live is set if the key has none. |
 //! | missing | The key is not created, because it may have been deleted after the write. A load of it is cancelled. |
 //!
-//! A transaction runs as it was sent only if all values that it would change are older. Otherwise
-//! its older values are treated like those of unclear age.
+//! A transaction is judged as a whole. In an evicting cache, it runs on its older values if it
+//! replaces or removes all other keys that it changes: the result equals that of the whole
+//! transaction, followed by the newer writes and some evictions. Otherwise none of it runs, and its
+//! older values are treated like those of unclear age.
+//!
+//! A cache that may not evict runs all of a transaction or none of it. It runs it if the values that
+//! it changes are older, and then also creates its other keys, unless one was recently deleted.
 //!
 //! # Exceptions
 //! - A fenced key is not evicted, and neither is any key unless the policy is `evict`.
@@ -23,6 +28,7 @@
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::op::Condition;
 use crate::cache::records::Record;
+use crate::node::RaftId;
 
 /// Maximum number of late writes that a node keeps.
 pub const WRITES_MAX: usize = 100_000;
@@ -35,8 +41,8 @@ pub const AGE_MAX_MS: u64 = 600_000;
 /// The age of a value, compared with a late write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Age {
-    /// The value was stored before the caller left, or by the late request itself. A new time to
-    /// live does not make a value newer.
+    /// The value was stored before the caller left, by a write that the same node accepted earlier,
+    /// or by the late request itself. A new time to live does not make a value newer.
     Older,
     /// The value was set by a write that a node accepted after the late one.
     Newer,
@@ -49,6 +55,8 @@ pub enum Age {
 pub(in crate::cache) struct Position {
     /// A version that the store had reached before the caller left.
     pub(in crate::cache) known: u64,
+    /// The request's node, if that accepted the request in order.
+    pub(in crate::cache) in_order_at: Option<RaftId>,
     /// When its node accepted the request, by the clock of the current leader.
     pub(in crate::cache) accepted_ms: u64,
     /// The version before the current leader's first batch. The times of earlier values come from
@@ -61,7 +69,8 @@ pub(in crate::cache) struct Position {
 impl Position {
     pub(in crate::cache) fn age_of(self, record: &Record) -> Age {
         let stored = record.value_version();
-        if stored <= self.known || stored > self.request_start {
+        let is_from_same_node = record.sender != 0 && self.in_order_at == Some(record.sender);
+        if stored <= self.known || is_from_same_node || stored > self.request_start {
             Age::Older
         } else if record.last_overwrite_version() > self.term_start
             && record.accepted_ms > self.accepted_ms

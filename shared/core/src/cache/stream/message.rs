@@ -51,12 +51,22 @@ pub struct WriteBatch {
 pub struct Request {
     /// How long before this copy was sent the node accepted the request.
     pub age_ms: u64,
-    /// Set if the caller has gone: a version that the store had reached before the caller left.
-    pub late: Option<u64>,
+    /// Set if the caller has gone.
+    pub late: Option<Late>,
     /// How much of [`REPLY_BYTES`] the results of its writes in earlier batches have used.
     pub reply_bytes: usize,
     /// The writes, in order.
     pub writes: Vec<Write>,
+}
+
+/// What a node knows about the position of a request whose caller has gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Late {
+    /// A version that the store had reached before the caller left.
+    pub known: u64,
+    /// Whether the node accepted the request before the caller left. Otherwise the request has
+    /// waited in a stalled pipeline, and the node may have accepted newer writes before it.
+    pub is_in_order: bool,
 }
 
 /// One atomic write.
@@ -74,6 +84,8 @@ pub enum Write {
         by: Name,
         /// The keys to remove.
         scope: Scope,
+        /// Whether the caller waits for the number of keys.
+        is_counted: bool,
     },
     /// Takes the place of a write that the leader has no disk space or memory for. The machine
     /// evicts these keys, whose values the write has made outdated, and reports a full cache.

@@ -36,7 +36,7 @@ mod tests;
 mod transaction;
 
 pub use self::message::{
-    BatchResult, REPLY_BYTES, Request, SenderId, Write, WriteBatch, WriteResult,
+    BatchResult, Late, REPLY_BYTES, Request, SenderId, Write, WriteBatch, WriteResult,
 };
 pub use self::outbox::{Outbox, Ticket};
 pub use self::transaction::{TRANSACTION_BYTES, TRANSACTION_STEPS, Transaction};

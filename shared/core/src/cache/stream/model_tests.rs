@@ -91,12 +91,12 @@ fn late_write_properties() -> Vec<Property<Setup>> {
         Property::always("W5 a value keeps its time to live", |setup: &Setup, world: &World| {
             !world.is_finished(setup) || !setup.sets_ttl || !world.has_endless_value("a")
         }),
-        Property::always(
-            "W5 an uncontended write is not evicted",
-            |setup: &Setup, world: &World| {
-                !world.is_finished(setup) || setup.requests.len() > 1 || world.value("a").is_some()
-            },
-        ),
+        Property::always("W5 writes at one node evict nothing", |setup: &Setup, world: &World| {
+            let sets_at_first_node = |(node, writes): &(usize, Vec<Write>)| {
+                *node == 0 && !writes.iter().any(Write::removes)
+            };
+            !setup.requests.iter().all(sets_at_first_node) || world.value("a").is_some()
+        }),
     ]
 }
 
@@ -168,7 +168,12 @@ fn a_late_write_survives_a_renewal_of_the_old_value() {
 #[test]
 fn a_client_that_gives_up_and_writes_again_at_any_node() {
     let everything = Scope::new(vec![Selector::Prefix(String::new())], None);
-    let flush = Write::Remove { id: 1, by: Name::parse("node", "n").unwrap(), scope: everything };
+    let flush = Write::Remove {
+        id: 1,
+        by: Name::parse("node", "n").unwrap(),
+        scope: everything,
+        is_counted: false,
+    };
     let delete = command(Step::Delete(When::Always));
     for node in 0..2 {
         for second in [set(1, When::Always), set(1, When::Present), delete.clone(), flush.clone()] {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::late;
-use super::message::{Request, SenderId, Write, WriteBatch, WriteResult};
+use super::message::{Late, Request, SenderId, Write, WriteBatch, WriteResult};
 use crate::tunable_limit::TunableLimit;
 
 /// A batch takes no further write once it has this size. With a last transaction of the maximum
@@ -18,8 +18,8 @@ pub type Ticket = u64;
 struct Pending {
     ticket: Ticket,
     accepted_ms: u64,
-    /// A version that the store had reached when the request was accepted.
-    known: u64,
+    /// What the leader is told if the caller goes away.
+    position: Late,
     writes: Vec<Write>,
     /// The results of the writes that were executed, and are no longer in `writes`.
     results: Vec<WriteResult>,
@@ -95,9 +95,21 @@ impl Outbox {
 
     /// Queues the writes of a request. `known` is a version that the store has reached.
     pub fn submit(&mut self, writes: Vec<Write>, known: u64, now_ms: u64) -> Ticket {
+        self.push(writes, Late { known, is_in_order: true }, now_ms)
+    }
+
+    /// Queues writes whose caller has already gone. The store had reached version `known` before
+    /// the caller left.
+    pub fn submit_late(&mut self, writes: Vec<Write>, known: u64, now_ms: u64) {
+        let ticket = self.push(writes, Late { known, is_in_order: false }, now_ms);
+        self.abandon(ticket);
+    }
+
+    fn push(&mut self, writes: Vec<Write>, position: Late, now_ms: u64) -> Ticket {
         self.last_ticket += 1;
         let (ticket, results) = (self.last_ticket, Vec::with_capacity(writes.len()));
-        let pending = Pending { ticket, accepted_ms: now_ms, known, writes, results, late: None };
+        let pending =
+            Pending { ticket, accepted_ms: now_ms, position, writes, results, late: None };
         self.queue.push_back(pending);
         ticket
     }
@@ -147,7 +159,7 @@ impl Outbox {
             let count = if pending.is_overdue(now_ms) { 0 } else { *count };
             Request {
                 age_ms: now_ms.saturating_sub(pending.accepted_ms),
-                late: pending.late.map(|_| pending.known),
+                late: pending.late.map(|_| pending.position),
                 reply_bytes: pending.results.iter().map(WriteResult::size).sum(),
                 writes: pending.writes.iter().take(count).cloned().collect(),
             }

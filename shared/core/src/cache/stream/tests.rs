@@ -33,7 +33,7 @@ fn transaction(steps: impl IntoIterator<Item = (Key, Step)>) -> Write {
 
 fn remove(id: u64, prefix: &str) -> Write {
     let scope = Scope::new(vec![Selector::Prefix(prefix.to_owned())], None);
-    Write::Remove { id, by: Name::parse("node", "n").unwrap(), scope }
+    Write::Remove { id, by: Name::parse("node", "n").unwrap(), scope, is_counted: true }
 }
 
 impl Cache {
@@ -198,4 +198,58 @@ fn late_writes_beyond_the_limits_evict_or_are_dropped() {
     cache.send_all(late::AGE_MAX_MS + 1);
     assert_eq!((cache.length("k40"), cache.outbox.take_dropped()), (Some(1), 1));
     assert!(!cache.outbox.has_late_writes());
+}
+
+#[test]
+fn a_late_transaction_with_a_missing_key_is_never_half_applied() {
+    let append = |name| (key(name), Step::Append(b"y".as_slice().into()));
+    let delete = |name| (key(name), Step::Delete(When::Always));
+    // The lengths of `k0` and of the missing key afterwards, with the policies evict and refuse.
+    let cases = [
+        (vec![set("k0", 2), set("missing", 2)], [Some(2), None], [Some(2), Some(2)]),
+        (vec![append("k0"), append("missing")], [Some(1), None], [Some(2), Some(1)]),
+        (vec![set("missing", 2), delete("k0")], [None, None], [None, Some(2)]),
+        (vec![set("k1", 2), delete("k0")], [None, None], [Some(1), None]),
+        (vec![set("missing", 2)], [Some(1), None], [Some(1), None]),
+    ];
+    for (steps, evicting, refusing) in cases {
+        for (policy, expected) in [(Policy::Evict, evicting), (Policy::Refuse, refusing)] {
+            let mut cache = Cache::new(policy, 0);
+            cache.fill("k", 2);
+            let known = cache.machine.versions();
+            cache.run(vec![transaction([delete("k1")])]);
+            cache.outbox.submit_late(vec![transaction(steps.clone())], known, 0);
+            cache.send_all(0);
+            let lengths = [cache.length("k0"), cache.length("missing")];
+            assert_eq!((lengths, cache.length("k1")), (expected, None), "{policy:?}: {steps:?}");
+        }
+    }
+}
+
+#[test]
+fn repeated_flushes_do_not_pile_up() {
+    let mut cache = Cache::new(Policy::Refuse, 0);
+    cache.fill("k", 20_000);
+    cache.fill("~1:", 20_000);
+    let (by, scope) = (Name::parse("node", "n").unwrap(), Scope::new(Vec::new(), Some("~".into())));
+    let flush = |id| Write::Remove { id, by: by.clone(), scope: scope.clone(), is_counted: false };
+    let before = cache.machine.index();
+    cache.run((0..100).map(flush).collect());
+    assert!(cache.machine.heartbeat_status(Vec::new()).removals.len() <= 1);
+    while cache.machine.next_deadline().is_some() {
+        cache.apply(Vec::new());
+    }
+    assert!(cache.machine.index() - before < 25, "the other database is not scanned");
+    assert_eq!(cache.machine.keys(), 20_000);
+}
+
+#[test]
+fn a_write_from_a_stalled_pipeline_does_not_replace_a_later_write_at_its_node() {
+    let mut cache = Cache::new(Policy::Evict, 0);
+    cache.fill("k", 1);
+    let known = cache.machine.versions();
+    cache.run(vec![transaction([set("k0", 3)])]);
+    cache.outbox.submit_late(vec![transaction([set("k0", 2)])], known, 0);
+    cache.send_all(0);
+    assert_eq!(cache.length("k0"), None);
 }

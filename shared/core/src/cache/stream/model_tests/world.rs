@@ -18,6 +18,10 @@ pub(super) fn key(name: &str) -> Key {
     Key::parse("key", name).unwrap()
 }
 
+fn raft_id(node: usize) -> u64 {
+    u64::try_from(node).unwrap() + 1
+}
+
 /// How often each fault may still happen.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) struct Faults {
@@ -94,7 +98,7 @@ struct Node {
 
 impl Node {
     fn new(node: usize, incarnation: u64) -> Self {
-        let sender = SenderId { node: node.try_into().unwrap(), incarnation };
+        let sender = SenderId { node: raft_id(node), incarnation };
         Self { outbox: Outbox::new(sender), sent: None }
     }
 }
@@ -269,7 +273,7 @@ impl World {
     fn deliver(&mut self, setup: &Setup, copy: usize, is_answered: bool) {
         let batch = WriteBatch { received_ms: self.now_ms, ..self.network[copy].clone() };
         let (node, id) =
-            (usize::try_from(batch.sender.node).unwrap(), (batch.sender, batch.number));
+            (usize::try_from(batch.sender.node - 1).unwrap(), (batch.sender, batch.number));
         let before = self.value("a").unwrap_or_default();
         let result = self.apply(vec![Command::Batch(batch)]).pop();
         if !setup.is_one_client {
@@ -306,7 +310,7 @@ impl World {
         if setup.is_one_client {
             // The rule does not cover copies that are on their way when the caller leaves, so this
             // model loses them, and allows one more copy instead.
-            self.network.retain(|copy| copy.sender.node != u64::try_from(node).unwrap());
+            self.network.retain(|copy| copy.sender.node != raft_id(node));
             self.left.copies = 1;
         }
     }

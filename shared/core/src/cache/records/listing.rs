@@ -1,0 +1,110 @@
+//! Selects and lists the keys of the backing store.
+
+use std::ops::Bound;
+
+use super::{Record, Records};
+use crate::cache::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector};
+use crate::cache::op::Key;
+use crate::cache::removal::{Removal, covers};
+use crate::tunable_limit;
+
+/// Maximum number of expired keys that one request for a page skips.
+static LOOKS: tunable_limit::TunableLimit =
+    tunable_limit::TunableLimit::new("cache: keys passed over", 1, 4_096);
+
+impl Records {
+    /// Returns all records whose keys do not begin with `prefix`, and possibly a few that do.
+    pub(in crate::cache) fn outside<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&Key>,
+    ) -> Box<dyn Iterator<Item = (&'a Key, &'a Record)> + 'a> {
+        let (after, end) = (after.map_or("", Key::as_str), format!("{prefix}{}", char::MAX));
+        let before = self.by_key.range_from::<str>(Bound::Excluded(after));
+        let behind = self.by_key.range_from::<str>(Bound::Excluded(after.max(end.as_str())));
+        Box::new(before.take_while(move |(key, _)| key.as_str() < prefix).chain(behind))
+    }
+
+    /// Returns the records that match a selector, including expired ones, sorted by key.
+    pub(in crate::cache) fn matching<'a>(
+        &'a self,
+        of: &'a Selector,
+        after: Option<&Key>,
+    ) -> Box<dyn Iterator<Item = (&'a Key, &'a Record)> + 'a> {
+        match of {
+            Selector::Prefix(prefix) => {
+                let from = match after {
+                    Some(after) if after.as_str() >= prefix.as_str() => {
+                        Bound::Excluded(after.as_str())
+                    }
+                    Some(_) | None => Bound::Included(prefix.as_str()),
+                };
+                let all = self.by_key.range_from::<str>(from);
+                Box::new(all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str())))
+            }
+            Selector::Tag(tag) => {
+                let from = Bound::Excluded((tag.clone(), after.cloned()));
+                let all = self.by_tag.range((from, Bound::Unbounded));
+                let keys = all.map_while(move |(of, key)| key.as_ref().filter(|_| of == tag));
+                Box::new(keys.filter_map(|key| self.by_key.get_key_value(key)))
+            }
+        }
+    }
+
+    /// One page of `records`, without those that a removal in `hiding` covers, and whether there are
+    /// more. `with_expired`: also those that are kept after they have expired.
+    ///
+    /// # Errors
+    /// The key to continue after: all keys up to it have expired or are hidden, and there are more.
+    pub(in crate::cache) fn page<'a>(
+        &self,
+        now: u64,
+        records: impl Iterator<Item = (&'a Key, &'a Record)>,
+        hiding: &[Removal],
+        with_expired: bool,
+        limit: u32,
+    ) -> Result<(Vec<KeyView>, bool), Key> {
+        let is_gone = |key: &Key, record: &Record| {
+            let is_over = if with_expired {
+                self.is_due(now, key, record)
+            } else {
+                self.is_over(now, record)
+            };
+            is_over || covers(hiding, key.as_str(), &record.value.tags, record.version)
+        };
+        page(self, now, is_gone, records, limit)
+    }
+}
+
+fn page<'a>(
+    all: &Records,
+    now: u64,
+    is_gone: impl Fn(&Key, &Record) -> bool,
+    records: impl Iterator<Item = (&'a Key, &'a Record)>,
+    limit: u32,
+) -> Result<(Vec<KeyView>, bool), Key> {
+    let limit = usize::try_from(limit.clamp(1, PAGE_MAX)).unwrap_or(1);
+    let (mut keys, mut bytes, mut over) = (Vec::new(), 0, 0);
+    for (key, record) in records {
+        if is_gone(key, record) {
+            over += 1;
+            if over < LOOKS.get() {
+                continue;
+            }
+            return if keys.is_empty() { Err(key.clone()) } else { Ok((keys, true)) };
+        }
+        let tags: usize = record.value.tags.iter().map(|tag| tag.as_str().len()).sum();
+        bytes += key.as_str().len() + tags;
+        if keys.len() == limit || (bytes > PAGE_BYTES && !keys.is_empty()) {
+            return Ok((keys, true));
+        }
+        keys.push(KeyView {
+            key: key.clone(),
+            version: record.version,
+            bytes: u64::try_from(record.value.bytes.as_slice().len()).unwrap_or(u64::MAX),
+            ttl_ms: all.ttl_ms(now, record),
+            tags: record.value.tags.clone(),
+        });
+    }
+    Ok((keys, false))
+}
