@@ -164,7 +164,8 @@ impl Cache {
         if self.shared.replica.is_none() || *self.shared.adopted.borrow() > 0 {
             return Ok(());
         }
-        let adopted = timeout_at(until, Box::pin(self.epoch_over(0))).await;
+        let adopted = timeout_at(until, Box::pin(self.epoch_over(0)));
+        let adopted = self.shared.stop.run_until_cancelled(adopted).await.ok_or_else(stopping)?;
         adopted.map_err(|_| self.unavailable("this node does not know the other cache nodes yet"))
     }
 

@@ -14,6 +14,8 @@ use dsync_core::cache::eviction::Usage;
 use dsync_core::cache::stream::SenderId;
 use dsync_core::error::CausedFault;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use self::reads::Reads;
@@ -38,6 +40,7 @@ struct Inner {
     room: Arc<Room>,
     writes: Writes,
     reads: Reads,
+    stop: CancellationToken,
     /// Why the last call to the leader failed, unless a later one has succeeded.
     last_failure: Mutex<Option<CausedFault>>,
 }
@@ -57,6 +60,7 @@ impl Replica {
             room,
             writes: Writes::new(sender),
             reads: Reads::default(),
+            stop: stop.clone(),
             last_failure: Mutex::default(),
         }));
         spawn(stop.clone().run_until_cancelled_owned(Box::pin(replica.clone().send_writes())));
@@ -84,6 +88,11 @@ impl Replica {
         let failure = self.0.last_failure.lock();
         let late = "the leader of the cache nodes did not answer in time";
         failure.as_ref().map_or(late, |fault| &fault.message).to_owned()
+    }
+
+    /// Waits for the result of a read or a write. None can arrive once the node has stopped.
+    async fn wait_for<T>(&self, result: &mut oneshot::Receiver<T>, until: Instant) -> Option<T> {
+        self.0.stop.run_until_cancelled(timeout_at(until, result)).await?.ok()?.ok()
     }
 
     /// Records that the store has refused a request because it has not switched its mode yet.

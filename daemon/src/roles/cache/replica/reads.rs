@@ -9,7 +9,7 @@ use dsync_core::cache::op::Key;
 use dsync_core::resp::plan::Held;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::{RETRY_PAUSE, Replica};
 use crate::task::spawn;
@@ -67,10 +67,10 @@ impl Replica {
         keys: Vec<Key>,
         until: Instant,
     ) -> Result<Option<Vec<Held>>, TimedOut> {
-        let (caller, result) = oneshot::channel();
+        let (caller, mut result) = oneshot::channel();
         self.0.reads.waiting.lock().push_back(Read { keys, caller });
         self.0.reads.submitted.notify_one();
-        timeout_at(until, result).await.map_err(|_| TimedOut)?.map_err(|_| TimedOut)
+        self.wait_for(&mut result, until).await.ok_or(TimedOut)
     }
 
     /// Records that the store had at most this version at local time `sent_ms`.
@@ -143,7 +143,9 @@ impl Replica {
             Err(fault) => *self.0.last_failure.lock() = Some(fault),
         }
         if !self.is_active() {
-            reads.into_iter().for_each(|read| drop(read.caller.send(None)));
+            for read in reads {
+                drop(read.caller.send(None));
+            }
             return Vec::new();
         }
         sleep(RETRY_PAUSE).await;

@@ -11,7 +11,7 @@ use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, Wr
 use dsync_core::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::{RETRY_PAUSE, Replica};
 use crate::roles::leader::LeaderCall;
@@ -109,7 +109,7 @@ impl Replica {
     /// the others were not executed, because one was too large or the cache uses the directory.
     ///
     /// # Errors
-    /// The results did not arrive before `until`.
+    /// The results did not arrive before `until`, or before the node stopped.
     ///
     /// # Cancel safety
     /// If the future is dropped, the writes are finished as late writes. Without `outlives_caller`,
@@ -128,11 +128,11 @@ impl Replica {
         let ticket = self.submit(writes, caller);
         let mut request =
             Submitted { writes: &self.0.writes, ticket: Some(ticket), outlives_caller };
-        if let Ok(Ok(results)) = timeout_at(until, &mut results).await {
+        if let Some(results) = self.wait_for(&mut results, until).await {
             request.ticket = None;
             return Ok(results);
         }
-        let unfinished = request.give_up(!must_finish);
+        let unfinished = request.give_up(!must_finish || self.0.stop.is_cancelled());
         results.try_recv().map_err(|_| unfinished)
     }
 
