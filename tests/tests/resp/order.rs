@@ -1,5 +1,5 @@
 //! Writes on Raft run in order, once and atomically, while nodes are killed or change their mode.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -217,12 +217,16 @@ async fn a_pipeline_that_outwaits_an_outage_still_gets_its_times_to_live_on_raft
     let keys = fill(&nodes, "k", 600).await;
     let (mut first, mut second) = (at(&nodes, 0).await, at(&nodes, 0).await);
     let others = &nodes.cluster.nodes[1..];
-    others.iter().for_each(|node| node.signal(Signal::STOP));
+    for node in others {
+        node.signal(Signal::STOP);
+    }
     // The first batch stays unanswered, so the pipeline behind it is not sent before its timeout.
     drop(timeout(SECOND / 5, first.ask("SET other x")).await);
     let expiries: Vec<String> = keys.iter().map(|key| format!("EXPIRE {key} 600")).collect();
     let replies = second.pipeline(&expiries).await;
-    others.iter().for_each(|node| node.signal(Signal::CONT));
+    for node in others {
+        node.signal(Signal::CONT);
+    }
     assert!(replies[0].starts_with("-ERR outcome unknown"), "{}", replies[0]);
     for key in [&keys[0], &keys[599]] {
         until(&nodes, &format!("PERSIST {key}"), ":1").await;

@@ -3,6 +3,7 @@
 
 use dsync::api::{AdminRequest, CacheRequest, Explain, KeyRequest, LockRequest, QueueRequest};
 use dsync::cache::Selector;
+use dsync_core::cache::stream::Transaction;
 use dsync_core::queue::Query;
 use dsync_core::raft::change::MemberRequest;
 
@@ -118,7 +119,7 @@ fn of_keys(request: &KeyRequest) -> NameScope<'_> {
             NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
         KeyRequest::Run { transactions, .. } => NameScope::Names(
-            transactions.iter().flat_map(|it| it.keys()).map(AsRef::as_ref).collect(),
+            transactions.iter().flat_map(Transaction::keys).map(AsRef::as_ref).collect(),
         ),
         KeyRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
         KeyRequest::Flush { prefixes, outside: None, .. } => {

@@ -56,7 +56,7 @@ pub(super) struct Record {
     #[serde(skip)]
     #[record(tag = 4, since = 6)]
     pub(super) accepted_ms: u64,
-    /// The Raft id of the node that sent the last write of the value, or 0 if that is unknown.
+    /// The Raft id of the node that sent the value and all later edits of it, or 0 if there is none.
     #[serde(skip)]
     #[record(tag = 5, since = 6)]
     pub(super) sender: RaftId,
@@ -355,11 +355,6 @@ impl Records {
         {
             self.gone.remove(&oldest);
         }
-    }
-
-    /// Returns whether a key is among the recently deleted ones.
-    pub(super) fn was_deleted(&self, key: &Key) -> bool {
-        self.gone.contains_key(key)
     }
 
     /// The highest sequence number of a deleted key that is still remembered; 0: none.

@@ -81,7 +81,8 @@ pub(crate) async fn the_cache_is_full(cell: &Cell<'_>) {
     driver.expect("failed").await;
     // A transaction is refused as a whole, and it may use the room that it frees.
     let writes = format!("multi SET second small ; SET c {large}");
-    assert_eq!(reply(&driver, &writes).await, "failed:none failed:none");
+    driver.tell(&writes);
+    driver.expect("failed none OutOfMemoryError").await;
     assert_eq!(reply(&driver, "MGET first second c d").await, "nil nil nil nil");
     assert_eq!(reply(&driver, &format!("{writes} ; DEL a")).await, "True True 1");
     assert_eq!(reply(&driver, "MGET second a").await, "small nil");

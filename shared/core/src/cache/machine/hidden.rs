@@ -146,7 +146,9 @@ impl BackingMachine {
             sweep.after = keys.last().filter(|_| keys.len() == left).cloned();
             sweep.selector += usize::from(sweep.after.is_none());
             left -= keys.len().max(1);
-            keys.iter().for_each(|key| self.drop_if_hidden(key));
+            for key in &keys {
+                self.drop_if_hidden(key);
+            }
         }
         budget.removals = budget.removals.saturating_sub(most - left);
         if self.streams.sweeps.pending.get_or_default(id).selector >= parts {

@@ -41,15 +41,11 @@ impl<'a> Keys<'a> {
         let (mut groups, mut index) = (Vec::new(), BTreeMap::new());
         for (position, (key, step)) in transaction.steps.iter().enumerate() {
             let at = *index.entry(key).or_insert(groups.len());
-            match groups.get_mut(at) {
-                Some(KeySteps { steps, positions, .. }) => {
-                    steps.push(step.clone());
-                    positions.push(position);
-                }
-                None => {
-                    let (steps, positions) = (vec![step.clone()], vec![position]);
-                    groups.push(KeySteps { key, steps, positions });
-                }
+            if let Some(KeySteps { steps, positions, .. }) = groups.get_mut(at) {
+                steps.push(step.clone());
+                positions.push(position);
+            } else {
+                groups.push(KeySteps { key, steps: vec![step.clone()], positions: vec![position] });
             }
         }
         Self { groups, index }
@@ -126,27 +122,21 @@ impl BackingMachine {
         // that only deletes can always be split.
         let may_skip = self.policy == Some(Policy::Evict)
             || !keys.groups.iter().flat_map(|it| &it.steps).any(Step::may_store_value);
-        let has_older = ages.contains(&Some(Age::Older));
-        let runs_on = |key: &Key, age: Option<Age>| match age {
-            Some(age) => age == Age::Older,
-            None => !may_skip && has_older && !self.records.was_deleted(key),
-        };
-        let runs: Vec<bool> =
-            keys.groups.iter().zip(&ages).map(|(it, age)| runs_on(it.key, *age)).collect();
         let is_harmless_to_skip = |steps: &[Step], is_missing: bool, evaluation: &Evaluation| {
             steps.iter().all(Step::is_read)
                 || (may_skip && steps.iter().any(Step::replaces_or_removes_value))
                 || (is_missing && evaluation.edit.as_ref().is_none_or(Edit::deletes))
         };
         let mut evaluations = evaluations.filter(|all| {
-            keys.groups.iter().zip(&ages).zip(&runs).zip(all).all(|(((group, age), runs), it)| {
-                *runs || is_harmless_to_skip(&group.steps, age.is_none(), it)
+            keys.groups.iter().zip(&ages).zip(all).all(|((group, age), evaluation)| {
+                *age == Some(Age::Older)
+                    || is_harmless_to_skip(&group.steps, age.is_none(), evaluation)
             })
         });
         // This comes first because it can be repeated if the batch is interrupted.
-        for (at, (group, runs)) in keys.groups.iter().zip(runs).enumerate() {
+        for (at, (group, age)) in keys.groups.iter().zip(ages).enumerate() {
             match evaluations.as_mut().and_then(|all| all.get_mut(at)) {
-                Some(_) if runs => continue,
+                Some(_) if age == Some(Age::Older) => continue,
                 Some(evaluation) => evaluation.edit = None,
                 None => {}
             }

@@ -208,12 +208,14 @@ impl BackingMachine {
         let continued = before.filter(|_| self.format.has(Rule::DurableRemovals) && !overwrites);
         let touched =
             before.filter(|_| self.format.has(Rule::ValueVersions) && edit.kind == EditKind::Touch);
+        let is_shared = continued.is_some_and(|record| record.sender != acceptance.sender);
+        let sender = if is_shared { 0 } else { acceptance.sender };
         Record {
             until,
             is_moment,
             set_at: continued.map_or(0, Record::last_overwrite_version),
             value_at: touched.map_or(0, Record::value_version),
-            sender: touched.map_or(acceptance.sender, |record| record.sender),
+            sender: touched.map_or(sender, |record| record.sender),
             accepted_ms: continued.map_or(acceptance.at_ms, |record| record.accepted_ms),
             ..new
         }

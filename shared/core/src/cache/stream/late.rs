@@ -17,8 +17,8 @@
 //! transaction, followed by the newer writes and some evictions. Otherwise none of it runs, and its
 //! older values are treated like those of unclear age.
 //!
-//! A cache that may not evict runs all of a transaction or none of it. It runs it if the values that
-//! it changes are older, and then also creates its other keys, unless one was recently deleted.
+//! A cache that may not evict runs a transaction that stores values only if all values that it
+//! changes are older.
 //!
 //! # Exceptions
 //! - A fenced key is not evicted, and neither is any key unless the policy is `evict`.

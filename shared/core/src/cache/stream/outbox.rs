@@ -211,7 +211,9 @@ impl Outbox {
     /// Gives up the requests of the current batch, whose outcome will never be known.
     pub fn give_up_batch(&mut self) -> Vec<Ticket> {
         let requests = self.end_batch();
-        requests.iter().for_each(|pending| self.release(pending));
+        for pending in &requests {
+            self.release(pending);
+        }
         requests.into_iter().map(|pending| pending.ticket).collect()
     }
 

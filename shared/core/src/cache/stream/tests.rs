@@ -206,9 +206,9 @@ fn a_late_transaction_with_a_missing_key_is_never_half_applied() {
     let delete = |name| (key(name), Step::Delete(When::Always));
     // The lengths of `k0` and of the missing key afterwards, with the policies evict and refuse.
     let cases = [
-        (vec![set("k0", 2), set("missing", 2)], [Some(2), None], [Some(2), Some(2)]),
-        (vec![append("k0"), append("missing")], [Some(1), None], [Some(2), Some(1)]),
-        (vec![set("missing", 2), delete("k0")], [None, None], [None, Some(2)]),
+        (vec![set("k0", 2), set("missing", 2)], [Some(2), None], [Some(1), None]),
+        (vec![append("k0"), append("missing")], [Some(1), None], [Some(1), None]),
+        (vec![set("missing", 2), delete("k0")], [None, None], [Some(1), None]),
         (vec![set("k1", 2), delete("k0")], [None, None], [Some(1), None]),
         (vec![set("missing", 2)], [Some(1), None], [Some(1), None]),
     ];
@@ -252,4 +252,20 @@ fn a_write_from_a_stalled_pipeline_does_not_replace_a_later_write_at_its_node() 
     cache.outbox.submit_late(vec![transaction([set("k0", 2)])], known, 0);
     cache.send_all(0);
     assert_eq!(cache.length("k0"), None);
+}
+
+#[test]
+fn an_edit_at_its_node_does_not_make_a_late_write_replace_the_value_of_another_node() {
+    let mut cache = Cache::new(Policy::Refuse, 0);
+    let append = transaction([(key("k"), Step::Append(b"y".as_slice().into()))]);
+    let known = cache.machine.versions();
+    cache.outbox.submit(vec![append], known, 0);
+    let late = cache.outbox.submit(vec![transaction([set("k", 1)])], known, 0);
+    cache.outbox.abandon(late);
+    let other_node = Outbox::new(SenderId { node: 2, incarnation: 1 });
+    let first_node = std::mem::replace(&mut cache.outbox, other_node);
+    cache.run(vec![transaction([set("k", 5)])]);
+    cache.outbox = first_node;
+    cache.send_all(0);
+    assert_eq!(cache.length("k"), Some(6));
 }

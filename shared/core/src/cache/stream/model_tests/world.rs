@@ -228,7 +228,7 @@ impl World {
                 self.leave(setup, request, action == Action::Withdraw(request));
             }
             Action::Elect => {
-                (self.term, self.left.elections) = (self.term + 1, self.left.elections - 1)
+                (self.term, self.left.elections) = (self.term + 1, self.left.elections - 1);
             }
             Action::Restart(node) => {
                 self.left.restarts -= 1;
