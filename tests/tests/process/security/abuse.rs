@@ -174,17 +174,19 @@ impl Siege {
                 sleep(Duration::from_secs(1)).await;
             }
         }));
+        // Connect before the flood, which displaces unfinished handshakes from the same address.
+        let reader = self.greeted(Right::Reader).await;
         let begun = Instant::now();
         let connects = flood(&address, 5_000, b"");
         let handshakes = flood(&address, if self.closed { 10_000 } else { 0 }, &hello);
-        let (_, (), (), unread) = tokio::join!(dripping, connects, handshakes, self.unread());
+        let (_, (), (), unread) =
+            tokio::join!(dripping, connects, handshakes, Self::unread(reader));
         println!("  the storm took {:?}", begun.elapsed());
         drop((silent, unread));
     }
 
     /// 10 000 requests whose answers are not read.
-    async fn unread(&self) -> Raw {
-        let mut raw = self.greeted(Right::Reader).await;
+    async fn unread(mut raw: Raw) -> Raw {
         let info =
             NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::NodeInfo };
         let info = postcard::to_stdvec(&info).unwrap();
