@@ -66,9 +66,15 @@ class Views(PageTest):
         self.show(node, "queues/reports?state=schedules", "sales 0 6 * * * Europe/Berlin", "stock every 1 min")
         self.show(node, "cache", "hit rate", "node-cache-3", "product/12")
         page.click("product/12")
-        page.sees("catalog", "home node")
-        page.until("/shared|exclusive/.test(document.querySelector('table').innerText)")
+        page.sees("In the store", "catalog")
         self.show(node, "nodes", "Lock nodes", "Queue nodes", "Cache nodes", "leader", "checks passed", "Latest events")
+
+    def test_the_copies_of_a_key_are_shown_with_the_directory(self) -> None:
+        node = self.enterContext(cluster("cache-1", write_policy="back")).nodes["cache-1"]
+        node.do("cache/set", "product", "tea")
+        assert node.ask("cache/get", "product")["value"] == "tea"
+        self.show(node, "cache/product", "home node")
+        self.page.until("/exclusive|modified/.test(document.querySelector('table').innerText)")
 
     def test_empty_views_show_the_call_that_fills_them_and_follow_by_themselves(self) -> None:
         node = self.enterContext(dev())
