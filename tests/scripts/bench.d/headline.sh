@@ -1,15 +1,22 @@
 # shellcheck shell=bash disable=SC2154 # tests/bench sets the variables.
-# The section `headline` of tests/bench.
+# The sections `headline` and `rates` of tests/bench.
 
-section_headline() {
-  need etcd etcd-server
+# The arguments are further options of the program.
+measure_headline() {
   need redis-server redis-server
   need redis-benchmark redis-tools
-  need pg_createcluster postgresql
   local peers beside
   peers=$(peers_binary)
   read -ra beside <<<"${BENCH_BESIDE-}"
+  python3 -B tests/scripts/bench.d/headline --generator "$peers" --rounds "$rounds" --seconds "$seconds" "$@" "$target" "${beside[@]}"
+}
+
+section_headline() {
+  need etcd etcd-server
+  need pg_createcluster postgresql
   # PostgreSQL does not run as root, so another user must reach its folder.
   chmod o+x "$work"
-  python3 -B tests/scripts/bench.d/headline --generator "$peers" --rounds "$rounds" --seconds "$seconds" "$target" "${beside[@]}"
+  measure_headline
 }
+
+section_rates() { measure_headline --cache; }

@@ -16,9 +16,9 @@ import systems
 from stage import Stage
 
 Start = Callable[[Stage], systems.Loads]
+CACHE_PEERS: dict[str, Start] = {"Redis": systems.redis, "Valkey": systems.valkey}
 PEERS: dict[str, Start] = {
-    "Redis": systems.redis,
-    "Valkey": systems.valkey,
+    **CACHE_PEERS,
     "etcd": systems.etcd,
     "RabbitMQ": systems.rabbitmq,
     "Postgres": systems.postgres,
@@ -35,11 +35,13 @@ class Figures(NamedTuple):
         return f"ops/s={self.rate:.0f} cpu={self.cpu_us:.0f}us{entries}"
 
 
-def measure(start: Start, generator: Path, seconds: int) -> Iterator[tuple[str, Figures]]:
+def measure(start: Start, generator: Path, seconds: int, cache_only: bool) -> Iterator[tuple[str, Figures]]:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as cleanup:
         stage = Stage(Path(folder), cleanup, generator, seconds)
         try:
             for row, load in start(stage).items():
+                if cache_only and row not in systems.CACHE_ROWS:
+                    continue
                 before, done = stage.cpu_seconds(), load()
                 yield row, Figures(done.rate, (stage.cpu_seconds() - before) / done.operations * 1e6, done.requests_per_entry)
         except (subprocess.SubprocessError, TimeoutError) as error:
@@ -66,6 +68,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, required=True)
     parser.add_argument("--seconds", type=int, required=True)
     parser.add_argument("--only", default="", help="measure the systems whose names contain this")
+    parser.add_argument("--cache", action="store_true", help="measure only the rows of the cache")
     args = parser.parse_args()
     builds = {"dsync": args.programs, **{str(folder): folder for folder in args.beside}}
     ours: dict[str, Start] = {
@@ -73,11 +76,12 @@ def main() -> None:
         for store in ("Raft", "Redis")
         for name in builds
     }
-    chosen = {name: start for name, start in {**ours, **PEERS}.items() if args.only in name}
+    peers = CACHE_PEERS if args.cache else PEERS
+    chosen = {name: start for name, start in {**ours, **peers}.items() if args.only in name}
     results: dict[str, dict[str, list[Figures]]] = defaultdict(lambda: defaultdict(list))
     for turn in range(args.rounds):
         for name, start in chosen.items():
-            for row, figures in measure(start, args.generator, args.seconds):
+            for row, figures in measure(start, args.generator, args.seconds, args.cache):
                 print(f"round {turn + 1}  {row:14} {name:15} {figures}", flush=True)
                 results[row][name].append(figures)
     report(results)

@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 CLIENTS = 64
+#: A cache node that has just started reads at the leader until it has kept up with the log for 5 s.
+SETTLE_SECONDS = 6
 
 
 class Done(NamedTuple):
@@ -69,8 +71,9 @@ def family(pid: int) -> Iterator[int]:
 class Stage:
     folder: Path
     cleanup: ExitStack
-    generator: Path
-    seconds: int
+    #: Only the loads need these two.
+    generator: Path = Path()
+    seconds: int = 0
 
     def __post_init__(self) -> None:
         self._servers: list[int] = []
@@ -79,7 +82,8 @@ class Stage:
     def ports(self, count: int) -> list[int]:
         return [next(self._ports) for _ in range(count)]
 
-    def start(self, *command: object, stop: int = signal.SIGKILL, **options: Any) -> None:
+    def start(self, *command: object, stop: int = signal.SIGKILL, **options: Any) -> int:
+        """Starts a server, and returns its process id."""
         with (self.folder / "servers.log").open("a") as log:
             server = subprocess.Popen(
                 list(map(str, command)),
@@ -93,6 +97,7 @@ class Stage:
         self.cleanup.callback(server.wait)
         self.cleanup.callback(os.killpg, server.pid, stop)
         self._servers.append(server.pid)
+        return server.pid
 
     def cpu_seconds(self) -> float:
         """The CPU time of all servers so far, including their child processes."""
@@ -102,12 +107,12 @@ class Stage:
                 ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:15]))
         return ticks / os.sysconf("SC_CLK_TCK")
 
-    def load(self, name: str, ports: list[int], scheme: str = "") -> Load:
+    def load(self, name: str, ports: list[int], scheme: str = "", clients: int = CLIENTS) -> Load:
         """A load of tests/scripts/peers."""
 
         def measure() -> Done:
             servers = ",".join(f"{scheme}127.0.0.1:{port}" for port in ports)
-            rate = number(r"ops/s=(\d+)", run(self.generator, name, servers, "--clients", CLIENTS, "--seconds", self.seconds))
+            rate = number(r"ops/s=(\d+)", run(self.generator, name, servers, "--clients", clients, "--seconds", self.seconds))
             return Done(rate, rate * self.seconds)
 
         return measure

@@ -8,9 +8,10 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from stage import CLIENTS, Done, Load, Stage, number, run, until
+from stage import CLIENTS, SETTLE_SECONDS, Done, Load, Stage, number, run, until
 
 Loads = dict[str, Load]
+CACHE_ROWS = ("hits", "misses", "mixed", "SET", "INCR", "one-client SET")
 #: Push, lease and acknowledge are a transaction each.
 JOB_SQL = """INSERT INTO jobs (payload) VALUES (repeat('x', 100));
 WITH leased AS (
@@ -43,10 +44,12 @@ def cache_loads(stage: Stage, ports: list[int]) -> Loads:
     until(lambda: all(run("redis-cli", "-p", port, "mget", *keys).split() == [value] * len(keys) for port in ports))
     return {
         "hits": stage.redis_benchmark(ports[0], "-t", "get", "-r", len(keys)),
+        # Misses run before the writes, so that they meet the same state as the hits.
+        "misses": stage.redis_benchmark(ports[0], "-r", 10**9, "get", "absent:__rand_int__"),
         "mixed": stage.load("redis-mixed", ports),
         "SET": stage.load("redis-set", ports[:1]),
         "INCR": stage.redis_benchmark(ports[0], "-t", "incr"),
-        "misses": stage.redis_benchmark(ports[0], "-r", 10**9, "get", "absent:__rand_int__"),
+        "one-client SET": stage.load("redis-set", ports[:1], clients=1),
     }
 
 
@@ -65,6 +68,7 @@ def dsync(programs: Path, store: str, stage: Stage) -> Loads:
     if store == "Raft":
         # Most clients reach a follower, and which node leads must not differ between rounds.
         run(*dsctl, "raft", "transfer", "n1", "--role", "cache")
+        time.sleep(SETTLE_SECONDS)
 
     def bench(*options: object) -> Load:
         def measure() -> Done:
@@ -108,7 +112,11 @@ def valkey(stage: Stage) -> Loads:
     for _ in range(2):
         start_redis(stage, program, "always", "--replicaof", "127.0.0.1", primary)
     until(lambda: run("redis-cli", "-p", primary, input="set ready 1\nwaitaof 1 2 500\n").split() == ["OK", "1", "2"])
-    return {"SET": stage.load("synced-set", [primary]), "jobs": stage.load("synced-stream", [primary])}
+    return {
+        "SET": stage.load("synced-set", [primary]),
+        "one-client SET": stage.load("synced-set", [primary], clients=1),
+        "jobs": stage.load("synced-stream", [primary]),
+    }
 
 
 def etcd(stage: Stage) -> Loads:
