@@ -1,4 +1,4 @@
-// The cache: how well it does, its keys, and which node has a copy of one.
+// The cache: how well it does, its keys, and how each node reads one.
 
 import { h } from "../dom.js";
 import { bytes, count, duration, NONE, percent } from "../format.js";
@@ -18,14 +18,28 @@ const STATES = {
 
 export const cacheStats = () => watch("cache/stats");
 
+/**
+ * Whether the nodes read their replicas. With the directory they keep copies instead, and `found` is null.
+ * @param {Routes["cache/stats"]} stats
+ */
+const readsReplicas = ({ items }) => items.some((node) => typeof node.found === "number");
+
+/**
+ * @param {number} part
+ * @param {number} total
+ */
+const share = (part, total) => (total ? (part * 100) / total : null);
+
 /** @param {Routes["cache/stats"]} stats */
-export function sums({ items }) {
-  const sum = (/** @type {"hits" | "misses" | "stale"} */ of) => items.reduce((all, node) => all + (node[of] ?? 0), 0);
+export function sums(stats) {
+  const sum = (/** @type {CacheFigure} */ of) => stats.items.reduce((all, node) => all + (node[of] ?? 0), 0);
   const reads = sum("hits") + sum("misses") + sum("stale");
+  const localPercent = share(sum("hits"), reads);
   return {
     reads,
-    hitPercent: reads ? (sum("hits") * 100) / reads : null,
-    store: items.find((node) => node.memory)?.memory,
+    localPercent,
+    hitPercent: readsReplicas(stats) ? share(sum("found"), sum("found") + sum("missing")) : localPercent,
+    store: stats.items.find((node) => node.memory)?.memory,
   };
 }
 
@@ -39,29 +53,48 @@ function fill(used, limit) {
   return h("span.fill", {}, `${bytes(used)} of ${bytes(limit)}`, meter);
 }
 
+/** @type {parts.Column<CacheStats>[]} */
+const REPLICA_COLUMNS = [
+  ["Hit rate", (one) => percent(one.found_percent), "figure"],
+  ["Hits", (one) => count(one.found), "figure"],
+  ["Misses", (one) => count(one.missing), "figure"],
+  ["Local reads", (one) => percent(one.hit_percent), "figure"],
+  ["Keys", (one) => count(one.entries), "figure"],
+];
+
+/** @type {parts.Column<CacheStats>[]} */
+const DIRECTORY_COLUMNS = [
+  ["Hit rate", (one) => percent(one.hit_percent), "figure"],
+  ["Hits", (one) => count(one.hits), "figure"],
+  ["Misses", (one) => count(one.misses), "figure"],
+  ["Copies", (one) => count(one.entries), "figure"],
+  ["Evicted", (one) => count(one.evictions), "figure"],
+  ["Not stored yet", (one) => count(one.dirty), "figure"],
+];
+
 /** @param {Routes["cache/stats"]} stats */
 function nodeTable(stats) {
-  const { hitPercent, reads, store } = sums(stats);
+  const { hitPercent, localPercent, reads, store } = sums(stats);
+  const replicas = readsReplicas(stats);
   /** @type {parts.Column<CacheStats>[]} */
   const columns = [
     ["Node", (one) => [code(one.node ?? one.address), !one.reachable && [" ", badge("bad", "down")]]],
-    ["Hit rate", (one) => percent(one.hit_percent), "figure"],
-    ["Hits", (one) => count(one.hits), "figure"],
-    ["Misses", (one) => count(one.misses), "figure"],
-    ["Copies", (one) => count(one.entries), "figure"],
-    ["Evicted", (one) => count(one.evictions), "figure"],
-    ["Not stored yet", (one) => count(one.dirty), "figure"],
+    ...(replicas ? REPLICA_COLUMNS : DIRECTORY_COLUMNS),
     ["Memory", (one) => fill(one.bytes, one.bytes_max), "figure"],
   ];
+  const legend = replicas
+    ? "A hit is a read of a key that exists. A node answers a local read from its own replica, and sends the others to the leader."
+    : "A hit is a read that a node answers from its own copy.";
   return [
     facts([
       ["hit rate", percent(hitPercent)],
       ["reads", count(reads)],
+      ["local reads", replicas && percent(localPercent)],
       ["keys in the store", store && count(store.keys)],
       ["size of the store", store && fill(store.bytes, store.bytes_max)],
     ]),
     table("Cache nodes", columns, stats.items, (one) => one.address),
-    note("A hit is a read that a node answers from its own copy. Counts reset when a node restarts."),
+    note(`${legend} Counts reset when a node restarts.`),
   ];
 }
 
@@ -101,19 +134,48 @@ function lineState({ state, error, lapsed }) {
   return lapsed ? badge("muted", `${word}, lease expired`) : badge(tone, word);
 }
 
+/** @param {CacheLine} line */
+function replicaState({ state, error }) {
+  if (error !== null) return [badge("bad", "down"), " ", muted(error)];
+  return state === "S" ? badge("good", "from its replica") : badge("wait", "at the leader");
+}
+
+/** @param {CacheInspection} one */
+function replicaCard({ lines }) {
+  /** @type {parts.Column<CacheLine>[]} */
+  const columns = [
+    ["Node", (line) => code(line.node)],
+    ["Reads", replicaState],
+  ];
+  return card(
+    "Replicas",
+    table("Replicas", columns, lines, (line) => line.node),
+  );
+}
+
+/** @param {CacheInspection} one */
+function copyCard({ home, lines }) {
+  /** @type {parts.Column<CacheLine>[]} */
+  const columns = [
+    ["Node", (line) => [code(line.node), line.node === home && muted(" home node")]],
+    ["Copy", lineState],
+    ["Version", (line) => code(line.version ?? NONE), "figure"],
+    ["Lease left", (line) => duration(line.lease_ms), "figure"],
+  ];
+  return card(
+    "Copies",
+    table("Copies", columns, lines, (line) => line.node),
+  );
+}
+
 /**
- * It does not read the value: that would make a copy, and change what it shows.
+ * It does not read the value: with the directory, that would make a copy, and change what it shows.
  * @type {import("../main.js").View}
  */
 export function key(_, { name }) {
+  // An inspection has the same fields with replicas and with the directory, so only the statistics tell them apart.
+  const stats = cacheStats();
   const draw = (/** @type {CacheInspection} */ one) => {
-    /** @type {parts.Column<CacheLine>[]} */
-    const columns = [
-      ["Node", (line) => [code(line.node), line.node === one.home && muted(" home node")]],
-      ["Copy", lineState],
-      ["Version", (line) => code(line.version ?? NONE), "figure"],
-      ["Lease left", (line) => duration(line.lease_ms), "figure"],
-    ];
     const stored = facts([
       ["version", code(one.version)],
       ["size", bytes(one.bytes)],
@@ -123,10 +185,7 @@ export function key(_, { name }) {
     ]);
     return [
       card("In the store", one.version === null ? note("The store has no such key.") : stored),
-      card(
-        "Copies",
-        table("Copies", columns, one.lines, (line) => line.node),
-      ),
+      loaded(stats, (all) => (readsReplicas(all) ? replicaCard(one) : copyCard(one))),
     ];
   };
   const title = [h("a", { href: href("cache") }, "Cache"), muted(" / "), code(name)];

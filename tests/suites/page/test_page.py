@@ -64,15 +64,25 @@ class Views(PageTest):
         page.click(node.ask("queue/dlq-list", "mails")["items"][0]["id"])
         page.sees("Why it died", "SMTP 550: user5@example.org has no mailbox", '"template":"receipt"')
         self.show(node, "queues/reports?state=schedules", "sales 0 6 * * * Europe/Berlin", "stock every 1 min")
-        self.show(node, "cache", "hit rate", "node-cache-3", "product/12")
+        self.show(node, "cache", "hit rate", "local reads", "node-cache-3", "product/12")
         page.click("product/12")
-        page.sees("In the store", "catalog")
+        page.sees("In the store", "catalog", "Replicas", "from its replica")
         self.show(node, "nodes", "Lock nodes", "Queue nodes", "Cache nodes", "leader", "checks passed", "Latest events")
+
+    def test_a_hit_is_a_read_of_a_key_that_exists(self) -> None:
+        node = self.enterContext(cluster("cache-1")).nodes["cache-1"]
+        # A new cluster may use the directory at first.
+        self.show(node, "cache", "local reads")
+        node.do("cache/set", "product", "tea")
+        for key in ("product", "product", "product", "nothing"):
+            node.ask("cache/get", key)
+        self.page.sees("cache-1 75 % 3 1")
 
     def test_the_copies_of_a_key_are_shown_with_the_directory(self) -> None:
         node = self.enterContext(cluster("cache-1", write_policy="back")).nodes["cache-1"]
         node.do("cache/set", "product", "tea")
         assert node.ask("cache/get", "product")["value"] == "tea"
+        self.show(node, "cache", "Copies", "from its own copy")
         self.show(node, "cache/product", "home node")
         self.page.until("/exclusive|modified/.test(document.querySelector('table').innerText)")
 
@@ -200,7 +210,7 @@ class Texts(PageTest):
         for section, clicks, texts in (
             ("locks", [name], [f"{MARKUP} {MARKUP} exclusive"]),
             ("queues", [name, "Dead", job], [f"error {MARKUP}", f"payload {MARKUP}", "Why it died"]),
-            ("cache", [name], ["<b>tag", "home node"]),
+            ("cache", [name], ["<b>tag", "Replicas"]),
         ):
             self.show(node, section)
             for click in clicks:
