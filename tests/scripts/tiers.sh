@@ -13,7 +13,7 @@ mapfile -t system_programs < <(programs_in tests/tests | grep -Evx 'sim|docker_.
 unit_targets=(--lib --bin dsctl "${core_programs[@]/#/--test=}")
 
 # Exhaustive searches, which take longer than all other unit tests together.
-models='package(dsync-core) & test(/^(cache::(model|membership|stream::model)_tests|ratios|speed)::/)'
+models='package(dsync-core) & test(/^(cache::(model|membership|readers::model|stream::model)_tests|ratios|speed)::/)'
 # These have the most states, and are for --long alone.
 large_models='test(/::recent_items_with_(a_view_change|an_expired_owner)/)
   | test(/::two_homes::(a_home_that_crashes_with_its_lines|leases_that_end_and_come_back)$/)'

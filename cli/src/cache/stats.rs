@@ -34,7 +34,8 @@ impl Execute for Stats {
             let replies = cache::Stats::fetch(ctx).await?;
             let rates = previous.rates(&replies, Instant::now());
             let usage = cache::Stats::usage(ctx, &replies).await;
-            Ok(CacheStatsList::of(&replies, Some(&rates)).with_usage(usage).view())
+            let list = CacheStatsList::of(&replies, Some(&rates)).with_usage(usage);
+            Ok(list.with_lookups(&cache::Stats::lookups(ctx, &replies).await).view())
         })
         .await
     }

@@ -187,7 +187,9 @@ async fn services(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut Collected) {
             join_all(nodes.map(|(known, _)| cache_stats(ctx, known)))
         );
         to.answer("cache.json", view, |document| document.whole());
-        to.document("cache-stats.json", CacheStatsList::of(&stats, None).document().whole());
+        let lookups = dsync_ops::cache::Stats::lookups(ctx, &stats).await;
+        let stats = CacheStatsList::of(&stats, None).with_lookups(&lookups);
+        to.document("cache-stats.json", stats.document().whole());
     }
 }
 

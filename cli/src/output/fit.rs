@@ -25,6 +25,7 @@ pub(super) fn apply_display_rules(
             Look::IfAny if cells.all(|cell| matches!(cell, Cell::None | Cell::Number(0))) => {
                 remove_column(&mut shown, at);
             }
+            Look::Hidden => remove_column(&mut shown, at),
             Look::IfAny | Look::Spare | Look::Headed(_) => {}
         }
     }

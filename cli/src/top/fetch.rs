@@ -103,7 +103,8 @@ pub(super) async fn caches(ctx: &Ctx) -> Result<Caches> {
     );
     let nodes = nodes?;
     let usage = cache::Stats::usage(ctx, &nodes).await;
-    Ok(Caches { nodes, usage, views: answered(views?), rates: BTreeMap::new() })
+    let lookups = cache::Stats::lookups(ctx, &nodes).await;
+    Ok(Caches { nodes, usage, lookups, views: answered(views?), rates: BTreeMap::new() })
 }
 
 fn answered(views: Vec<NodeReply<ViewReport>>) -> BTreeMap<String, ViewReport> {

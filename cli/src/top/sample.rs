@@ -93,6 +93,8 @@ pub(crate) struct Caches {
     pub(crate) nodes: Vec<NodeReply<CacheStats>>,
     /// How full the backing store is.
     pub(crate) usage: Option<Usage>,
+    /// How many reads of each node have found their key.
+    pub(crate) lookups: caches::Lookups,
     /// The nodes that form the cache, as each node that answered reports them.
     pub(crate) views: BTreeMap<String, ViewReport>,
     /// Rates since the previous sample; empty for the first one.

@@ -130,12 +130,10 @@ impl NodeService {
         piece: backup::Upload,
         within: Duration,
     ) -> Result<AdminReply, CausedFault> {
-        let (parts, done) = (&*self.parts, piece.done);
+        let (parts, done, until) = (&*self.parts, piece.done, Instant::now() + within);
         let written = Box::pin(parts.storage.require_raft()?.write_backup(piece, within)).await?;
-        if done && matches!(parts.role, RunningRole::Cache(_)) {
-            // Until the nodes learn of the restore, they answer from their cache lines, for at most one lease.
-            let lease = Duration::from_millis(parts.me.config.cache.lease_ms);
-            tokio::time::sleep(lease).await;
+        if done && let RunningRole::Cache(role) = &parts.role {
+            role.wait_for_restore(until.saturating_duration_since(Instant::now())).await?;
         }
         Ok(AdminReply::Done(written))
     }

@@ -284,6 +284,6 @@ fn is_about_one_node(request: &CacheRequest) -> bool {
         CacheRequest::Stats
             | CacheRequest::Lost { .. }
             | CacheRequest::View
-            | CacheRequest::Key(KeyRequest::Line { .. })
+            | CacheRequest::Key(KeyRequest::Line { .. } | KeyRequest::Lookups)
     )
 }

@@ -11,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::labels::{CacheRead, CallTo, State};
+use super::labels::{CacheLookup, CacheRead, CallTo, State};
 
 type Level = Gauge<u64, AtomicU64>;
 
@@ -32,6 +32,11 @@ struct ByRead {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByResult {
+    result: CacheLookup,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ByTo {
     to: CallTo,
 }
@@ -42,6 +47,7 @@ pub struct CacheMetrics {
     lines: Family<ByState, Level>,
     transitions: Family<ByStates, Counter>,
     reads: Family<ByRead, Counter>,
+    lookups: Family<ByResult, Counter>,
     bytes: Level,
     entries: Level,
     dirty: Level,
@@ -110,10 +116,12 @@ pub struct CacheCounters {
     pub transitions: Vec<(LineState, LineState, u64)>,
     /// Epoch of the cache view.
     pub epoch: u64,
-    /// True if the node serves as a home.
+    /// True if the node can answer requests.
     pub serving: bool,
     /// Reads directly from the backing store.
     pub past: u64,
+    /// Reads on Raft that have found their key, and those that have not.
+    pub lookups: (u64, u64),
     /// Calls to the backing store.
     pub asked: u64,
     /// The estimated number of writes that stored a lock-like key without protection from eviction.
@@ -130,6 +138,11 @@ impl CacheMetrics {
         registry.register("lines", "Cache lines by state", self.lines.clone());
         registry.register("transitions", "State changes of cache lines", self.transitions.clone());
         registry.register("reads", "Reads by source", self.reads.clone());
+        registry.register(
+            "lookups",
+            "Reads on Raft by whether the key existed",
+            self.lookups.clone(),
+        );
         registry.register("bytes", "Size of the local store in bytes", self.bytes.clone());
         registry.register("entries", "Entries in the local store", self.entries.clone());
         registry.register(
@@ -143,7 +156,7 @@ impl CacheMetrics {
             self.directory.clone(),
         );
         registry.register("epoch", "Epoch of the cache view", self.epoch.clone());
-        registry.register("serving", "1 while this node serves as a home", self.serving.clone());
+        registry.register("serving", "1 while this node can answer requests", self.serving.clone());
         registry.register(
             "writes",
             "Changes written through cache lines of this node",
@@ -177,6 +190,9 @@ impl CacheMetrics {
         for from in CacheRead::ALL {
             drop(self.reads.get_or_create(&ByRead { from: *from }));
         }
+        for result in CacheLookup::ALL {
+            drop(self.lookups.get_or_create(&ByResult { result: *result }));
+        }
     }
 
     /// Updates the metrics.
@@ -202,6 +218,10 @@ impl CacheMetrics {
             (CacheRead::Stale, stats.stale),
         ] {
             raise(&self.reads.get_or_create(&ByRead { from }), count);
+        }
+        let (found, missing) = now.lookups;
+        for (result, count) in [(CacheLookup::Found, found), (CacheLookup::Missing, missing)] {
+            raise(&self.lookups.get_or_create(&ByResult { result }), count);
         }
         for (level, value) in [
             (&self.bytes, stats.bytes),

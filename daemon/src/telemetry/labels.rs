@@ -87,9 +87,19 @@ impl EncodeLabelValue for Kind {
 }
 
 label! {
+    /// Whether a cache read has found its key.
+    CacheLookup {
+        /// The key existed.
+        Found = "found",
+        /// The key did not exist.
+        Missing = "missing",
+    }
+}
+
+label! {
     /// The source of a cache read.
     CacheRead {
-        /// A cache line of the node.
+        /// The replica or a cache line of the node.
         Line = "line",
         /// The home of the key.
         Home = "home",

@@ -23,7 +23,7 @@ use dsync_core::node::Role;
 
 pub use cache::{CacheCounters, CacheMetrics};
 pub use http::{CannotListen, HttpServer};
-pub use labels::{CacheRead, CallTo, State};
+pub use labels::{CacheLookup, CacheRead, CallTo, State};
 pub use labels::{
     ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, ScheduleEvent,
     TurnedAway,

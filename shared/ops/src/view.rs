@@ -63,6 +63,8 @@ pub enum Look {
     Spare,
     /// Hides the column if all its cells are empty or zero.
     IfAny,
+    /// Hides the column.
+    Hidden,
     /// Shows the column under this heading instead.
     Headed(&'static str),
     /// Replaces cell texts according to these `(original, replacement)` pairs.

@@ -125,6 +125,7 @@ impl Differential {
                 StoreReply::Done(done.expect("one answer per command"))
             }
             StoreRequest::Look(query) => StoreReply::Found(self.machine.look(self.now_ms, query)),
+            StoreRequest::Report(_) => panic!("only a Raft leader answers reports"),
             StoreRequest::Live(_) => StoreReply::Seen(HeartbeatReply {
                 view: self.machine.view().clone(),
                 serving: self.machine.serving(),
@@ -193,6 +194,7 @@ fn comparable(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
             heartbeat_reply.news.iter_mut().for_each(|news| news.stamps.clear());
         }
         StoreReply::Done(_)
+        | StoreReply::Reported(_)
         | StoreReply::Found(
             QueryResult::Loading { .. }
             | QueryResult::ValueVersion(_)

@@ -86,6 +86,18 @@ impl Nodes {
         count
     }
 
+    /// Waits until every node on Raft may read its replica for more than `left_ms`.
+    pub async fn all_have_leases(&self, left_ms: u64) {
+        let have_leases = async || {
+            let lines = self.at(0).inspect("any").await.ok()?.lines;
+            let has_lease = |(_, line): &(_, Result<dsync::api::LineView, _>)| {
+                line.as_ref().is_ok_and(|line| line.lease_ms > Some(left_ms))
+            };
+            (lines.len() == self.cluster.nodes.len() && lines.iter().all(has_lease)).then_some(())
+        };
+        self.cluster.wait_until("all nodes to have leases", have_leases).await;
+    }
+
     /// A hand at one node.
     pub fn at(&self, node: usize) -> CacheTestClient {
         let listen = self.cluster.nodes.get(node).expect("a node of that place").listen.clone();

@@ -17,7 +17,7 @@ use crate::cache::Random;
 use crate::cache::random::Now;
 
 variants! {
-    Command { Write Fence Replace TakeOver, since 3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence, since 4: BeginRemoval EndRemoval SetClock, since 6: Batch }
+    Command { Write Fence Replace TakeOver, since 3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence, since 4: BeginRemoval EndRemoval SetClock, since 6: Batch RecordLease }
     CommandResult { Written Fenced Full Is, since 3: NoRoom Evicted Claimed, since 6: Batch }
     Writer { Holder Home }
     WritePayload { Apply Put, since 4: Merged }

@@ -56,8 +56,7 @@ pub struct CacheSetup {
     pub clients: u32,
     /// Longest pause of those between two reads; 0: there are none.
     pub look_ms: u64,
-    /// Time of one request: who gets nothing from a node goes to another, and changes there what the
-    /// first one may still read.
+    /// Timeout of one request. The client then writes at another node what the first may still read.
     pub patience_ms: u64,
     /// `CACHE_LEASE_MS` of all nodes.
     pub lease_ms: u64,
@@ -275,6 +274,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
     let CacheSetup { lease_ms, write, keeps_directory, .. } = setup;
     let mut cache = CacheConfig { lease_ms, write, keeps_directory, ..CacheConfig::default() };
+    cache.replica_lease_ms = if setup.seed % 4 == 2 { lease_ms } else { lease_ms.min(500) };
     if setup.mix.evicts {
         cache.memory_bytes = FEW_KEYS;
     }

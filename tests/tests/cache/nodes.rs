@@ -33,11 +33,11 @@ async fn a_value_goes_from_node_to_node(on_redis: bool) {
     assert_eq!(a.get("k").await.unwrap().as_deref(), Some("one"), "not the absence it had");
     let got = a.got("k", None).await.unwrap();
     assert_eq!((got.version, got.ttl_ms), (first, None));
-    // Only the directory has cache lines.
-    assert_eq!(got.from == Source::Memory, !on_redis);
     for client in [&b, &c] {
         assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
-        assert_eq!(client.got("k", None).await.unwrap().from == Source::Shared, on_redis);
+        let is_local =
+            async || (client.got("k", None).await.unwrap().from == Source::Shared).then_some(());
+        nodes.cluster.wait_until("a read at the node itself", is_local).await;
     }
     let second = c.set("k", "two").await.unwrap();
     assert!(second > first);

@@ -13,6 +13,7 @@ mod log_entries;
 mod neighbours;
 mod order;
 mod removals;
+mod replica;
 mod scans;
 mod sentinel;
 mod stalls;

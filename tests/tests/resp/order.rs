@@ -192,7 +192,7 @@ async fn write_back_can_be_turned_on_and_off_under_load() {
     };
     let switch = async {
         for (from, to, source) in
-            [("through", "back", Source::Modified), ("back", "through", Source::Memory)]
+            [("through", "back", Source::Modified), ("back", "through", Source::Shared)]
         {
             let node = nodes.cluster.node(2);
             node.signal(Signal::TERM);
@@ -218,7 +218,8 @@ async fn write_back_can_be_turned_on_and_off_under_load() {
 async fn finishing_an_upgrade_switches_the_mode_under_load_without_an_error() {
     let release = releases().into_iter().find(|folder| folder.ends_with("f438843")).unwrap();
     let (nodes, is_over) = (Opened::start(&release, Role::Cache, false).await, Cell::new(false));
-    let source = async || nodes.ask(&["cache", "get", "counter0"]).await["state"].clone();
+    // Only nodes that read their replicas count the keys that they find.
+    let is_switched = async || nodes.ask(&["cache", "stats"]).await["items"][0]["found"].is_u64();
     let count = async |number: usize| {
         let node = &nodes.cluster.nodes[number % nodes.cluster.nodes.len()];
         let (mut client, mut count) = (Resp::open(&node.listen).await, 0);
@@ -231,15 +232,12 @@ async fn finishing_an_upgrade_switches_the_mode_under_load_without_an_error() {
     };
     let finish = async {
         sleep(Duration::from_millis(500)).await;
-        assert_ne!(source().await, "memory");
+        assert!(!is_switched().await);
         let is_finished = async || {
             (nodes.cluster.dsctl(&["cluster", "upgrade", "--finish"]).await.code == 0).then_some(())
         };
         nodes.cluster.wait_until("the end of the upgrade", is_finished).await;
-        nodes
-            .cluster
-            .wait_until("the switch", async || (source().await == "memory").then_some(()))
-            .await;
+        nodes.cluster.wait_until("the switch", async || is_switched().await.then_some(())).await;
         sleep(Duration::from_millis(500)).await;
         is_over.set(true);
     };

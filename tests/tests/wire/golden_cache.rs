@@ -127,6 +127,7 @@ fn key_requests() -> Vec<KeyRequest> {
         KeyRequest::InvalidateExcept { prefix: "~".to_owned() },
         KeyRequest::Flush { prefixes: vec!["p".into()], outside: Some("~".into()), is_async: true },
         KeyRequest::Run { transactions: vec![ordered::transaction()], late: Some(300) },
+        KeyRequest::Lookups,
     ]
 }
 
@@ -156,7 +157,7 @@ fn what_format_3_adds() {
         golden(&turns, variants!(LoadTurn: Value Yours Busy)),
         golden(
             &key_requests(),
-            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept Flush Run),
+            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept Flush Run Lookups),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -253,12 +254,13 @@ fn replies() {
         CacheReply::Found(true),
         CacheReply::Usage(usage()),
         CacheReply::Ran(ordered::results()),
+        CacheReply::Lookups(Some((300, 400))),
     ];
     let text = [
         golden(&sources, variants!(Source: Shared Exclusive Modified Fetched Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Keys Stats Lost View LongKeys Load Found Usage Ran),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Keys Stats Lost View LongKeys Load Found Usage Ran Lookups),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -289,6 +291,7 @@ fn what_the_memory_is_asked() {
         Command::EndRemoval(300),
         Command::SetClock(300),
         Command::Batch(ordered::batch()),
+        Command::RecordLease { holder: ordered::batch().sender, lease_ms: 600 },
     ];
     let queries = [
         Query::Get(key()),
@@ -306,19 +309,20 @@ fn what_the_memory_is_asked() {
         StoreRequest::Do(Command::TakeOver { epoch: 3, skip: 300 }),
         StoreRequest::Look(Query::Size),
         StoreRequest::Live(HeartbeatRequest { member: member(), count: 300, leaves: true }),
+        StoreRequest::Report(ordered::report()),
     ];
     let text = [
         golden(&by, variants!(Writer: Holder Home)),
         golden(&written, variants!(WritePayload: Apply Put Merged)),
         golden(
             &commands,
-            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch),
+            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease),
         ),
         golden(
             &queries,
             variants!(Query: Get Keys Size Usage Sample Loading KeysAndExpired ValueVersion Items Removal),
         ),
-        golden(&asks, variants!(StoreRequest: Do Look Live)),
+        golden(&asks, variants!(StoreRequest: Do Look Live Report)),
     ];
     insta::assert_snapshot!(text.concat());
 }
@@ -357,6 +361,7 @@ fn what_the_memory_tells() {
         StoreReply::Done(CommandResult::Fenced),
         StoreReply::Found(QueryResult::Size(size())),
         StoreReply::Seen(heartbeat_reply),
+        StoreReply::Reported(ordered::report_reply()),
     ];
     let text = [
         golden(
@@ -367,7 +372,7 @@ fn what_the_memory_tells() {
             &found,
             variants!(QueryResult: Item Keys Size Usage Sample Loading ValueVersion Items Removal),
         ),
-        golden(&reply, variants!(StoreReply: Done Found Seen)),
+        golden(&reply, variants!(StoreReply: Done Found Seen Reported)),
     ];
     insta::assert_snapshot!(text.concat());
 }

@@ -56,8 +56,19 @@ pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
             let (table, notes) = cluster::NodeProcess::table(&found.processes);
             ViewContent { table, notes }
         }
+        None if tab == Tab::Cache && reads_replicas(sample) => {
+            let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:found_percent,\
+                           LOCAL %:hit_percent,READS/S:reads_per_s,WRITES/S:writes_per_s";
+            ViewContent::of(sample.caches.as_ref(), columns, caches_shown)
+        }
         None => tab_with_row_per_role(sample, tab),
     }
+}
+
+/// Returns whether the cache nodes read their replicas, and so have neither copies nor homes.
+fn reads_replicas(sample: &Sample) -> bool {
+    let found = sample.caches.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
+    found.is_some_and(|found| !found.lookups.is_empty())
 }
 
 /// Returns the content of one tab, with a separate row for each role of a node, as scripts expect.
@@ -265,6 +276,7 @@ fn caches_document(found: &Caches) -> Document {
     with(
         caches::CacheStatsList::of(&found.nodes, Some(&found.rates))
             .with_usage(found.usage)
+            .with_lookups(&found.lookups)
             .document(),
         more,
     )

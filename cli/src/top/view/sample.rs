@@ -141,6 +141,7 @@ fn caches() -> Caches {
     let rate = caches::Rate { reads: 12.5, writes: 1.0 };
     Caches {
         nodes: (1..=3).map(stats).collect(),
+        lookups: caches::Lookups::new(),
         usage: Some(dsync::cache::Usage {
             policy: dsync::cache::Policy::Evict,
             size: dsync::cache::Size { keys: 120_000, bytes: 243 << 20, limit: 256 << 20 },

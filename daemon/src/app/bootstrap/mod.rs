@@ -4,9 +4,11 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dsync::api::Setting;
 use dsync::net::Net;
+use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::config::{NodeConfig, Store};
 use dsync_core::doctor::Explanation;
 use dsync_core::memory::Share;
@@ -208,7 +210,11 @@ impl RaftBase {
             self;
         let Replicated { machine, command_max, noop } = replicated;
         let (count_from, memory_bytes) = (config.count_from, Share::of(&config).state);
-        let options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
+        let mut options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
+        if config.role == Role::Cache && config.cache.write == WritePolicy::Through {
+            // A write to the cache is answered only after the followers have applied it.
+            options.commit_delay = Duration::ZERO;
+        }
         let raft_id = transport.raft_id();
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await

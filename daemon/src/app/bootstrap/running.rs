@@ -373,6 +373,9 @@ impl StartedRole {
         if let Some(raft) = self.raft() {
             raft.hand_over(HANDOVER_TIMEOUT).await;
         }
+        if let RunningRole::Cache(role) = &self.service.parts().role {
+            role.give_up_lease().await;
+        }
     }
 
     async fn finish_shutdown(&self) {

@@ -128,6 +128,7 @@ fn of_keys(request: &KeyRequest) -> NameScope<'_> {
         KeyRequest::Keys { of: Selector::Tag(_), .. }
         | KeyRequest::Flush { .. }
         | KeyRequest::InvalidateExcept { .. } => NameScope::All(""),
+        KeyRequest::Lookups => NameScope::Nothing,
         KeyRequest::Inspect { key }
         | KeyRequest::Line { key }
         | KeyRequest::Load { key, .. }

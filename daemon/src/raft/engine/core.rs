@@ -110,7 +110,8 @@ impl Core {
         let (watch, entries) = (log.watch(), log.get_log_reader().await);
         let covered = shared.applied.borrow().last;
         shared.snapshots.store.check_covers(covered, watch.status().purged)?;
-        let network = PeerNetworkFactory::new(Arc::clone(&transport), watch.clone());
+        let network =
+            PeerNetworkFactory::new(Arc::clone(&transport), watch.clone(), options.commit_delay);
         let config = raft_config(&timers, options)?;
         let machine = StateMachine(Arc::clone(&shared));
         let raft = Raft::new(transport.raft_id(), config, network, log, machine).await;
@@ -169,6 +170,11 @@ impl Core {
     /// Watches the applied entries.
     pub fn applied(&self) -> watch::Receiver<AppliedState> {
         self.inner.shared.applied.subscribe()
+    }
+
+    /// Returns the index of the last applied entry.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.inner.shared.applied.borrow().last.as_ref().map_or(0, LogId::index)
     }
 
     /// The progress of this node; cheap, because a simulation asks after every step.

@@ -48,6 +48,8 @@ pub struct EngineOptions {
     pub scrub_every: Duration,
     /// Where a new cluster begins to count, if this node is its first leader.
     pub count_from: CountFrom,
+    /// How long a new commit index waits for an entry to be sent with.
+    pub commit_delay: Duration,
 }
 
 impl Default for EngineOptions {
@@ -63,6 +65,7 @@ impl Default for EngineOptions {
             scrub_every,
             // Fixed, so that runs are reproducible. A real node reads it from its configuration.
             count_from: CountFrom::One,
+            commit_delay: Duration::from_millis(1),
         }
     }
 }

@@ -4,31 +4,36 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync_core::raft::{Believed, CatchingUp};
+use futures::FutureExt as _;
 use futures::stream::{self, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout_at};
 
 use crate::raft::types::{LogId, TypeConfig};
 
-/// How long an append without entries waits for one that has some.
-const ALONE: Duration = Duration::from_millis(1);
-
-/// Skips appends that only carry the commit index if entries follow immediately: those carry it
-/// too, and a follower that is busy with the first answers the second later. A skipped append needs
+/// Skips appends that only carry the commit index if entries follow within `delay`: those carry
+/// it too, and a follower that is busy with the first answers the second later. A skipped append needs
 /// no reply, because openraft treats a reply as acknowledging all appends up to that entry.
-pub(crate) fn worth_sending<S>(appends: S) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
+pub(crate) fn worth_sending<S>(
+    appends: S,
+    delay: Duration,
+) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     // The stream may be polled once more after its end.
-    stream::unfold(appends.fuse(), |mut appends| async move {
+    stream::unfold(appends.fuse(), move |mut appends| async move {
         let mut append = appends.next().await?;
-        let until = Instant::now() + ALONE;
+        let until = Instant::now() + delay;
         while append.entries.is_empty() {
-            match timeout_at(until, appends.next()).await {
-                Ok(Some(later)) => append = later,
-                Ok(None) | Err(_) => break,
-            }
+            // A timer that is already due would still wait for the next millisecond.
+            let next = if delay.is_zero() {
+                appends.next().now_or_never()
+            } else {
+                timeout_at(until, appends.next()).await.ok()
+            };
+            let Some(Some(later)) = next else { break };
+            append = later;
         }
         Some((append, appends))
     })
@@ -69,6 +74,8 @@ mod tests {
     use super::*;
     use crate::raft::types::{Entry, EntryPayload, Vote};
 
+    const DELAY: Duration = Duration::from_millis(1);
+
     fn append(index: Option<u64>, committed: u64) -> AppendEntriesRequest<TypeConfig> {
         let id = |index| LogId::new_term_index(1, index);
         let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
@@ -105,7 +112,7 @@ mod tests {
     async fn what_is_committed_is_told_with_the_next_entry_or_soon() {
         let (sender, mut receiver) = mpsc::channel(4);
         let appends = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let mut sent = std::pin::pin!(worth_sending(appends));
+        let mut sent = std::pin::pin!(worth_sending(appends, DELAY));
         for next in [append(Some(2), 1), append(None, 2), append(Some(3), 2), append(None, 3)] {
             sender.try_send(next).unwrap();
         }
@@ -117,7 +124,7 @@ mod tests {
         assert_eq!(next().await, Some((1, committed(2))), "without the one before");
         assert_eq!(begun.elapsed(), Duration::ZERO);
         assert_eq!(next().await, Some((0, committed(3))));
-        assert_eq!(begun.elapsed(), ALONE);
+        assert_eq!(begun.elapsed(), DELAY);
         sender.try_send(append(None, 4)).unwrap();
         drop(sender);
         assert_eq!(next().await, Some((0, committed(4))), "the last one");

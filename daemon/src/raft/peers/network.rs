@@ -70,17 +70,22 @@ pub(crate) enum Class {
 
 /// Creates the network clients that openraft requests.
 #[derive(Debug)]
-pub(crate) struct PeerNetworkFactory(Arc<Transport>, LogWatch);
+pub(crate) struct PeerNetworkFactory {
+    transport: Arc<Transport>,
+    log: LogWatch,
+    commit_delay: Duration,
+}
 
 impl PeerNetworkFactory {
-    pub(crate) fn new(transport: Arc<Transport>, log: LogWatch) -> Self {
-        Self(transport, log)
+    pub(crate) fn new(transport: Arc<Transport>, log: LogWatch, commit_delay: Duration) -> Self {
+        Self { transport, log, commit_delay }
     }
 
     fn client(&self, target: u64, node: &RaftNode, class: Class) -> PeerNetwork {
         PeerNetwork {
-            transport: Arc::clone(&self.0),
-            log: self.1.clone(),
+            transport: Arc::clone(&self.transport),
+            log: self.log.clone(),
+            commit_delay: self.commit_delay,
             target,
             node: node.clone(),
             class,
@@ -111,6 +116,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetworkFactory {
 pub(crate) struct PeerNetwork {
     transport: Arc<Transport>,
     log: LogWatch,
+    commit_delay: Duration,
     target: u64,
     node: RaftNode,
     class: Class,
@@ -362,8 +368,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             let (transport, peer, term) =
                 (Arc::clone(&self.transport), self.target, first.vote.leader_id().term);
             let appends = stream::iter([first]).chain(input);
-            let appends =
-                worth_sending(appends).map(move |rpc| unconstrained(line.clone().append(rpc)));
+            let appends = worth_sending(appends, self.commit_delay)
+                .map(move |rpc| unconstrained(line.clone().append(rpc)));
             let replies = appends.buffered(PIPELINE).map(move |reply| {
                 transport.update_contact(peer, |contact| in_order(contact, term, reply?))
             });

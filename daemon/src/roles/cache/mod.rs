@@ -2,7 +2,7 @@
 //!
 //! Requests arrive at [`CacheRole::call`]. The state machines in `dsync_core::cache` decide; the
 //! modules here add messages and time. The view selects one of two modes:
-//! - `replica`: on Raft, writes and reads go to the leader in batches;
+//! - `replica`: on Raft, writes go to the leader in batches, and each node reads its own replica;
 //! - `directory`: with Redis or write-back, nodes hold copies of keys, which their homes revoke.
 //!
 //! Both modes use the other modules:
@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use dsync::api::{
-    CacheReply, CacheRequest, KeyRequest, NodeAnswer, RequestHeader, ServiceRequest as _,
+    CacheReply, CacheRequest, KeyRequest, NodeAnswer, RequestHeader, ServiceRequest as _, Source,
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
 use dsync_core::cache::membership::Membership;
@@ -44,7 +44,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::api::ordered::result_of;
 use self::api::requests::admit;
+use self::backing::NOT_STABLE;
 pub use self::backing::{BackingState, BackingStore, RaftBacking, RedisBacking, noop};
 use self::directory::home::Home;
 use self::directory::local::journal::Journal;
@@ -134,7 +136,8 @@ impl CacheRole {
         let room = Arc::<eviction::Room>::default();
         let replica = match &backing {
             BackingStore::Raft(raft) => {
-                Some(Replica::start(raft.clone(), Arc::clone(&room), me.incarnation, &stop))
+                let (room, lease_ms) = (Arc::clone(&room), config.replica_lease_ms);
+                Some(Replica::start(raft.clone(), room, me.incarnation, lease_ms, &stop))
             }
             BackingStore::Redis(_) => None,
         };
@@ -198,6 +201,10 @@ impl CacheRole {
 
     /// The value of a key, or that it has none, if this node can tell alone.
     pub fn hit(&self, key: &str) -> Option<Hit> {
+        if let Some(replica) = self.cache.ordered() {
+            let held = self.cache.read_ordered_at_once(replica, key)?;
+            return Some(Hit(held.value.map(|value| value.bytes)));
+        }
         self.cache.hit_with(key, |item, _| Hit(item.value.as_ref().map(|it| it.bytes.clone())))
     }
 
@@ -242,6 +249,32 @@ impl CacheRole {
     pub async fn leave(&self) {
         // This is rare and large. The box keeps other futures small.
         Box::pin(self.members.leave()).await;
+    }
+
+    /// Gives up the lease for reading the replica, so that writes do not wait for this node. Call
+    /// this after handing over the leadership, because the next leader waits for all members.
+    pub async fn give_up_lease(&self) {
+        if let Some(replica) = &self.cache.shared.replica {
+            Box::pin(replica.give_up_lease()).await;
+        }
+    }
+
+    /// Waits until no node answers from the state before a restore that this node has applied.
+    ///
+    /// # Errors
+    /// `Unavailable` with effect `Unknown` if a node may still do so after `within`.
+    pub async fn wait_for_restore(&self, within: Duration) -> Result<(), CausedFault> {
+        let until = answer_by(Instant::now() + within);
+        if self.cache.ordered().is_none() {
+            // The nodes answer from their cache lines until they learn of it, for at most one lease.
+            tokio::time::sleep(Duration::from_millis(self.cache.shared.config.lease_ms)).await;
+        }
+        match self.cache.ordered() {
+            Some(replica) if !replica.wait_until_all_is_stable(until).await => {
+                Err(CausedFault::unknown(format!("the backup was restored, but {NOT_STABLE}")))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Answers another node.
@@ -306,7 +339,13 @@ impl CacheRole {
         } else {
             return None;
         };
-        Some(self.forwarder.answer(Ok(CacheReply::Read(vec![self.cache.hit(key)?]))))
+        let got = match self.cache.ordered() {
+            Some(replica) => {
+                result_of(self.cache.read_ordered_at_once(replica, key)?, Source::Shared)
+            }
+            None => self.cache.hit(key)?,
+        };
+        Some(self.forwarder.answer(Ok(CacheReply::Read(vec![got]))))
     }
 
     async fn work_on(
@@ -376,6 +415,7 @@ impl CacheRole {
             CacheRequest::Key(
                 KeyRequest::Inspect { .. }
                     | KeyRequest::Line { .. }
+                    | KeyRequest::Lookups
                     | KeyRequest::Run { late: Some(_), .. }
             ) | CacheRequest::Stats
                 | CacheRequest::Lost { .. }

@@ -111,8 +111,13 @@ pub(crate) struct Counters {
     pub(crate) revoked: AtomicU64,
     pub(crate) lost: AtomicU64,
     pub(crate) past: AtomicU64,
+    /// Keys that were read from the node's replica in the ordered mode.
+    pub(crate) local: AtomicU64,
     /// Keys that were read at the leader in the ordered mode.
     pub(crate) forwarded: AtomicU64,
+    /// Of the reads in the ordered mode, those whose key existed, and those whose key did not.
+    pub(crate) found: AtomicU64,
+    pub(crate) missing: AtomicU64,
     pub(crate) asked: AtomicU64,
     pub(crate) opened: AtomicU64,
     pub(crate) unpinned: AtomicU64,

@@ -8,8 +8,9 @@ use super::eviction::{Candidate, Policy, Run, Usage};
 use super::item::{Expiry, Item, Session};
 use super::merge::Merged;
 use super::op::{Key, Op, Outcome, Tag, Value};
+use super::readers::{Report, ReportReply};
 use super::removal::Scope;
-use super::stream::{BatchResult, WriteBatch};
+use super::stream::{BatchResult, SenderId, WriteBatch};
 use super::view::{HeartbeatReply, Member, View};
 use crate::Effect;
 use crate::name::Name;
@@ -144,6 +145,13 @@ pub enum Command {
     SetClock(u64),
     /// Executes a batch of [ordered writes](super::stream). Since format 6, and only on Raft.
     Batch(WriteBatch),
+    /// Logs how long a node's [leases](super::readers) may be. Since format 6, and only on Raft.
+    RecordLease {
+        /// The node.
+        holder: SenderId,
+        /// The length.
+        lease_ms: u64,
+    },
 }
 
 impl Command {
@@ -164,6 +172,7 @@ impl Command {
             | Self::EndRemoval(_)
             | Self::SetClock(_)
             | Self::Batch(_)
+            | Self::RecordLease { .. }
             | Self::Invalidating(_) => return (Priority::Work, OrderKey::NONE),
         };
         (priority, OrderKey::of(key.as_str()))
@@ -402,6 +411,8 @@ pub enum StoreRequest {
     Look(Query),
     /// A heartbeat.
     Live(HeartbeatRequest),
+    /// A message about a node's lease. Since format 6, and only on Raft.
+    Report(Report),
 }
 
 /// A reply of the backing store.
@@ -413,6 +424,8 @@ pub enum StoreReply {
     Found(QueryResult),
     /// Reply to `Live`.
     Seen(HeartbeatReply),
+    /// Reply to `Report`.
+    Reported(ReportReply),
 }
 
 /// The reply to one request of a batch. `Err` means that the request must be retried individually,
@@ -471,6 +484,7 @@ impl Command {
             | Self::TakeOver { .. }
             | Self::SetPolicy { .. }
             | Self::EndRemoval(_)
+            | Self::RecordLease { .. }
             | Self::SetClock(_) => 0,
         };
         most_of_it + 64

@@ -28,6 +28,7 @@ use crate::unique_numbers::Origin;
 
 mod batches;
 mod hidden;
+mod replica;
 mod transaction;
 mod write;
 
@@ -205,6 +206,7 @@ impl BackingMachine {
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
         self.limit = batch.limit;
+        self.records.touched.clear();
         self.records.sweep(self.now_ms, SWEEP_MAX.get());
         let mut left = SWEEP_MAX.get();
         while left > 0 && self.marks.sweep_one(self.now_ms) {
@@ -347,8 +349,9 @@ impl BackingMachine {
                     self.invalidations.cover_all(self.gate.versions());
                 }
                 if serves {
-                    self.streams.is_open =
-                        self.view.is_ordered() && self.format.has(Rule::OrderedWrites);
+                    self.set_ordered(
+                        self.view.is_ordered() && self.format.has(Rule::OrderedWrites),
+                    );
                 }
                 CommandResult::Is(serves)
             }
@@ -383,6 +386,10 @@ impl BackingMachine {
                 CommandResult::Is(true)
             }
             Command::Batch(batch) => CommandResult::Batch(self.execute_batch(term, batch)),
+            Command::RecordLease { holder, lease_ms } => {
+                let lengths = self.streams.leases.as_mut();
+                CommandResult::Is(lengths.map(|it| it.record(*holder, *lease_ms)).is_some())
+            }
         }
     }
 
@@ -394,6 +401,7 @@ impl BackingMachine {
             return CommandResult::Is(false);
         }
         let up_to = self.gate.versions();
+        self.records.touched.is_all |= self.is_ordered();
         scope.covering_selectors().iter().for_each(|of| self.invalidations.note(up_to, of));
         self.removals.push(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
         self.removals.sort_by_key(|removal| removal.id);

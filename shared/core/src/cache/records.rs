@@ -10,6 +10,7 @@ use super::cost;
 use super::eviction::{self, Candidate, LOCK_BYTES_MAX, Run, SAMPLE_MAX};
 use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
+use super::readers::Touched;
 use crate::node::RaftId;
 use crate::rank_map::RankMap;
 use crate::tree::Tree;
@@ -109,6 +110,7 @@ pub(super) struct Records {
     bytes: u64,
     cost: u64,
     cost_of_locks: u64,
+    pub(super) touched: Touched,
 }
 
 impl Record {
@@ -181,6 +183,7 @@ impl Records {
             let stored = |all: &Tree<Key, Traits>| all.get(&key).copied().unwrap_or_default();
             let traits = traits.map_or_else(|| Traits::unknown(&record), stored);
             all.put(key, &record, traits);
+            all.touched.clear();
         }
         all
     }
@@ -297,6 +300,7 @@ impl Records {
             self.remove_from_indexes(&key, &before);
         }
         self.forget(&key);
+        self.touched.add(&key);
         let cost = record.cost(&key);
         self.bytes = self.bytes.saturating_add(record.size(&key));
         self.cost += cost;
@@ -320,6 +324,7 @@ impl Records {
     /// Records that a key was deleted.
     pub(super) fn remove(&mut self, key: &Key) {
         if let Some(record) = self.by_key.remove(key) {
+            self.touched.add(key);
             self.remove_from_indexes(key, &record);
         }
     }

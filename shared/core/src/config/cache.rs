@@ -5,6 +5,7 @@ use super::problem::shown;
 use super::tuning::{milliseconds, number};
 use super::values::Values;
 use crate::cache::line_events::WritePolicy;
+use crate::cache::readers::DEFAULT_LEASE_MS;
 use crate::cache::store::Policy;
 
 const MIB: u64 = 1024 * 1024;
@@ -22,6 +23,8 @@ pub struct CacheConfig {
     pub memory_bytes: u64,
     /// `CACHE_LEASE_MS`: how long a disconnected node may still read its copies.
     pub lease_ms: u64,
+    /// `CACHE_LEASE_MS` too, with a shorter default: how long it may still read its replica.
+    pub replica_lease_ms: u64,
     /// `WRITE_POLICY`.
     pub write: WritePolicy,
     /// `CACHE_MAX_DIRTY_MS`: maximum time until a change is written to the backing store.
@@ -38,6 +41,7 @@ impl Default for CacheConfig {
             policy: Policy::TinyLfu,
             memory_bytes: 256 * MIB,
             lease_ms: 2_000,
+            replica_lease_ms: DEFAULT_LEASE_MS,
             write: WritePolicy::Through,
             max_dirty_ms: 200,
             keeps_directory: false,
@@ -51,7 +55,8 @@ pub(super) fn cache(values: &mut Values) -> CacheConfig {
     let policy = choice(values, Key::CachePolicy, policies);
     let write = [("through", WritePolicy::Through), ("back", WritePolicy::Back)];
     let write = choice(values, Key::WritePolicy, write);
-    CacheConfig {
+    let is_lease_set = values.get(Key::CacheLeaseMs).is_some();
+    let mut config = CacheConfig {
         bytes: bytes(values, Key::CacheBytes, default.bytes),
         entries: count(values, Key::CacheEntries),
         policy,
@@ -60,7 +65,11 @@ pub(super) fn cache(values: &mut Values) -> CacheConfig {
         write,
         max_dirty_ms: milliseconds(values, Key::CacheMaxDirtyMs, default.max_dirty_ms, 10, 60_000),
         ..default
+    };
+    if is_lease_set {
+        config.replica_lease_ms = config.lease_ms;
     }
+    config
 }
 
 /// Reads one of two names; the first one is the default.

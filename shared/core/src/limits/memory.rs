@@ -4,6 +4,7 @@
 //! when data is removed, yet the node must accept work again at that point. State machines make no
 //! decisions based on these estimates, so they may change between versions.
 
+use crate::cache::line_events::WritePolicy;
 use crate::config::{CacheConfig, NodeConfig, Store};
 use crate::node::Role;
 
@@ -72,6 +73,9 @@ impl Share {
     }
 
     fn scale_cache_to_budget(budget: u64, configured: CacheConfig, store: Store) -> Self {
+        if store == Store::Raft && configured.write == WritePolicy::Through {
+            return Self::give_budget_to_keys(budget, configured);
+        }
         let keys = if store == Store::Raft { configured.memory_bytes } else { 0 };
         let wanted =
             u128::from(configured.bytes) + u128::from(keys) * 100 / u128::from(EVICTION_PERCENT);
@@ -82,6 +86,14 @@ impl Share {
         let memory_bytes = if keys > 0 { fitted(keys) } else { configured.memory_bytes };
         let cache = CacheConfig { bytes: fitted(configured.bytes), memory_bytes, ..configured };
         Self { state: Some(budget.saturating_sub(cache.bytes)), cache }
+    }
+
+    /// A node that reads its replica needs no copies. It gets the rest for them, because it uses the
+    /// directory during an upgrade and while another node uses write-back.
+    fn give_budget_to_keys(budget: u64, configured: CacheConfig) -> Self {
+        let memory_bytes = configured.memory_bytes.min(percent(budget, EVICTION_PERCENT).max(1));
+        let bytes = configured.bytes.min(budget.saturating_sub(memory_bytes).max(1));
+        Self { state: Some(budget), cache: CacheConfig { bytes, memory_bytes, ..configured } }
     }
 }
 
@@ -203,10 +215,14 @@ mod tests {
     fn a_cache_is_lowered_only_if_it_does_not_fit_and_evicts_before_a_warning() {
         let asked = CacheConfig::default();
         assert_eq!(Share::scale_cache_to_budget(4_096 * MIB, asked, Store::Raft).cache, asked);
-        let Share { state, cache } = Share::scale_cache_to_budget(266 * MIB, asked, Store::Raft);
-        assert_eq!((cache.bytes / MIB, cache.memory_bytes / MIB), (122, 122));
-        let full = Usage::new(cache.memory_bytes, state.unwrap(), std::iter::empty());
-        assert_eq!(full.shortage(), None);
+        let with_write_back = CacheConfig { write: WritePolicy::Back, ..asked };
+        for (asked, mib) in [(asked, (39, 226)), (with_write_back, (122, 122))] {
+            let Share { state, cache } =
+                Share::scale_cache_to_budget(266 * MIB, asked, Store::Raft);
+            assert_eq!((cache.bytes / MIB, cache.memory_bytes / MIB), mib);
+            let full = Usage::new(cache.memory_bytes, state.unwrap(), std::iter::empty());
+            assert_eq!(full.shortage(), None);
+        }
         let on_redis = Share::scale_cache_to_budget(100 * MIB, asked, Store::Redis).cache;
         assert_eq!(on_redis, CacheConfig { bytes: 100 * MIB, ..asked });
     }

@@ -10,10 +10,10 @@ use super::service::request;
 use crate::view::{Cell, Look, Severity, Table, View, listed};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
-/// Show where a key is: its home node, the directory entry there, and the copy at every node
+/// Show a key's version, and which nodes can read it by themselves
 ///
-/// Nodes are asked one after the other, so this is not a consistent snapshot. `-o name` prints
-/// the home.
+/// With Redis or write-back, this also shows the key's home and its directory entry. Nodes are
+/// asked one after the other, so this is not a consistent snapshot. `-o name` prints the home.
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cache inspect user/17")]
 pub struct Inspect {
@@ -131,6 +131,11 @@ impl CacheInspection {
         format!("{key}: version {version}, {}{ttl}{tags}", human::bytes(bytes))
     }
 
+    /// With the directory, a node has a lease for a key only if the key's home knows of its copy.
+    fn is_read_from_replicas(&self) -> bool {
+        self.directory == "unused" && self.lines.iter().any(|line| line.lease_ms.is_some())
+    }
+
     fn at_home(&self) -> String {
         let place = format!("partition {}, epoch {}", self.partition, self.epoch.0);
         let Some(home) = &self.home else { return format!("the key has no home node ({place})") };
@@ -173,7 +178,13 @@ impl Answer for CacheInspection {
             .style_columns("PART", Look::Worded(&[("home", "yes")]))
             .style_columns("STATE", Look::Headed("COPY"))
             .style_columns("STATE", Look::Worded(STATE_LABELS));
-        let view = View::from(document).note(self.in_store()).note(self.at_home());
-        view.table(table).names(self.home.clone())
+        let view = View::from(document).note(self.in_store()).names(self.home.clone());
+        if self.is_read_from_replicas() {
+            let table = table.style_columns("PART", Look::Hidden);
+            return view
+                .note("every node with a lease reads the key from its own replica")
+                .table(table);
+        }
+        view.note(self.at_home()).table(table)
     }
 }

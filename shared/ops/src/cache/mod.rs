@@ -30,7 +30,7 @@ pub use lost::{CacheLostList, Lost};
 pub use policy::{CacheUsage, Policy, SetPolicy};
 pub use results::{KeyResult, KeyResults};
 pub use set::{CacheSet, CacheSetList, Fence, Mset, Set, SetCondition, ValueFields};
-pub use stats::{CacheStatsList, Rate, Rates, Stats, up_cell};
+pub use stats::{CacheStatsList, Lookups, Rate, Rates, Stats, up_cell};
 pub use view::{CacheView, View};
 
 /// The verbs of `cache`, in the order of `--help`: see the [crate's documentation](crate).

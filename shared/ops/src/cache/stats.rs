@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use dsync::api::{CacheReply, CacheRequest};
+use dsync::api::{CacheReply, CacheRequest, KeyRequest};
 use dsync::cache::{CacheStats, Usage};
 use dsync_core::cache::command::Size;
+use dsync_core::config::Store;
+use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -35,6 +37,20 @@ impl Stats {
         let node = &replies.iter().find(reaches)?.known;
         request_at(backend, node, CacheRequest::Usage, usage).await.ok()
     }
+
+    /// Asks the nodes that have answered how many of their reads have found a key. Nodes that use
+    /// the directory or run an earlier release do not count that.
+    pub async fn lookups(backend: &dyn Backend, replies: &[NodeReply<CacheStats>]) -> Lookups {
+        let read = |reply| if let CacheReply::Lookups(counts) = reply { counts } else { None };
+        let on_raft = |one: &&NodeReply<CacheStats>| {
+            one.answer.as_ref().is_ok_and(|stats| stats.store == Store::Raft.as_str())
+        };
+        let asked = replies.iter().filter(on_raft).map(|one| async move {
+            let counts = request_at(backend, &one.known, KeyRequest::Lookups.into(), read).await;
+            Some((one.known.label().to_owned(), counts.ok()?))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
 }
 
 fn stats(reply: CacheReply) -> Option<CacheStats> {
@@ -47,7 +63,9 @@ impl Operation for Stats {
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheStatsList> {
         let replies = survey(backend, CacheRequest::Stats, stats).await?;
-        Ok(CacheStatsList::of(&replies, None).with_usage(Self::usage(backend, &replies).await))
+        let (usage, lookups) =
+            (Self::usage(backend, &replies).await, Self::lookups(backend, &replies).await);
+        Ok(CacheStatsList::of(&replies, None).with_usage(usage).with_lookups(&lookups))
     }
 }
 
@@ -62,6 +80,9 @@ pub struct Rate {
 
 /// The rates of the nodes that answered in the previous sample, by NODE_ID.
 pub type Rates = BTreeMap<String, Rate>;
+
+/// For each node, the numbers of reads that have found their key and that have not.
+pub type Lookups = BTreeMap<String, (u64, u64)>;
 
 /// The fields that `--watch` adds.
 #[derive(Debug, Serialize)]
@@ -90,9 +111,9 @@ struct NodeStats {
     bytes: Option<u64>,
     /// Maximum size of the cached values.
     bytes_max: Option<u64>,
-    /// Reads that the node's own copy answered.
+    /// Reads that the node's own replica or copy answered.
     hits: Option<u64>,
-    /// Reads for which the node had no usable copy.
+    /// Reads that the node had to send to another node or to the backing store.
     misses: Option<u64>,
     /// Reads that were answered with a stale copy.
     stale: Option<u64>,
@@ -114,8 +135,14 @@ struct NodeStats {
     dirty: Option<u64>,
     /// Changes that never reached the backing store.
     lost: Option<u64>,
-    /// Share of the reads that were hits.
+    /// Share of the reads that the node answered by itself.
     hit_percent: Option<f64>,
+    /// Reads whose key existed. Null with Redis or write-back.
+    found: Option<u64>,
+    /// Reads whose key did not exist. Null with Redis or write-back.
+    missing: Option<u64>,
+    /// Share of the reads whose key existed. Null with Redis or write-back.
+    found_percent: Option<f64>,
     /// The eviction policy of the node.
     policy: Option<String>,
     /// `raft` or `redis`.
@@ -167,7 +194,11 @@ impl NodeStats {
             partitions: count(|stats| stats.partitions.into()),
             dirty: count(|stats| stats.dirty),
             lost: count(|stats| stats.lost),
-            hit_percent: stats.and_then(hit_percent),
+            hit_percent: stats
+                .and_then(|stats| percent(stats.hits, stats.misses.saturating_add(stats.stale))),
+            found: None,
+            missing: None,
+            found_percent: None,
             policy: stats.map(|stats| stats.policy.clone()),
             store: stats.map(|stats| stats.store.clone()),
             memory: stats.and_then(|stats| stats.memory).map(usage),
@@ -180,10 +211,9 @@ impl NodeStats {
     }
 }
 
-/// To the tenth; `None` if there were no reads.
-fn hit_percent(stats: &CacheStats) -> Option<f64> {
-    let reads = u128::from(stats.hits) + u128::from(stats.misses) + u128::from(stats.stale);
-    let permille = (u128::from(stats.hits) * 1_000).checked_div(reads)?;
+/// Returns `part` as a percentage of `part` plus `rest`, or `None` if both are 0.
+fn percent(part: u64, rest: u64) -> Option<f64> {
+    let permille = (u128::from(part) * 1_000).checked_div(u128::from(part) + u128::from(rest))?;
     u16::try_from(permille).ok().map(|permille| f64::from(permille) / 10.0)
 }
 
@@ -219,6 +249,18 @@ impl CacheStatsList {
         self.notes.extend(usage.map(|usage| format!("backing store: {usage}")));
         Self { usage: usage.as_ref().map(CacheUsage::of), ..self }
     }
+
+    /// Adds how many reads have found their key.
+    #[must_use]
+    pub fn with_lookups(mut self, lookups: &Lookups) -> Self {
+        for item in &mut self.items {
+            if let Some(&(found, missing)) = lookups.get(&item.label()) {
+                (item.found, item.missing) = (Some(found), Some(missing));
+                item.found_percent = percent(found, missing);
+            }
+        }
+        self
+    }
 }
 
 impl Answer for CacheStatsList {
@@ -237,6 +279,10 @@ impl Answer for CacheStatsList {
             let columns = "READS/S:reads_per_s,WRITES/S:writes_per_s";
             table = table.beside(Table::of(document.records(), columns));
         }
+        if self.items.iter().any(|one| one.found.is_some()) {
+            let columns = "FOUND:found,MISSING:missing,FOUND %:found_percent";
+            table = for_replicas(table.beside(Table::of(document.records(), columns)));
+        }
         let table = table
             .style_columns("STORE,HOME OF,REVOKED,REJECTED,MISSES,UNSAVED,WRITES", Look::Spare);
         let view = self.notes.iter().fold(View::from(document).table(table), View::note);
@@ -249,4 +295,15 @@ impl Answer for CacheStatsList {
         }
         if self.items.iter().any(|one| one.reachable) { Verdict::Done } else { Verdict::Incomplete }
     }
+}
+
+/// At a terminal, shows whether keys were found in place of the columns about copies.
+fn for_replicas(table: Table) -> Table {
+    table
+        .style_columns("HITS,MISSES,EVICTED,REJECTED,REVOKED,HOME OF", Look::Hidden)
+        .style_columns("UNSAVED,LOST", Look::IfAny)
+        .style_columns("HIT %", Look::Headed("LOCAL %"))
+        .style_columns("FOUND", Look::Headed("HITS"))
+        .style_columns("MISSING", Look::Headed("MISSES"))
+        .style_columns("FOUND %", Look::Headed("HIT %"))
 }

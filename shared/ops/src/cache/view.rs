@@ -10,7 +10,7 @@ use super::service::request;
 use crate::view::{self, Cell, Severity, Table};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
-/// Show which nodes form the cache, and how many partitions each is the home of
+/// Show which nodes form the cache
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cache view")]
 pub struct View;

@@ -132,6 +132,10 @@ pub enum CacheReply {
     /// It is empty if the cache uses the directory.
     #[doc(hidden)]
     Ran(#[doc(hidden)] Vec<dsync_core::cache::stream::WriteResult>),
+    /// Reply to `KeyRequest::Lookups`: how many reads have found their key, and how many have not.
+    /// `None` if the cache uses the directory.
+    #[doc(hidden)]
+    Lookups(#[doc(hidden)] Option<(u64, u64)>),
 }
 
 /// The result of a read.

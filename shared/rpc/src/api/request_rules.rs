@@ -348,6 +348,7 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         KeyRequest::Inspect { .. } => INSPECT,
         KeyRequest::Line { .. } => LINE,
         KeyRequest::Keys { .. } => KEYS,
+        KeyRequest::Lookups => CacheRequest::Stats.spec(),
         // A claim that nobody knows of only delays the next one.
         KeyRequest::Load { .. } => Spec::new("cache load", Writer, Kind::Load, Idempotent, FIRST),
         KeyRequest::RenewLoad { .. } => {

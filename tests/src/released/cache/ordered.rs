@@ -37,6 +37,10 @@ impl Sender {
             commands.push(Command::Replace { epoch, view });
             commands.push(Command::TakeOver { epoch: epoch + 1, skip: 0 });
         }
+        if random.chance(20) {
+            let holder = SenderId { node: 1 + random.below(2), incarnation: random.below(3) };
+            commands.push(Command::RecordLease { holder, lease_ms: random.below(2_000) });
+        }
         self.number += 1;
         let request = |_| Request {
             age_ms: random.below(500),

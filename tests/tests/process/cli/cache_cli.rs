@@ -86,7 +86,7 @@ async fn a_key_is_set_read_changed_and_deleted_with_the_promised_fields() {
     assert_eq!((&got["value"], &got["served_by"]), (&"one".into(), &"node-cache-2".into()));
     assert_eq!((&got["tags"][0], version(&got)), (&"t".into(), first.clone()));
     assert!(got["ttl_ms"].as_u64().unwrap() > 3_500_000, "{got}");
-    assert_eq!(got["state"], "memory");
+    assert!(got["state"] == "shared" || got["state"] == "memory", "{got}");
 
     refused(&nodes, &["set", "k", "x", "--nx"], 73, &format!("version {first}")).await;
     let unmet = refused(&nodes, &["set", "other", "x", "--xx"], 73, "no key other").await;

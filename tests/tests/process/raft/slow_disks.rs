@@ -5,7 +5,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use dsync::api::Source;
 use dsync_tests::cache::test_client::CacheTestClient;
+use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::local::wait_until_ready;
 use dsync_tests::process::machines::{self, has, put};
@@ -22,7 +24,11 @@ const MIB: u64 = 1 << 20;
 
 /// Starts the smallest documented cluster, and makes its first node lead every role.
 async fn start() -> (Cluster, Vec<SlowDisk>) {
-    let mut cluster = machines::prepare(3, 3, &(closed() + "MAX_MEMORY_BYTES=460MiB"));
+    start_with("").await
+}
+
+async fn start_with(lines: &str) -> (Cluster, Vec<SlowDisk>) {
+    let mut cluster = machines::prepare(3, 3, &(closed() + lines + "MAX_MEMORY_BYTES=460MiB"));
     let disks = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
     machines::found(&mut cluster).await;
     for role in ["lock", "queue", "cache"] {
@@ -82,6 +88,29 @@ async fn leader_is_replaced(delays_ms: [u64; 3]) {
 #[tokio::test]
 async fn a_leader_is_replaced_although_one_disk_is_slow() {
     leader_is_replaced([0, 0, 700]).await;
+}
+
+#[tokio::test]
+async fn a_follower_with_a_hung_disk_gives_up_its_lease_and_reads_at_the_leader() {
+    // A write that waited for this lease would time out.
+    let (cluster, disks) = start_with("CACHE_LEASE_MS=60000\n").await;
+    let at = |node: usize| {
+        CacheTestClient::new(client_of(vec![cluster.nodes[node].listen.clone()], "test"))
+    };
+    let (writer, reader) = (at(1), at(2));
+    let reads_from = async |source| {
+        let has_source = async || (reader.got("k", None).await.ok()?.from == source).then_some(());
+        cluster.wait_until(&format!("a read from {source:?}"), has_source).await;
+    };
+    reads_from(Source::Shared).await;
+    disks[2].hang();
+    for value in (0..100).map(|number| number.to_string()) {
+        writer.set("k", &value).await.unwrap();
+        assert_eq!(reader.get("k").await.unwrap(), Some(value));
+    }
+    reads_from(Source::Memory).await;
+    disks[2].delay(0);
+    reads_from(Source::Shared).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
-//! The bytes of ordered writes and their results.
+//! The bytes of ordered writes, of their results, and of the messages about leases.
 
 use dsync_core::cache::op::{Condition, Outcome};
+use dsync_core::cache::readers::{Grant, Report, ReportReply, Time, Wish};
 use dsync_core::cache::stream::{
     BatchResult, Late, Request, SenderId, Transaction, Write, WriteBatch, WriteResult,
 };
@@ -15,6 +16,15 @@ use super::{key, name, op, scope, value};
 
 pub(super) fn transaction() -> Transaction {
     Transaction { steps: vec![(key(), Step::Add(300))], watched: Some((key(), Condition::Absent)) }
+}
+
+pub(super) fn report() -> Report {
+    Report { sender: batch().sender, applied: 300, wish: Wish::Stable(400) }
+}
+
+pub(super) fn report_reply() -> ReportReply {
+    let time = Time { cluster_ms: 600, unix_ms: 700 };
+    ReportReply { term: 3, stable: 300, grant: Some(Grant { index: 400, lease_ms: 500, time }) }
 }
 
 pub(super) fn batch() -> WriteBatch {
@@ -61,8 +71,12 @@ fn ordered_writes() {
         StepResult::CountAndTime(2, 300),
         StepResult::Error("e".to_owned()),
     ];
-    let done =
-        BatchResult::Done { results: vec![results()].into(), versions: 300, room: Some(400) };
+    let done = BatchResult::Done {
+        results: vec![results()].into(),
+        versions: 300,
+        room: Some(400),
+        index: 500,
+    };
     let text = [
         golden(&writes, variants!(Write: Change Transaction Remove Refused)),
         golden(
@@ -78,6 +92,15 @@ fn ordered_writes() {
             &[done, BatchResult::Closed, BatchResult::Outdated],
             variants!(BatchResult: Done Closed Outdated),
         ),
+        golden(&wishes(), variants!(Wish: Stable Lease Release)),
     ];
     insta::assert_snapshot!(text.concat());
+}
+
+fn wishes() -> [Wish; 3] {
+    [
+        Wish::Stable(300),
+        Wish::Lease { number: 3, lease_ms: 500 },
+        Wish::Release { number: 4, term: 5 },
+    ]
 }

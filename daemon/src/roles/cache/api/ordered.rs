@@ -3,7 +3,7 @@
 //! The cache can switch to the directory while a request waits. The functions here then return
 //! `None` or only the first results, and their callers give the rest to the directory.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use dsync::api::{Changed, GetResult, Source};
@@ -45,14 +45,14 @@ impl Cache {
     ) -> Result<Option<Vec<GetResult>>, CausedFault> {
         if let Some(most) = max_stale_ms {
             let soon = until.min(Instant::now() + CURRENT);
-            if let Ok(read) = self.read_at_leader(keys, soon).await {
-                return Ok(read.map(current));
+            if let Ok(read) = self.read_current(keys, soon).await {
+                return Ok(read.map(results_of));
             }
             if let Some(stale) = keys.first().and_then(|key| self.stale(key, most)) {
                 return Ok(Some(self.with_further_stale_values(stale, keys, most)));
             }
         }
-        Ok(self.read_at_leader(keys, until).await?.map(current))
+        Ok(self.read_current(keys, until).await?.map(results_of))
     }
 
     fn with_further_stale_values(
@@ -71,19 +71,33 @@ impl Cache {
         std::iter::once(first).chain(further).collect()
     }
 
-    async fn read_at_leader(
+    /// Reads a key from the replica, if the node can do so at once.
+    pub(crate) fn read_ordered_at_once(&self, replica: &Replica, key: &str) -> Option<Held> {
+        let held = replica.read_at_once(key)?;
+        self.count_read(key, &held, &self.shared.counters.local);
+        Some(held)
+    }
+
+    /// Reads keys from the replica or else at the leader, and tells which it was.
+    async fn read_current(
         &self,
         keys: &[Key],
         until: Instant,
-    ) -> Result<Option<Vec<Held>>, CausedFault> {
+    ) -> Result<Option<(Vec<Held>, Source)>, CausedFault> {
         let Some(replica) = self.ordered() else { return Ok(None) };
-        let read = replica.read(keys.to_vec(), until).await;
-        let read = read.map_err(|_| self.not_answered(replica))?;
-        let answered = read.as_ref().map_or(0, Vec::len);
-        keys.iter().take(answered).for_each(|key| self.shared.table.record_key_access(key));
-        let answered = u64::try_from(answered).unwrap_or(0);
-        self.shared.counters.forwarded.fetch_add(answered, Ordering::Relaxed);
-        Ok(read)
+        let (counters, late) = (&self.shared.counters, |_| self.not_answered(replica));
+        let (items, source, counter) =
+            if let Some(items) = replica.read_locally(keys, until).await.map_err(late)? {
+                (items, Source::Shared, &counters.local)
+            } else {
+                let read = replica.read_at_leader(keys.to_vec(), until).await.map_err(late)?;
+                let Some(items) = read else { return Ok(None) };
+                (items, Source::Memory, &counters.forwarded)
+            };
+        keys.iter()
+            .zip(&items)
+            .for_each(|(key, held)| self.count_read(key.as_str(), held, counter));
+        Ok(Some((items, source)))
     }
 
     /// Executes changes in order, and returns the results of those that were executed or failed.
@@ -175,7 +189,7 @@ impl Cache {
         until: Instant,
     ) -> Result<Vec<WriteResult>, CausedFault> {
         let keys: Vec<Key> = transactions.iter().flat_map(Transaction::keys).cloned().collect();
-        let Some(held) = self.read_at_leader(&keys, until).await? else { return Ok(Vec::new()) };
+        let Some((held, _)) = self.read_current(&keys, until).await? else { return Ok(Vec::new()) };
         let now_ms = i64::try_from(crate::telemetry::wall_ms()).unwrap_or(i64::MAX);
         let (mut rest, mut results) = (held.as_slice(), Vec::with_capacity(transactions.len()));
         for transaction in transactions {
@@ -253,17 +267,24 @@ impl Cache {
         if self.is_leaving() { stopping() } else { self.unavailable(&replica.delay_reason()) }
     }
 
+    fn count_read(&self, key: &str, held: &Held, source: &AtomicU64) {
+        let counters = &self.shared.counters;
+        count(source);
+        count(if held.value.is_some() { &counters.found } else { &counters.missing });
+        self.shared.table.record_key_access(key);
+    }
+
     fn count_write(&self, key: &Key, bytes: usize, is_use: bool) {
         count(&self.shared.counters.writes);
         self.will_write(key, bytes);
         if is_use {
-            self.shared.table.record_key_access(key);
+            self.shared.table.record_key_access(key.as_str());
         }
     }
 }
 
-fn current(items: Vec<Held>) -> Vec<GetResult> {
-    items.into_iter().map(|held| result_of(held, Source::Memory)).collect()
+fn results_of((items, from): (Vec<Held>, Source)) -> Vec<GetResult> {
+    items.into_iter().map(|held| result_of(held, from)).collect()
 }
 
 /// Converts a key that the replica has read into the reply to a client.

@@ -112,6 +112,12 @@ impl CacheRole {
 
     /// The cache line of a key at this node.
     pub(crate) fn line(&self, key: &Key) -> LineView {
+        if let Some(replica) = self.cache.ordered() {
+            let lease_ms = replica.lease_left_ms();
+            let state = if lease_ms.is_some() { LineState::S } else { LineState::I };
+            let version = lease_ms.and_then(|_| replica.stored_version(key));
+            return LineView { state: state.as_str().to_owned(), version, lease_ms, lapsed: false };
+        }
         let shared = &*self.cache.shared;
         let (state, version) = shared.table.look(key);
         let lease_ms = shared.active.read().lease_left(key, self.cache.now());
@@ -162,6 +168,14 @@ impl CacheRole {
         stats
     }
 
+    /// Returns how many reads have found their key and how many have not, unless the cache uses the
+    /// directory, which does not count that.
+    pub(crate) fn lookups(&self) -> Option<(u64, u64)> {
+        let counters = &self.cache.shared.counters;
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        self.cache.ordered().map(|_| (read(&counters.found), read(&counters.missing)))
+    }
+
     /// Updates the metrics.
     pub fn show(&self, metrics: &CacheMetrics) {
         let shared = &*self.cache.shared;
@@ -176,8 +190,13 @@ impl CacheRole {
             .filter(|(_, _, count)| *count > 0)
             .collect();
         let (epoch, serving) = {
-            let active = shared.active.read();
-            (active.view.epoch, active.serving && self.cache.now() < active.until)
+            let (active, now) = (shared.active.read(), self.cache.now());
+            let serving = if self.cache.ordered().is_some() {
+                active.unavailable_reason(now).is_none()
+            } else {
+                active.serving && now < active.until
+            };
+            (active.view.epoch, serving)
         };
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         metrics.show(&Now {
@@ -187,6 +206,7 @@ impl CacheRole {
             epoch,
             serving,
             past: read(&shared.counters.past) + read(&shared.counters.forwarded),
+            lookups: (read(&shared.counters.found), read(&shared.counters.missing)),
             asked: read(&shared.counters.asked),
             unpinned: read(&shared.counters.unpinned),
             calls: shared.peers.calls(),
@@ -197,6 +217,9 @@ impl CacheRole {
     /// Statistics of this node only.
     fn figures(&self, figures: &TableStats) -> CacheStats {
         let shared = &*self.cache.shared;
+        let copies =
+            Size { keys: figures.entries, bytes: figures.bytes, limit: shared.config.bytes };
+        let held = self.cache.ordered().map_or(copies, |replica| replica.usage().size);
         let active = shared.active.read();
         let me = active.view.members.iter().position(|member| *member == shared.me);
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -206,15 +229,15 @@ impl CacheRole {
         CacheStats {
             node: shared.me.node.to_string(),
             states: states.map(|(s, n)| (s.as_str().to_owned(), n)).collect(),
-            entries: figures.entries,
-            bytes: figures.bytes,
-            bytes_max: shared.config.bytes,
+            entries: held.keys,
+            bytes: held.bytes,
+            bytes_max: held.limit,
             entries_max: shared.config.entries,
             policy: match shared.config.policy {
                 Policy::Lru => "lru".to_owned(),
                 Policy::TinyLfu => "tinylfu".to_owned(),
             },
-            hits: figures.counters.hits,
+            hits: figures.counters.hits + read(&counters.local),
             misses: figures.counters.misses,
             stale: read(&counters.stale),
             writes: read(&counters.writes),

@@ -40,14 +40,15 @@ impl CacheRole {
         request: CacheRequest,
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
-        let format = if let CacheRequest::Key(KeyRequest::Run { .. }) = &request {
-            // The reply says if the cache cannot run these commands.
-            Format::FIRST
-        } else if let CacheRequest::Key(request) = &request {
-            request.min_store_format()
-        } else {
-            request.spec().since
-        };
+        let format =
+            if let CacheRequest::Key(KeyRequest::Run { .. } | KeyRequest::Lookups) = &request {
+                // The reply says if the cache uses the directory.
+                Format::FIRST
+            } else if let CacheRequest::Key(request) = &request {
+                request.min_store_format()
+            } else {
+                request.spec().since
+            };
         if format > Format::FIRST {
             self.cache.require_format(format, until).await?;
         }
@@ -111,6 +112,7 @@ impl CacheRole {
                 return Box::pin(self.inspect(&key, until)).await.map(CacheReply::Inspected);
             }
             KeyRequest::Line { key } => return Ok(CacheReply::Line(self.line(&key))),
+            KeyRequest::Lookups => return Ok(CacheReply::Lookups(self.lookups())),
             KeyRequest::Keys { of, after, limit } => {
                 let (items, more) = self
                     .list_keys_excluding_removed(&of, after, limit.clamp(1, PAGE_MAX), until)
@@ -308,6 +310,7 @@ pub(crate) fn admit(request: &CacheRequest) -> Result<(), CausedFault> {
         }
         KeyRequest::Inspect { .. }
         | KeyRequest::Line { .. }
+        | KeyRequest::Lookups
         | KeyRequest::Keys { .. }
         | KeyRequest::Load { .. }
         | KeyRequest::RenewLoad { .. }

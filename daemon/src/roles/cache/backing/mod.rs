@@ -8,9 +8,11 @@
 
 mod gather;
 mod heartbeats;
+mod leases;
 mod raft;
 mod raft_batch;
 mod redis;
+mod stable;
 mod state;
 
 use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
@@ -20,6 +22,7 @@ use dsync_core::error::{Cause, CausedFault};
 use dsync_core::format::Format;
 use tokio::time::Instant;
 
+pub(crate) use self::leases::NOT_STABLE;
 pub use self::raft::RaftBacking;
 pub use self::redis::RedisBacking;
 pub use self::state::{BackingState, noop};

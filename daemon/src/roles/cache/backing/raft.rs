@@ -22,11 +22,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::heartbeats::Heartbeats;
+use super::leases::Leases;
+use super::stable::StableIndex;
 use super::state::{BackingState, KeyLimit, noop};
 use crate::raft::{Core, Engine};
 use crate::roles::cache::Peers;
 use crate::roles::leader::{LeaderCall, LeaderClient, no_leader, read_fault};
 use crate::roles::proposer::Proposer;
+use crate::task::spawn;
 use crate::telemetry::Metrics;
 
 /// The backing store that the nodes replicate. Cheap to clone.
@@ -41,6 +44,8 @@ pub struct RaftBacking {
     caught_up_term: Arc<AtomicU64>,
     /// The version of the last change that this node has applied.
     applied_version: Arc<AtomicU64>,
+    pub(super) leases: Arc<Mutex<Leases>>,
+    pub(crate) stable: Arc<StableIndex>,
     keeps_directory: bool,
 }
 
@@ -55,9 +60,10 @@ impl RaftBacking {
     ) -> Self {
         let engine = to_leader.engine().clone();
         let limit = KeyLimit { configured: limit, engine: Core::clone(&engine) };
-        let applied_version = engine.peek(|state| Arc::clone(&state.version));
+        let (applied_version, stable) =
+            engine.peek(|state| (Arc::clone(&state.version), Arc::clone(&state.stable)));
         let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);
-        Self {
+        let backing = Self {
             to_leader,
             proposer,
             peers,
@@ -65,8 +71,12 @@ impl RaftBacking {
             limit,
             caught_up_term: Arc::default(),
             applied_version,
+            leases: Arc::default(),
+            stable,
             keeps_directory: false,
-        }
+        };
+        spawn(backing.clone().track_stable_index());
+        backing
     }
 
     /// Sets [`CacheConfig::keeps_directory`](dsync_core::config::CacheConfig::keeps_directory).
@@ -194,7 +204,7 @@ impl RaftBacking {
         let received_ms = self.now_ms();
         // Do not synchronise the clock for heartbeats, because a lease renewal must not wait for a
         // log write.
-        if !matches!(ask, StoreRequest::Live(_)) {
+        if !matches!(ask, StoreRequest::Live(_) | StoreRequest::Report(_)) {
             self.sync_clock(std::slice::from_ref(ask), until).await?;
         }
         match ask {
@@ -205,7 +215,15 @@ impl RaftBacking {
                 }
                 self.execute_command(Command::Batch(batch), until).await
             }
-            StoreRequest::Do(command) => self.execute_command(command.clone(), until).await,
+            StoreRequest::Do(command) => {
+                let reply = self.execute_command(command.clone(), until).await?;
+                let index = self.engine().peek(|it| it.changes().of_command(&it.machine, command));
+                let stable = self.wait_until_stable(index, until).await;
+                stable.map(|()| reply).map_err(|fault| CausedFault::unknown(fault.message))
+            }
+            StoreRequest::Report(report) => {
+                self.answer_report(report, until).await.map(StoreReply::Reported)
+            }
             StoreRequest::Look(query) => self.look(query, until).await.map(StoreReply::Found),
             StoreRequest::Live(heartbeat) => {
                 self.live(heartbeat, until).await.map(StoreReply::Seen)
@@ -245,15 +263,16 @@ impl RaftBacking {
     async fn look(&self, query: &Query, until: Instant) -> Result<QueryResult, CausedFault> {
         let mut query = query.clone();
         loop {
-            let (found, over) = match self.look_now(&query, until).await? {
-                Ok(heartbeat_reply) => heartbeat_reply,
+            let (found, index) = self.look_now(&query, until).await?;
+            match found {
+                Ok((found, false)) => {
+                    return self.wait_until_stable(index, until).await.map(|()| found);
+                }
+                Ok((_, true)) => {}
                 Err(rest) => {
                     query = rest;
                     continue;
                 }
-            };
-            if !over {
-                return Ok(found);
             }
             let entry = noop(self.limit.bytes());
             match tokio::time::timeout_at(until, self.engine().propose(&entry)).await {
@@ -265,14 +284,18 @@ impl RaftBacking {
         }
     }
 
+    /// Returns the result of [`run_query`], and the index that it depends on.
     async fn look_now(
         &self,
         query: &Query,
         until: Instant,
-    ) -> Result<Result<(QueryResult, bool), Query>, CausedFault> {
+    ) -> Result<(Result<(QueryResult, bool), Query>, u64), CausedFault> {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
-        self.engine().read(within, |state| run_query(state, now, query)).await.map_err(read_fault)
+        let look = |state: &BackingState| {
+            (run_query(state, now, query), state.changes().of_query(&state.machine, query))
+        };
+        self.engine().read(within, look).await.map_err(read_fault)
     }
 
     async fn live(

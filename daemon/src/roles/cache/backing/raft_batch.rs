@@ -50,11 +50,20 @@ impl RaftBacking {
     ) -> Result<Vec<BatchReply>, CausedFault> {
         self.sync_clock(requests, until).await?;
         let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader(Role::Cache))?;
+        // Only the directory sends these batches. Readers of the replica must have learned of the
+        // switch to it before it gets a result.
+        let switch = || self.engine().peek(|state| state.changes().of_all_keys());
         if has_writes(requests) {
-            return Ok(self.write_all(requests, until).await);
+            let replies = self.write_all(requests, until).await;
+            let stable = self.wait_until_stable(switch(), until).await;
+            return Ok(
+                stable.map_or_else(|_| vec![Err(Effect::Unknown); requests.len()], |()| replies)
+            );
         }
         let within = until.saturating_duration_since(Instant::now());
-        self.engine().read(within, |state| read_all(state, now, requests)).await.map_err(read_fault)
+        let replies = self.engine().read(within, |state| read_all(state, now, requests)).await;
+        let replies = replies.map_err(read_fault)?;
+        self.wait_until_stable(switch(), until).await.map(|()| replies)
     }
 
     async fn write_all(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
@@ -91,6 +100,10 @@ fn read_all(state: &BackingState, now: u64, requests: &[StoreRequest]) -> Vec<Ba
         let (StoreRequest::Look(query @ Query::Get(_)), ..REPLY_BYTES) = (request, bytes) else {
             return Err(Effect::None);
         };
+        if state.machine.is_ordered() {
+            // The sender has an outdated view. An individual read waits for the key's own index.
+            return Err(Effect::None);
+        }
         let Ok((found, false)) = run_query(state, now, query) else { return Err(Effect::None) };
         if let QueryResult::Item { item, .. } = &found {
             bytes += item.value.as_ref().map_or(0, |value| value.bytes.as_slice().len());

@@ -140,7 +140,7 @@ impl RedisBacking {
             Box::pin(self.begin(until)).await?;
         }
         let wanted = match request {
-            StoreRequest::Live(_) => None,
+            StoreRequest::Live(_) | StoreRequest::Report(_) => None,
             StoreRequest::Do(command) => {
                 let is_of_keys = matches!(
                     command,
@@ -158,7 +158,7 @@ impl RedisBacking {
         let result = result.map_err(|fault| match request {
             StoreRequest::Do(_) => fault,
             // These change nothing important, whatever their outcome is.
-            StoreRequest::Look(_) | StoreRequest::Live(_) => {
+            StoreRequest::Look(_) | StoreRequest::Live(_) | StoreRequest::Report(_) => {
                 CausedFault { effect: Effect::None, ..fault }
             }
         });

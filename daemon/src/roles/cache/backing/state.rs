@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
+use dsync_core::cache::readers::Changes;
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::format::{Format, Rule};
 use dsync_core::priority_queue::{OrderKey, Priority};
@@ -13,6 +14,7 @@ use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
+use super::stable::StableIndex;
 use crate::raft::{Core, Count, Encode, Machine, Read, Source, encode_later};
 use crate::roles::proposer::Batched;
 use crate::telemetry::Metrics;
@@ -25,6 +27,8 @@ pub struct BackingState {
     deadline: watch::Sender<Option<u64>>,
     /// The version of the last change, for readers who must not wait for the machine's lock.
     pub(super) version: Arc<AtomicU64>,
+    changes: Changes,
+    pub(super) stable: Arc<StableIndex>,
 }
 
 impl Default for BackingState {
@@ -40,12 +44,19 @@ impl BackingState {
             machine: BackingMachine::new(),
             deadline: watch::Sender::new(None),
             version: Arc::default(),
+            changes: Changes::default(),
+            stable: Arc::default(),
         }
     }
 
     /// The machine.
     pub fn machine(&self) -> &BackingMachine {
         &self.machine
+    }
+
+    /// Returns the changes that may not be stable yet.
+    pub(crate) fn changes(&self) -> &Changes {
+        &self.changes
     }
 
     fn publish(&self) {
@@ -66,6 +77,7 @@ impl Machine for BackingState {
 
     fn apply(&mut self, at: LogPosition, batch: Batch) -> Vec<CommandResult> {
         let done = self.machine.apply(at, &batch);
+        self.changes.record_entry(&self.machine, self.stable.known());
         self.publish();
         done
     }
@@ -107,6 +119,7 @@ impl Machine for BackingState {
 
     fn replace(&mut self, _: u64, machine: BackingMachine) -> BackingMachine {
         let former = std::mem::replace(&mut self.machine, machine);
+        self.changes.record_replacement(&self.machine);
         self.publish();
         former
     }

@@ -133,7 +133,7 @@ impl Cache {
     pub(crate) fn accept(&self, key: Key, op: Op) -> AcceptedChange<'_> {
         let edit = op.action.edit();
         if !edit.deletes() {
-            self.shared.table.record_key_access(&key);
+            self.shared.table.record_key_access(key.as_str());
         }
         let will_finish = should_finish_without_caller(&edit)
             && self.shared.backing.format().has(Rule::DurableRemovals)

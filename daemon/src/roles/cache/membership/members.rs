@@ -192,9 +192,6 @@ impl Members {
         match reply {
             Ok(StoreReply::Seen(seen)) => {
                 self.cache.record_heartbeat_reply(begun, &seen);
-                if let (Some(replica), Some(news)) = (&shared.replica, &seen.news) {
-                    replica.record_heartbeat(sent, news.versions);
-                }
                 let now = self.cache.now();
                 let mut standing = self.standing.lock();
                 let actions = standing.on_store_read(sent, now, &seen);

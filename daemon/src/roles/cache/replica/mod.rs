@@ -1,8 +1,11 @@
-//! The cache as a state machine on the Raft log. [`dsync_core::cache::stream`] specifies it.
+//! The cache as a state machine on the Raft log. [`dsync_core::cache::stream`] specifies its writes,
+//! and [`dsync_core::cache::readers`] its reads.
 //!
-//! This module sends the writes and reads of one node to the leader. It has its own state, and
-//! knows nothing of the directory.
+//! This module sends one node's writes to the leader, and answers its reads from the node's replica
+//! or at the leader. It has its own state, and knows nothing of the directory.
 
+mod lease;
+mod local;
 mod reads;
 mod writes;
 
@@ -18,10 +21,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use self::lease::Lease;
 use self::reads::Reads;
 pub(crate) use self::writes::Unfinished;
 use self::writes::Writes;
-use super::backing::RaftBacking;
+use super::backing::{NOT_STABLE, RaftBacking};
 use super::eviction::Room;
 use crate::task::spawn;
 
@@ -40,17 +44,19 @@ struct Inner {
     room: Arc<Room>,
     writes: Writes,
     reads: Reads,
+    lease: Lease,
     stop: CancellationToken,
     /// Why the last call to the leader failed, unless a later one has succeeded.
     last_failure: Mutex<Option<CausedFault>>,
 }
 
 impl Replica {
-    /// Starts the tasks that send writes and reads. They run until `stop` is cancelled.
+    /// Starts the tasks that send writes, reads and reports. They run until `stop` is cancelled.
     pub(crate) fn start(
         backing: RaftBacking,
         room: Arc<Room>,
         incarnation: u64,
+        lease_ms: u64,
         stop: &CancellationToken,
     ) -> Self {
         let sender = SenderId { node: backing.engine().transport().raft_id(), incarnation };
@@ -60,11 +66,15 @@ impl Replica {
             room,
             writes: Writes::new(sender),
             reads: Reads::default(),
+            lease: Lease::new(sender, lease_ms, stop),
             stop: stop.clone(),
             last_failure: Mutex::default(),
         }));
         spawn(stop.clone().run_until_cancelled_owned(Box::pin(replica.clone().send_writes())));
         spawn(stop.clone().run_until_cancelled_owned(Box::pin(replica.clone().send_reads())));
+        spawn(stop.clone().run_until_cancelled_owned(Box::pin(replica.clone().send_reports())));
+        let renewals = replica.0.lease.renewals.clone();
+        spawn(renewals.run_until_cancelled_owned(Box::pin(replica.clone().renew_lease())));
         replica
     }
 
@@ -76,6 +86,7 @@ impl Replica {
     /// Records the mode of the view that the node has adopted.
     pub(crate) fn set_active(&self, is_active: bool) {
         self.0.is_active.store(is_active, Ordering::Relaxed);
+        self.0.lease.activated.notify_one();
     }
 
     /// Returns how full the node's own replica is.
@@ -86,13 +97,31 @@ impl Replica {
     /// Returns why a request has not been answered so far.
     pub(crate) fn delay_reason(&self) -> String {
         let failure = self.0.last_failure.lock();
-        let late = "the leader of the cache nodes did not answer in time";
+        let stable = &self.0.backing.stable;
+        let late = if stable.awaited() > stable.known() && self.lease_left_ms().is_some() {
+            NOT_STABLE
+        } else {
+            "the leader of the cache nodes did not answer in time"
+        };
         failure.as_ref().map_or(late, |fault| &fault.message).to_owned()
     }
 
     /// Waits for the result of a read or a write. None can arrive once the node has stopped.
     async fn wait_for<T>(&self, result: &mut oneshot::Receiver<T>, until: Instant) -> Option<T> {
         self.0.stop.run_until_cancelled(timeout_at(until, result)).await?.ok()?.ok()
+    }
+
+    /// Waits until every node with a lease has applied all that this node has applied. Returns
+    /// whether that happened before `until`.
+    pub(crate) async fn wait_until_all_is_stable(&self, until: Instant) -> bool {
+        self.wait_until_stable(self.0.backing.engine().applied_index(), until).await
+    }
+
+    /// Returns whether an index became stable before `until`, and before the node stopped.
+    async fn wait_until_stable(&self, index: u64, until: Instant) -> bool {
+        let stable = self.0.backing.wait_until_stable(index, until);
+        index <= self.0.backing.stable.known()
+            || matches!(self.0.stop.run_until_cancelled(stable).await, Some(Ok(())))
     }
 
     /// Records that the store has refused a request because it has not switched its mode yet.

@@ -1,4 +1,5 @@
-//! Reads keys at the leader. Concurrent reads share one call and one check of the leadership.
+//! Reads keys at the leader, when the node cannot use its replica. Concurrent reads share one call
+//! and one check of the leadership.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,12 +23,11 @@ const CALLS_MAX: usize = 3;
 /// How long the leader has to answer a call before it is repeated.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The reads that wait for a call, and how current the node's own replica is.
+/// The reads that wait for a call.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     waiting: Mutex<VecDeque<Read>>,
     submitted: Notify,
-    freshness: Mutex<Freshness>,
 }
 
 #[derive(Debug)]
@@ -36,23 +36,7 @@ struct Read {
     caller: oneshot::Sender<Option<Vec<Held>>>,
 }
 
-#[derive(Debug, Default)]
-struct Freshness {
-    /// The replica has all changes that were acknowledged before this local time.
-    current_at: Option<u64>,
-    /// When the last answered heartbeat was sent, and the store's version in its reply.
-    heartbeat: Option<(u64, u64)>,
-}
-
-impl Freshness {
-    fn update(&mut self, applied: u64) -> Option<u64> {
-        let reached = self.heartbeat.take_if(|(_, version)| *version <= applied);
-        self.current_at = reached.map(|(sent, _)| sent).or(self.current_at);
-        self.current_at
-    }
-}
-
-/// The leader did not answer a read in time.
+/// A read was not answered in time.
 #[derive(Debug)]
 pub(crate) struct TimedOut;
 
@@ -62,7 +46,7 @@ impl Replica {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(crate) async fn read(
+    pub(crate) async fn read_at_leader(
         &self,
         keys: Vec<Key>,
         until: Instant,
@@ -71,27 +55,6 @@ impl Replica {
         self.0.reads.waiting.lock().push_back(Read { keys, caller });
         self.0.reads.submitted.notify_one();
         self.wait_for(&mut result, until).await.ok_or(TimedOut)
-    }
-
-    /// Records that the store had at most this version at local time `sent_ms`.
-    pub(crate) fn record_heartbeat(&self, sent_ms: u64, version: u64) {
-        let mut freshness = self.0.reads.freshness.lock();
-        freshness.update(self.0.backing.applied_version());
-        freshness.heartbeat = Some((sent_ms, version));
-    }
-
-    /// Reads a key from the node's own replica, if that was current at most `max_age_ms` ago. Also
-    /// returns that age.
-    pub(crate) fn read_stale(&self, key: &Key, max_age_ms: u64) -> Option<(Held, u64)> {
-        let (backing, engine) = (&self.0.backing, self.0.backing.engine());
-        let current_at = self.0.reads.freshness.lock().update(backing.applied_version())?;
-        let age_ms =
-            Some(backing.now_ms().saturating_sub(current_at)).filter(|it| *it <= max_age_ms)?;
-        // The cluster's time may have advanced since, so no key outlives its time to live here.
-        let (now_ms, query) = (engine.own_numbers().t_ms + age_ms, Query::Items(vec![key.clone()]));
-        let found = engine.read_state_unless_loading(|state| state.machine().look(now_ms, &query));
-        let Ok(QueryResult::Items(Some(mut items))) = found else { return None };
-        Some((items.pop()?, age_ms))
     }
 
     pub(super) async fn send_reads(self) {

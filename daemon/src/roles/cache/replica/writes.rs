@@ -32,17 +32,23 @@ pub(super) struct Writes {
     version: AtomicU64,
 }
 
+/// The results of a request, and the log index that must be stable before its caller gets them.
+type Finished = (Vec<WriteResult>, u64);
+
 #[derive(Debug)]
 struct State {
     outbox: Outbox,
-    callers: BTreeMap<Ticket, oneshot::Sender<Vec<WriteResult>>>,
+    callers: BTreeMap<Ticket, oneshot::Sender<Finished>>,
     /// The free memory of an evicting store after the last batch.
     room: Option<u64>,
+    /// The log index of the last batch that was executed.
+    index: u64,
 }
 
 impl Writes {
     pub(super) fn new(sender: SenderId) -> Self {
-        let state = State { outbox: Outbox::new(sender), callers: BTreeMap::new(), room: None };
+        let state =
+            State { outbox: Outbox::new(sender), callers: BTreeMap::new(), room: None, index: 0 };
         Self { state: Mutex::new(state), submitted: Notify::new(), version: AtomicU64::new(0) }
     }
 }
@@ -51,7 +57,7 @@ impl State {
     fn finish(&mut self, requests: Vec<(Ticket, Vec<WriteResult>)>) {
         for (ticket, results) in requests {
             if let Some(caller) = self.callers.remove(&ticket) {
-                drop(caller.send(results));
+                drop(caller.send((results, self.index)));
             }
         }
     }
@@ -128,12 +134,15 @@ impl Replica {
         let ticket = self.submit(writes, caller);
         let mut request =
             Submitted { writes: &self.0.writes, ticket: Some(ticket), outlives_caller };
-        if let Some(results) = self.wait_for(&mut results, until).await {
+        let (results, index) = if let Some(finished) = self.wait_for(&mut results, until).await {
             request.ticket = None;
-            return Ok(results);
-        }
-        let unfinished = request.give_up(!must_finish || self.0.stop.is_cancelled());
-        results.try_recv().map_err(|_| unfinished)
+            finished
+        } else {
+            let unfinished = request.give_up(!must_finish || self.0.stop.is_cancelled());
+            results.try_recv().map_err(|_| unfinished)?
+        };
+        // The node sends its next batch meanwhile, so writes keep their order behind a dead node.
+        self.wait_until_stable(index, until).await.then_some(results).ok_or(Unfinished::Continues)
     }
 
     /// Queues writes whose caller has gone. The store had reached version `known` before it left.
@@ -142,7 +151,7 @@ impl Replica {
         self.0.writes.submitted.notify_one();
     }
 
-    fn submit(&self, writes: Vec<Write>, caller: oneshot::Sender<Vec<WriteResult>>) -> Ticket {
+    fn submit(&self, writes: Vec<Write>, caller: oneshot::Sender<Finished>) -> Ticket {
         let (known, mut state) = (self.known_version(), self.0.writes.state.lock());
         let ticket = state.outbox.submit(writes, known, self.0.backing.now_ms());
         state.callers.insert(ticket, caller);
@@ -206,8 +215,8 @@ impl Replica {
     fn handle_result(&self, result: &BatchResult) -> bool {
         let mut state = self.0.writes.state.lock();
         match result {
-            BatchResult::Done { results, versions, room } => {
-                state.room = *room;
+            BatchResult::Done { results, versions, room, index } => {
+                (state.room, state.index) = (*room, *index);
                 self.0.writes.version.fetch_max(*versions, Ordering::Relaxed);
                 *self.0.last_failure.lock() = None;
                 let finished = state.outbox.answered(results);

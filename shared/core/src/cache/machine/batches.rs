@@ -12,6 +12,7 @@ use crate::cache::eviction::Policy;
 use crate::cache::item::Expiry;
 use crate::cache::merge::merged_write_ends_with;
 use crate::cache::op::{Key, Op, Outcome};
+use crate::cache::readers::LeaseLengths;
 use crate::cache::stream::late::{self, Age, Position};
 use crate::cache::stream::{
     BatchResult, Late, REPLY_BYTES, Request, Write, WriteBatch, WriteResult,
@@ -38,6 +39,8 @@ pub(in crate::cache) struct Streams {
     /// The version before the first batch of that term.
     term_start: u64,
     pub(super) sweeps: Sweeps,
+    /// Set from the first time that the store was in the ordered mode.
+    pub(super) leases: Option<LeaseLengths>,
 }
 
 /// The last batch of a node.
@@ -155,7 +158,8 @@ impl BackingMachine {
         }
         let evicts = self.policy == Some(Policy::Evict) && self.limit > 0;
         let room = evicts.then(|| self.limit.saturating_sub(self.used()));
-        BatchResult::Done { results: results.into(), versions: self.gate.versions(), room }
+        let (versions, index) = (self.gate.versions(), self.index);
+        BatchResult::Done { results: results.into(), versions, room, index }
     }
 
     fn execute_request(

@@ -85,6 +85,10 @@ impl BackingMachine {
         let Some(record) = self.visible_record(now, key) else {
             return Held { version: self.gate.versions(), ..Held::default() };
         };
+        self.held_record(now, record)
+    }
+
+    pub(super) fn held_record(&self, now: u64, record: &Record) -> Held {
         Held {
             value: Some(record.value.clone()),
             version: record.version,

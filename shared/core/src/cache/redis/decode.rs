@@ -41,7 +41,8 @@ pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreRe
             | Command::SetClock(_)
             | Command::ClearFence(_),
         ) => StoreReply::Done(CommandResult::Is(reply.count()? > 0)),
-        StoreRequest::Do(Command::Batch(_)) => return Err(ONLY_ON_RAFT.to_owned()),
+        StoreRequest::Do(Command::Batch(_) | Command::RecordLease { .. })
+        | StoreRequest::Report(_) => return Err(ONLY_ON_RAFT.to_owned()),
         StoreRequest::Live(_) => StoreReply::Seen(seen(run, reply)?),
         StoreRequest::Look(query) => StoreReply::Found(found(query, reply)?),
     })

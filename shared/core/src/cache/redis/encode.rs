@@ -23,6 +23,8 @@ pub fn encode(request: &StoreRequest, limit: u64) -> Call {
         StoreRequest::Do(command) => encode_command(command, limit),
         StoreRequest::Live(heartbeat) => encode_sign(heartbeat),
         StoreRequest::Look(query) => encode_query(query, limit),
+        // Only a Raft leader grants leases. `K` does nothing.
+        StoreRequest::Report(_) => vec![b"K".to_vec()],
     };
     Call { keys: vec![KEY.as_bytes().to_vec()], args }
 }
@@ -65,7 +67,9 @@ fn encode_command(command: &Command, limit: u64) -> Args {
         }
         Command::EndRemoval(id) => vec![b"D".to_vec(), number(*id)],
         // Redis has its own clock, and never gets ordered writes. `K` does nothing.
-        Command::SetClock(_) | Command::Batch(_) => vec![b"K".to_vec()],
+        Command::SetClock(_) | Command::Batch(_) | Command::RecordLease { .. } => {
+            vec![b"K".to_vec()]
+        }
         Command::ClearFence(key) => vec![b"X".to_vec(), text(key)],
     }
 }

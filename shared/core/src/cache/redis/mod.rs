@@ -71,7 +71,7 @@ pub(crate) fn sign(value: &[u8]) -> Option<Member> {
 /// The script for the call that [`encode`] creates.
 pub fn script(request: &StoreRequest) -> &'static str {
     match request {
-        StoreRequest::Do(_) | StoreRequest::Live(_) => COMMANDS.as_str(),
+        StoreRequest::Do(_) | StoreRequest::Live(_) | StoreRequest::Report(_) => COMMANDS.as_str(),
         StoreRequest::Look(_) => READS,
     }
 }

@@ -122,6 +122,9 @@ pub enum BatchResult {
         versions: u64,
         /// How many more bytes fit before the machine has to evict, or `None` if it does not evict.
         room: Option<u64>,
+        /// The index of its log entry. The results must wait until that is
+        /// [stable](crate::cache::readers).
+        index: u64,
     },
     /// The store is not in the ordered mode. No copy of the batch was or will be executed.
     Closed,
@@ -237,7 +240,7 @@ impl BatchResult {
     /// Returns the result as the machine keeps it. Error messages are left out, because replicas
     /// compare their states, and a later release may reword a message.
     pub(in crate::cache) fn without_messages(&self) -> Self {
-        let Self::Done { results, versions, room } = self else { return self.clone() };
+        let Self::Done { results, versions, room, index } = self else { return self.clone() };
         let has_error = |result: &WriteResult| matches!(result, WriteResult::Steps(steps) if steps.iter().any(StepResult::is_error));
         if !results.iter().flatten().any(has_error) {
             return self.clone();
@@ -248,6 +251,6 @@ impl BatchResult {
                 steps.iter_mut().for_each(StepResult::clear_message);
             }
         }
-        Self::Done { results: results.into(), versions: *versions, room: *room }
+        Self::Done { results: results.into(), versions: *versions, room: *room, index: *index }
     }
 }

@@ -99,6 +99,9 @@ pub enum KeyRequest {
         #[doc(hidden)]
         late: Option<u64>,
     },
+    /// Asks how many of the node's reads have found their key.
+    #[doc(hidden)]
+    Lookups,
 }
 
 /// The result of [`KeyRequest::Load`].
@@ -145,6 +148,7 @@ impl KeyRequest {
             | Self::ClearFence { .. }
             | Self::Flush { .. }
             | Self::Run { .. }
+            | Self::Lookups
             | Self::InvalidateExcept { .. } => return None,
         })
     }
@@ -166,7 +170,7 @@ impl KeyRequest {
             | Self::ClearFence { .. }
             | Self::InvalidateExcept { .. } => Rule::CacheEdits.since(),
             Self::Flush { .. } => Rule::DurableRemovals.since(),
-            Self::Run { .. } => Rule::OrderedWrites.since(),
+            Self::Run { .. } | Self::Lookups => Rule::OrderedWrites.since(),
         }
     }
 }

@@ -357,7 +357,7 @@ impl Table {
     }
 
     /// Records a use of `key`, so that eviction considers writes as well as reads.
-    pub(crate) fn record_key_access(&self, key: &Key) {
+    pub(crate) fn record_key_access(&self, key: &str) {
         self.shard(key).lock().store.note_access(key);
     }
 

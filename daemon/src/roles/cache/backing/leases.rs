@@ -1,0 +1,182 @@
+//! The leader's side of the leases for reads from the replica. [`dsync_core::cache::readers`]
+//! specifies them, and its [`Grantor`] decides.
+
+use std::time::Duration;
+
+use dsync_core::cache::readers::{Grant, Grantor, Inheritance, Report, ReportReply, Time, Wish};
+use dsync_core::error::CausedFault;
+use dsync_core::node::{RaftId, Role};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::raft::RaftBacking;
+use super::state::BackingState;
+use crate::roles::leader::{no_leader, read_fault};
+
+/// How long a report is held while its index is not stable. A node sends one report at a time, and
+/// may have applied more meanwhile.
+const REPORT_HELD: Duration = Duration::from_millis(20);
+
+/// What this node tracks in order to grant leases when it leads.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    /// Set from this node's first applied entry of a term that it leads.
+    grantor: Option<Grantor>,
+    members: Vec<RaftId>,
+    /// The index of the last change of the membership, and when this node noticed it.
+    members_changed: Option<(Option<u64>, u64)>,
+}
+
+impl Leases {
+    fn members_changed_at(&self) -> u64 {
+        self.members_changed.map_or(0, |(_, at)| at)
+    }
+}
+
+impl RaftBacking {
+    /// Advances the stable index as entries are applied and leases end, until the engine stops.
+    pub(super) async fn track_stable_index(self) {
+        let (mut applied, mut leadership) = (self.engine().applied(), self.to_leader.leadership());
+        loop {
+            let until_expiry =
+                self.with_grantor(|grantor, now| Some(grantor.next_expiry(now)? - now));
+            let pause = until_expiry.flatten().map(Duration::from_millis);
+            tokio::select! {
+                biased;
+                changed = leadership.changed() => if changed.is_err() { return },
+                changed = applied.changed() => if changed.is_err() { return },
+                () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+            }
+        }
+    }
+
+    /// Brings the grantor up to date, calls `act` with it and the local time, and publishes the
+    /// stable index. Returns `None` unless this node led the term of its last applied entry.
+    fn with_grantor<T>(&self, act: impl FnOnce(&mut Grantor, u64) -> T) -> Option<T> {
+        let mut leases = self.leases.lock();
+        let (term, index) = self.follow_log(&mut leases)?;
+        let now = self.now_ms();
+        if leases.grantor.as_ref().is_none_or(|grantor| grantor.term() != term) {
+            leases.grantor = self.begin_term(&leases, term, now);
+        }
+        let grantor = leases.grantor.as_mut()?;
+        grantor.record_applied(term, index, now);
+        let result = act(grantor, now);
+        self.stable.advance(grantor.stable(now));
+        Some(result)
+    }
+
+    /// Notes changes of the membership, and returns the term and index of the last applied entry.
+    fn follow_log(&self, leases: &mut Leases) -> Option<(u64, u64)> {
+        let applied = self.engine().applied();
+        let applied = applied.borrow();
+        let changed_index = applied.membership.log_id().as_ref().map(|id| id.index());
+        if leases.members_changed.is_none_or(|(known, _)| known != changed_index) {
+            leases.members = applied.membership.nodes().map(|(id, _)| *id).collect();
+            leases.members_changed = Some((changed_index, self.now_ms()));
+        }
+        applied.last.map(|id| (id.committed_leader_id().term, id.index()))
+    }
+
+    fn begin_term(&self, leases: &Leases, term: u64, now: u64) -> Option<Grantor> {
+        let engine = self.engine();
+        engine.leader_time().filter(|(led, _)| *led == term)?;
+        let (members, members_changed_at) = (&leases.members, leases.members_changed_at());
+        let begin = |state: &mut BackingState| {
+            let lengths = state.machine.lease_lengths();
+            let inherited =
+                lengths.map(|lengths| Inheritance { members, members_changed_at, lengths });
+            Grantor::new(term, engine.transport().raft_id(), inherited, now)
+        };
+        engine.read_state_unless_loading(begin).ok()
+    }
+
+    /// Answers the report of a node, or of this one.
+    pub(super) async fn answer_report(
+        &self,
+        report: &Report,
+        until: Instant,
+    ) -> Result<ReportReply, CausedFault> {
+        let term = self.with_grantor(|grantor, _| {
+            grantor.record_report(report);
+            grantor.term()
+        });
+        let term = term.ok_or_else(|| no_leader(Role::Cache))?;
+        let mut grant = None;
+        match report.wish {
+            Wish::Stable(index) if index > self.stable.known() => {
+                drop(timeout(REPORT_HELD, self.stable.observe(index)).await);
+            }
+            Wish::Lease { lease_ms, .. } => grant = self.grant(report, lease_ms, until).await?,
+            Wish::Stable(_) | Wish::Release { .. } => {}
+        }
+        Ok(ReportReply { term, stable: self.stable.known(), grant })
+    }
+
+    /// Returns a lease, or `None` if the node must not have one.
+    async fn grant(
+        &self,
+        report: &Report,
+        requested_ms: u64,
+        until: Instant,
+    ) -> Result<Option<Grant>, CausedFault> {
+        let Some(lease_ms) = self.allowed_length(report, requested_ms) else { return Ok(None) };
+        let admit =
+            |grantor: &mut Grantor, now| (grantor.term(), grantor.admit(report, lease_ms, now));
+        let (term, is_admitted) = self.with_grantor(admit).ok_or_else(|| no_leader(Role::Cache))?;
+        if !is_admitted {
+            return Ok(None);
+        }
+        let within = until.saturating_duration_since(Instant::now());
+        self.engine().catch_up(within).await.map_err(read_fault)?;
+        // In a later term, this node has no record of the holder.
+        let led = self.engine().leader_time().filter(|(led, _)| *led == term);
+        let (_, cluster_ms) = led.ok_or_else(|| no_leader(Role::Cache))?;
+        let time = Time { cluster_ms, unix_ms: self.to_leader.forwarder().wall_ms() };
+        let mut leases = self.leases.lock();
+        let index = self.follow_log(&mut leases).map_or(0, |(_, index)| index);
+        // A node that is ahead of a confirmed leader has another log.
+        let is_member = leases.members.contains(&report.sender.node) && report.applied <= index;
+        Ok(is_member.then_some(Grant { index, lease_ms, time }))
+    }
+
+    /// Returns how long a lease may be now, or `None` if the node cannot have one. Also logs the
+    /// requested length, so that a later request can have it.
+    fn allowed_length(&self, report: &Report, requested_ms: u64) -> Option<u64> {
+        let leases = self.leases.lock();
+        if !leases.members.contains(&report.sender.node) {
+            return None;
+        }
+        let unchanged_ms = self.now_ms().saturating_sub(leases.members_changed_at());
+        let (allowed, command) = self.engine().peek(|state| {
+            let lengths = state.machine.lease_lengths().filter(|_| state.machine.is_ordered())?;
+            let update = lengths.update(report.sender, requested_ms);
+            let command = update.or_else(|| lengths.cleanup(&leases.members, unchanged_ms));
+            Some((lengths.allowed(report.sender, requested_ms), command))
+        })?;
+        if let Some(command) = command {
+            // A renewal must not wait for the disks. The next one repeats this if necessary.
+            drop(self.proposer.enqueue(command, None));
+        }
+        Some(allowed)
+    }
+
+    /// Waits until an index is stable.
+    ///
+    /// # Errors
+    /// `Unavailable` with effect `None` at `until`.
+    pub(crate) async fn wait_until_stable(
+        &self,
+        index: u64,
+        until: Instant,
+    ) -> Result<(), CausedFault> {
+        if index <= self.stable.known() {
+            return Ok(());
+        }
+        let stable = timeout_at(until, self.stable.wait_for(index)).await;
+        stable.map_err(|_| CausedFault::unavailable(NOT_STABLE))
+    }
+}
+
+/// Why a result is late although the leader has it.
+pub(crate) const NOT_STABLE: &str =
+    "a cache node has not confirmed the latest change, and its lease has not ended yet";

@@ -1,0 +1,203 @@
+//! Keeps this node's lease, and reports to the leader how far the node has applied the log.
+//! [`dsync_core::cache::readers`] specifies the protocol, and its [`Reader`] decides.
+
+use std::time::Duration;
+
+use dsync::api::NodeAnswer;
+use dsync_core::cache::command::{StoreReply, StoreRequest};
+use dsync_core::cache::readers::{
+    Reader, Report, ReportReply, SentRequest, Wish, renewal_interval_ms,
+};
+use dsync_core::cache::stream::SenderId;
+use dsync_core::error::CausedFault;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::{RETRY_PAUSE, Replica};
+use crate::roles::leader::LeaderCall;
+
+/// How long the leader has to answer.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stopping node tries to tell the leader. Waiting longer than a lease would gain nothing.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The node's lease.
+#[derive(Debug)]
+pub(super) struct Lease {
+    /// Read the clock while holding this lock, so that no read uses a lease that was released.
+    pub(super) reader: Mutex<Reader>,
+    lease_ms: u64,
+    /// Wakes the renewals when the node switches to the ordered mode.
+    pub(super) activated: Notify,
+    /// Cancelled when the node gives up its lease for good.
+    pub(super) renewals: CancellationToken,
+}
+
+impl Lease {
+    pub(super) fn new(sender: SenderId, lease_ms: u64, stop: &CancellationToken) -> Self {
+        let (reader, activated) = (Mutex::new(Reader::new(sender)), Notify::new());
+        Self { reader, lease_ms, activated, renewals: stop.child_token() }
+    }
+}
+
+impl Replica {
+    /// Returns for how much longer this node may read its replica.
+    pub(crate) fn lease_left_ms(&self) -> Option<u64> {
+        self.0.lease.reader.lock().lease_left(self.0.backing.now_ms())
+    }
+
+    /// Gives up the lease for good, so that writes do not wait for this node after it has stopped.
+    pub(crate) async fn give_up_lease(&self) {
+        self.0.lease.renewals.cancel();
+        if self.is_active() {
+            let until = Instant::now() + RELEASE_TIMEOUT;
+            drop(timeout_at(until, self.release(until)).await);
+        }
+    }
+
+    pub(super) async fn renew_lease(self) {
+        let (lease, backing) = (&self.0.lease, &self.0.backing);
+        let interval = Duration::from_millis(renewal_interval_ms(lease.lease_ms));
+        let mut applied = backing.engine().applied();
+        loop {
+            while !self.is_active() {
+                lease.activated.notified().await;
+            }
+            let (next, until) = (Instant::now() + interval, Instant::now() + CALL_TIMEOUT);
+            let request = |reader: &mut Reader, applied| {
+                let (report, sent) = reader.request(applied, lease.lease_ms, backing.now_ms());
+                Some((report, Some(sent)))
+            };
+            match self.send_report(request, until).await {
+                Ok(Some((_, ReportReply { grant: Some(grant), .. }))) => {
+                    backing.stable.demand.notify_one();
+                    let is_applied =
+                        applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= grant.index));
+                    drop(timeout_at(next, is_applied).await);
+                    lease.reader.lock().record_applied(self.applied_index());
+                }
+                // The leader has refused, and waits for this node as long as it has a lease.
+                Ok(_) => drop(self.release(until).await),
+                Err(_) => {}
+            }
+            sleep_until(next).await;
+        }
+    }
+
+    /// Gives up the current lease. A leader accepts that for the leases of earlier leaders only if
+    /// the node knows its term, so this may take two calls.
+    async fn release(&self, until: Instant) -> Result<(), CausedFault> {
+        let backing = &self.0.backing;
+        let release = |reader: &mut Reader, applied| {
+            backing.stable.demand.notify_one();
+            Some((reader.release(applied, backing.now_ms()), None))
+        };
+        while let Some((report, reply)) = self.send_report(release, until).await?
+            && matches!(report.wish, Wish::Release { term, .. } if term < reply.term)
+        {}
+        Ok(())
+    }
+
+    /// Reports each applied entry while this node has a lease. Without one, it only asks for the
+    /// stable index when a caller waits for that.
+    pub(super) async fn send_reports(self) {
+        let (backing, stable) = (&self.0.backing, &self.0.backing.stable);
+        let (mut applied, mut leadership) =
+            (backing.engine().applied(), backing.leader_client().leadership());
+        let report = |reader: &mut Reader, applied| {
+            Some((
+                reader.report(applied, stable.known(), stable.awaited(), backing.now_ms())?,
+                None,
+            ))
+        };
+        loop {
+            applied.mark_unchanged();
+            // The leader computes the stable index itself.
+            let is_due = !leadership.borrow_and_update().mine
+                && report(&mut self.0.lease.reader.lock(), self.applied_index()).is_some();
+            if is_due {
+                if self.send_report(report, Instant::now() + CALL_TIMEOUT).await.is_err() {
+                    sleep(RETRY_PAUSE).await;
+                }
+                continue;
+            }
+            tokio::select! {
+                biased;
+                changed = leadership.changed() => if changed.is_err() { return },
+                changed = applied.changed() => if changed.is_err() { return },
+                () = stable.demand.notified() => {}
+            }
+        }
+    }
+
+    async fn send_report(
+        &self,
+        build: impl Build,
+        until: Instant,
+    ) -> Result<Option<(Report, ReportReply)>, CausedFault> {
+        let call = ReportCall { replica: self, build };
+        self.0.backing.leader_client().call(&call, until).await.result
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.0.backing.engine().applied_index()
+    }
+}
+
+/// Builds a report from the reader and the applied index, or returns `None` if none is due.
+trait Build: Fn(&mut Reader, u64) -> Option<(Report, Option<SentRequest>)> + Sync {}
+
+impl<F: Fn(&mut Reader, u64) -> Option<(Report, Option<SentRequest>)> + Sync> Build for F {}
+
+/// Sends a report. Each attempt builds its own, because one from before an election would make the
+/// node look as if it lagged.
+struct ReportCall<'a, B> {
+    replica: &'a Replica,
+    build: B,
+}
+
+impl<B: Build> ReportCall<'_, B> {
+    async fn send<F: Future<Output = Result<StoreReply, CausedFault>>>(
+        &self,
+        deliver: impl FnOnce(StoreRequest) -> F,
+    ) -> Result<Option<(Report, ReportReply)>, CausedFault> {
+        let (reader, applied) = (&self.replica.0.lease.reader, self.replica.applied_index());
+        let Some((report, sent)) = (self.build)(&mut reader.lock(), applied) else {
+            return Ok(None);
+        };
+        let StoreReply::Reported(reply) = deliver(StoreRequest::Report(report)).await? else {
+            return Err(CausedFault::unknown("the leader sent an unexpected reply"));
+        };
+        reader.lock().record_reply(sent, &reply);
+        self.replica.0.backing.stable.advance(reply.stable);
+        Ok(Some((report, reply)))
+    }
+}
+
+impl<B: Build> LeaderCall for ReportCall<'_, B> {
+    type Reply = Option<(Report, ReportReply)>;
+
+    fn is_long_poll(&self) -> bool {
+        false
+    }
+
+    fn was_handed_on(&self) -> bool {
+        false
+    }
+
+    async fn here(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
+        self.send(|request| self.replica.0.backing.serve(request, until)).await
+    }
+
+    async fn there(
+        &self,
+        address: &str,
+        until: Instant,
+    ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
+        let backing = &self.replica.0.backing;
+        let result = self.send(|request| backing.send_to(address, request, true, until)).await?;
+        Ok(backing.leader_client().forwarder().answer(Ok(result)))
+    }
+}

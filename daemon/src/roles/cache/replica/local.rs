@@ -1,0 +1,77 @@
+//! Reads keys from the node's own replica.
+
+use dsync_core::cache::op::Key;
+use dsync_core::cache::readers::Time;
+use dsync_core::cache::stream::REPLY_BYTES;
+use dsync_core::resp::plan::Held;
+use tokio::time::Instant;
+
+use super::Replica;
+use super::reads::TimedOut;
+use crate::roles::cache::backing::BackingState;
+
+impl Replica {
+    /// Reads a key if that needs neither the leader nor any waiting.
+    pub(crate) fn read_at_once(&self, key: &str) -> Option<Held> {
+        let (held, index) = self.with_lease(|state, time| {
+            Some((
+                state.machine().read_unexpired(time, key)?,
+                state.changes().of_unexpired_key(key),
+            ))
+        })?;
+        (index <= self.0.backing.stable.known()).then_some(held)
+    }
+
+    /// Reads as many of the first keys as fit into a reply, from one state of the replica. Returns
+    /// `None` if the leader must answer.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn read_locally(
+        &self,
+        keys: &[Key],
+        until: Instant,
+    ) -> Result<Option<Vec<Held>>, TimedOut> {
+        let read = self.with_lease(|state, time| {
+            let (mut items, mut index, mut bytes) = (Vec::with_capacity(keys.len()), 0, 0);
+            for key in keys {
+                let held = state.machine().read_unexpired(time, key.as_str())?;
+                bytes += held.size();
+                if bytes > REPLY_BYTES {
+                    break;
+                }
+                index = state.changes().of_unexpired_key(key.as_str()).max(index);
+                items.push(held);
+            }
+            Some((items, index))
+        });
+        let Some((items, index)) = read else { return Ok(None) };
+        self.wait_until_stable(index, until).await.then_some(Some(items)).ok_or(TimedOut)
+    }
+
+    /// Reads a key if the node's lease ended at most `max_age_ms` ago. Also returns that age.
+    pub(crate) fn read_stale(&self, key: &Key, max_age_ms: u64) -> Option<(Held, u64)> {
+        let backing = &self.0.backing;
+        let staleness = self.0.lease.reader.lock().staleness(backing.now_ms());
+        let (age_ms, time) = staleness.filter(|(age_ms, _)| *age_ms <= max_age_ms)?;
+        let read = |state: &mut BackingState| {
+            let machine = Some(state.machine()).filter(|machine| machine.is_ordered())?;
+            // A key that may have expired counts as missing, so that none outlives its time to live.
+            let missing = || Held { version: machine.versions(), ..Held::default() };
+            Some(machine.read_unexpired(time, key.as_str()).unwrap_or_else(missing))
+        };
+        Some((backing.engine().read_state_unless_loading(read).ok()??, age_ms))
+    }
+
+    /// Returns the version of a key in the replica, whether or not the node has a lease.
+    pub(crate) fn stored_version(&self, key: &Key) -> Option<u64> {
+        let (held, _) = self.read_stale(key, u64::MAX)?;
+        held.value.is_some().then_some(held.version)
+    }
+
+    fn with_lease<T>(&self, read: impl FnOnce(&BackingState, Time) -> Option<T>) -> Option<T> {
+        let backing = &self.0.backing;
+        let time = self.0.lease.reader.lock().lease_time(backing.now_ms())?;
+        backing.engine().read_state_unless_loading(|state| read(state, time)).ok()?
+    }
+}

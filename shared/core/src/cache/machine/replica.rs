@@ -1,0 +1,52 @@
+//! What [reads from the replica](crate::cache::readers) need from the machine.
+
+use super::BackingMachine;
+use crate::cache::op::Key;
+use crate::cache::readers::{LeaseLengths, Time, Touched};
+use crate::resp::plan::Held;
+
+impl BackingMachine {
+    /// Reads a key, given an upper bound of the leader's time. Returns `None` if only the leader can
+    /// answer, because the key may have expired or the cache uses the directory.
+    pub fn read_unexpired(&self, time: Time, key: &str) -> Option<Held> {
+        if !self.is_ordered() {
+            return None;
+        }
+        let found = self.records.by_key.get_key_value(key);
+        let Some((_, record)) = found.filter(|(key, record)| !self.is_hidden(key, record)) else {
+            return Some(Held { version: self.gate.versions(), ..Held::default() });
+        };
+        // The logged offset between the clocks is outdated after a time without a leader.
+        let now = if record.is_moment {
+            time.unix_ms.saturating_sub(self.records.clock)
+        } else {
+            time.cluster_ms
+        };
+        let held = self.held_record(now.max(self.now_ms), record);
+        (held.ttl_ms != Some(0)).then_some(held)
+    }
+
+    /// Returns the logged lengths of leases, or `None` if no lease can ever have been granted.
+    pub fn lease_lengths(&self) -> Option<&LeaseLengths> {
+        self.streams.leases.as_ref()
+    }
+
+    pub(in crate::cache) fn touched(&self) -> &Touched {
+        &self.records.touched
+    }
+
+    /// Returns whether a key has expired as of the last entry, and is not removed yet.
+    pub(in crate::cache) fn has_expired_record(&self, key: &Key) -> bool {
+        let record = self.records.by_key.get(key);
+        record.is_some_and(|record| self.records.ttl_ms(self.now_ms, record) == Some(0))
+    }
+
+    /// Switches between the ordered mode and the directory.
+    pub(super) fn set_ordered(&mut self, is_ordered: bool) {
+        self.records.touched.is_all |= self.streams.is_open != is_ordered;
+        self.streams.is_open = is_ordered;
+        if is_ordered {
+            self.streams.leases.get_or_insert_default();
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Which log index a result depends on.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::cache::command::{Command, Query};
+use crate::cache::machine::BackingMachine;
+use crate::cache::op::Key;
+use crate::cache::store::hash_of;
+use crate::tunable_limit::TunableLimit;
+
+/// Maximum number of unstable changes that are tracked by key. Older ones count for all keys.
+static TRACKED_MAX: TunableLimit = TunableLimit::new("cache: unstable changes", 1, 16_384);
+
+/// The keys that the last log entry has changed. This is not part of the replicated state, so all
+/// values are equal.
+#[derive(Debug, Clone, Default)]
+pub(in crate::cache) struct Touched {
+    hashes: Vec<u64>,
+    /// Whether the entry may have changed any key, as a flush does.
+    pub(in crate::cache) is_all: bool,
+}
+
+impl PartialEq for Touched {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Touched {}
+
+impl Touched {
+    pub(in crate::cache) fn add(&mut self, key: &Key) {
+        self.hashes.push(hash_of(0, key.as_str()));
+    }
+
+    pub(in crate::cache) fn clear(&mut self) {
+        self.hashes.clear();
+        self.is_all = false;
+    }
+}
+
+/// The changes that a node has applied, and that it does not know to be stable.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// Every key may have changed at this index.
+    floor: u64,
+    /// The index of the last change, by the hash of the key. A collision only makes a read wait.
+    by_key: BTreeMap<u64, u64>,
+    /// Indexes and hashes, oldest first.
+    order: VecDeque<(u64, u64)>,
+}
+
+impl Changes {
+    /// Records the entry that `machine` has just applied, and forgets the changes up to `stable`.
+    pub fn record_entry(&mut self, machine: &BackingMachine, stable: u64) {
+        let (index, touched) = (machine.index(), machine.touched());
+        if touched.is_all {
+            *self = Self { floor: index, ..Self::default() };
+        } else if machine.is_ordered() {
+            for hash in &touched.hashes {
+                self.by_key.insert(*hash, index);
+                self.order.push_back((index, *hash));
+            }
+        }
+        while let Some((index, hash)) = self.order.front().copied()
+            && (index <= stable || self.order.len() > TRACKED_MAX.get())
+        {
+            self.order.pop_front();
+            if self.by_key.get(&hash) == Some(&index) {
+                self.by_key.remove(&hash);
+            }
+            if index > stable {
+                self.floor = index;
+            }
+        }
+    }
+
+    /// Records that a snapshot or a backup has replaced the state with `machine`.
+    pub fn record_replacement(&mut self, machine: &BackingMachine) {
+        let floor = if machine.lease_lengths().is_some() { machine.index() } else { 0 };
+        *self = Self { floor, ..Self::default() };
+    }
+
+    /// Returns the index that every result depends on.
+    pub const fn of_all_keys(&self) -> u64 {
+        self.floor
+    }
+
+    /// Returns the index that a key depends on, unless the key has expired.
+    pub fn of_unexpired_key(&self, key: &str) -> u64 {
+        if self.by_key.is_empty() {
+            return self.floor;
+        }
+        self.by_key.get(&hash_of(0, key)).map_or(self.floor, |index| self.floor.max(*index))
+    }
+
+    /// Returns the index that the result of a query depends on.
+    pub fn of_query(&self, machine: &BackingMachine, query: &Query) -> u64 {
+        if !machine.is_ordered() {
+            return self.floor;
+        }
+        match query {
+            Query::Get(key) | Query::Loading(key) | Query::ValueVersion(key) => {
+                self.of_key(machine, key)
+            }
+            Query::Items(keys) => {
+                keys.iter().map(|key| self.of_key(machine, key)).max().unwrap_or(0)
+            }
+            Query::Keys { .. } | Query::KeysAndExpired { .. } | Query::Size | Query::Removal(_) => {
+                machine.index()
+            }
+            // Eviction uses these, and must go on while writes wait.
+            Query::Usage | Query::Sample(_) => 0,
+        }
+    }
+
+    /// Returns the index that the result of a command depends on. The result of a batch names its
+    /// own index, and the node that sent it waits for that.
+    pub fn of_command(&self, machine: &BackingMachine, command: &Command) -> u64 {
+        if let Command::Claim { key, .. } = command
+            && machine.is_ordered()
+        {
+            return self.of_key(machine, key);
+        }
+        if matches!(command, Command::Batch(_)) { 0 } else { self.floor }
+    }
+
+    fn of_key(&self, machine: &BackingMachine, key: &Key) -> u64 {
+        // Any entry that advances the time can hide a key without touching it.
+        if machine.has_expired_record(key) {
+            machine.index()
+        } else {
+            self.of_unexpired_key(key.as_str())
+        }
+    }
+}

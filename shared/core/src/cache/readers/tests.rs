@@ -1,0 +1,207 @@
+//! What the model does not reach: the dependencies of results on the real machine, lag, and the
+//! lengths of leases.
+
+use super::grantor::{LAG_MS, PROBATION_MS};
+use super::{Changes, DEFAULT_LEASE_MS, Grantor, LeaseLengths, Reader, Time};
+use crate::cache::command::{Command, Query, QueryResult, Selector, Writer};
+use crate::cache::machine::{BackingMachine, Batch};
+use crate::cache::op::{Key, Value};
+use crate::cache::removal::Scope;
+use crate::cache::snapshot::RAFT_RUN;
+use crate::cache::store::hash_of;
+use crate::cache::stream::{Outbox, SenderId, Transaction, Write};
+use crate::cache::view::{ORDERED_RUN, View};
+use crate::name::Name;
+use crate::raft::LogPosition;
+use crate::resp::step::{End, SetReply, Step, When};
+use crate::tunable_limit::draw;
+
+const SENDER: SenderId = SenderId { node: 2, incarnation: 1 };
+const KEYS: [&str; 4] = ["a1", "a2", "b1", "b2"];
+
+/// One replica, with all of its earlier states.
+struct History {
+    states: Vec<BackingMachine>,
+    changes: Changes,
+    stable: u64,
+    outbox: Outbox,
+}
+
+fn key(name: &str) -> Key {
+    Key::parse("key", name).unwrap()
+}
+
+fn step(name: &str, step: Step) -> Write {
+    Write::Transaction(Transaction::new(vec![(key(name), step)]))
+}
+
+fn set(name: &str, value: u64, end: End) -> Write {
+    step(
+        name,
+        Step::Set(value.to_string().into_bytes().into(), When::Always, end, SetReply::Status),
+    )
+}
+
+/// Returns the value as of the machine's last entry, or `None` if it uses the directory.
+fn value_at_leader(machine: &BackingMachine, name: &str) -> Option<Option<Value>> {
+    let found = machine.look(0, &Query::Items(vec![key(name)]));
+    let QueryResult::Items(items) = found else { panic!("{found:?}") };
+    items?.pop().map(|held| held.value)
+}
+
+impl History {
+    fn new() -> Self {
+        let (states, outbox) = (vec![BackingMachine::new()], Outbox::new(SENDER));
+        let mut history = Self { states, changes: Changes::default(), stable: 0, outbox };
+        history.switch_mode();
+        history
+    }
+
+    fn machine(&self) -> &BackingMachine {
+        self.states.last().unwrap()
+    }
+
+    fn apply(&mut self, commands: Vec<Command>, elapsed_ms: u64) {
+        let mut machine = self.machine().clone();
+        let (index, t_ms) = (machine.index() + 1, machine.now_ms() + elapsed_ms);
+        machine.apply(LogPosition { index, term: 1, t_ms }, &Batch { commands, limit: 0 });
+        self.changes.record_entry(&machine, self.stable);
+        self.states.push(machine);
+    }
+
+    fn write(&mut self, write: Write) {
+        self.outbox.submit(vec![write], 0, 0);
+        let batch = self.outbox.send(0).unwrap();
+        self.outbox.give_up_batch();
+        self.apply(vec![Command::Batch(batch)], 0);
+    }
+
+    fn switch_mode(&mut self) {
+        let epoch = self.machine().view().epoch;
+        let run = if self.machine().is_ordered() { RAFT_RUN } else { ORDERED_RUN };
+        let view = View { epoch: epoch + 1, run: run.to_owned(), ..View::default() };
+        let take_over = Command::TakeOver { epoch: epoch + 1, skip: 0 };
+        self.apply(vec![Command::Replace { epoch, view }, take_over], 0);
+    }
+
+    /// Replaces the last state, as a snapshot or a restore does.
+    fn replace(&mut self, machine: BackingMachine) {
+        self.changes.record_replacement(&machine);
+        *self.states.last_mut().unwrap() = machine;
+    }
+
+    fn random_step(&mut self, random: u64) {
+        let (name, index) = (KEYS[usize::try_from(random >> 62).unwrap()], self.machine().index());
+        let other = (random >> 8) % (index + 1);
+        match random % 20 {
+            0..=2 => self.write(set(name, index, End::Never)),
+            3..=7 => self.write(set(name, index, End::In(100))),
+            8 => self.write(step(name, Step::Delete(When::Always))),
+            9 => {
+                let scope = Scope::new(vec![Selector::Prefix("a".to_owned())], None);
+                let by = Name::parse("node", "n").unwrap();
+                self.write(Write::Remove { id: index, by, scope, is_counted: false });
+            }
+            10 => {
+                let version =
+                    self.machine().read_unexpired(Time::default(), name).map(|it| it.version);
+                let (by, keys) =
+                    (self.machine().serving(), vec![(key(name), version.unwrap_or(0))]);
+                self.apply(vec![Command::Evict { by: Writer::Home(by), keys }], 0);
+            }
+            11 if other % 3 == 0 || !self.machine().is_ordered() => self.switch_mode(),
+            12 => {
+                self.apply(Vec::new(), 0);
+                let backup = self.states[usize::try_from(other).unwrap()].backup(0);
+                self.replace(self.machine().restore_backup(backup, 0).unwrap());
+            }
+            13 => self.replace(BackingMachine::restore(self.machine().frozen()).unwrap()),
+            14..=16 => self.apply(Vec::new(), 100),
+            _ => self.stable = index.saturating_sub(other % 3).max(self.stable),
+        }
+    }
+
+    /// Returns the states that a node with a lease can have once `dependency` is stable.
+    fn possible_states(&self, dependency: u64) -> &[BackingMachine] {
+        &self.states[usize::try_from(dependency.max(self.stable)).unwrap()..]
+    }
+}
+
+#[test]
+fn no_holder_contradicts_a_result_whose_index_is_stable() {
+    let (mut local_reads, mut unaffected_reads) = (0, 0);
+    for seed in 0..300 {
+        let _limits = draw(seed);
+        let mut history = History::new();
+        for number in 0..60 {
+            history.random_step(hash_of(seed, &number));
+            let (machine, changes) = (history.machine(), &history.changes);
+            for name in KEYS {
+                let expected = value_at_leader(machine, name);
+                let mut dependency = changes.of_query(machine, &Query::Items(vec![key(name)]));
+                if let Some(held) = machine.read_unexpired(Time::default(), name) {
+                    assert_eq!(Some(held.value), expected, "seed {seed}, step {number}: {name}");
+                    dependency = dependency.min(changes.of_unexpired_key(name));
+                    local_reads += 1;
+                }
+                unaffected_reads += u32::from(dependency.max(history.stable) < machine.index());
+                for state in history.possible_states(dependency) {
+                    let found = value_at_leader(state, name);
+                    assert_eq!(found, expected, "R2: seed {seed}, step {number}: {name}");
+                }
+            }
+        }
+    }
+    assert!(local_reads > 10_000 && unaffected_reads > 10_000, "{local_reads} {unaffected_reads}");
+}
+
+#[test]
+fn a_key_that_may_have_expired_is_left_to_the_leader() {
+    let mut history = History::new();
+    history.write(set("relative", 1, End::In(100)));
+    history.apply(vec![Command::SetClock(5_000)], 0);
+    history.write(set("absolute", 1, End::At(5_100)));
+    let ttl = |name, cluster_ms, unix_ms| {
+        history.machine().read_unexpired(Time { cluster_ms, unix_ms }, name).map(|held| held.ttl_ms)
+    };
+    assert_eq!([ttl("relative", 99, 9_000), ttl("relative", 100, 0)], [Some(Some(1)), None]);
+    assert_eq!([ttl("absolute", 900, 5_099), ttl("absolute", 0, 5_100)], [Some(Some(1)), None]);
+}
+
+#[test]
+fn a_node_that_lags_gets_no_lease_until_it_has_kept_up() {
+    let (mut grantor, mut reader) = (Grantor::new(1, 1, None, 0), Reader::new(SENDER));
+    let mut ask = |grantor: &mut Grantor, applied, now| {
+        grantor.admit(&reader.request(applied, DEFAULT_LEASE_MS, now).0, DEFAULT_LEASE_MS, now)
+    };
+    grantor.record_applied(1, 1, 0);
+    assert!(ask(&mut grantor, 1, 0));
+    grantor.record_applied(1, 2, 100);
+    assert!(ask(&mut grantor, 1, 100 + LAG_MS));
+    assert!(!ask(&mut grantor, 1, 200));
+    // The node never hears of the refusal, and does not release its lease.
+    let end = grantor.next_expiry(200).unwrap();
+    assert_eq!((end, grantor.stable(end - 1), grantor.stable(end)), (675, 1, 2));
+    assert!(!ask(&mut grantor, 2, 199 + PROBATION_MS));
+    assert!(ask(&mut grantor, 2, 200 + PROBATION_MS));
+}
+
+#[test]
+fn a_long_lease_is_granted_only_while_its_length_is_logged() {
+    let (mut lengths, restarted) = (LeaseLengths::default(), SenderId { incarnation: 2, ..SENDER });
+    assert_eq!((lengths.allowed(SENDER, 100), lengths.update(SENDER, 100)), (100, None));
+    assert_eq!(lengths.allowed(SENDER, 5_000), DEFAULT_LEASE_MS);
+    assert!(lengths.update(SENDER, 5_000).is_some());
+    lengths.record(SENDER, 5_000);
+    assert_eq!((lengths.allowed(SENDER, 5_000), lengths.update(SENDER, 5_000)), (5_000, None));
+    assert_eq!(lengths.allowed(restarted, 5_000), DEFAULT_LEASE_MS);
+    lengths.record(restarted, 9_000);
+    lengths.record(SENDER, 100);
+    assert_eq!(lengths.longest_of(SENDER.node), 9_000, "a delayed command of the earlier run");
+    assert_eq!([lengths.cleanup(&[2], 60_000), lengths.cleanup(&[1], 9_000)], [None, None]);
+    let Some(Command::RecordLease { holder, lease_ms }) = lengths.cleanup(&[1], 60_000) else {
+        panic!("the removed node is not forgotten")
+    };
+    lengths.record(holder, lease_ms);
+    assert_eq!(lengths, LeaseLengths::default());
+}
