@@ -47,8 +47,11 @@ async fn a_value_goes_from_node_to_node(on_redis: bool) {
     let seen = a.inspect("k").await.unwrap();
     assert_eq!(seen.memory, Some((second, 3)));
     assert_eq!(seen.lines.len(), 3);
-    let copy = on_redis.then_some(second);
-    assert!(seen.lines.iter().all(|(_, line)| line.as_ref().unwrap().version == copy), "{seen:?}");
+    // On Raft, a node that has lagged is without a lease for a moment, and then shows no version.
+    let is_current = |line: &dsync::api::LineView| {
+        line.version == Some(second) || (!on_redis && line.lease_ms.is_none())
+    };
+    assert!(seen.lines.iter().all(|(_, line)| is_current(line.as_ref().unwrap())), "{seen:?}");
     assert_eq!(seen.directory.contains("shared"), on_redis, "{seen:?}");
     assert_eq!(seen.holders.len(), if on_redis { 3 } else { 0 });
     conditions(&nodes).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::cache::{CacheClient, Read};
+use dsync::cache::{CacheClient, Read, Source};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::client_of;
@@ -33,7 +33,9 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         );
         for node in readers {
             let read = node.get(KEY).await?;
-            narrator.fact(format_args!("{} reads", read.served_by), text(&read));
+            let place =
+                if read.source == Source::Shared { "its own replica" } else { "the leader" };
+            narrator.fact(format_args!("{} reads from {place}", read.served_by), text(&read));
             if text(&read) != color || read.version != set.version {
                 return Err(StepError::new(format!("a stale value: {read:?}")));
             }
@@ -42,7 +44,8 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     Ok(())
 }
 
-/// The leader of the cache is killed: the values survive, and requests only wait for an election.
+/// The leader of the cache is killed: the values survive, reads go on until the leases end, and
+/// writes wait for an election.
 pub(super) async fn lose_leader(
     stage: &mut Stage,
     narrator: &mut Narrator,
@@ -60,10 +63,8 @@ pub(super) async fn lose_leader(
     };
     let begun = Instant::now();
     let read = reader.get(KEY).await?;
-    narrator.fact(
-        format_args!("{} reads {} after the election", read.served_by, text(&read)),
-        since(begun),
-    );
+    let when = if read.source == Source::Shared { "under its lease" } else { "after the election" };
+    narrator.fact(format_args!("{} reads {} {when}", read.served_by, text(&read)), since(begun));
     let begun = Instant::now();
     let red = writer.set(KEY, "red").await?;
     narrator.fact(format_args!("{} sets red", red.served_by), since(begun));

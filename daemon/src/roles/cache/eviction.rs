@@ -121,6 +121,9 @@ impl Cache {
         let (shared, mut rounds) = (&*self.shared, 0_u64);
         loop {
             drop(tokio::time::timeout(LOOK, shared.room.wanted.notified()).await);
+            if self.ordered().is_some() {
+                shared.table.clear_idle_shards();
+            }
             if shared.backing.format().has(Rule::Eviction) && !self.is_leaving() {
                 self.make_room(&mut rounds).await;
             }

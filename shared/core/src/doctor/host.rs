@@ -83,7 +83,7 @@ pub fn check_host(observed: &HostObservation) -> Report {
         checks.push(if free < MEMORY {
             Check::warn("DS-HOST-004", text)
                 .because("MemAvailable of /proc/meminfo")
-                .fix("stop unneeded processes, or lower CACHE_BYTES")
+                .fix("stop unneeded processes, or lower CACHE_MEMORY_BYTES")
         } else {
             Check::pass("DS-HOST-004", text)
         });

@@ -47,7 +47,7 @@ def cache_loads(stage: Stage, ports: list[int]) -> Loads:
         # Misses run before the writes, so that they meet the same state as the hits.
         "misses": stage.redis_benchmark(ports[0], "-r", 10**9, "get", "absent:__rand_int__"),
         "mixed": stage.load("redis-mixed", ports),
-        "SET": stage.load("redis-set", ports[:1]),
+        "SET": stage.load("redis-set", ports),
         "INCR": stage.redis_benchmark(ports[0], "-t", "incr"),
         "one-client SET": stage.load("redis-set", ports[:1], clients=1),
     }

@@ -62,8 +62,17 @@ impl Replica {
         let interval = Duration::from_millis(renewal_interval_ms(lease.lease_ms));
         let mut applied = backing.engine().applied();
         loop {
-            while !self.is_active() {
+            if !self.is_active() {
                 lease.activated.notified().await;
+                continue;
+            }
+            // The first lease should follow the entry that switches the mode at once.
+            applied.mark_unchanged();
+            if !backing.engine().peek(|state| state.machine().is_ordered()) {
+                if applied.changed().await.is_err() {
+                    return;
+                }
+                continue;
             }
             let (next, until) = (Instant::now() + interval, Instant::now() + CALL_TIMEOUT);
             let request = |reader: &mut Reader, applied| {

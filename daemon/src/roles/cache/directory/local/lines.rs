@@ -153,6 +153,17 @@ impl Lines {
         work
     }
 
+    /// Drops all cache lines, unless one of them is in use. Their sessions must have ended.
+    pub(crate) fn clear_if_idle(&mut self) {
+        let all: u64 = self.states.iter().sum();
+        let count = |state| self.states.get(number_of(state)).copied().unwrap_or(0);
+        let is_idle = self.waiters.is_empty() && self.acks.is_empty() && self.dirty.is_empty();
+        if all > 0 && is_idle && count(LineState::S) + count(LineState::E) == all {
+            self.store.clear();
+            self.states = States::default();
+        }
+    }
+
     /// Notes that the home node must be told that this node has no copy any more.
     fn give_up(&mut self, key: Key, gid: Option<GrantId>) {
         if let Some(gid) = gid

@@ -367,6 +367,11 @@ impl Table {
         keys.iter().map(reads).collect()
     }
 
+    /// Frees the copies that are left after the switch to the ordered mode.
+    pub(crate) fn clear_idle_shards(&self) {
+        self.shards.iter().for_each(|shard| shard.lock().clear_if_idle());
+    }
+
     /// Number of dirty cache lines.
     pub(crate) fn dirty(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().dirty.len()).sum()
