@@ -75,6 +75,16 @@ async fn a_planned_stop_of_a_follower_or_the_leader_pauses_no_write() {
 }
 
 #[tokio::test]
+async fn a_new_leader_does_not_wait_for_the_long_lease_of_a_stopped_node() {
+    let mut nodes = start(60_000).await;
+    let node = nodes.cluster.node(2);
+    node.signal(Signal::TERM);
+    assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
+    nodes.make_leader(1).await;
+    assert_eq!(at(&nodes, 1).await.ask("SET written new").await, "+OK");
+}
+
+#[tokio::test]
 async fn a_new_leader_waits_for_the_long_lease_of_the_old_one() {
     let mut nodes = start(60_000).await;
     nodes.cluster.node(0).kill();

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::view::Member;
-use dsync_core::config::{CacheConfig, NodeConfig};
+use dsync_core::config::{CacheConfig, NodeConfig, Store};
 use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::memory::Share;
 use dsync_core::name::Name;
@@ -22,7 +22,7 @@ use crate::node::RunningRole;
 use crate::raft::explain_file_error;
 use crate::raft::storage::fs::FsLock;
 use crate::roles::cache::{
-    BackingState, BackingStore, CacheRole, Parts, Peers, RaftBacking, RedisBacking, noop,
+    BackingState, BackingStore, CacheRole, KeyBudget, Parts, Peers, RaftBacking, RedisBacking, noop,
 };
 use crate::roles::leader::LeaderClient;
 use crate::roles::proposer::COMMAND_MAX;
@@ -67,7 +67,12 @@ fn locked(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, C
 /// Returns the cache settings, reduced if necessary to fit into the memory budget of the process.
 fn cache_config_within_budget(config: &NodeConfig) -> CacheConfig {
     let cache = Share::of(config).cache;
-    if cache != config.cache {
+    if config.store == Store::Raft && cache.write == WritePolicy::Through {
+        if cache.memory_bytes != config.cache.memory_bytes {
+            let bytes = cache.memory_bytes;
+            tracing::info!("reduced CACHE_MEMORY_BYTES to {bytes} to fit into MAX_MEMORY_BYTES");
+        }
+    } else if cache != config.cache {
         tracing::info!(
             "reduced the cache limits to CACHE_BYTES={} and CACHE_MEMORY_BYTES={} to fit into MAX_MEMORY_BYTES",
             cache.bytes,
@@ -101,8 +106,9 @@ pub(super) async fn on_raft(
         let peers =
             Peers::new(net, OwnGreeting::new(&config.node_id), node_name, incarnation, cluster);
         let forwarder = Arc::clone(to_leader.forwarder());
-        let limit = config.cache.memory_bytes;
-        let backing = RaftBacking::start(to_leader, peers.clone(), limit, metrics);
+        let beside_copies = Share::key_limit_beside_copies(config);
+        let budget = KeyBudget { configured: config.cache.memory_bytes, beside_copies };
+        let backing = RaftBacking::start(to_leader, peers.clone(), budget, metrics);
         let backing = BackingStore::Raft(backing.keeping_directory(cache.keeps_directory));
         let (stop, notes, store_mismatch) = (stop_role, notes(config), Arc::default());
         let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };

@@ -47,7 +47,7 @@ use tokio_util::sync::CancellationToken;
 use self::api::ordered::result_of;
 use self::api::requests::admit;
 use self::backing::NOT_STABLE;
-pub use self::backing::{BackingState, BackingStore, RaftBacking, RedisBacking, noop};
+pub use self::backing::{BackingState, BackingStore, KeyBudget, RaftBacking, RedisBacking, noop};
 use self::directory::home::Home;
 use self::directory::local::journal::Journal;
 use self::directory::local::table::Table;
@@ -271,7 +271,9 @@ impl CacheRole {
         }
         match self.cache.ordered() {
             Some(replica) if !replica.wait_until_all_is_stable(until).await => {
-                Err(CausedFault::unknown(format!("the backup was restored, but {NOT_STABLE}")))
+                let text = format!("the backup was restored, but {NOT_STABLE}");
+                Err(CausedFault::unknown(text)
+                    .hint("the restore becomes visible when that lease ends"))
             }
             Some(_) | None => Ok(()),
         }

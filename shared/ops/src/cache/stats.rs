@@ -297,11 +297,12 @@ impl Answer for CacheStatsList {
     }
 }
 
-/// At a terminal, shows whether keys were found in place of the columns about copies.
+/// Makes the table for people show whether keys were found in place of the columns about copies.
 fn for_replicas(table: Table) -> Table {
     table
         .style_columns("HITS,MISSES,EVICTED,REJECTED,REVOKED,HOME OF", Look::Hidden)
         .style_columns("UNSAVED,LOST", Look::IfAny)
+        .style_columns("FOUND,MISSING,FOUND %", Look::NotInPlain)
         .style_columns("HIT %", Look::Headed("LOCAL %"))
         .style_columns("FOUND", Look::Headed("HITS"))
         .style_columns("MISSING", Look::Headed("MISSES"))

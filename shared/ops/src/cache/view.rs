@@ -1,13 +1,14 @@
 //! `cache view`: which nodes form the cache.
 
 use clap::Args;
-use dsync::api::{CacheReply, CacheRequest};
+use dsync::api::{CacheReply, CacheRequest, KeyRequest};
 use dsync::cache::{ViewMember, ViewReport};
+use dsync_core::config::Store;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::request;
-use crate::view::{self, Cell, Severity, Table};
+use crate::view::{self, Cell, Look, Severity, Table};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
 /// Show which nodes form the cache
@@ -21,7 +22,12 @@ impl Operation for View {
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheView> {
         let read = |reply| if let CacheReply::View(view) = reply { Some(view) } else { None };
-        Ok(CacheView::of(request(backend, CacheRequest::View, read).await?.reply))
+        let view = CacheView::of(request(backend, CacheRequest::View, read).await?.reply);
+        // Only a node that reads its replica counts lookups. A node of an earlier release refuses.
+        let counts = |reply| if let CacheReply::Lookups(counts) = reply { counts } else { None };
+        let reads_replicas = view.store == Store::Raft.as_str()
+            && request(backend, KeyRequest::Lookups, counts).await.is_ok();
+        Ok(CacheView { reads_replicas, ..view })
     }
 }
 
@@ -39,6 +45,9 @@ pub struct CacheView {
     serving: bool,
     /// Remaining membership lease of the node that answered.
     lease_ms: Option<u64>,
+    /// Whether the homes are only nominal.
+    #[serde(skip)]
+    reads_replicas: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -60,7 +69,7 @@ impl CacheView {
             CacheViewMember { node, address, incarnation: Long(incarnation), partitions, live }
         };
         let items = members.into_iter().map(member).collect();
-        Self { items, epoch: Long(epoch), silent, store, serving, lease_ms }
+        Self { items, epoch: Long(epoch), silent, store, serving, lease_ms, reads_replicas: false }
     }
 
     fn summary(&self) -> String {
@@ -93,6 +102,9 @@ impl Answer for CacheView {
                 Cell::State("excluded".to_owned(), Severity::Bad)
             };
             table.row([Cell::text(node), Cell::None, Cell::None, Cell::Number(0), state]);
+        }
+        if self.reads_replicas {
+            table = table.style_columns("HOME OF", Look::Hidden);
         }
         view::View::from(document).table(table).note(self.summary()).named("node")
     }

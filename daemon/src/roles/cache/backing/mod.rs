@@ -25,7 +25,7 @@ use tokio::time::Instant;
 pub(crate) use self::leases::NOT_STABLE;
 pub use self::raft::RaftBacking;
 pub use self::redis::RedisBacking;
-pub use self::state::{BackingState, noop};
+pub use self::state::{BackingState, KeyBudget, noop};
 
 /// The backing store. Cheap to clone.
 #[derive(Debug, Clone)]

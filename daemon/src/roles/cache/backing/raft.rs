@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::heartbeats::Heartbeats;
 use super::leases::Leases;
 use super::stable::StableIndex;
-use super::state::{BackingState, KeyLimit, noop};
+use super::state::{BackingState, KeyBudget, KeyLimit, noop};
 use crate::raft::{Core, Engine};
 use crate::roles::cache::Peers;
 use crate::roles::leader::{LeaderCall, LeaderClient, no_leader, read_fault};
@@ -50,16 +50,16 @@ pub struct RaftBacking {
 }
 
 impl RaftBacking {
-    /// Starts the store on a running engine. `limit` is the maximum size of all keys and values in
-    /// bytes while this node is the leader, capped by the available memory. 0 means no limit.
+    /// Starts the store on a running engine. `budget` applies while this node is the leader, capped
+    /// by the available memory.
     pub fn start(
         to_leader: LeaderClient<BackingState>,
         peers: Peers,
-        limit: u64,
+        budget: KeyBudget,
         metrics: Arc<Metrics>,
     ) -> Self {
         let engine = to_leader.engine().clone();
-        let limit = KeyLimit { configured: limit, engine: Core::clone(&engine) };
+        let limit = KeyLimit { budget, engine: Core::clone(&engine) };
         let (applied_version, stable) =
             engine.peek(|state| (Arc::clone(&state.version), Arc::clone(&state.stable)));
         let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);

@@ -137,11 +137,19 @@ impl Machine for BackingState {
     }
 }
 
+/// A node's limits on the total size of all keys and values. 0 means no limit.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyBudget {
+    /// The value of `CACHE_MEMORY_BYTES`.
+    pub configured: u64,
+    /// The limit until the cluster has a format in which nodes need no copies.
+    pub beside_copies: u64,
+}
+
 /// The limit on the total size of all keys and values in the store.
 #[derive(Debug, Clone)]
 pub struct KeyLimit {
-    /// The value of `CACHE_MEMORY_BYTES`. 0 means no limit.
-    pub(super) configured: u64,
+    pub(super) budget: KeyBudget,
     pub(super) engine: Core,
 }
 
@@ -149,7 +157,9 @@ impl KeyLimit {
     /// Returns the configured limit, capped by the memory that a majority of the nodes has. The cap
     /// is therefore the same whichever node is the leader.
     pub(super) fn bytes(&self) -> u64 {
-        self.engine.memory().cache_key_limit(self.configured)
+        let KeyBudget { configured, beside_copies } = self.budget;
+        let needs_copies = !self.engine.format().has(Rule::OrderedWrites);
+        self.engine.memory().cache_key_limit(if needs_copies { beside_copies } else { configured })
     }
 }
 

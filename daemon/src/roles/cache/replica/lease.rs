@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use dsync::api::NodeAnswer;
-use dsync_core::cache::command::{StoreReply, StoreRequest};
+use dsync_core::cache::command::{Command, StoreReply, StoreRequest};
 use dsync_core::cache::readers::{
-    Reader, Report, ReportReply, SentRequest, Wish, renewal_interval_ms,
+    DEFAULT_LEASE_MS, Reader, Report, ReportReply, SentRequest, Wish, renewal_interval_ms,
 };
 use dsync_core::cache::stream::SenderId;
 use dsync_core::error::CausedFault;
@@ -28,6 +28,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Lease {
     /// Read the clock while holding this lock, so that no read uses a lease that was released.
     pub(super) reader: Mutex<Reader>,
+    holder: SenderId,
     lease_ms: u64,
     /// Wakes the renewals when the node switches to the ordered mode.
     pub(super) activated: Notify,
@@ -38,7 +39,7 @@ pub(super) struct Lease {
 impl Lease {
     pub(super) fn new(sender: SenderId, lease_ms: u64, stop: &CancellationToken) -> Self {
         let (reader, activated) = (Mutex::new(Reader::new(sender)), Notify::new());
-        Self { reader, lease_ms, activated, renewals: stop.child_token() }
+        Self { reader, holder: sender, lease_ms, activated, renewals: stop.child_token() }
     }
 }
 
@@ -50,17 +51,24 @@ impl Replica {
 
     /// Gives up the lease for good, so that writes do not wait for this node after it has stopped.
     pub(crate) async fn give_up_lease(&self) {
-        self.0.lease.renewals.cancel();
-        if self.is_active() {
-            let until = Instant::now() + RELEASE_TIMEOUT;
-            drop(timeout_at(until, self.release(until)).await);
+        let (lease, until) = (&self.0.lease, Instant::now() + RELEASE_TIMEOUT);
+        lease.renewals.cancel();
+        if !self.is_active() {
+            return;
+        }
+        let is_released = matches!(timeout_at(until, self.release(until)).await, Ok(Ok(())));
+        if is_released && lease.lease_ms > DEFAULT_LEASE_MS {
+            // Otherwise every later leader would wait for the long lease while this node is down.
+            let forget =
+                StoreRequest::Do(Command::RecordLease { holder: lease.holder, lease_ms: 0 });
+            drop(self.0.backing.ask(&forget, Instant::now() + CALL_TIMEOUT).await);
         }
     }
 
     pub(super) async fn renew_lease(self) {
         let (lease, backing) = (&self.0.lease, &self.0.backing);
         let interval = Duration::from_millis(renewal_interval_ms(lease.lease_ms));
-        let mut applied = backing.engine().applied();
+        let (mut applied, mut was_refused) = (backing.engine().applied(), false);
         loop {
             if !self.is_active() {
                 lease.activated.notified().await;
@@ -81,6 +89,9 @@ impl Replica {
             };
             match self.send_report(request, until).await {
                 Ok(Some((_, ReportReply { grant: Some(grant), .. }))) => {
+                    if std::mem::take(&mut was_refused) {
+                        tracing::info!("this node answers cache reads from its replica again");
+                    }
                     backing.stable.demand.notify_one();
                     let is_applied =
                         applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= grant.index));
@@ -88,7 +99,15 @@ impl Replica {
                     lease.reader.lock().record_applied(self.applied_index());
                 }
                 // The leader has refused, and waits for this node as long as it has a lease.
-                Ok(_) => drop(self.release(until).await),
+                Ok(_) => {
+                    if !std::mem::replace(&mut was_refused, true) {
+                        tracing::info!(
+                            "this node sends cache reads to the leader, which has refused it a \
+                             lease: usually its disk, CPU or network has made it fall behind"
+                        );
+                    }
+                    drop(self.release(until).await);
+                }
                 Err(_) => {}
             }
             sleep_until(next).await;

@@ -23,7 +23,8 @@
 //! # Invariants
 //! - **R1 Holders are current.** A node with a usable lease has applied every stable index.
 //! - **R2 Results are stable.** No result leaves a node before the index that it depends on is
-//!   stable. This includes refused writes and listings.
+//!   stable. This includes refused writes and listings, but neither reads that accept a stale value
+//!   nor statistics.
 //! - **R3 Elections.** A new leader treats every member as a holder for one lease. If the membership
 //!   has changed within the last lease, no index becomes stable until that lease is over. A leader
 //!   counts only the entries of its own term, because it does not know the holders of later terms.
