@@ -11,7 +11,7 @@ use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, Wr
 use dsync_core::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{RETRY_PAUSE, Replica};
 use crate::roles::leader::LeaderCall;
@@ -22,6 +22,8 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(16);
 /// How long a batch waits for the node to evict keys.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum time that a batch waits for the callers of the previous one.
+const GATHER_MAX: Duration = Duration::from_millis(8);
 
 /// The writes that are not finished, and the callers who wait for them.
 #[derive(Debug)]
@@ -169,8 +171,10 @@ impl Replica {
             // Other connections may have commands that are not read yet.
             tokio::task::yield_now().await;
             self.wait_for_eviction().await;
-            let until = Instant::now() + timeout + backing.engine().extra_commit_timeout();
+            let begun = Instant::now();
+            let until = begun + timeout + backing.engine().extra_commit_timeout();
             let sent = backing.leader_client().call(&CurrentBatch(&self), until).await.result;
+            let callers = self.0.writes.state.lock().callers.len();
             let is_executed = match sent {
                 Ok(result) => {
                     timeout = FIRST_TIMEOUT;
@@ -184,7 +188,9 @@ impl Replica {
                     false
                 }
             };
-            if !is_executed {
+            if is_executed {
+                self.gather(callers, begun.elapsed().min(GATHER_MAX)).await;
+            } else {
                 self.give_back_if_inactive();
                 sleep(RETRY_PAUSE).await;
             }
@@ -196,6 +202,15 @@ impl Replica {
                 );
             }
         }
+    }
+
+    /// Waits until this many callers have a write in the queue again. Busy clients write again right
+    /// after their reply, and would otherwise just miss the next batch, which halves its size. A log
+    /// entry costs as much as dozens of writes, so the wait may be as long as the last batch took.
+    async fn gather(&self, callers: usize, within: Duration) {
+        let (writes, until) = (&self.0.writes, Instant::now() + within);
+        let is_partial = || writes.state.lock().callers.len() < callers;
+        while is_partial() && timeout_at(until, writes.submitted.notified()).await.is_ok() {}
     }
 
     /// Lets the node evict before a batch that may not fit. The machine would make room by itself,
