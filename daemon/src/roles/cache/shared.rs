@@ -166,11 +166,7 @@ impl Cache {
             let problem = self.shared.problem.lock().clone().map(|problem| problem.what.message);
             let name = self.shared.backing.name();
             let problem = problem.unwrap_or_else(|| format!("{name} does not answer this node"));
-            if problem.ends_with(why) {
-                format!("{why}; this node has no lease")
-            } else {
-                format!("{why}; this node has no lease: {problem}")
-            }
+            format!("{why}; this node has no lease: {problem}")
         };
         CausedFault { cause, ..CausedFault::unavailable(text) }.hint(
             "`dsctl cache view` shows the cache nodes; reads with --max-stale accept an \
