@@ -2,7 +2,6 @@
 //!
 //! Most tests set a long lease. Waiting for it then shows as a failed request, and not as a delay
 //! that a busy machine could cause too.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -49,6 +49,13 @@ pub struct AppliedState {
     pub roster: Arc<Roster>,
 }
 
+impl AppliedState {
+    /// Returns the index of the entry that set the membership.
+    pub(crate) fn membership_index(&self) -> Option<u64> {
+        self.membership.log_id().as_ref().map(LogId::index)
+    }
+}
+
 type Term = u64;
 type Answer = oneshot::Sender<Response>;
 

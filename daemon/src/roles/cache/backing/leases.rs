@@ -69,7 +69,7 @@ impl RaftBacking {
     fn follow_log(&self, leases: &mut Leases) -> Option<(u64, u64)> {
         let applied = self.engine().applied();
         let applied = applied.borrow();
-        let changed_index = applied.membership.log_id().as_ref().map(|id| id.index());
+        let changed_index = applied.membership_index();
         if leases.members_changed.is_none_or(|(known, _)| known != changed_index) {
             leases.members = applied.membership.nodes().map(|(id, _)| *id).collect();
             leases.members_changed = Some((changed_index, self.now_ms()));

@@ -29,7 +29,7 @@ pub(super) struct Lease {
     /// Read the clock while holding this lock, so that no read uses a lease that was released.
     pub(super) reader: Mutex<Reader>,
     holder: SenderId,
-    lease_ms: u64,
+    length_ms: u64,
     /// Wakes the renewals when the node switches to the ordered mode.
     pub(super) activated: Notify,
     /// Cancelled when the node gives up its lease for good.
@@ -39,7 +39,13 @@ pub(super) struct Lease {
 impl Lease {
     pub(super) fn new(sender: SenderId, lease_ms: u64, stop: &CancellationToken) -> Self {
         let (reader, activated) = (Mutex::new(Reader::new(sender)), Notify::new());
-        Self { reader, holder: sender, lease_ms, activated, renewals: stop.child_token() }
+        Self {
+            reader,
+            holder: sender,
+            length_ms: lease_ms,
+            activated,
+            renewals: stop.child_token(),
+        }
     }
 }
 
@@ -57,7 +63,7 @@ impl Replica {
             return;
         }
         let is_released = matches!(timeout_at(until, self.release(until)).await, Ok(Ok(())));
-        if is_released && lease.lease_ms > DEFAULT_LEASE_MS {
+        if is_released && lease.length_ms > DEFAULT_LEASE_MS {
             // Otherwise every later leader would wait for the long lease while this node is down.
             let forget =
                 StoreRequest::Do(Command::RecordLease { holder: lease.holder, lease_ms: 0 });
@@ -66,52 +72,55 @@ impl Replica {
     }
 
     pub(super) async fn renew_lease(self) {
-        let (lease, backing) = (&self.0.lease, &self.0.backing);
-        let interval = Duration::from_millis(renewal_interval_ms(lease.lease_ms));
-        let (mut applied, mut was_refused) = (backing.engine().applied(), false);
-        loop {
-            if !self.is_active() {
-                lease.activated.notified().await;
-                continue;
-            }
-            // The first lease should follow the entry that switches the mode at once.
-            applied.mark_unchanged();
-            if !backing.engine().peek(|state| state.machine().is_ordered()) {
-                if applied.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            }
-            let (next, until) = (Instant::now() + interval, Instant::now() + CALL_TIMEOUT);
-            let request = |reader: &mut Reader, applied| {
-                let (report, sent) = reader.request(applied, lease.lease_ms, backing.now_ms());
-                Some((report, Some(sent)))
-            };
-            match self.send_report(request, until).await {
-                Ok(Some((_, ReportReply { grant: Some(grant), .. }))) => {
-                    if std::mem::take(&mut was_refused) {
-                        tracing::info!("this node answers cache reads from its replica again");
-                    }
-                    backing.stable.demand.notify_one();
-                    let is_applied =
-                        applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= grant.index));
-                    drop(timeout_at(next, is_applied).await);
-                    lease.reader.lock().record_applied(self.applied_index());
-                }
-                // The leader has refused, and waits for this node as long as it has a lease.
-                Ok(_) => {
-                    if !std::mem::replace(&mut was_refused, true) {
-                        tracing::info!(
-                            "this node sends cache reads to the leader, which has refused it a \
-                             lease: usually its disk, CPU or network has made it fall behind"
-                        );
-                    }
-                    drop(self.release(until).await);
-                }
-                Err(_) => {}
+        let interval = Duration::from_millis(renewal_interval_ms(self.0.lease.length_ms));
+        let mut had_lease = true;
+        while self.wait_for_ordered_mode().await {
+            let next = Instant::now() + interval;
+            if let Ok(has_lease) = self.request_lease(next).await
+                && std::mem::replace(&mut had_lease, has_lease) != has_lease
+            {
+                log_change(has_lease);
             }
             sleep_until(next).await;
         }
+    }
+
+    /// Waits until both the node and its replica are in the ordered mode, so that the first lease
+    /// follows the switch at once. Returns false if the engine has stopped.
+    async fn wait_for_ordered_mode(&self) -> bool {
+        let engine = self.0.backing.engine();
+        let mut applied = engine.applied();
+        loop {
+            if !self.is_active() {
+                self.0.lease.activated.notified().await;
+            } else if engine.peek(|state| state.machine().is_ordered()) {
+                return true;
+            } else if applied.changed().await.is_err() {
+                return false;
+            }
+        }
+    }
+
+    /// Asks for a lease, and waits until it is usable or `next`. Returns whether it was granted.
+    async fn request_lease(&self, next: Instant) -> Result<bool, CausedFault> {
+        let (lease, backing) = (&self.0.lease, &self.0.backing);
+        let until = Instant::now() + CALL_TIMEOUT;
+        let request = |reader: &mut Reader, applied| {
+            let (report, sent) = reader.request(applied, lease.length_ms, backing.now_ms());
+            Some((report, Some(sent)))
+        };
+        let reply = self.send_report(request, until).await?;
+        let Some(grant) = reply.and_then(|(_, reply)| reply.grant) else {
+            // The leader waits for this node as long as it may have a lease.
+            drop(self.release(until).await);
+            return Ok(false);
+        };
+        backing.stable.demand.notify_one();
+        let mut applied = backing.engine().applied();
+        let is_applied = applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= grant.index));
+        drop(timeout_at(next, is_applied).await);
+        lease.reader.lock().record_applied(self.applied_index());
+        Ok(true)
     }
 
     /// Gives up the current lease. A leader accepts that for the leases of earlier leaders only if
@@ -172,6 +181,16 @@ impl Replica {
     fn applied_index(&self) -> u64 {
         self.0.backing.engine().applied_index()
     }
+}
+
+fn log_change(has_lease: bool) {
+    let text = if has_lease {
+        "this node answers cache reads from its replica again"
+    } else {
+        "this node sends cache reads to the leader, which has refused it a lease: usually its disk, \
+         CPU or network has made it fall behind"
+    };
+    tracing::info!("{text}");
 }
 
 /// Builds a report from the reader and the applied index, or returns `None` if none is due.

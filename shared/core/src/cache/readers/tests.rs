@@ -42,11 +42,11 @@ fn set(name: &str, value: u64, end: End) -> Write {
     )
 }
 
-/// Returns the value as of the machine's last entry, or `None` if it uses the directory.
-fn value_at_leader(machine: &BackingMachine, name: &str) -> Option<Option<Value>> {
+/// Returns the value as of the machine's last entry, or an error if it uses the directory.
+fn value_at_leader(machine: &BackingMachine, name: &str) -> Result<Option<Value>, ()> {
     let found = machine.look(0, &Query::Items(vec![key(name)]));
     let QueryResult::Items(items) = found else { panic!("{found:?}") };
-    items?.pop().map(|held| held.value)
+    items.and_then(|mut all| all.pop()).map(|held| held.value).ok_or(())
 }
 
 impl History {
@@ -109,7 +109,7 @@ impl History {
                     (self.machine().serving(), vec![(key(name), version.unwrap_or(0))]);
                 self.apply(vec![Command::Evict { by: Writer::Home(by), keys }], 0);
             }
-            11 if other % 3 == 0 || !self.machine().is_ordered() => self.switch_mode(),
+            11 if other.is_multiple_of(3) || !self.machine().is_ordered() => self.switch_mode(),
             12 => {
                 self.apply(Vec::new(), 0);
                 let backup = self.states[usize::try_from(other).unwrap()].backup(0);
@@ -140,7 +140,7 @@ fn no_holder_contradicts_a_result_whose_index_is_stable() {
                 let expected = value_at_leader(machine, name);
                 let mut dependency = changes.of_query(machine, &Query::Items(vec![key(name)]));
                 if let Some(held) = machine.read_unexpired(Time::default(), name) {
-                    assert_eq!(Some(held.value), expected, "seed {seed}, step {number}: {name}");
+                    assert_eq!(Ok(held.value), expected, "seed {seed}, step {number}: {name}");
                     dependency = dependency.min(changes.of_unexpired_key(name));
                     local_reads += 1;
                 }
