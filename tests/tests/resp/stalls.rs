@@ -11,7 +11,9 @@ use super::at;
 
 /// Returns a key whose writes stall for ten seconds, and a key that is not affected.
 async fn stall(on_redis: bool) -> (Nodes, String, String) {
-    let nodes = Nodes::start(on_redis, false, "CACHE_LEASE_MS=10000\n").await;
+    // On Raft, all writes wait for the paused node, so its lease must end within their timeout.
+    let lease = if on_redis { "CACHE_LEASE_MS=10000\n" } else { "CACHE_LEASE_MS=2000\n" };
+    let nodes = Nodes::start(on_redis, false, lease).await;
     if !on_redis {
         nodes.make_leader(0).await;
     }

@@ -8,7 +8,7 @@ use dsync_core::error::CausedFault;
 use dsync_core::resp::batch::KeyCommand;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
-use dsync_core::resp::keys::name_of_text;
+use dsync_core::resp::keys::stored;
 use dsync_core::resp::reply::{Failure, Reply, Version};
 use dsync_core::resp::request::{self, Control, Request};
 use dsync_core::resp::table::{self, Command, Kind};
@@ -53,8 +53,6 @@ pub(super) struct Session {
     /// write. The rest of its pipeline must then be finished too: it may have the time to live.
     pub(super) has_late_write: bool,
     sentinel: Sentinel,
-    /// For the name of a key in the cache.
-    name: String,
 }
 
 fn not_authenticated() -> Reply {
@@ -79,7 +77,6 @@ impl Session {
             known_version: 0,
             has_late_write: false,
             sentinel: Sentinel::default(),
-            name: String::new(),
         };
         session.reset();
         session
@@ -107,13 +104,15 @@ impl Session {
         self.node.as_ref().and_then(|node| node.access.cache_state()?.cannot_serve).is_some()
     }
 
-    /// Reads a key, if that needs nothing but a copy at this node.
-    pub(super) fn hit(&mut self, key: &[u8]) -> Option<Hit> {
+    /// Reads a key, if that needs nothing but the replica or a copy at this node.
+    pub(super) fn hit(&self, key: &[u8]) -> Option<Hit> {
         if self.transaction.is_open() || !self.is_plain() {
             return None;
         }
         let node = self.node.as_ref()?;
-        let name = name_of_text(self.client.db, std::str::from_utf8(key).ok()?, &mut self.name);
+        // The replica answers misses too, so this must be the very key that a write would use.
+        let key = stored(self.client.db, key).ok()?;
+        let name = key.as_str();
         let is_allowed = node.prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
         is_allowed.then(|| node.access.hit(name))?
     }
