@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import http.client
+import json
 import math
 import unittest
 from dataclasses import replace
 
 from dsync_client import Error
 from dsync_client._clock import TIMEOUT
-from dsync_client._request import Request, post
+from dsync_client._request import Answer, Request, post
 from dsync_client._retry import Attempt, Attempts, Limits, Silence
 
 PUSH = post("queue/push", "q")
@@ -67,3 +69,14 @@ class TimeLimits(unittest.TestCase):
 
     def test_a_wait_that_begins_anew_is_not_repeated_more_often(self) -> None:
         self.assertEqual([one.limit for one in attempts_of(replace(post("lock/convert", "a"), wait=1))][:4], [3, 3, 3, 5])
+
+
+class Causes(unittest.TestCase):
+    def test_a_final_timeout_does_not_hide_what_a_node_has_reported(self) -> None:
+        problem = {"code": "unavailable", "detail": "Redis is loading", "retryable": True, "outcome": "none"}
+        attempts = Attempts(PUSH, Limits(1), 1, 0, 0.0)
+        attempts.next(0.0)
+        attempts.ended(Answer(503, http.client.HTTPMessage(), json.dumps(problem).encode()), 0.6)
+        attempts.next(0.6)
+        with self.assertRaisesRegex(Error, "^no answer: node: timed out.*Redis is loading"):
+            attempts.ended(Silence("node", "timed out", sent=True, timed_out=True), 1.0)
