@@ -39,7 +39,7 @@ def write_project(package: Path, node: str) -> None:
     package.mkdir()
     (package / "__init__.py").touch()
     (package / "settings.py").write_text(settings)
-    (package / "tasks.py").write_text(tasks.replace("...", SEND_INVOICE) + block("@task_options"))
+    (package / "tasks.py").write_text(tasks.replace("...", SEND_INVOICE) + block("def export"))
 
 
 def skip_backoff(jobs: Queue, id: str) -> None:

@@ -131,6 +131,12 @@ def send_mail(html: str, follow_up_queue: str | None = None) -> None:
 
 
 @task
+def sends_mails(queue: str, count: int, size: int) -> None:
+    for _ in range(count):
+        send_mail.using(queue_name=queue).enqueue("x" * size)
+
+
+@task
 def runs_a_program(file: str) -> None:
     if not Path(file).exists():
         subprocess.run(["sh", "-c", 'echo $$ > "$0"; exec sleep 600', file], check=True)
