@@ -39,6 +39,17 @@ def test_a_task_has_its_own_time_limit(queue: str, start: Start, until: Until) -
     assert [error.exception_class for error in fresh(result).errors] == [JobTimedOut]
 
 
+def test_a_unique_task_can_run_again_for_the_last_change(queue: str, tmp_path: Path) -> None:
+    indexes, file = with_options("indexes", queue), tmp_path / queue
+    first = indexes.enqueue(str(file), 1)
+    default_task_backend.drain(queue)
+    # The dedup window has just begun.
+    last = indexes.enqueue(str(file), 4)
+    default_task_backend.drain(queue)
+    assert file.read_text().split() == ["1", "3", "4"]
+    assert (last.id, is_duplicate(last), fresh(first).args) == (first.id, False, [str(file), 4])
+
+
 def test_a_duplicate_returns_the_earlier_result(queue: str, dsync: Client) -> None:
     divides = with_options("divides", queue)
     results = [divides.enqueue(6, 2), divides.enqueue(by=2, number=6), divides.enqueue(6, 0)]
@@ -106,7 +117,15 @@ def test_the_immediate_backend_runs_tasks_with_options() -> None:
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [("retry_on", "OSError"), ("max_attempts", -1), ("backoff", "5s"), ("time_limit", -1), ("unique", "key"), ("group", [])],
+    [
+        ("retry_on", "OSError"),
+        ("max_attempts", -1),
+        ("backoff", "5s"),
+        ("time_limit", -1),
+        ("unique", "key"),
+        ("if_exists", "refuse"),
+        ("group", []),
+    ],
 )
 def test_an_invalid_option_is_named(name: str, value: Any) -> None:
     with pytest.raises((TypeError, ValueError), match=name):

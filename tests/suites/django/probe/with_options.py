@@ -20,6 +20,16 @@ def hangs() -> None:
     time.sleep(600)
 
 
+@task
+@task_options(unique=lambda file, change: file, if_exists="again")
+def indexes(file: str, change: int) -> None:
+    """Records the change. While it processes the first one, two more arrive."""
+    with open(file, "a") as index:
+        print(change, file=index)
+    for later in (2, 3) if change == 1 else ():
+        indexes.using(queue_name=Path(file).name).enqueue(file, later)
+
+
 @task(takes_context=True)
 @task_options(unique=True)
 def divides(context: TaskContext, number: int, by: int = 1) -> float:
