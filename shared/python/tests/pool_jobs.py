@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import os
 import re
 import signal
@@ -11,7 +12,7 @@ import sys
 import threading
 import time
 
-from dsync_client import Client, Job, Reject, Retry
+from dsync_client import Client, Job, Reject, Retry, TimeLimitExceeded
 
 # As applications do it. It must not end running jobs.
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
@@ -64,6 +65,12 @@ def handle(job: Job) -> object:
         raise RuntimeError
     if job.text == "await":
         return _clean_up()
+    if job.text == "hang-in-library":
+        _hang_in_library()
+    if job.text in ("ignore-limit", "return-at-limit"):
+        _ignore_limit(then_hang=job.text == "ignore-limit")
+    if job.text == "block-loop":
+        return _block_loop()
     if job.text == "spin":
         # It holds the GIL, so no other thread of this process runs.
         re.match(r"(a+)+$", "a" * 64 + "b")
@@ -87,6 +94,39 @@ async def _clean_up() -> None:
     try:
         os.write(1, b"awaiting 0\n")
         await asyncio.sleep(600)
+    finally:
+        os.write(1, b"cleaned 0\n")
+
+
+class _Hanging:
+    def __deepcopy__(self, memo: object) -> None:
+        time.sleep(600)
+
+
+def _hang_in_library() -> None:
+    subprocess.Popen(["sleep", "600"])
+    try:
+        # The frames of the library alone would fill the job's error.
+        copy.deepcopy([[[[[[[[[[_Hanging()]]]]]]]]]])
+    except Exception:
+        os.write(1, b"caught 0\n")
+    finally:
+        time.sleep(0.5)
+        os.write(1, b"cleaned 0\n")
+
+
+def _ignore_limit(then_hang: bool) -> None:
+    try:
+        time.sleep(600)
+    except TimeLimitExceeded:
+        os.write(1, b"ignored 0\n")
+    if then_hang:
+        time.sleep(600)
+
+
+async def _block_loop() -> None:
+    try:
+        time.sleep(600)
     finally:
         os.write(1, b"cleaned 0\n")
 

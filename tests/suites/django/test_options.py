@@ -10,7 +10,7 @@ from django.tasks import Task, TaskResult, default_task_backend
 from django.test import override_settings
 from dsync_client import Client, JobTimedOut, Reject
 from dsync_client.django import TaskBackend, is_duplicate, task_options
-from helpers import Signals, Start, Until, fresh, task
+from helpers import Drain, Signals, Start, Until, fresh, task
 
 
 def with_options(name: str, queue: str) -> Task:
@@ -37,6 +37,15 @@ def test_a_task_has_its_own_time_limit(queue: str, start: Start, until: Until) -
     start()
     until(lambda: fresh(result).is_finished)
     assert [error.exception_class for error in fresh(result).errors] == [JobTimedOut]
+
+
+def test_a_task_cleans_up_at_its_time_limit_and_its_error_has_the_stack(queue: str, drain: Drain, tmp_path: Path) -> None:
+    result = with_options("hangs_with_cleanup", queue).enqueue(str(tmp_path / "cleaned"))
+    drain()
+    [error] = fresh(result).errors
+    assert (tmp_path / "cleaned").exists() and error.exception_class is JobTimedOut
+    assert error.traceback.endswith("in hangs_with_cleanup\n    time.sleep(600)")
+    assert default_task_backend.client.queue(queue).job(job_id(result)).error_summary == "the time limit of 500 ms was exceeded"
 
 
 def test_a_unique_task_can_run_again_for_the_last_change(queue: str, tmp_path: Path) -> None:

@@ -21,6 +21,15 @@ def hangs() -> None:
 
 
 @task
+@task_options(time_limit=0.5, max_attempts=1)
+def hangs_with_cleanup(file: str) -> None:
+    try:
+        time.sleep(600)
+    finally:
+        Path(file).touch()
+
+
+@task
 @task_options(unique=lambda file, change: file, if_exists="again")
 def indexes(file: str, change: int) -> None:
     """Records the change. While it processes the first one, two more arrive."""
