@@ -74,6 +74,11 @@ class Options(ById):
         self.queue.work(lambda job: time.sleep(4), drain=True)
         self.assertEqual(self.counts(), {"acked": 1})
 
+    def test_a_queue_can_allow_deleting_its_oldest_dead_letters(self) -> None:
+        self.assertEqual(self.queue.limit(dead_letters="delete-oldest")["dead_letters"], "delete-oldest")
+        self.assertEqual(self.queue.limit(max_jobs=5)["dead_letters"], "delete-oldest")
+        self.assertNotIn("dead_letters", self.queue.limit(dead_letters="keep"))
+
     def test_groups_and_limits(self) -> None:
         limits = self.queue.limit(max_per_group=1, rate=0.5, burst=9, dedup=timedelta(minutes=1))
         self.assertEqual((limits["max_per_group"], limits["rate"], limits["dedup_ms"]), (1, "1/2s", 60_000))

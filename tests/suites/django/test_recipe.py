@@ -59,6 +59,10 @@ def test_the_recipe_survives_a_killed_process_and_an_outage_of_hours(tmp_path: P
         printed = subprocess.check_output([*django, "shell", "-v0", "-c", code], cwd=tmp_path, env=variables, timeout=LONG)
         invoice, export = (id.partition(":")[0] for id in printed.decode().split())
         jobs = client.queue("default")
+        [limit] = re.findall(r"`dsctl (queue limit default .*?)`", MANUAL)
+        dsctl = Path(os.environ["DSYNC_DSD"]).with_name("dsctl")
+        subprocess.run([dsctl, "-e", cluster.queue[0], *limit.split()], env={}, check=True, timeout=LONG)
+        assert client.ask("GET", "/v1/queue/show/default").document["limits"]["dead_letters"] == "delete-oldest"
         assert jobs.job(export).document["group"] == "customer-7"
         with subprocess.Popen([*django, "dsync_worker"], cwd=tmp_path, env=variables) as worker:
             try:
