@@ -307,4 +307,6 @@ pub enum RaftReply {
     },
     /// Reply to `Memory`, in bytes.
     Memory(u64),
+    /// Like `Appended`, with the index of the last entry that the receiver has applied. Since format 6.
+    AppendedAndApplied(u64),
 }

@@ -195,6 +195,7 @@ fn comparable(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
         }
         StoreReply::Done(_)
         | StoreReply::Reported(_)
+        | StoreReply::Executed(..)
         | StoreReply::Found(
             QueryResult::Loading { .. }
             | QueryResult::ValueVersion(_)

@@ -137,9 +137,13 @@ fn note(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
         (_, StoreReply::Seen(_)) => "seen".to_owned(),
         (_, StoreReply::Done(CommandResult::Evicted(1..))) => "evicted".to_owned(),
         (_, StoreReply::Done(CommandResult::Claimed(_))) => "claimed".to_owned(),
-        (_, StoreReply::Done(_) | StoreReply::Found(_) | StoreReply::Reported(_)) => {
-            "other".to_owned()
-        }
+        (
+            _,
+            StoreReply::Done(_)
+            | StoreReply::Found(_)
+            | StoreReply::Reported(_)
+            | StoreReply::Executed(..),
+        ) => "other".to_owned(),
     };
     *result.entry(kind).or_default() += 1;
 }

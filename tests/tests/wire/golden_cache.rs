@@ -362,6 +362,7 @@ fn what_the_memory_tells() {
         StoreReply::Found(QueryResult::Size(size())),
         StoreReply::Seen(heartbeat_reply),
         StoreReply::Reported(ordered::report_reply()),
+        StoreReply::Executed(BatchResult::Closed, 1),
     ];
     let text = [
         golden(
@@ -372,7 +373,7 @@ fn what_the_memory_tells() {
             &found,
             variants!(QueryResult: Item Keys Size Usage Sample Loading ValueVersion Items Removal),
         ),
-        golden(&reply, variants!(StoreReply: Done Found Seen Reported)),
+        golden(&reply, variants!(StoreReply: Done Found Seen Reported Executed)),
     ];
     insta::assert_snapshot!(text.concat());
 }

@@ -51,6 +51,7 @@ fn raft_calls() {
     let replies = [
         RaftReply::Appended,
         RaftReply::AppendedUpTo(at),
+        RaftReply::AppendedAndApplied(1),
         RaftReply::Conflict,
         RaftReply::HigherVote(vote()),
         RaftReply::Voted { vote: vote(), granted: true, last: at },
@@ -70,7 +71,7 @@ fn raft_calls() {
         &replies,
         variants!(
             RaftReply: Appended AppendedUpTo Conflict HigherVote Voted Received Transferring Known
-                Hashes Roster Committed Memory
+                Hashes Roster Committed Memory AppendedAndApplied
         ),
     );
     insta::assert_snapshot!(format!("{payload_bytes}{calls}{replies}"));

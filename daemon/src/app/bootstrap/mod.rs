@@ -4,7 +4,6 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dsync::api::Setting;
 use dsync::net::Net;
@@ -211,10 +210,8 @@ impl RaftBase {
         let Replicated { machine, command_max, noop } = replicated;
         let (count_from, memory_bytes) = (config.count_from, Share::of(&config).state);
         let mut options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
-        if config.role == Role::Cache && config.cache.write == WritePolicy::Through {
-            // A write to the cache is answered only after the followers have applied it.
-            options.commit_delay = Duration::ZERO;
-        }
+        options.awaits_followers =
+            config.role == Role::Cache && config.cache.write == WritePolicy::Through;
         let raft_id = transport.raft_id();
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await

@@ -84,6 +84,7 @@ pub(super) struct Inner {
     timers: Timers,
     pub(super) command_max: usize,
     pub(super) count_from: CountFrom,
+    awaits_followers: bool,
     state_hash: Mutex<Hashed>,
     pub(super) memory: Mutex<Memory>,
 }
@@ -111,7 +112,7 @@ impl Core {
         let covered = shared.applied.borrow().last;
         shared.snapshots.store.check_covers(covered, watch.status().purged)?;
         let network =
-            PeerNetworkFactory::new(Arc::clone(&transport), watch.clone(), options.commit_delay);
+            PeerNetworkFactory::new(Arc::clone(&transport), watch.clone(), options.commit_delay());
         let config = raft_config(&timers, options)?;
         let machine = StateMachine(Arc::clone(&shared));
         let raft = Raft::new(transport.raft_id(), config, network, log, machine).await;
@@ -129,6 +130,7 @@ impl Core {
             timers,
             command_max: options.command_max,
             count_from: options.count_from,
+            awaits_followers: options.awaits_followers,
             state_hash: Mutex::default(),
             memory: Mutex::new(Memory::new(options.memory_bytes)),
         };
@@ -170,6 +172,11 @@ impl Core {
     /// Watches the applied entries.
     pub fn applied(&self) -> watch::Receiver<AppliedState> {
         self.inner.shared.applied.subscribe()
+    }
+
+    /// Returns whether the replies to appends say how far this node has applied the log.
+    pub(crate) fn reports_applied(&self) -> bool {
+        self.inner.awaits_followers && self.format().has(dsync_core::format::Rule::OrderedWrites)
     }
 
     /// Returns the index of the last applied entry.

@@ -48,8 +48,9 @@ pub struct EngineOptions {
     pub scrub_every: Duration,
     /// Where a new cluster begins to count, if this node is its first leader.
     pub count_from: CountFrom,
-    /// How long a new commit index waits for an entry to be sent with.
-    pub commit_delay: Duration,
+    /// Whether results wait until the followers have applied them. The leader then announces each
+    /// commit at once, and followers report how far they have applied.
+    pub awaits_followers: bool,
 }
 
 impl Default for EngineOptions {
@@ -65,12 +66,17 @@ impl Default for EngineOptions {
             scrub_every,
             // Fixed, so that runs are reproducible. A real node reads it from its configuration.
             count_from: CountFrom::One,
-            commit_delay: Duration::from_millis(1),
+            awaits_followers: false,
         }
     }
 }
 
 impl EngineOptions {
+    /// Returns how long a new commit index waits for an entry to be sent with.
+    pub(super) const fn commit_delay(&self) -> Duration {
+        Duration::from_millis(if self.awaits_followers { 0 } else { 1 })
+    }
+
     /// The options of a real node.
     pub fn of_node() -> Self {
         Self { kept_bytes: Some(KEPT_BYTES), ..Self::default() }

@@ -177,6 +177,7 @@ impl PeerNetwork {
             .map_err(|error| error.to_string())?
             .map_err(|fault| self.transport.refused(self.target, client.address(), &fault))?;
         self.transport.update_contact(self.target, |contact| contact.record_success(asked_at));
+        self.transport.applied_by_peers().record(self.target, &reply);
         Ok(reply)
     }
 
@@ -271,7 +272,9 @@ fn appended(
 ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let prev = rpc.prev_log_id;
     match reply {
-        RaftReply::Appended => Ok(Ok(rpc.entries.last().map(|entry| entry.log_id).or(prev))),
+        RaftReply::Appended | RaftReply::AppendedAndApplied(_) => {
+            Ok(Ok(rpc.entries.last().map(|entry| entry.log_id).or(prev)))
+        }
         RaftReply::Conflict => {
             // A conflict is about the previous entry; without one there is nothing to conflict
             // with.

@@ -19,6 +19,7 @@ use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use super::appends::CommitGuard;
+use super::applied::AppliedReports;
 use super::validate;
 use crate::raft::engine::Core;
 use crate::raft::state::replica::check_format;
@@ -63,6 +64,7 @@ pub struct RaftService {
     /// The last authenticated sender, because most calls come from the leader.
     vouched: Mutex<Option<(u64, String)>>,
     commits: CommitGuard,
+    reports: AppliedReports,
     /// The highest term in which an append has arrived.
     append_term: AtomicU64,
 }
@@ -88,8 +90,8 @@ fn unusable(error: impl std::fmt::Display) -> CausedFault {
 impl RaftService {
     /// Creates the handler for this engine.
     pub fn new(engine: Core, identity: Arc<Mutex<Identity>>) -> Self {
-        let (incoming, installing, vouched, commits, append_term) = Default::default();
-        Self { engine, identity, incoming, installing, vouched, commits, append_term }
+        let (incoming, installing, vouched, commits, reports, append_term) = Default::default();
+        Self { engine, identity, incoming, installing, vouched, commits, reports, append_term }
     }
 
     /// Handles a call; `by` is the node in the sender's certificate.
@@ -327,6 +329,8 @@ impl RaftService {
     ) -> Result<RaftReply, CausedFault> {
         let committed = index_of(request.leader_commit.as_ref());
         self.commits.limit(&mut request, || self.engine.extents().0.index);
+        let (believed, is_empty) =
+            (index_of(request.leader_commit.as_ref()), request.entries.is_empty());
         let (raft, vote) = (self.engine.raft(), request.vote);
         // openraft answers no heartbeat of a new leader until that leader's first append is on
         // disk, and the leader gives up before a slow sync ends. So the first append is an empty
@@ -348,6 +352,9 @@ impl RaftService {
             self.engine.transport().heard_leader(from, time.0, time.1, committed);
         }
         Ok(match reply {
+            Ok(_) if self.engine.reports_applied() => {
+                self.reports.reply(&self.engine, believed, is_empty).await
+            }
             Ok(_) => RaftReply::Appended,
             Err(AppendError::Conflict { .. }) => RaftReply::Conflict,
             Err(AppendError::HigherVote(vote)) => RaftReply::HigherVote(vote_to_peer(&vote)),

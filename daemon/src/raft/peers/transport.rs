@@ -18,6 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::applied::AppliedByPeers;
 use super::contact::Contact;
 use super::links::Links;
 use crate::cluster::directory::{Nodes, OwnGreeting};
@@ -56,6 +57,7 @@ pub struct Transport {
     /// The term in which this node has resigned as the leader, and until when.
     resigned: Mutex<Option<(u64, Instant)>>,
     links: Links,
+    applied_by_peers: AppliedByPeers,
     peer_reports: PeerReports,
     /// A leader that no node can connect to, and until when it is not followed.
     unfollowed: Mutex<Option<(RaftId, Instant)>>,
@@ -102,6 +104,7 @@ impl Transport {
             missed: Mutex::default(),
             resigned: Mutex::default(),
             links: Links::default(),
+            applied_by_peers: AppliedByPeers::default(),
             peer_reports: PeerReports::default(),
         })
     }
@@ -109,6 +112,10 @@ impl Transport {
     /// This node's raft id.
     pub fn raft_id(&self) -> RaftId {
         self.raft_id
+    }
+
+    pub(crate) const fn applied_by_peers(&self) -> &AppliedByPeers {
+        &self.applied_by_peers
     }
 
     /// The timers in force.

@@ -426,6 +426,8 @@ pub enum StoreReply {
     Seen(HeartbeatReply),
     /// Reply to `Report`.
     Reported(ReportReply),
+    /// Reply to a batch of writes, with an index that is stable.
+    Executed(BatchResult, u64),
 }
 
 /// The reply to one request of a batch. `Err` means that the request must be retried individually,

@@ -103,9 +103,11 @@ impl AppendPipeline {
             transport.update_contact(peer, |contact| contact.stall = Some(why.clone()));
             unreachable(why)
         })?;
+        transport.applied_by_peers().record(peer, &reply);
+        let is_appended = matches!(reply, RaftReply::Appended | RaftReply::AppendedAndApplied(_));
         transport.update_contact(peer, |contact| {
             contact.record_success(asked_at);
-            if reply == RaftReply::Appended && !rpc.entries.is_empty() {
+            if is_appended && !rpc.entries.is_empty() {
                 contact.record_progress();
             }
         });

@@ -12,9 +12,9 @@ use super::raft::RaftBacking;
 use super::state::BackingState;
 use crate::roles::leader::{no_leader, read_fault};
 
-/// How long a report is held while its index is not stable. A node sends one report at a time, and
-/// may have applied more meanwhile.
-const REPORT_HELD: Duration = Duration::from_millis(20);
+/// How long a reply is held while its index is not stable. A node sends one report and one batch at
+/// a time, and its next one must not wait for the lease of a dead node.
+const REPLY_HELD: Duration = Duration::from_millis(20);
 
 /// What this node tracks in order to grant leases when it leads.
 #[derive(Debug, Default)]
@@ -36,14 +36,20 @@ impl RaftBacking {
     /// Advances the stable index as entries are applied and leases end, until the engine stops.
     pub(super) async fn track_stable_index(self) {
         let (mut applied, mut leadership) = (self.engine().applied(), self.to_leader.leadership());
+        let mut peers = self.engine().transport().applied_by_peers().watch();
         loop {
-            let until_expiry =
-                self.with_grantor(|grantor, now| Some(grantor.next_expiry(now)? - now));
+            let until_expiry = self.with_grantor(|grantor, now| {
+                for (node, applied) in peers.borrow().iter() {
+                    grantor.record_progress(*node, *applied);
+                }
+                Some(grantor.next_expiry(now)? - now)
+            });
             let pause = until_expiry.flatten().map(Duration::from_millis);
             tokio::select! {
                 biased;
                 changed = leadership.changed() => if changed.is_err() { return },
                 changed = applied.changed() => if changed.is_err() { return },
+                changed = peers.changed() => if changed.is_err() { return },
                 () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
             }
         }
@@ -103,13 +109,17 @@ impl RaftBacking {
         let term = term.ok_or_else(|| no_leader(Role::Cache))?;
         let mut grant = None;
         match report.wish {
-            Wish::Stable(index) if index > self.stable.known() => {
-                drop(timeout(REPORT_HELD, self.stable.observe(index)).await);
-            }
+            Wish::Stable(index) => self.hold_reply_until_stable(index).await,
             Wish::Lease { lease_ms, .. } => grant = self.grant(report, lease_ms, until).await?,
-            Wish::Stable(_) | Wish::Release { .. } => {}
+            Wish::Release { .. } => {}
         }
         Ok(ReportReply { term, stable: self.stable.known(), grant })
+    }
+
+    pub(super) async fn hold_reply_until_stable(&self, index: u64) {
+        if index > self.stable.known() {
+            drop(timeout(REPLY_HELD, self.stable.observe(index)).await);
+        }
     }
 
     /// Returns a lease, or `None` if the node must not have one.

@@ -12,7 +12,7 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::snapshot::RAFT_RUN;
-use dsync_core::cache::stream::WriteBatch;
+use dsync_core::cache::stream::{BatchResult, WriteBatch};
 use dsync_core::cache::view::{HeartbeatReply, ORDERED_RUN};
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
@@ -209,11 +209,7 @@ impl RaftBacking {
         }
         match ask {
             StoreRequest::Do(Command::Batch(batch)) => {
-                let mut batch = WriteBatch { received_ms, ..batch.clone() };
-                if self.engine().check_room().is_err() {
-                    batch.refuse_new_data();
-                }
-                self.execute_command(Command::Batch(batch), until).await
+                self.execute_batch(WriteBatch { received_ms, ..batch.clone() }, until).await
             }
             StoreRequest::Do(command) => {
                 let reply = self.execute_command(command.clone(), until).await?;
@@ -229,6 +225,23 @@ impl RaftBacking {
                 self.live(heartbeat, until).await.map(StoreReply::Seen)
             }
         }
+    }
+
+    async fn execute_batch(
+        &self,
+        mut batch: WriteBatch,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
+        if self.engine().check_room().is_err() {
+            batch.refuse_new_data();
+        }
+        let reply = self.execute_command(Command::Batch(batch), until).await?;
+        let StoreReply::Done(CommandResult::Batch(result)) = reply else { return Ok(reply) };
+        if let BatchResult::Done { index, .. } = &result {
+            // This usually saves the node a call for the stable index.
+            self.hold_reply_until_stable(*index).await;
+        }
+        Ok(StoreReply::Executed(result, self.stable.known()))
     }
 
     /// Returns the result with which to refuse new data if the disks or the memory are full.

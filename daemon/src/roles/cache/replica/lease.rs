@@ -1,4 +1,4 @@
-//! Keeps this node's lease, and reports to the leader how far the node has applied the log.
+//! Keeps this node's lease, and asks the leader for the stable index.
 //! [`dsync_core::cache::readers`] specifies the protocol, and its [`Reader`] decides.
 
 use std::time::Duration;
@@ -115,7 +115,6 @@ impl Replica {
             drop(self.release(until).await);
             return Ok(false);
         };
-        backing.stable.demand.notify_one();
         let mut applied = backing.engine().applied();
         let is_applied = applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= grant.index));
         drop(timeout_at(next, is_applied).await);
@@ -127,34 +126,25 @@ impl Replica {
     /// the node knows its term, so this may take two calls.
     async fn release(&self, until: Instant) -> Result<(), CausedFault> {
         let backing = &self.0.backing;
-        let release = |reader: &mut Reader, applied| {
-            backing.stable.demand.notify_one();
-            Some((reader.release(applied, backing.now_ms()), None))
-        };
+        let release =
+            |reader: &mut Reader, applied| Some((reader.release(applied, backing.now_ms()), None));
         while let Some((report, reply)) = self.send_report(release, until).await?
             && matches!(report.wish, Wish::Release { term, .. } if term < reply.term)
         {}
         Ok(())
     }
 
-    /// Reports each applied entry while this node has a lease. Without one, it only asks for the
-    /// stable index when a caller waits for that.
+    /// Asks the leader for the stable index whenever a caller waits for it.
     pub(super) async fn send_reports(self) {
         let (backing, stable) = (&self.0.backing, &self.0.backing.stable);
-        let (mut applied, mut leadership) =
-            (backing.engine().applied(), backing.leader_client().leadership());
+        let mut leadership = backing.leader_client().leadership();
+        let is_awaited = || stable.awaited() > stable.known();
         let report = |reader: &mut Reader, applied| {
-            Some((
-                reader.report(applied, stable.known(), stable.awaited(), backing.now_ms())?,
-                None,
-            ))
+            is_awaited().then(|| (reader.report(applied, stable.awaited()), None))
         };
         loop {
-            applied.mark_unchanged();
             // The leader computes the stable index itself.
-            let is_due = !leadership.borrow_and_update().mine
-                && report(&mut self.0.lease.reader.lock(), self.applied_index()).is_some();
-            if is_due {
+            if !leadership.borrow_and_update().mine && is_awaited() {
                 if self.send_report(report, Instant::now() + CALL_TIMEOUT).await.is_err() {
                     sleep(RETRY_PAUSE).await;
                 }
@@ -163,7 +153,6 @@ impl Replica {
             tokio::select! {
                 biased;
                 changed = leadership.changed() => if changed.is_err() { return },
-                changed = applied.changed() => if changed.is_err() { return },
                 () = stable.demand.notified() => {}
             }
         }

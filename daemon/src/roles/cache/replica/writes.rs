@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync::api::NodeAnswer;
 use dsync_core::Effect;
-use dsync_core::cache::command::{Command, CommandResult, StoreReply, StoreRequest};
+use dsync_core::cache::command::{Command, StoreReply, StoreRequest};
 use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, WriteResult};
 use dsync_core::error::CausedFault;
 use parking_lot::Mutex;
@@ -274,7 +274,10 @@ impl CurrentBatch<'_> {
         let (backing, state) = (&self.0.0.backing, &self.0.0.writes.state);
         let Some(batch) = state.lock().outbox.send(backing.now_ms()) else { return Ok(None) };
         match deliver(StoreRequest::Do(Command::Batch(batch))).await {
-            Ok(StoreReply::Done(CommandResult::Batch(result))) => Ok(Some(result)),
+            Ok(StoreReply::Executed(result, stable)) => {
+                backing.stable.advance(stable);
+                Ok(Some(result))
+            }
             Ok(_) => Err(CausedFault::unknown("the leader sent an unexpected reply")),
             Err(fault) => {
                 if fault.effect == Effect::None {

@@ -9,7 +9,7 @@ use crate::node::RaftId;
 use crate::vec_map::VecMap;
 
 /// A node lags if it has not applied an entry this long after the leader did.
-pub(super) const LAG_MS: u64 = 50;
+pub const LAG_MS: u64 = 50;
 /// How long a node gets no lease after it has lagged. Each new lease of a slow node delays writes
 /// until the leader notices the lag, so that must not happen often.
 pub(super) const PROBATION_MS: u64 = 2_000;
@@ -101,6 +101,12 @@ impl Grantor {
             self.overdue = *index;
             self.recent.pop_front();
         }
+    }
+
+    /// Records the applied index in another node's reply to an append.
+    pub fn record_progress(&mut self, node: RaftId, applied: u64) {
+        let holder = self.holders.get_or_default(node);
+        holder.applied = holder.applied.max(applied);
     }
 
     /// Records a node's applied index, and its release if the report is one.

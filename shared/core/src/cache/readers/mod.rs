@@ -6,7 +6,8 @@
 //! it depends on are stable. So once any client has seen a change, no node can return an older state.
 //!
 //! - [`Reader`] is a node's side of its lease.
-//! - [`Grantor`] is the leader's side. It computes the stable index from the nodes' [`Report`]s.
+//! - [`Grantor`] is the leader's side. It computes the stable index from how far the nodes have
+//!   applied the log, which they say in their replies to appends and in each [`Report`].
 //! - [`Changes`] tells which index a result depends on, so that a write delays only reads of its key.
 //!
 //! A node without a lease reads at the leader, which waits for the stable index in the same way.
@@ -48,7 +49,7 @@ mod tests;
 
 pub use self::changes::Changes;
 pub(super) use self::changes::Touched;
-pub use self::grantor::{Grantor, Inheritance};
+pub use self::grantor::{Grantor, Inheritance, LAG_MS};
 pub use self::lengths::{DEFAULT_LEASE_MS, LeaseLengths};
 pub use self::message::{Grant, Report, ReportReply, Time, Wish};
 pub use self::reader::{Reader, SentRequest, renewal_interval_ms};

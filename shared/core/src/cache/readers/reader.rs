@@ -74,14 +74,9 @@ impl Reader {
         Report { sender: self.sender, applied, wish }
     }
 
-    /// Returns the report to send next, or `None` if neither side is waiting for anything. The node
-    /// knows that `stable` is stable, and its callers wait for `awaited`.
-    pub fn report(&self, applied: u64, stable: u64, awaited: u64, now: u64) -> Option<Report> {
-        let may_hold = [self.usable, self.pending].iter().flatten().any(|lease| now < lease.until);
-        // The stable index waits for a holder, so a holder must not wait for more than it has applied.
-        let wanted = if may_hold { applied } else { awaited };
-        let report = Report { sender: self.sender, applied, wish: Wish::Stable(wanted) };
-        (wanted > stable).then_some(report)
+    /// Returns the report that asks the leader to reply once `awaited` is stable.
+    pub const fn report(&self, applied: u64, awaited: u64) -> Report {
+        Report { sender: self.sender, applied, wish: Wish::Stable(awaited) }
     }
 
     /// Handles a reply. `request` is set if it answers a request for a lease.

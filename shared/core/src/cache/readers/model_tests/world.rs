@@ -161,8 +161,8 @@ impl World {
             }
             Action::Report => {
                 self.budget.reports -= 1;
-                let report = self.reader.report(applied, 0, u64::MAX, self.now);
-                self.send(report.unwrap(), None);
+                // To the leader, the reply to an append has the same effect as this report.
+                self.send(self.reader.report(applied, applied), None);
             }
             Action::Release => {
                 self.budget.releases -= 1;
