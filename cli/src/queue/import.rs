@@ -151,12 +151,14 @@ impl Rest<'_> {
             Some(settings) => self.send(Command::Configure { settings: settings.into() }).await?,
             None => {}
         }
-        if head.warn_after_ms.is_some() {
-            let change = SettingsChange {
-                warn_after_ms: Some(head.warn_after_ms),
-                ..SettingsChange::default()
-            };
-            // Skip `warn_after_ms` on nodes of earlier versions, which do not support the setting.
+        let none = SettingsChange::default;
+        let later_settings = [
+            head.warn_after_ms.map(|ms| SettingsChange { warn_after_ms: Some(Some(ms)), ..none() }),
+            head.deletes_dead_letters
+                .then(|| SettingsChange { deletes_dead_letters: Some(true), ..none() }),
+        ];
+        for change in later_settings.into_iter().flatten() {
+            // Skip a setting on nodes of earlier versions, which do not support it.
             if_supported(self.send(Command::Adjust(Box::new(change))).await)?;
         }
         Ok(())

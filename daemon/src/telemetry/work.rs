@@ -185,7 +185,7 @@ impl WorkMetrics {
         let oldest = report.map_or(stats.oldest_ms, |report| report.oldest_ms);
         self.oldest_job.get_or_create(&queue).set(ms_to_seconds(oldest.unwrap_or(0)));
         let Some(report) = report else { return };
-        let QueueMemory { bytes, discarded, .. } = report.memory;
+        let QueueMemory { bytes, discarded, deleted_for_memory, .. } = report.memory;
         for (kind, size) in [
             ("jobs", bytes.jobs),
             ("dead_letters", bytes.dead_letters),
@@ -197,7 +197,7 @@ impl WorkMetrics {
         for (kind, count) in [
             ("results", discarded.results),
             ("errors", discarded.errors),
-            ("dead_letters", discarded.dead_letters),
+            ("dead_letters", discarded.dead_letters + deleted_for_memory),
         ] {
             self.discarded.get_or_create(&with("kind", kind)).inc_by(count);
         }

@@ -33,13 +33,19 @@ pub fn is_deceptive(c: char) -> bool {
 /// A text of at most so many bytes, with a mark in the place of its middle if it is longer. Some languages
 /// name the cause at the beginning of a traceback, and others at the end.
 pub fn abridged(text: &str, most: usize) -> String {
+    abridged_after(text, 0, most)
+}
+
+/// Like [`abridged`], but keeps at least the first `kept` bytes, which must leave room for the mark.
+pub(crate) fn abridged_after(text: &str, kept: usize, most: usize) -> String {
     const MARK: &str = " … ";
     if text.len() <= most {
         return text.to_owned();
     }
     let half = most.saturating_sub(MARK.len()) / 2;
-    let head = (0..=half).rev().find_map(|end| text.get(..end));
-    let tail = (text.len() - half..=text.len()).find_map(|begin| text.get(begin..));
+    let (head, tail) = (half.max(kept), half.saturating_sub(kept.saturating_sub(half)));
+    let head = (0..=head).rev().find_map(|end| text.get(..end));
+    let tail = (text.len() - tail..=text.len()).find_map(|begin| text.get(begin..));
     [head, Some(MARK), tail].into_iter().flatten().collect()
 }
 

@@ -121,6 +121,7 @@ impl Random {
             sqs_message_bytes: self.maybe(25, |_| 8),
             only_if_new: self.chance(20),
             warn_after_ms: all.lease_ms.map(|_| all.retention_ms),
+            deletes_dead_letters: all.backoff.map(|_| all.max_per_group > 0),
         }
     }
 

@@ -56,6 +56,12 @@ async fn a_full_redis_recovers_without_an_operator() {
     }
 }
 
+#[test]
+fn the_judge_finds_that_format_5_starves_jobs() {
+    let mut broken = (0..200).filter_map(|seed| in_machine(seed, Format(5)).err());
+    assert!(broken.any(|it| it.promise == Promise::NotStarved));
+}
+
 /// Format 3 has the rules of 0.1.1, and its callers do what those of that version did.
 #[test]
 fn the_judge_finds_the_faults_of_the_last_release() {

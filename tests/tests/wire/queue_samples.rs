@@ -164,6 +164,7 @@ pub(super) fn explained() -> Explained {
     Explained::Queue(Some(Box::new(QueueReport {
         memory: QueueMemory::default(),
         newer_findings: Vec::new(),
+        has_unlimited_groups: false,
         stats: super::golden_queue::stats(),
         waiting_for_group: 1,
         oldest_ms: Some(2),

@@ -48,6 +48,8 @@ pub(crate) struct Head {
     pub(crate) settings: Option<SettingFields>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) warn_after_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) deletes_dead_letters: bool,
 }
 
 // The file has types of its own, because the names in those of the core are not promised.

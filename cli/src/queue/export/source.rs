@@ -55,13 +55,15 @@ impl<'a> Source<'a> {
         let details = if_supported(details(ctx, queue).await)?;
         self.copied.is_partial = details.is_none();
         let settings = details.flatten().and_then(|details| details.settings);
+        let report = report(ctx, queue, None).await?;
         let head = Head {
             version: VERSION,
             queue: queue.to_string(),
             paused: before.paused.clone(),
             limits: (before.limits != Limits::default()).then(|| before.limits.clone().into()),
             settings: settings.map(Into::into),
-            warn_after_ms: report(ctx, queue, None).await?.and_then(|it| it.warn_after_ms),
+            warn_after_ms: report.as_ref().and_then(|it| it.warn_after_ms),
+            deletes_dead_letters: report.is_some_and(|it| it.memory.deletes_dead_letters),
         };
         self.sink.write(ctx, &Line::Export(head).text())?;
         if self.copied.is_partial {

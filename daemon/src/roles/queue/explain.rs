@@ -46,9 +46,6 @@ pub(super) trait Explains: ScheduleHost {
         queues: &'a [Name],
     ) -> BoxFuture<'a, Vec<Option<ActivityReport>>>;
 
-    /// Whether deliveries are held back for lack of memory.
-    fn is_memory_full(&self, queue: &Name) -> bool;
-
     /// Returns whether this node exports the per-queue metrics. Only one node should, so that sums
     /// across nodes are correct.
     fn exports_metrics(&self) -> bool;
@@ -124,7 +121,7 @@ async fn explain_queue(
     } else {
         Vec::new()
     };
-    Ok(Some(explain(&facts, &activity, of_schedules, host.is_memory_full(queue))))
+    Ok(Some(explain(&facts, &activity, of_schedules)))
 }
 
 /// Lists all queues except probe queues, starting with those most likely to be stuck.

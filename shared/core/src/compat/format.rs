@@ -387,6 +387,14 @@ rules! {
         OrderedWrites,
         /// A cached key whose time to live is changed remembers the version of its value.
         ValueVersions,
+        /// A job that returns after a delay becomes ready at the tail of its priority.
+        RetriesJoinTail,
+        /// Nodes delete dropped jobs, and the dead letters of queues that allow it, to free memory.
+        DeleteDeadLetters,
+        /// Trimming keeps the summary line of an error, and removes the progress of a failed job.
+        TrimKeepsSummary,
+        /// A node can check whether a backup fits before it is uploaded.
+        RestoreChecks,
     }
 }
 

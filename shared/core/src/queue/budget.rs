@@ -1,23 +1,26 @@
-//! Decides which history is trimmed and which pushes are accepted when memory is low.
+//! Decides what happens when the queues run out of memory. There are three rules.
 //!
-//! History is stored results and long error texts, and work is all other data. A follow-up is a
-//! push sent by a running job.
+//! 1. **A push pays for the job's failure.** A job is charged at least three quarters of its size
+//!    after a failure, so a backlog that fails as a whole needs at most a third more than its
+//!    charge. The node's reserve covers that, and no delivery is ever held back. Equal errors are
+//!    [stored once](super::texts). If distinct ones exceed the share of history, further failures
+//!    keep only their class.
+//! 2. **A queue may grow while it is smaller than 16 times the free room.** The room is 17/16 of
+//!    the limit, so one queue stops at the limit and leaves the rest to the others. What a queue
+//!    has beyond the limit is not counted against them. A *follow-up*, which is a push from a
+//!    running job, has a further sixteenth, so that outside producers cannot prevent accepted jobs
+//!    from finishing.
+//! 3. **History yields to new work.** Results and long errors are trimmed from 85 % of the limit,
+//!    down to a sixteenth. Dropped jobs, and the dead letters of a queue that allows it, are
+//!    deleted where rule 2 would refuse a push to that queue.
 //!
-//! | memory, as a share of the limit | what happens |
-//! |---|---|
-//! | work and history pass 85 % | history is trimmed, unless it is below a sixteenth of the limit |
-//! | work reaches 100 % | pushes are refused, except those below |
-//! | work reaches 106 % | pushes to small queues are refused |
-//! | jobs reach 112 % | follow-ups of running jobs are refused |
-//!
-//! Follow-ups have their own reserve, so that outside producers cannot prevent accepted jobs from
-//! finishing. `redis/lua/memory.lua` defines the reserves for Redis, which reports only its total
-//! usage.
+//! A Redis script sees only its own queue and the server's total, so `redis/lua/memory.lua`
+//! approximates the first two rules.
 
+use super::memory::Charge;
 use super::query::count;
-use super::state::Queue;
-use super::{BATCH_MAX, Footprint, QueueMachine, QueueMemory, Trim};
-use crate::format::Rule;
+use super::{QueueMachine, QueueMemory, Trim};
+use crate::format::{Format, Rule};
 use crate::memory::{RESERVE, percent};
 use crate::name::Name;
 
@@ -32,7 +35,8 @@ impl Budget {
         used > percent(self.0, 85)
     }
 
-    /// Returns whether `used` exceeds the limit by more than a quarter.
+    /// Returns whether `used` exceeds the limit by more than a quarter, which means that trimming
+    /// has fallen behind.
     pub const fn is_far_over_limit(self, used: u64) -> bool {
         used.saturating_sub(self.0) > self.0 / 4
     }
@@ -41,6 +45,40 @@ impl Budget {
     /// is left alone, so that recent results can be read while a backlog fills the memory.
     pub fn needs_trim(self, used: u64, history: u64) -> bool {
         self.is_short(used) && history > self.0 / 16
+    }
+
+    /// Returns the commands that the leader of a Raft group must send now.
+    pub fn plan(self, machine: &QueueMachine) -> Vec<(Name, Trim)> {
+        let (used, (history, deletable)) =
+            (machine.memory(), machine.freeable(machine.total_charge()));
+        let (trims, deletes) =
+            (self.needs_trim(used, history), deletable > 0 && used - history > self.0);
+        let queues = if trims || deletes { machine.memory_by_queue() } else { Vec::new() };
+        let mut plan = if trims { self.plan_trim(used, &queues) } else { Vec::new() };
+        if deletes {
+            plan.extend(self.plan_deletions(used - history, &queues));
+        }
+        plan
+    }
+
+    /// Returns the commands that a node must send now to a Redis that uses `used` bytes.
+    pub fn plan_for_redis(
+        self,
+        used: u64,
+        queues: &[(Name, QueueMemory)],
+        format: Format,
+    ) -> Vec<(Name, Trim)> {
+        let plan = self.plan_trim(used, queues);
+        if !plan.is_empty() || !format.has(Rule::DeleteDeadLetters) {
+            return plan;
+        }
+        // Redis itself refuses pushes at its limit, so the whole room must lie below that.
+        Self(self.0 - self.0 / 16).plan_deletions(used, queues)
+    }
+
+    /// Returns commands that free whatever can be freed, for a state that is about to be replaced.
+    pub fn plan_for_restore(machine: &QueueMachine) -> Vec<(Name, Trim)> {
+        Self(0).plan(machine)
     }
 
     /// Returns the commands that bring the history within its share. The largest histories shrink
@@ -70,6 +108,37 @@ impl Budget {
         plan
     }
 
+    /// Returns how large a queue may be if everything else takes `others` bytes.
+    const fn allowance(self, others: u64) -> u64 {
+        self.0.saturating_add(self.0 / 16).saturating_sub(others) / 17 * 16
+    }
+
+    /// Returns the commands that bring queues with deletable dead letters within their allowance.
+    /// `used` excludes history.
+    fn plan_deletions(self, mut used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
+        let beyond_limit = |it: &QueueMemory| it.bytes.work().saturating_sub(self.0);
+        used = used.saturating_sub(queues.iter().map(|(_, it)| beyond_limit(it)).sum());
+        let mut candidates: Vec<_> =
+            queues.iter().filter(|(_, it)| it.deletable_bytes > 0).collect();
+        // What the largest one frees may spare the others.
+        candidates.sort_by_key(|(_, it)| std::cmp::Reverse(it.deletable_bytes));
+        let mut plan = Vec::new();
+        for (name, memory) in candidates {
+            let own = memory.bytes.work();
+            let others = used.saturating_sub(own.min(self.0));
+            let excess = own.saturating_sub(self.allowance(others));
+            if excess > 0 {
+                // Delete a little more than necessary, so that the next push needs no new round.
+                let bytes = (excess + own / 64).min(memory.deletable_bytes);
+                let count =
+                    memory.deletable_count.saturating_mul(bytes).div_ceil(memory.deletable_bytes);
+                plan.push((name.clone(), Trim::DeadLetters { count }));
+                used = others + own.saturating_sub(bytes).min(self.0);
+            }
+        }
+        plan
+    }
+
     /// Returns whether there is enough memory to accept a push. `pending` is the size of the
     /// accepted pushes that are not applied yet.
     pub fn admits(
@@ -79,70 +148,50 @@ impl Budget {
         is_follow_up: bool,
         pending: u64,
     ) -> bool {
-        let all = machine.footprint();
-        let work = all.total() - machine.trimmable_memory() + pending;
-        let Some(excess) = work.checked_sub(self.0) else { return true };
-        let of_jobs = |bytes: Footprint| bytes.jobs + bytes.dead_letters;
-        if is_follow_up {
-            // Exclude the memory added by failed deliveries, because a refused push can fail the
-            // job that sent it, which would cause more refusals. `pop_limit` bounds that memory
-            // instead.
-            let failures = machine.queues.values().map(Queue::delivery_overhead_bytes).sum();
-            let jobs_excess =
-                (of_jobs(all) + pending).saturating_sub(self.0).saturating_sub(failures);
-            // Allow extra for the ids of finished jobs, which are kept for the dedup window. Their
-            // size depends on the job rate, not on the memory limit.
-            return jobs_excess < self.0 / 8
-                && excess.saturating_sub(failures) < self.0 / 8 + RESERVE / 4;
-        }
-        let own = machine.footprints().get(queue).copied().unwrap_or_default();
-        excess < self.0 / 16 && of_jobs(own) < self.0 / 64 && own.work() < self.0 / 4
-    }
-
-    /// Returns whether a queue must suspend first deliveries, because the node would otherwise run
-    /// out of memory.
-    ///
-    /// A failed job needs a few hundred bytes that cannot be trimmed, which can double the size of
-    /// a backlog of tiny jobs. Retries and [trials](super::DeliveryTrials) are still delivered, so
-    /// the queue recovers once its workers succeed.
-    pub fn suspends_first_deliveries(self, machine: &QueueMachine, queue: &Name) -> bool {
-        self.pop_limit(machine, queue) == Some(0)
-    }
-
-    /// Limits pops while memory is too low to deliver new jobs. Returns the number of retries at
-    /// the head of the queue, or `None` if no limit applies.
-    pub fn pop_limit(self, machine: &QueueMachine, queue: &Name) -> Option<u32> {
-        let own = machine.queue(queue).filter(|_| self.is_far_over_limit(machine.memory()))?;
-        let can_trim = machine.format().has(Rule::TrimHistory);
-        let growth = |queue: &Queue| {
-            queue.delivery_overhead_bytes()
-                + if can_trim { 0 } else { queue.memory().bytes.history() }
+        let work_of = |charge: &Charge| {
+            let (history, deletable) = machine.freeable(*charge);
+            charge.bytes.total() - history - deletable
         };
-        if own.order.ready.is_empty()
-            || growth(own) <= self.0 / 8 / count(machine.queues.len())
-            || machine.queues.values().map(growth).sum::<u64>() <= self.0 / 8
-        {
-            return None;
+        let all = machine.total_charge();
+        let work = work_of(&all) + pending;
+        if work < self.0 {
+            return true;
         }
-        let next = own.order.ready.iter().take(BATCH_MAX).filter_map(|(_, no)| own.jobs.get(*no));
-        u32::try_from(next.take_while(|job| job.rare.consumer.is_some()).count()).ok()
+        if is_follow_up {
+            // The texts of failures do not count, because a refused push can fail the job that sent
+            // it, which would cause more refusals. The ids of finished jobs get extra room, because
+            // their size depends on the job rate, not on the limit.
+            let excess = work.saturating_sub(all.texts).saturating_sub(self.0);
+            if excess < self.0 / 8 + all.bytes.other.min(RESERVE / 4) {
+                return true;
+            }
+        }
+        let queues = &machine.ledger.queues;
+        let own = queues.get(queue).map_or(0, work_of);
+        let largest = queues.values().map(work_of).max().unwrap_or(0);
+        own < self.allowance((work - own).saturating_sub(largest.saturating_sub(self.0)))
     }
-}
 
-impl Queue {
-    /// Returns the memory that deliveries have added to the queue's jobs, excluding the part that
-    /// can be trimmed.
-    fn delivery_overhead_bytes(&self) -> u64 {
-        self.order.live.memory_added_by_deliveries()
-            + self.order.letters.memory_added_by_deliveries()
-            - self.memory().bytes.errors
+    /// Returns whether a failure in this queue may store its error, and not only its class.
+    pub fn keeps_errors(self, machine: &QueueMachine, queue: &Name) -> bool {
+        let all = machine.total_charge();
+        // The errors of one queue must not cost the others theirs.
+        !self.needs_trim(all.bytes.total(), all.texts)
+            || machine.ledger.queues.get(queue).is_none_or(|own| own.texts < self.0 / 1_024)
     }
-}
 
-impl QueueMachine {
-    /// Returns the memory that trimming could free in the active format.
-    pub fn trimmable_memory(&self) -> u64 {
-        if self.format.has(Rule::TrimHistory) { self.footprint().history() } else { 0 }
+    /// Like [`Self::keeps_errors`], for a Redis that uses `used` bytes.
+    pub const fn redis_keeps_errors(self, used: u64) -> bool {
+        used.saturating_sub(self.0) < self.0 / 8
+    }
+
+    /// Returns the queue that has filled a Redis, if all others together have not used their room.
+    /// They may then push as follow-ups do, however much the full queue has grown.
+    pub fn only_full_queue(self, queues: &[(Name, QueueMemory)]) -> Option<&Name> {
+        let (name, largest) = queues.iter().max_by_key(|(_, it)| it.bytes.work())?;
+        let all: u64 = queues.iter().map(|(_, it)| it.bytes.work()).sum();
+        let largest = largest.bytes.work();
+        (largest > self.0 / 2 && all - largest < self.0 / 16).then_some(name)
     }
 }
 
@@ -160,22 +209,4 @@ fn largest_cap_within_total(sizes: &mut [u64], mut total: u64) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_largest_history_is_trimmed_and_only_when_memory_is_short() {
-        let queue = |name, results: u64| {
-            let bytes = Footprint { results, ..Footprint::default() };
-            let memory =
-                QueueMemory { bytes, result_count: results / 10, ..QueueMemory::default() };
-            (Name::parse("queue", name).unwrap(), memory)
-        };
-        let queues = [queue("busy", 5_000), queue("quiet", 100)];
-        let plan = |used| Budget(6_400).plan_trim(used, &queues);
-        let trim_busy = |keep| [(queues[0].0.clone(), Trim::Results { count: 500 - keep, keep })];
-        assert_eq!(plan(5_440), []);
-        assert_eq!(plan(5_540), trim_busy(480));
-        assert_eq!(plan(20_000), trim_busy(20), "recent results stay beside a full backlog");
-    }
-}
+mod tests;

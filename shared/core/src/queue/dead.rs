@@ -52,7 +52,7 @@ impl Queue {
             let now = step.now_ms;
             self.change(*no, |job| {
                 job.rare.attempts = 0;
-                job.rare.errors.clear();
+                job.set_errors([]);
                 job.rare.ended = None;
                 if job.rare.ttl_ms > 0 {
                     job.rare.expires_ms = now.saturating_add(job.rare.ttl_ms);

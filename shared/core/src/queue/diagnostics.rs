@@ -47,6 +47,9 @@ pub struct QueueFacts {
     /// Time since the oldest dead letter died; 0 if there is none.
     #[record(tag = 2, since = 5)]
     pub oldest_dead_ms: u64,
+    /// Whether a job that has a group is ready, leased or waiting for a retry.
+    #[record(tag = 3, since = 6)]
+    pub has_groups: bool,
 }
 
 impl Queue {
@@ -93,6 +96,7 @@ impl Queue {
             last_dead: order.dead.last().and_then(|((_, no), ())| details(*no)),
             died_lately: count(order.dead.len() - earlier),
             memory: self.memory(),
+            has_groups: order.groups.has_admitted(),
             oldest_dead_ms: order.dead.first().map_or(0, |((at, _), ())| now.saturating_sub(*at)),
         }
     }

@@ -99,7 +99,7 @@ impl Queue {
             Command::Fire(fire) => self.swap_schedule(step, &fire.swap, fire.item()),
             // The machine has taken note.
             Command::SetClock { .. } => Outcome::Set,
-            Command::Trim(trim) => Outcome::Moved(self.trim(step.now_ms, *trim)),
+            Command::Trim(trim) => Outcome::Moved(self.trim(step, *trim)),
             Command::Purge => Outcome::Moved(self.purge(step)),
             Command::Delete => {
                 let gone = std::mem::take(self);
@@ -131,6 +131,8 @@ impl Queue {
             return Outcome::Set;
         }
         self.warn_after_ms = change.warn_after_ms.unwrap_or(self.warn_after_ms);
+        self.deletes_dead_letters =
+            change.deletes_dead_letters.unwrap_or(self.deletes_dead_letters);
         let settings = change.settings(self.extra.settings);
         self.limit(step, &change.limits(&self.limits));
         settings.map_or(Outcome::Set, |settings| self.configure(step, &settings))

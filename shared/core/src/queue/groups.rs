@@ -162,6 +162,10 @@ impl Groups {
         self.purged.insert((lease.until_ms, token));
     }
 
+    pub(super) fn has_admitted(&self) -> bool {
+        !self.leases.is_empty() || !self.admitted.0.is_empty()
+    }
+
     pub(super) fn has_waiting(&self, group: &Name) -> bool {
         self.waiting.first_of_each_rank(group).next().is_some()
     }

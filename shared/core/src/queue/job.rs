@@ -22,6 +22,8 @@ const EXPIRY_BYTES: u64 = 40;
 /// Additional bytes for a job with options: its entries in the group indexes, and the copy of its
 /// options that is made while a snapshot is written or read.
 const OPTIONS_BYTES: u64 = 320;
+/// Bytes that a failed job needs for the pointer to its error.
+const ERROR_LIST_BYTES: u64 = 16;
 
 /// A job as the state machine holds it in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +41,7 @@ pub(super) struct Job {
 /// Job fields that usually keep their default values until the first delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RareFields {
-    pub(super) headers: Vec<(String, String)>,
+    pub(super) headers: Box<[(String, String)]>,
     pub(super) backoff: Backoff,
     /// The TTL that the job was pushed with, kept so that a redrive can restart it. 0 means no TTL.
     pub(super) ttl_ms: u64,
@@ -48,7 +50,7 @@ pub(super) struct RareFields {
     /// Number of deliveries, excluding those that were released.
     pub(super) attempts: u32,
     /// The last errors, oldest first.
-    pub(super) errors: Vec<String>,
+    pub(super) errors: Box<[Arc<String>]>,
     /// The current or last consumer.
     pub(super) consumer: Option<Name>,
     /// The token of the last lease that was nacked, rejected or released, used to recognise a retry
@@ -59,12 +61,12 @@ pub(super) struct RareFields {
 }
 
 static DEFAULTS: LazyLock<RareFields> = LazyLock::new(|| RareFields {
-    headers: Vec::new(),
+    headers: Box::default(),
     backoff: Backoff::default(),
     ttl_ms: 0,
     expires_ms: u64::MAX,
     attempts: 0,
-    errors: Vec::new(),
+    errors: Box::default(),
     consumer: None,
     ended: None,
     leased_ms: None,
@@ -123,6 +125,7 @@ impl Job {
     pub(super) fn new(new: NewJob, now: u64, state: JobState, extra: Option<Box<Extra>>) -> Self {
         let NewJob { id, payload, headers, priority, ttl_ms, max_attempts, backoff, .. } = new;
         let expires_ms = if ttl_ms == 0 { u64::MAX } else { now.saturating_add(ttl_ms) };
+        let headers = headers.into();
         let rare = RareFields { headers, backoff, ttl_ms, expires_ms, ..DEFAULTS.clone() }.into();
         Self {
             id,
@@ -136,33 +139,41 @@ impl Job {
         }
     }
 
-    /// Returns the job's memory in bytes: its size when pushed, and the amount added by deliveries.
-    pub(super) fn memory(&self) -> (u64, u64) {
-        let RareFields { headers, backoff, ttl_ms, errors, consumer, .. } = &*self.rare;
+    /// Returns the memory that the job is charged for, in bytes. A failure does not change it: a
+    /// job counts as its size when it was pushed, or as three quarters of its size after a failure
+    /// if that is more. `budget.rs` explains the fraction. [Shared texts](super::texts) and what
+    /// trimming can remove are counted separately.
+    pub(super) fn charge(&self) -> u64 {
+        let RareFields { headers, backoff, ttl_ms, .. } = &*self.rare;
         let shared = [self.id.as_str().len(), self.payload.len()];
-        let mut pushed =
+        let mut size =
             BASE_BYTES + shared.map(|bytes| allocated(SHARED + bytes)).iter().sum::<u64>();
-        pushed += headers_memory(headers) + if *ttl_ms > 0 { EXPIRY_BYTES } else { 0 };
-        let mut added = errors.iter().map(|error| 48 + string_memory(error)).sum();
+        size += headers_memory(headers) + if *ttl_ms > 0 { EXPIRY_BYTES } else { 0 };
+        size += self.extra.as_deref().map_or(0, Extra::memory) - self.trimmable_progress_bytes();
         let rare = allocated(size_of::<RareFields>());
-        if !headers.is_empty() || *ttl_ms > 0 || *backoff != DEFAULTS.backoff {
-            pushed += rare;
-        } else if consumer.is_some() {
-            added += rare;
-        }
-        added += consumer.as_ref().map_or(0, |name| allocated(SHARED + name.as_str().len()));
-        if let JobState::Dead { cause, .. } = &self.state {
-            added += 48 + string_memory(cause);
-        }
-        if let Some(extra) = &self.extra {
-            let group = extra.group.as_ref().map_or(0, |name| name.as_str().len());
-            let successor = extra.successor.as_ref().map_or(0, |next| next.size() + 256);
-            pushed += OPTIONS_BYTES
-                + [size_of::<Extra>(), group, successor].map(allocated).iter().sum::<u64>();
-            pushed += extra.successor.as_ref().map_or(0, |next| headers_memory(&next.job.headers));
-            added += extra.progress.as_deref().map_or(0, string_memory);
-        }
-        (pushed, added)
+        let has_rare_fields = !headers.is_empty() || *ttl_ms > 0 || *backoff != DEFAULTS.backoff;
+        let pushed = size + if has_rare_fields { rare } else { 0 };
+        pushed.max((size + rare + ERROR_LIST_BYTES) * 3 / 4)
+    }
+
+    /// Returns the errors, oldest first.
+    pub(super) fn errors(&self) -> Vec<String> {
+        self.rare.errors.iter().map(ToString::to_string).collect()
+    }
+
+    pub(super) fn set_errors(&mut self, errors: impl IntoIterator<Item = String>) {
+        self.rare.errors = errors.into_iter().map(Arc::new).collect();
+    }
+}
+
+impl Extra {
+    pub(super) fn memory(&self) -> u64 {
+        let group = self.group.as_ref().map_or(0, |name| name.as_str().len());
+        let successor = self.successor.as_ref().map_or(0, |next| next.size() + 256);
+        OPTIONS_BYTES
+            + [size_of::<Self>(), group, successor].map(allocated).iter().sum::<u64>()
+            + self.successor.as_ref().map_or(0, |next| headers_memory(&next.job.headers))
+            + self.progress.as_deref().map_or(0, string_memory)
     }
 }
 
@@ -180,7 +191,7 @@ struct Stored<'a> {
     ttl_ms: u64,
     expires_ms: u64,
     attempts: u32,
-    errors: Cow<'a, [String]>,
+    errors: Vec<Cow<'a, str>>,
     consumer: Cow<'a, Option<Name>>,
     ended: Option<(u64, SettleKind)>,
     state: Cow<'a, JobState>,
@@ -200,7 +211,7 @@ impl Serialize for Job {
             ttl_ms,
             expires_ms,
             attempts,
-            errors: Cow::Borrowed(&self.rare.errors),
+            errors: self.rare.errors.iter().map(|error| Cow::Borrowed(error.as_str())).collect(),
             consumer: Cow::Borrowed(&self.rare.consumer),
             ended,
             state: Cow::Borrowed(&self.state),
@@ -213,12 +224,12 @@ impl<'de> Deserialize<'de> for Job {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let stored = Stored::deserialize(from)?;
         let rare = RareFields {
-            headers: stored.headers.into_owned(),
+            headers: stored.headers.into(),
             backoff: stored.backoff,
             ttl_ms: stored.ttl_ms,
             expires_ms: stored.expires_ms,
             attempts: stored.attempts,
-            errors: stored.errors.into_owned(),
+            errors: stored.errors.into_iter().map(|error| Arc::new(error.into_owned())).collect(),
             consumer: stored.consumer.into_owned(),
             ended: stored.ended,
             leased_ms: None,
@@ -282,7 +293,7 @@ mod tests {
         let alone = Job::new(job.clone(), 1, state.clone(), None);
         let successor = Some(Arc::new(Submission { job, options: JobOptions::default() }));
         let extra = Box::new(Extra { successor, ..Extra::default() });
-        assert!(Job::new(plain(), 1, state, Some(extra)).memory().0 > alone.memory().0);
+        assert!(Job::new(plain(), 1, state, Some(extra)).charge() > alone.charge());
     }
 
     #[test]
@@ -290,6 +301,6 @@ mod tests {
         let job = Job::new(plain(), 1, JobState::Ready { order: 1 }, None);
         let read: Job = postcard::from_bytes(&postcard::to_allocvec(&job).unwrap()).unwrap();
         assert!(job.rare.0.is_none() && read.rare.0.is_none());
-        assert_eq!((&read, job.memory(), size_of::<Job>()), (&job, (480, 0), 96));
+        assert_eq!((&read, job.charge(), size_of::<Job>()), (&job, 480, 96));
     }
 }

@@ -1,12 +1,15 @@
 //! The jobs of a queue by number. The dead letters are kept aside: so to remove all others takes no longer than
 //! to remove one, however many there are of either.
 
+use std::fmt;
 use std::ops::Bound;
 
+use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::state::{Job, JobNo, JobState};
+use super::texts::SharedTexts;
 use crate::tree::{Slot, Tree};
 
 /// All jobs. Stored as one map, in order of their numbers.
@@ -30,6 +33,10 @@ impl Slot<Self> for Job {
 impl Job {
     pub(super) fn is_dead(&self) -> bool {
         matches!(self.state, JobState::Dead { .. })
+    }
+
+    pub(super) fn is_leased(&self) -> bool {
+        matches!(self.state, JobState::Leased { .. })
     }
 }
 
@@ -126,10 +133,28 @@ impl Serialize for Jobs {
 
 impl<'de> Deserialize<'de> for Jobs {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut jobs = Self { live: Tree::deserialize(from)?, dead: Tree::default() };
-        let dead = jobs.live.iter().filter(|(_, job)| job.is_dead()).map(|(no, _)| *no);
-        for no in dead.collect::<Vec<_>>() {
-            jobs.settle(no);
+        from.deserialize_map(JobsVisitor)
+    }
+}
+
+/// Shares equal texts while the jobs are read, because the copies might not fit in memory.
+struct JobsVisitor;
+
+impl<'de> Visitor<'de> for JobsVisitor {
+    type Value = Jobs;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Jobs, A::Error> {
+        let (mut jobs, mut texts) = (Jobs::default(), SharedTexts::default());
+        while let Some((no, mut job)) = map.next_entry()? {
+            texts.share(&mut job);
+            texts.add(&job);
+            // A damaged backup may repeat a number, which must not end up in both trees.
+            if job.is_dead() { &mut jobs.live } else { &mut jobs.dead }.remove(&no);
+            jobs.insert(no, job);
         }
         Ok(jobs)
     }

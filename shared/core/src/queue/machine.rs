@@ -435,7 +435,7 @@ impl QueueMachine {
     /// Updates the queue's next deadlines and its recorded memory usage.
     fn reschedule(&mut self, name: &Name) {
         let queue = self.queues.get(name);
-        self.ledger.update(name, queue.map(|queue| queue.memory().bytes));
+        self.ledger.update(name, queue.map(Queue::charge));
         let of_jobs = queue.and_then(|queue| queue.next_due(self.clock));
         let of_ends = queue.and_then(|queue| Some(queue.order.ends.first()?.0));
         self.due.set(name, of_jobs.into_iter().chain(of_ends).min());

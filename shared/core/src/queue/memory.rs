@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::QueueMachine;
 use super::query::count;
 use super::state::{Indexes, Queue};
+use crate::format::Rule;
 use crate::memory::{LargestUse, mib, records_size};
 use crate::name::Name;
 use crate::record::Record;
@@ -50,6 +51,18 @@ pub struct QueueMemory {
     /// Number of jobs and dead letters whose errors can be shortened.
     pub long_error_count: u64,
     pub discarded: Discarded,
+    /// Whether any dead letter may be deleted to free memory, and not only dropped jobs.
+    #[record(tag = 1, since = 6)]
+    pub deletes_dead_letters: bool,
+    /// Number of dead letters that may be deleted to free memory. For Redis, an upper bound.
+    #[record(tag = 2, since = 6)]
+    pub deletable_count: u64,
+    /// The memory of those dead letters.
+    #[record(tag = 3, since = 6)]
+    pub deletable_bytes: u64,
+    /// Number of dead letters that were deleted to free memory.
+    #[record(tag = 4, since = 6)]
+    pub deleted_for_memory: u64,
 }
 
 impl Footprint {
@@ -82,7 +95,7 @@ impl Footprint {
 /// `can_trim` is false.
 #[doc(hidden)]
 pub fn find_largest_memory_use<'a>(
-    queues: impl IntoIterator<Item = (&'a Name, &'a Footprint)>,
+    queues: impl IntoIterator<Item = (&'a Name, Footprint)>,
     can_trim: bool,
 ) -> Option<LargestUse> {
     let largest_part = |bytes: &Footprint| {
@@ -90,7 +103,7 @@ pub fn find_largest_memory_use<'a>(
         bytes.jobs.max(bytes.dead_letters).max(bytes.other).max(history)
     };
     let (queue, bytes) = queues.into_iter().max_by_key(|(_, bytes)| largest_part(bytes))?;
-    let (size, word) = (largest_part(bytes), shell_word(queue.as_str()));
+    let (size, word) = (largest_part(&bytes), shell_word(queue.as_str()));
     let (part, fix) = if size == bytes.jobs {
         (
             "jobs",
@@ -102,7 +115,8 @@ pub fn find_largest_memory_use<'a>(
         (
             "dead letters",
             format!(
-                "retry them with `dsctl queue dlq redrive {word} --all`, or delete them with `dsctl queue dlq purge {word} --all`"
+                "retry them with `dsctl queue dlq redrive {word} --all`, delete them with `dsctl queue dlq purge {word} --all`, \
+                 or let the queue delete the oldest with `dsctl queue limit {word} --dead-letters delete-oldest`"
             ),
         )
     } else if size == bytes.other {
@@ -123,44 +137,76 @@ pub fn find_largest_memory_use<'a>(
     Some(LargestUse { what: format!("the {part} of queue {queue} take {} MiB", mib(size)), fix })
 }
 
+/// The memory of one queue or of all, as [`Budget`](super::Budget) needs it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Charge {
+    pub(super) bytes: Footprint,
+    /// The part of the jobs and dead letters that is [shared texts](super::texts).
+    pub(super) texts: u64,
+    /// The part of the dead letters that may be deleted.
+    pub(super) deletable: u64,
+}
+
+impl Charge {
+    fn combine(self, with: Self, operation: fn(u64, u64) -> u64) -> Self {
+        Self {
+            bytes: self.bytes.combine(with.bytes, operation),
+            texts: operation(self.texts, with.texts),
+            deletable: operation(self.deletable, with.deletable),
+        }
+    }
+}
+
 /// A running total of the memory of all queues, so that every push can be checked against it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
-    queues: BTreeMap<Name, Footprint>,
-    total: Footprint,
+    pub(super) queues: BTreeMap<Name, Charge>,
+    total: Charge,
 }
 
 impl Ledger {
-    /// Records the footprint of a queue, or its deletion.
-    pub(super) fn update(&mut self, name: &Name, bytes: Option<Footprint>) {
-        let before = match (self.queues.get_mut(name), bytes) {
-            (Some(known), Some(bytes)) => Some(std::mem::replace(known, bytes)),
-            (None, Some(bytes)) => self.queues.insert(name.clone(), bytes),
+    /// Records the charge of a queue, or its deletion.
+    pub(super) fn update(&mut self, name: &Name, charge: Option<Charge>) {
+        let before = match (self.queues.get_mut(name), charge) {
+            (Some(known), Some(charge)) => Some(std::mem::replace(known, charge)),
+            (None, Some(charge)) => self.queues.insert(name.clone(), charge),
             (_, None) => self.queues.remove(name),
         };
         let others = self.total.combine(before.unwrap_or_default(), u64::saturating_sub);
-        self.total = others.combine(bytes.unwrap_or_default(), u64::saturating_add);
+        self.total = others.combine(charge.unwrap_or_default(), u64::saturating_add);
     }
 }
 
 impl Queue {
     pub(super) fn memory(&self) -> QueueMemory {
         let Indexes { live, letters, done_memory, result_bytes, schedule_memory, .. } = &self.order;
+        let (live, letters) = (&live.memory, &letters.memory);
         let records =
             2_048 + records_size(self.pops.len(), 240) + records_size(self.extra.fences.len(), 160);
+        let (deletable_count, deletable_bytes) = self.deletable_dead_letters();
         QueueMemory {
             bytes: Footprint {
-                jobs: live.untrimmable_memory(),
-                dead_letters: letters.untrimmable_memory(),
+                jobs: live.untrimmable(),
+                dead_letters: letters.untrimmable(),
                 // The allocator rounds the size of a result up by at most 25%.
                 results: records_size(self.extra.ends.len(), 320) + result_bytes + result_bytes / 4,
-                errors: live.long_error_bytes + letters.long_error_bytes,
+                errors: live.trimmable() + letters.trimmable(),
                 other: done_memory + schedule_memory + records,
             },
             result_count: count(self.extra.ends.len()),
-            long_error_count: count(live.long_errors.len() + letters.long_errors.len()),
+            long_error_count: count(live.trimmable_count() + letters.trimmable_count()),
             discarded: self.discarded,
+            deletes_dead_letters: self.deletes_dead_letters,
+            deletable_count,
+            deletable_bytes,
+            deleted_for_memory: self.deleted_for_memory,
         }
+    }
+
+    pub(super) fn charge(&self) -> Charge {
+        let QueueMemory { bytes, deletable_bytes, .. } = self.memory();
+        let texts = self.order.live.memory.texts.bytes() + self.order.letters.memory.texts.bytes();
+        Charge { bytes, texts, deletable: deletable_bytes }
     }
 }
 
@@ -172,12 +218,38 @@ impl QueueMachine {
 
     /// Returns the memory usage of all queues combined, by category.
     pub fn footprint(&self) -> Footprint {
-        Footprint { other: self.ledger.total.other + self.answers.memory(), ..self.ledger.total }
+        let total = self.ledger.total.bytes;
+        Footprint { other: total.other + self.answers.memory(), ..total }
     }
 
-    /// Returns the memory usage of each queue, by category.
-    pub const fn footprints(&self) -> &BTreeMap<Name, Footprint> {
-        &self.ledger.queues
+    pub(super) fn total_charge(&self) -> Charge {
+        Charge { bytes: self.footprint(), ..self.ledger.total }
+    }
+
+    /// Returns the part of a charge that nodes can free in the active format: history, and dead
+    /// letters.
+    pub(super) fn freeable(&self, charge: Charge) -> (u64, u64) {
+        let since = |rule, bytes| if self.format.has(rule) { bytes } else { 0 };
+        (
+            since(Rule::TrimHistory, charge.bytes.history()),
+            since(Rule::DeleteDeadLetters, charge.deletable),
+        )
+    }
+
+    /// Returns the memory that nodes free by themselves before they refuse a push.
+    pub fn trimmable_memory(&self) -> u64 {
+        let (history, dead_letters) = self.freeable(self.total_charge());
+        history + dead_letters
+    }
+
+    /// Describes the largest consumer of the memory that nodes cannot free by themselves.
+    #[doc(hidden)]
+    pub fn largest_memory_use(&self) -> Option<LargestUse> {
+        let kept = self.ledger.queues.iter().map(|(name, charge)| {
+            let dead_letters = charge.bytes.dead_letters - self.freeable(*charge).1;
+            (name, Footprint { dead_letters, ..charge.bytes })
+        });
+        find_largest_memory_use(kept, self.format.has(Rule::TrimHistory))
     }
 
     /// Returns the memory usage of each queue, with the item counts needed to plan trimming.

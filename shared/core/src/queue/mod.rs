@@ -13,8 +13,8 @@
 //! state: *ready*, *delayed* (pushed with a delay, or waiting for a retry), *waiting* for its
 //! group (which callers see as delayed), *leased*, or *dead*.
 //! Ready jobs are delivered by priority, 9 first, and within a priority in the order in which they
-//! became ready. A job that was leased before goes to the head of its priority, all others to the
-//! tail. A delayed job becomes ready when it is due: at the tail, or after a failure at the head.
+//! became ready. A job that returns from a lease without a delay goes to the head of its priority,
+//! and all others to the tail. A delayed job becomes ready when it is due.
 //!
 //! # Rules
 //! - **Push**: an id that exists, or was acknowledged within the dedup window, is a duplicate and
@@ -93,6 +93,10 @@
 //! # Rules since format 6
 //! - The commands of one entry share a **budget** for processing due jobs and admitting the jobs of
 //!   groups (`machine.rs`), so that no entry takes long.
+//! - A job that **returns after a delay** goes to the tail. It used to go to the head, where a few
+//!   jobs that kept returning could starve all others.
+//! - **Trim** can delete the jobs that `DropOldest` has dropped, and other dead letters if the queue
+//!   allows it. It keeps the summary line of an error, and removes the progress of failed jobs.
 //!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.
@@ -132,6 +136,7 @@ mod id;
 mod job;
 mod job_state;
 mod jobs;
+mod jobs_memory;
 mod limits;
 mod lookup;
 mod machine;
@@ -149,7 +154,7 @@ mod settings;
 mod settle;
 mod snapshot;
 mod state;
-mod trials;
+mod texts;
 mod trim;
 mod view;
 
@@ -170,7 +175,6 @@ pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
 pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings, SqsSettings};
 pub(crate) use settle::{EXPIRED, kept_error};
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
-pub use trials::DeliveryTrials;
 pub use trim::Trim;
 pub use view::{JobEventCounts, Stats, Totals};
 

@@ -253,8 +253,8 @@ impl Job {
             max_attempts: self.max_attempts,
             lease_ms,
             age_ms: now.saturating_sub(self.pushed_ms),
-            headers: self.rare.headers.clone(),
-            last_error: self.rare.errors.last().cloned(),
+            headers: self.rare.headers.to_vec(),
+            last_error: self.rare.errors.last().map(ToString::to_string),
         }
     }
 }

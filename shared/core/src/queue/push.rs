@@ -12,6 +12,9 @@ use super::{
 };
 use crate::format::Rule;
 
+/// The start of the cause that is stored with a job that `DropOldest` has dropped.
+pub(super) const DROPPED: &str = "dropped: the queue was full";
+
 /// State that a new job inherits from its [`PushItem`] or from an earlier job with the same id.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Carried {
@@ -184,7 +187,7 @@ impl Queue {
         if let Some(History { consumer: Some(consumer), errors, attempts, .. }) = past {
             self.change(no, |job| {
                 (job.rare.consumer, job.rare.attempts) = (Some(consumer.clone()), *attempts);
-                job.rare.errors.clone_from(errors);
+                job.set_errors(errors.iter().cloned());
             });
         }
         if let Some(cause) = past.and_then(|past| past.cause.clone()) {
@@ -247,11 +250,7 @@ impl Queue {
         let Some((_, no)) = first.into_iter().chain(waiting).min() else {
             return false;
         };
-        self.dead_letter(
-            step,
-            no,
-            format!("dropped: the queue was full at {} jobs", self.limits.max_jobs),
-        );
+        self.dead_letter(step, no, format!("{DROPPED} at {} jobs", self.limits.max_jobs));
         true
     }
 

@@ -201,9 +201,9 @@ impl Job {
             age_ms: now.saturating_sub(self.pushed_ms),
             time_ms,
             consumer: self.rare.consumer.clone(),
-            errors: self.rare.errors.clone(),
+            errors: self.errors(),
             cause,
-            headers: self.rare.headers.clone(),
+            headers: self.rare.headers.to_vec(),
             payload: self.payload.iter().take(PEEK_BYTES).copied().collect(),
             payload_bytes: u32::try_from(self.payload.len()).unwrap_or(u32::MAX),
         }

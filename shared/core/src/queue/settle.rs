@@ -1,5 +1,7 @@
 //! Receipts: ends or extends leases, and handles expired ones.
 
+use std::sync::Arc;
+
 use super::ends::Exit;
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
@@ -339,7 +341,7 @@ impl Queue {
             self.jobs.get(no).map(|job| &job.state),
             Some(JobState::Delayed { head: true, .. })
         );
-        if head {
+        if head && !step.format.has(Rule::RetriesJoinTail) {
             self.back_to_head(step, no);
         } else {
             self.make_ready(step, no);
@@ -365,9 +367,8 @@ pub(super) fn beginning(text: &str, most: usize) -> &str {
 impl Job {
     /// Stores an error message.
     pub(super) fn note(&mut self, error: &str) {
-        if self.rare.errors.len() >= ERRORS_KEPT {
-            self.rare.errors.remove(0);
-        }
-        self.rare.errors.push(kept_error(error).to_owned());
+        let dropped = usize::from(self.rare.errors.len() >= ERRORS_KEPT);
+        let earlier = self.rare.errors.iter().skip(dropped).cloned();
+        self.rare.errors = earlier.chain([Arc::new(kept_error(error).to_owned())]).collect();
     }
 }

@@ -13,6 +13,7 @@ use super::id::JobId;
 pub(super) use super::job::{Job, SettleKind};
 pub(super) use super::job_state::JobState;
 use super::jobs::Jobs;
+use super::jobs_memory::JobsMemory;
 use super::limits::Limits;
 use super::machine::Step;
 use super::view::Totals;
@@ -84,6 +85,14 @@ pub(super) struct Queue {
     #[serde(skip)]
     #[record(tag = 5, since = 5)]
     pub(super) discarded: Discarded,
+    /// Whether any dead letter may be deleted to free memory, and not only dropped jobs.
+    #[serde(skip)]
+    #[record(tag = 6, since = 6)]
+    pub(super) deletes_dead_letters: bool,
+    /// How many dead letters were deleted to free memory.
+    #[serde(skip)]
+    #[record(tag = 7, since = 6)]
+    pub(super) deleted_for_memory: u64,
     #[serde(skip)]
     pub(super) order: Indexes,
 }
@@ -123,11 +132,7 @@ pub(super) struct Indexes {
 pub(super) struct JobsById {
     pub(super) ids: BTreeMap<JobId, JobNo>,
     pub(super) bytes: u64,
-    /// The totals of [`Job::memory`]: bytes at push time, and bytes added by deliveries.
-    memory: (u64, u64),
-    /// The jobs whose errors can be shortened, and the memory that this would free.
-    pub(super) long_errors: BTreeSet<JobNo>,
-    pub(super) long_error_bytes: u64,
+    pub(super) memory: JobsMemory,
 }
 
 /// Where a job is inserted when it becomes ready.
@@ -146,32 +151,6 @@ fn length(bytes: &[u8]) -> u64 {
 }
 
 impl JobsById {
-    pub(super) const fn untrimmable_memory(&self) -> u64 {
-        self.memory.0 + self.memory.1 - self.long_error_bytes
-    }
-
-    /// Returns the memory that deliveries have added to the jobs.
-    pub(super) const fn memory_added_by_deliveries(&self) -> u64 {
-        self.memory.1
-    }
-
-    fn add_to_memory_usage(&mut self, no: JobNo, job: &Job) {
-        let (pushed, added) = job.memory();
-        self.memory = (self.memory.0 + pushed, self.memory.1 + added);
-        if let bytes @ 1.. = job.trimmable_error_bytes() {
-            self.long_errors.insert(no);
-            self.long_error_bytes += bytes;
-        }
-    }
-
-    fn subtract_from_memory_usage(&mut self, no: JobNo, job: &Job) {
-        let (pushed, added) = job.memory();
-        self.memory = (self.memory.0.saturating_sub(pushed), self.memory.1.saturating_sub(added));
-        if self.long_errors.remove(&no) {
-            self.long_error_bytes -= job.trimmable_error_bytes();
-        }
-    }
-
     fn add(&mut self, no: JobNo, job: &Job) {
         self.ids.insert(job.id.clone(), no);
         self.bytes += length(&job.payload);
@@ -224,7 +203,7 @@ impl Indexes {
             self.expiries.insert((job.rare.expires_ms, no));
         }
         self.groups.enter(no, job);
-        self.of(job).add_to_memory_usage(no, job);
+        self.of(job).memory.add(no, job);
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
@@ -249,7 +228,7 @@ impl Indexes {
             self.expiries.remove(&(job.rare.expires_ms, no));
         }
         self.groups.leave(no, job);
-        self.of(job).subtract_from_memory_usage(no, job);
+        self.of(job).memory.remove(no, job);
     }
 }
 
@@ -356,6 +335,7 @@ impl Queue {
         let was_dead = job.is_dead();
         self.order.leave(no, job);
         change(job);
+        self.order.of(job).memory.texts.share(job);
         self.order.enter(no, job);
         if job.is_dead() != was_dead {
             let Indexes { live, letters, .. } = &mut self.order;

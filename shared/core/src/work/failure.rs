@@ -26,6 +26,22 @@ pub(super) fn masked_summary(error: &str) -> String {
     summary(&error.lines().map(mask).collect::<Vec<_>>().join("\n"))
 }
 
+/// Returns what is stored of an error when there is no memory for it: its class, if it has one.
+/// The result must be the same for many errors, so that they share one copy.
+pub(crate) fn class_only(error: &str) -> String {
+    const CLASS_MAX: usize = 80;
+    const NOTE: &str = "text not stored: memory was full";
+    let line = summary(error);
+    let is_class = |class: &&str| {
+        (1..=CLASS_MAX).contains(&class.len())
+            && class.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c))
+            && class.chars().any(|c| c.is_ascii_uppercase())
+            && class.chars().filter(char::is_ascii_digit).count() <= 3
+    };
+    let class = line.split(':').next().filter(is_class);
+    class.map_or_else(|| NOTE.to_owned(), |class| format!("{class}: {NOTE}"))
+}
+
 /// Returns the summary of a job's last error, if there is one.
 pub fn last_error_summary(job: &JobView) -> Option<String> {
     job.errors.last().map(|error| summary(error)).filter(|line| !line.is_empty())
@@ -114,6 +130,13 @@ mod tests {
             assert_eq!(most_relevant_error_line(&format!("{before}{cause}{after}")), cause);
         }
         assert_eq!(most_relevant_error_line("\x1b[31mno   user\x1b[0m"), "no user");
+    }
+
+    #[test]
+    fn a_class_is_kept_but_nothing_that_differs_between_jobs() {
+        let kept = |error| class_only(error).replace("text not stored: memory was full", "…");
+        assert_eq!(kept("app.Http404: order 17\n\nTraceback"), "app.Http404: …");
+        assert_eq!(["order 17 failed", "A1234: gone", ""].map(kept), ["…"; 3]);
     }
 
     #[test]

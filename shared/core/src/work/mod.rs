@@ -48,7 +48,8 @@ pub enum Obstacle {
         for_ms: Option<u64>,
         waiting: u64,
     },
-    /// Deliveries have exhausted the nodes' memory budget, so first deliveries are held back.
+    /// Deliveries have exhausted the nodes' memory budget, so first deliveries are held back. Only
+    /// nodes of earlier versions report this.
     MemoryFull {
         waiting: u64,
     },
@@ -212,6 +213,9 @@ pub struct QueueReport {
     /// empty.
     #[record(tag = 2, since = 5)]
     pub newer_findings: Vec<Finding>,
+    /// Whether jobs have groups although the queue has no limit per group, so that they overlap.
+    #[record(tag = 3, since = 6)]
+    pub has_unlimited_groups: bool,
 }
 
 impl QueueReport {

@@ -28,17 +28,14 @@ const fn is_significant_fraction(count: u64, all: u64) -> bool {
 }
 
 /// Builds the report for a queue, including the given findings for its schedules.
-///
-/// `is_memory_full` is true if the nodes are holding back deliveries for lack of memory.
 pub fn explain(
     facts: &QueueFacts,
     activity: &Activity,
     mut schedule_findings: Vec<Finding>,
-    is_memory_full: bool,
 ) -> QueueReport {
     let queue = QueueChecker { facts, stats: &facts.stats, activity };
     let found = [
-        queue.check_paused().or_else(|| queue.check_ready_jobs(is_memory_full)),
+        queue.check_paused().or_else(|| queue.check_ready_jobs()),
         queue.check_group_limit(),
         queue.check_expired_leases(),
         queue.check_dead_letters(),
@@ -68,6 +65,8 @@ pub fn explain(
         consumers: activity.consumers.clone(),
         memory: facts.memory,
         newer_findings: Vec::new(),
+        has_unlimited_groups: facts.has_groups
+            && facts.settings.is_none_or(|settings| settings.max_per_group == 0),
     }
 }
 
@@ -170,12 +169,9 @@ impl QueueChecker<'_> {
     }
 
     /// Returns the reason why ready jobs are not being delivered, or `None` if no job is ready.
-    fn check_ready_jobs(&self, is_memory_full: bool) -> Option<Finding> {
+    fn check_ready_jobs(&self) -> Option<Finding> {
         let Self { facts, stats, activity } = self;
         let (waiting, oldest_ms) = (stats.ready, stats.oldest_ms?);
-        if is_memory_full {
-            return Some(Obstacle::MemoryFull { waiting }.into_finding(true));
-        }
         let holders: Vec<Holder> = facts.leased.iter().map(to_holder).collect();
         // A shrinking backlog is healthy, unless the operator has set how long jobs may wait.
         let is_growing = activity.tally.is_backlog_growing()

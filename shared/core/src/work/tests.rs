@@ -93,7 +93,7 @@ impl Work {
         let QueryResult::Facts(Some(facts)) = self.machine.query(self.now, &query) else {
             return vec!["no queue"];
         };
-        let findings = explain(&facts, &activity, Vec::new(), false).findings;
+        let findings = explain(&facts, &activity, Vec::new()).findings;
         findings
             .iter()
             .filter(|one| one.is_warning)

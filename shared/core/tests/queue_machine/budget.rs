@@ -92,6 +92,6 @@ fn one_entry_forgets_the_same_spare_queues_as_an_entry_for_each_command() {
         let refused = expected.iter().filter(|it| matches!(it, Outcome::LimitReached(_)));
         assert_eq!(refused.count(), refusals);
         assert_eq!(apply(&mut together, commands.into_iter()), expected);
-        assert!(together.machine.footprints().keys().eq(singly.machine.footprints().keys()));
+        assert_eq!(together.machine.memory_by_queue(), singly.machine.memory_by_queue());
     }
 }

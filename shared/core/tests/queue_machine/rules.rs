@@ -132,8 +132,9 @@ fn an_extended_lease_runs_anew_from_the_extension() {
 }
 
 #[test]
-fn a_failed_job_pauses_longer_each_time_and_comes_back_at_the_head() {
+fn a_failed_job_pauses_longer_each_time_and_before_format_6_comes_back_at_the_head() {
     let mut bench = Bench::default();
+    bench.machine.set_format(crate::api::format::Format(5));
     bench.push_all(&["a", "b"]);
     for attempt in 1..=2 {
         let receipt = bench.pop(1).pop().unwrap().receipt;
@@ -148,6 +149,17 @@ fn a_failed_job_pauses_longer_each_time_and_comes_back_at_the_head() {
         bench.now += 1;
     }
     assert_eq!(bench.pop_ids(1), ["a"]);
+}
+
+#[test]
+fn a_job_that_returns_after_a_delay_goes_behind_the_ready_jobs() {
+    let mut bench = Bench::default();
+    bench.push_all(&["failing", "ready"]);
+    let receipt = bench.pop(1).pop().unwrap().receipt;
+    assert_eq!(bench.nack(&receipt, Some(1_000)), Settled::Done);
+    bench.now += 1_000;
+    bench.push_all(&["later"]);
+    assert_eq!(bench.pop_ids(3), ["ready", "failing", "later"]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use dsync_core::name::Name;
 use dsync_core::queue::{Limits, Overflow, Rate, Settings, SettingsChange};
-use dsync_core::work::WARN_AFTER_MS;
+use dsync_core::work::{QueueReport, WARN_AFTER_MS};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -52,7 +52,21 @@ pub struct Limit {
     /// How long jobs may wait before the doctor warns; 0: no warnings on this queue [default: 2m, if they stand still]
     #[arg(long, value_name = "DURATION", value_parser = parse::delay, allow_hyphen_values = true)]
     warn_after: Option<Duration>,
+    /// What happens to the dead letters when memory is full [default: keep]
+    #[arg(long, value_enum, value_name = "HOW")]
+    dead_letters: Option<DeadLettersArg>,
 }
+
+/// What happens to the dead letters when memory is full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum DeadLettersArg {
+    /// They stay, and pushes to this queue are refused
+    Keep,
+    /// The oldest are deleted to make room for pushes, expired jobs first
+    DeleteOldest,
+}
+
+word_parameters!(DeadLettersArg);
 
 /// What a push to a full queue does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -83,6 +97,7 @@ impl Limit {
             warn_after_ms: self
                 .warn_after
                 .map(|time| Some(human::millis(time)).filter(|ms| *ms != WARN_AFTER_MS)),
+            deletes_dead_letters: self.dead_letters.map(|how| how == DeadLettersArg::DeleteOldest),
             ..SettingsChange::default()
         }
     }
@@ -96,6 +111,7 @@ impl Operation for Limit {
         let (queue, change) = (&self.queue, self.to_settings_change());
         let (mut limits, mut settings) = current(backend, queue).await?;
         if self.warn_after.is_some()
+            || self.dead_letters.is_some()
             || change.limits(&limits) != limits
             || change.settings(settings) != settings
         {
@@ -103,8 +119,9 @@ impl Operation for Limit {
             (limits, settings) = current(backend, queue).await.map_err(Error::done)?;
         }
         let mut answer = QueueLimits::of(queue, &limits, settings.as_ref());
-        let found = report(backend, queue, None).await.map_err(Error::done)?;
-        answer.limits.warn_after_ms = found.and_then(|report| report.warn_after_ms);
+        if let Some(report) = report(backend, queue, None).await.map_err(Error::done)? {
+            answer.limits.add_reported(&report);
+        }
         Ok(answer)
     }
 }
@@ -141,7 +158,11 @@ pub(super) struct LimitFields {
     further: Option<FurtherLimits>,
     /// How long jobs may wait before the doctor warns. Returned by `limit` and `show`, if set.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) warn_after_ms: Option<u64>,
+    warn_after_ms: Option<u64>,
+    /// `delete-oldest` if dead letters are deleted when memory is full. Returned by `limit` and
+    /// `show`, if set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead_letters: Option<&'static str>,
 }
 
 /// The limits that `limit` and `show` add.
@@ -176,7 +197,14 @@ impl LimitFields {
             dedup_ms,
             further,
             warn_after_ms: None,
+            dead_letters: None,
         }
+    }
+
+    /// Adds the settings that only a queue's report has.
+    pub(super) fn add_reported(&mut self, report: &QueueReport) {
+        self.warn_after_ms = report.warn_after_ms;
+        self.dead_letters = report.memory.deletes_dead_letters.then_some("delete-oldest");
     }
 }
 
@@ -200,6 +228,9 @@ pub(super) fn limit_table(document: &Document) -> Table {
         let mut own = Table::new(&["warn after"]);
         own.row([if ms == 0 { Cell::text("never") } else { Cell::Ms(ms) }]);
         table = table.beside(own);
+    }
+    if field("dead_letters").is_some() {
+        table = table.beside(Table::of(document.records(), "dead letters:limits.dead_letters"));
     }
     for (name, cell) in table.columns.iter().zip(table.rows.iter_mut().flatten()) {
         if *cell == Cell::Number(0) && *name != "burst" {

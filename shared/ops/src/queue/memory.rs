@@ -26,10 +26,13 @@ pub(super) struct QueueMemory {
     trimmed_errors: u64,
     /// Number of dead letters that were deleted because there were too many or they were too old.
     dropped_dead_letters: u64,
+    /// Number of dead letters that were deleted to free memory.
+    deleted_dead_letters: u64,
 }
 
 impl From<core::QueueMemory> for QueueMemory {
-    fn from(core::QueueMemory { bytes, discarded, .. }: core::QueueMemory) -> Self {
+    fn from(memory: core::QueueMemory) -> Self {
+        let core::QueueMemory { bytes, discarded, deleted_for_memory, .. } = memory;
         let Footprint { jobs, dead_letters, .. } = bytes;
         let Discarded { results, errors, dead_letters: dropped_dead_letters } = discarded;
         Self {
@@ -40,6 +43,7 @@ impl From<core::QueueMemory> for QueueMemory {
             trimmed_results: results,
             trimmed_errors: errors,
             dropped_dead_letters,
+            deleted_dead_letters: deleted_for_memory,
         }
     }
 }
@@ -57,6 +61,7 @@ impl QueueMemory {
             (self.trimmed_results, "results trimmed"),
             (self.trimmed_errors, "error lists shortened"),
             (self.dropped_dead_letters, "dead letters deleted at their limit"),
+            (self.deleted_dead_letters, "dead letters deleted for lack of memory"),
         ] {
             parts.extend((count > 0).then(|| format!("{what}: {count}")));
         }
@@ -94,7 +99,9 @@ pub(super) fn with_memory_columns<'a>(
         columns.row([
             Cell::or_none(*memory, |memory| Cell::text(human::bytes(memory.total_bytes))),
             Cell::or_none(*memory, |memory| {
-                Cell::Number(memory.trimmed_results + memory.trimmed_errors)
+                Cell::Number(
+                    memory.trimmed_results + memory.trimmed_errors + memory.deleted_dead_letters,
+                )
             }),
         ]);
     }

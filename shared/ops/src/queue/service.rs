@@ -78,8 +78,8 @@ pub async fn update_settings(
     current: (&Limits, Option<Settings>),
 ) -> Result<()> {
     let (limits, settings) = (change.limits(current.0), change.settings(current.1));
-    let (has_no_fallback, command) =
-        (change.warn_after_ms.is_some(), Command::Adjust(Box::new(change)));
+    let has_no_fallback = change.warn_after_ms.is_some() || change.deletes_dead_letters.is_some();
+    let command = Command::Adjust(Box::new(change));
     if has_no_fallback {
         return execute(backend, queue, command).await?.set();
     }

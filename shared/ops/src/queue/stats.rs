@@ -54,7 +54,7 @@ impl Operation for Show {
         let details = if_supported(details(backend, &self.queue).await)?;
         let mut queue = Queue::of(&stats, details.map(Option::unwrap_or_default).as_ref());
         if let Some(report) = report(backend, &self.queue, None).await? {
-            queue.stats.limits.warn_after_ms = report.warn_after_ms;
+            queue.stats.limits.add_reported(&report);
             queue.stats.counts.memory =
                 (report.memory != core::QueueMemory::default()).then(|| report.memory.into());
             queue.diagnostics = Some(Diagnostics::of(report));
@@ -239,6 +239,11 @@ struct Diagnostics {
     consumers: Vec<QueueConsumer>,
     /// Age of the oldest job that is ready, or waits for its group.
     oldest_due_ms: Option<u64>,
+    /// Present if jobs have groups although the queue has no `max_per_group`, so that they overlap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    groups_overlap: Option<bool>,
+    #[serde(skip)]
+    queue: Name,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -264,6 +269,8 @@ impl Diagnostics {
             obstacles: Obstacle::from_findings(&report.stats.queue, &report.findings),
             consumers: report.consumers.into_iter().map(consumer).collect(),
             oldest_due_ms: report.oldest_ms,
+            groups_overlap: report.has_unlimited_groups.then_some(true),
+            queue: report.stats.queue,
         }
     }
 
@@ -280,7 +287,15 @@ impl Diagnostics {
         let more = self.consumers.len() - names.len();
         names.extend((more > 0).then(|| format!("and {more} more")));
         let names = if names.is_empty() { "none seen".to_owned() } else { names.join(", ") };
-        Obstacle::append_notes(view.note("").note(format!("consumers: {names}")), &self.obstacles)
+        let mut view = view.note("").note(format!("consumers: {names}"));
+        if self.groups_overlap.is_some() {
+            let queue = dsync_core::text::shell_word(self.queue.as_str());
+            view = view.note(format!(
+                "note: jobs of one group can run at the same time, because the queue has no limit per \
+                 group; `dsctl queue limit {queue} --max-per-group 1` runs them one after another"
+            ));
+        }
+        Obstacle::append_notes(view, &self.obstacles)
     }
 }
 

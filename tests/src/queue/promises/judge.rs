@@ -54,6 +54,18 @@ impl Ledger {
         usize::try_from(self.settings.max_per_group).ok().filter(|limit| *limit > 0)
     }
 
+    /// If this job has returned after a delay, finds one that has been ready for longer.
+    fn overtaken_by(&self, entry: &Entry) -> Option<(&Serial, &Entry)> {
+        self.pushes.iter().filter(|_| entry.has_returned_late).find(|(serial, other)| {
+            (other.stage, other.fate) == (Stage::InLine, Fate::Open)
+                && other.sent.options.group.is_none()
+                && other.sent.job.priority == entry.sent.job.priority
+                && other.not_before < entry.not_before
+                && other.expires > self.now
+                && !self.is_leased(**serial)
+        })
+    }
+
     fn delivered(&mut self, job: &Delivery) -> Verdict<Serial> {
         let (serial, now) = (serial_of(&job.payload), self.now);
         let entry = self.entry(serial).clone();
@@ -65,6 +77,10 @@ impl Ledger {
             .iter()
             .any(|(other, lease)| other.id == job.receipt.id && lease.serial.is_some());
         keeps(Promise::OneLease, !is_held, which)?;
+        let overtaken = self.overtaken_by(&entry);
+        keeps(Promise::NotStarved, overtaken.is_none(), || {
+            format!("push {serial} overtakes {overtaken:?}")
+        })?;
         let limit = self.limit_for(&entry);
         if let Some(limit) = limit {
             let (leases, mates) = self.group_of(serial, &entry);

@@ -54,6 +54,8 @@ pub(super) struct Entry {
     pub(super) not_before: u64,
     pub(super) expires: u64,
     pub(super) failures: u32,
+    /// Its last delivery has ended with a delay.
+    pub(super) has_returned_late: bool,
     /// It was delivered under a limit, so it holds its place until it ends.
     pub(super) holds_place: bool,
 }
@@ -64,6 +66,7 @@ impl Entry {
         self.expires = if ttl_ms == 0 { u64::MAX } else { now + ttl_ms };
         (self.stage, self.not_before, self.failures) = (Stage::Ahead, now + delay_ms, 0);
         (self.fate, self.holds_place) = (Fate::Open, false);
+        self.has_returned_late = false;
     }
 }
 
@@ -126,6 +129,7 @@ impl Ledger {
         let (serial, now) = (self.leases.remove(receipt)?.serial?, self.now);
         let entry = self.entry(serial);
         (entry.failures, entry.not_before) = (entry.failures + failures, now + delay_ms);
+        entry.has_returned_late = delay_ms > 0;
         Some(serial)
     }
 
@@ -222,6 +226,7 @@ impl Ledger {
             not_before: 0,
             expires: u64::MAX,
             failures: 0,
+            has_returned_late: false,
             holds_place: false,
         };
         if !is_following {
@@ -290,7 +295,7 @@ impl Ledger {
         for entry in self.pushes.values_mut().filter(named) {
             match change {
                 JobChange::Reschedule { delay_ms, .. } if entry.stage != Stage::Following => {
-                    entry.not_before = now + delay_ms;
+                    (entry.not_before, entry.has_returned_late) = (now + delay_ms, false);
                     if *delay_ms > 0 {
                         (entry.stage, entry.holds_place) = (Stage::Ahead, false);
                     }

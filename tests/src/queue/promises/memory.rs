@@ -1,13 +1,16 @@
-//! The promise of a full cluster: once outside producers stop, healthy workers empty every queue and
-//! pushes are accepted again, without an operator.
+//! The promise of a full cluster: once outside producers stop, healthy workers empty every queue
+//! without an operator. Then pushes are accepted again, if dead letters may be deleted for them.
 //!
-//! It holds if no queue is paused, dead letters take under half of the memory, and each job has at most
-//! one follow-up, no larger than itself.
+//! It holds however many jobs have failed before, if no queue is paused and each job has at most one
+//! follow-up, no larger than itself.
 
 use std::time::Duration;
 
 use dsync_core::name::Name;
-use dsync_core::queue::{Budget, Command, JobResult, Outcome, Pushed, Query, QueryResult};
+use dsync_core::queue::{
+    Budget, Command, JobResult, Outcome, Pushed, Query, QueryResult, QueueMemory, SettingsChange,
+    Trim,
+};
 use rand::prelude::*;
 
 use super::store::{InMachine, InRedis, Store};
@@ -21,6 +24,11 @@ pub trait Bounded: Store {
     /// Applies the limit, and returns the memory in use.
     fn used(&mut self, budget: Budget) -> u64;
 
+    /// Returns the commands with which a node frees memory.
+    fn plan(&self, used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
+        BUDGET.plan_for_redis(used, queues, self.format())
+    }
+
     /// Whether a node passes this command on to the store.
     fn admits(&self, _queue: &Name, _command: &Command) -> bool {
         true
@@ -32,10 +40,11 @@ impl Bounded for InMachine {
         self.0.memory()
     }
 
+    fn plan(&self, _: u64, _: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
+        BUDGET.plan(&self.0)
+    }
+
     fn admits(&self, queue: &Name, command: &Command) -> bool {
-        if matches!(command, Command::Pop { .. }) {
-            return !BUDGET.suspends_first_deliveries(&self.0, queue);
-        }
         !command.spec().needs_disk_space
             || BUDGET.admits(&self.0, queue, command.is_push_from_running_job(), 0)
     }
@@ -76,21 +85,35 @@ pub fn check_recovery(store: &mut dyn Bounded, seed: u64) {
     let mut run = Run { store, queues, random, now: 1_700_000_000_000, unfinished: 0 };
     run.trim();
     let (largest, mut refused) = (run.random.random_range(8_000..60_000), 0);
+    let failures_in_ten = match seed / 10 % 3 {
+        0 => 1,
+        1 => 10,
+        _ => 5,
+    };
     while refused < 100 {
         // The first byte is the length of the chain of follow-ups.
         let payload = vec![run.random.random_range(0..3); run.random.random_range(1..largest)];
         refused += u32::from(!run.push(payload, false));
         if run.random.random_ratio(1, 3) {
-            run.work(true);
+            run.work(failures_in_ten);
         }
+    }
+    // The outage goes on after the producers have stopped.
+    for _ in 0..run.unfinished * 2 {
+        run.work(failures_in_ten);
     }
     for _ in 0..100_000 {
         if run.unfinished > 0 {
-            run.work(false);
+            run.work(0);
         }
     }
     assert_eq!(run.unfinished, 0, "seed {seed}: jobs were left or lost");
+    let change = SettingsChange { deletes_dead_letters: Some(true), ..SettingsChange::default() };
+    for queue in run.queues.clone() {
+        run.send(&queue, Command::Adjust(Box::new(change.clone())));
+    }
     for _ in 0..8 {
+        run.trim();
         assert!(run.push(vec![0; 50_000], false), "seed {seed}: pushes are still refused");
     }
 }
@@ -119,13 +142,13 @@ impl Run<'_> {
     }
 
     /// Runs one job.
-    fn work(&mut self, may_fail: bool) {
+    fn work(&mut self, failures_in_ten: u32) {
         let pop =
             QueueTestClient::pop_command(self.random.random(), 1, Duration::from_secs(30), false);
         let queue = self.any_queue();
         let Some(Outcome::Popped(mut popped)) = self.send(&queue, pop) else { return };
         let Some(job) = popped.jobs.pop() else { return };
-        let settle = if may_fail && self.random.random_ratio(1, 10) {
+        let settle = if self.random.random_ratio(failures_in_ten, 10) {
             Command::Reject { receipts: vec![job.receipt], error: "é".repeat(500) }
         } else {
             if let Some(left) = job.payload.first().and_then(|chain| chain.checked_sub(1)) {
@@ -147,7 +170,7 @@ impl Run<'_> {
         let found = self.store.ask(&[Query::Memory(self.queues.clone())], self.now).pop();
         let Some(QueryResult::Memory(found)) = found else { panic!("{found:?}") };
         let queues: Vec<_> = self.queues.iter().cloned().zip(found).collect();
-        for (queue, trim) in BUDGET.plan_trim(used, &queues) {
+        for (queue, trim) in self.store.plan(used, &queues) {
             self.send(&queue, Command::Trim(trim));
         }
     }

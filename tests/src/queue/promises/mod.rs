@@ -36,6 +36,9 @@ pub enum Promise {
     GroupOrder,
     /// A job that is due and has a place is delivered.
     NotStuck,
+    /// A job that returns after a delay does not overtake the jobs of its priority that were ready
+    /// before it. So a ready job is delivered after a bounded number of others.
+    NotStarved,
     /// A full queue that may drop jobs drops old ones, and refuses none.
     DropsOldest,
     /// A setting that was confirmed stays until it is changed.

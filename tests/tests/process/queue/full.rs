@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions, Job, Producer};
 use dsync_core::node::Role;
-use dsync_core::queue::{Command, DEAD_MAX, JobResult, Submission};
-use dsync_core::{Code, Effect};
+use dsync_core::queue::{Command, DEAD_MAX, JobResult, NewJob, Receipt, State, Submission};
+use dsync_core::{Code, Effect, Fault};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl, machines};
+use futures::future::join_all;
 use serde_json::Value;
 
 use crate::raft::memory::fill;
@@ -44,6 +45,10 @@ on_both_stores! {
     follow_ups_of_a_rust_worker_are_accepted: 8,
     follow_ups_of_a_command_are_accepted: 8,
     a_backlog_of_small_chains_drains_after_an_outage: 4,
+    a_failing_backlog_is_delivered_and_closes_no_other_queue: 8,
+    dropped_jobs_yield_to_new_work: 8,
+    expired_jobs_close_only_their_queue_until_it_may_delete_them: 8,
+    a_trimmed_error_is_found_by_its_summary: 8,
     dead_letters_are_not_deleted_silently: 200,
 }
 
@@ -131,7 +136,7 @@ async fn errors_yield_to_work(cluster: &Cluster) {
     }
     assert_eq!(queue.counts().await, [0, 0, 0, 3_000]);
     assert!(memory_of(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0));
-    let (oldest, _) = queue.peek(dsync_core::queue::State::Dead, 0, 100).await;
+    let (oldest, _) = queue.peek(State::Dead, 0, 100).await;
     assert!(
         oldest
             .iter()
@@ -179,6 +184,102 @@ async fn all_followed_up(cluster: &Cluster, count: u64) {
     let queue = QueueTestClient::new(cluster.client("checker"), "backlog");
     assert_eq!(queue.stats().await.totals.failed, 0);
     assert_eq!(queue.at("next").counts().await, [count, 0, 0, 0]);
+}
+
+async fn a_failing_backlog_is_delivered_and_closes_no_other_queue(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("worker"), "failing");
+    let small = |_| job(&format!("{:026}", rand::random::<u64>()), vec![7; 120]);
+    let mut left = 0;
+    let push = || Command::basic_push((0..100).map(small).collect());
+    while queue.try_do(push(), Duration::ZERO, None).await.is_ok() {
+        left += 100;
+    }
+    while left > 0 {
+        let jobs = queue.pop(100, LEASE, Duration::ZERO).await;
+        assert!(!jobs.is_empty(), "{left} jobs are not delivered");
+        let fail = |receipt: Receipt| {
+            let error = format!("GatewayError: order {}: {}", receipt.id, "x".repeat(200));
+            queue.settle(Command::Nack { receipts: vec![receipt], delay_ms: Some(600_000), error })
+        };
+        join_all(receipts(&jobs).into_iter().map(fail)).await;
+        left -= jobs.len();
+    }
+    for _ in 0..3 {
+        cluster.dsctl(&["queue", "push", "urgent", &"x".repeat(10_000)]).await.expect(0);
+    }
+    let delayed = u32::try_from(queue.counts().await[1]).unwrap();
+    let error_at = async |skip| queue.peek(State::Delayed, skip, 1).await.0[0].errors.concat();
+    assert!(error_at(0).await.starts_with("GatewayError: order "));
+    assert_eq!(error_at(delayed - 1).await, "GatewayError: text not stored: memory was full");
+}
+
+/// Pushes jobs of 30 kB that add up to twice the memory. Returns the first refusal.
+async fn push_twice_the_memory(queue: &QueueTestClient, ttl_ms: u64) -> Option<Fault> {
+    for _ in 0..600 {
+        let new = NewJob { ttl_ms, ..job(&rand::random::<u64>().to_string(), vec![7; 30_000]) };
+        if let Err(refusal) =
+            queue.try_do(Command::basic_push(vec![new]), Duration::ZERO, None).await
+        {
+            return Some(refusal);
+        }
+    }
+    None
+}
+
+async fn reject_one(queue: &QueueTestClient, id: &str) {
+    queue.create([job(id, "x")]).await;
+    let receipts = vec![queue.take(LEASE, Duration::ZERO).await.receipt];
+    queue.settle(Command::Reject { receipts, error: "bad".to_owned() }).await;
+}
+
+async fn dropped_jobs_yield_to_new_work(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("producer"), "latest");
+    reject_one(&queue, "rejected").await;
+    let limit = ["queue", "limit", "latest", "--max-jobs", "10", "--overflow", "drop-oldest"];
+    cluster.dsctl(&limit).await.expect(0);
+    assert_eq!(push_twice_the_memory(&queue, 0).await, None);
+    let (count, _) = fill(cluster).await;
+    assert!(count > 50, "another queue got only {count} jobs");
+    cluster.dsctl(&["queue", "peek", "latest", "--id", "rejected"]).await.expect(0);
+    assert!(memory_of(cluster, "latest").await["deleted_dead_letters"].as_u64() > Some(500));
+}
+
+async fn expired_jobs_close_only_their_queue_until_it_may_delete_them(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("producer"), "brief");
+    reject_one(&queue, "rejected").await;
+    let refusal = push_twice_the_memory(&queue, 1).await.unwrap();
+    cluster.dsctl(&["queue", "push", "urgent", &"x".repeat(100_000)]).await.expect(0);
+    assert_eq!(memory_of(cluster, "brief").await["deleted_dead_letters"], 0);
+    let hint = refusal.hint.unwrap();
+    let fix = hint.split('`').find(|command| command.contains("--dead-letters")).unwrap();
+    let set = cluster.dsctl(&fix.split(' ').skip(1).collect::<Vec<_>>()).await;
+    assert!(set.expect(0).stdout.contains("delete-oldest"), "{set}");
+    assert_eq!(push_twice_the_memory(&queue, 1).await, None);
+    cluster.dsctl(&["queue", "peek", "brief", "--id", "rejected"]).await.expect(0);
+    assert!(memory_of(cluster, "brief").await["deleted_dead_letters"].as_u64() > Some(500));
+    cluster.dsctl(&["queue", "limit", "brief", "--dead-letters", "keep"]).await.expect(0);
+    assert!(push_twice_the_memory(&queue, 1).await.is_some());
+}
+
+async fn a_trimmed_error_is_found_by_its_summary(cluster: &Cluster) {
+    let queue = QueueTestClient::new(cluster.client("worker"), "failing");
+    let summary = format!("Declined: {} needle {}", "a".repeat(150), "b".repeat(50));
+    for round in 0..20 {
+        queue.create((0..100).map(|number| job(&format!("{round}-{number}"), "x"))).await;
+        let receipts = receipts(&queue.pop(100, LEASE, Duration::ZERO).await);
+        let error = format!("{summary}\n\n{}", "frame\n".repeat(130));
+        queue.settle(Command::Reject { receipts, error }).await;
+    }
+    fill(cluster).await;
+    let is_trimmed = async || {
+        (memory_of(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0)).then_some(())
+    };
+    cluster.wait_until("the errors to be trimmed", is_trimmed).await;
+    cluster
+        .dsctl(&["queue", "dlq", "purge", "failing", "--error", "needle", "--yes"])
+        .await
+        .expect(0);
+    assert_eq!(queue.counts().await, [0; 4]);
 }
 
 async fn dead_letters_are_not_deleted_silently(cluster: &Cluster) {
@@ -251,4 +352,21 @@ async fn heartbeats_and_announcements_pass_a_full_redis() {
     let are_back =
         async || (redis::cmd("EXISTS").arg(&keys).query(&mut raw) == Ok(2)).then_some(());
     cluster.wait_until("the node to write them again", are_back).await;
+}
+
+#[tokio::test]
+async fn a_queue_notes_groups_that_have_no_limit() {
+    let (on_raft, (on_redis, _redis)) = tokio::join!(start_raft(200), start_redis(8));
+    for cluster in [on_raft, on_redis] {
+        let has_note = async || {
+            let shown = cluster.dsctl(&["queue", "show", "mails", "-o", "json"]).await.ok();
+            shown["groups_overlap"] == true
+        };
+        cluster.dsctl(&["queue", "push", "mails", "x"]).await.expect(0);
+        assert!(!has_note().await);
+        cluster.dsctl(&["queue", "push", "mails", "x", "--group", "customer"]).await.expect(0);
+        assert!(has_note().await);
+        cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "1"]).await.expect(0);
+        assert!(!has_note().await);
+    }
 }

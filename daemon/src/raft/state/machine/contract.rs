@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::raft::state::decode::Source;
 use crate::raft::state::encode::Encode;
+use crate::raft::state::replica::{Kind, encode};
 
 /// Reads the state in a snapshot or a backup, without the machine that it is for. This takes seconds
 /// if the state is large.
@@ -50,6 +51,10 @@ pub trait Machine: Send + 'static {
     /// Returns how many bytes of the state can be freed before new work has to be refused.
     fn trimmable_memory(&self) -> u64 {
         0
+    }
+    /// Returns a command that frees some of the [trimmable memory](Self::trimmable_memory).
+    fn free_memory(&self) -> Option<Self::Command> {
+        None
     }
     /// Describes the largest consumer of the memory that cannot be trimmed.
     fn largest_memory_use(&self) -> Option<LargestUse> {
@@ -109,6 +114,8 @@ pub(crate) trait AnyMachine: Send + 'static {
     fn weight(&self) -> u64;
     fn memory(&self) -> u64;
     fn trimmable_memory(&self) -> u64;
+    /// [`Machine::free_memory`], encoded as a log entry.
+    fn free_memory(&self) -> Option<Vec<u8>>;
     fn largest_memory_use(&self) -> Option<LargestUse>;
     /// Replaces the state with an empty one, and returns the old state.
     fn take_state(&mut self, index: u64) -> AnyState;
@@ -151,6 +158,10 @@ impl<M: Machine> AnyMachine for M {
 
     fn trimmable_memory(&self) -> u64 {
         Machine::trimmable_memory(self)
+    }
+
+    fn free_memory(&self) -> Option<Vec<u8>> {
+        encode(Kind::Command, &Machine::free_memory(self)?).ok()
     }
 
     fn largest_memory_use(&self) -> Option<LargestUse> {

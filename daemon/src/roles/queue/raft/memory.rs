@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsync::api::{Durability, QueueReply};
 use dsync_core::error::CausedFault;
 use dsync_core::name::Name;
-use dsync_core::queue::{Budget, Command, DeliveryTrials, Outcome, Popped, Query, QueryResult};
+use dsync_core::queue::{Budget, Command, Query, QueryResult};
 use tokio::time::Instant;
 
 use super::RaftQueues;
@@ -15,8 +14,6 @@ use crate::roles::queue::BUDGET;
 
 /// How often the leader checks whether history must be trimmed.
 const TRIM_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum time that a pop waits while deliveries are held back for lack of memory.
-const HELD_BACK_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct MemoryState {
@@ -24,7 +21,6 @@ pub(super) struct MemoryState {
     /// could exhaust a memory reserve.
     pending_bytes: AtomicU64,
     trimming: tokio::sync::Mutex<()>,
-    trials: parking_lot::Mutex<DeliveryTrials>,
 }
 
 /// Counts a push as pending until it is dropped.
@@ -36,19 +32,6 @@ pub(super) struct PendingPush<'a> {
 impl Drop for PendingPush<'_> {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-/// Permission to run a pop. For a trial, it excludes other pops until it is dropped.
-pub(super) struct AdmittedPop<'a> {
-    trial: Option<(&'a MemoryState, &'a Name)>,
-}
-
-impl Drop for AdmittedPop<'_> {
-    fn drop(&mut self) {
-        if let Some((state, queue)) = self.trial {
-            state.trials.lock().finish_pop(queue);
-        }
     }
 }
 
@@ -73,51 +56,27 @@ impl RaftQueues {
         if is_admitted { Ok(push) } else { Err(self.engine().out_of_memory()) }
     }
 
-    /// Returns `None` if memory usage does not allow a pop. If the memory budget is overrun, first
-    /// trims stored job results and errors.
-    pub(super) async fn admit_pop<'a>(
-        &'a self,
-        queue: &'a Name,
-        until: Instant,
-    ) -> Result<Option<AdmittedPop<'a>>, CausedFault> {
+    /// Makes a push or a pop wait for trimming if that has fallen behind. Otherwise results and
+    /// dropped jobs could arrive faster than they are removed.
+    pub(super) async fn trim_if_behind(&self, until: Instant) -> Result<(), CausedFault> {
         let used = self.engine().peek(|state| state.machine.memory());
         if self.memory_budget().is_far_over_limit(used) {
             Box::pin(self.trim(until)).await?;
-            if self.is_delivery_suspended(queue) {
-                return Ok(self.admit_trial(queue));
-            }
         }
-        Ok(Some(AdmittedPop { trial: None }))
+        Ok(())
     }
 
-    fn admit_trial<'a>(&'a self, queue: &'a Name) -> Option<AdmittedPop<'a>> {
-        let (budget, (_, now_ms)) = (self.memory_budget(), self.engine().leader_time()?);
-        let memory: &MemoryState = &self.memory;
-        self.engine()
-            .peek(|state| memory.trials.lock().start_pop(now_ms, budget, &state.machine, queue))
-            .then(|| AdmittedPop { trial: Some((memory, queue)) })
-    }
-
-    /// While a lack of memory holds back new jobs, returns a copy of the pop that takes only the
-    /// next retries, or one job for a trial. Otherwise returns `None`.
-    pub(super) fn shrink_pop_if_memory_low(
+    /// Returns the command to execute instead, if there is no memory for the error in this one.
+    pub(super) fn without_error_text(
         &self,
         queue: &Name,
         command: &Command,
     ) -> Option<Box<Command>> {
-        let Command::Pop { max: wanted, .. } = command else { return None };
         let budget = self.memory_budget();
-        let limit = self.engine().peek(|state| budget.pop_limit(&state.machine, queue))?;
-        let mut smaller = command.clone();
-        if let Command::Pop { max, .. } = &mut smaller {
-            *max = limit.max(1).min(*wanted);
+        if self.engine().peek(|state| budget.keeps_errors(&state.machine, queue)) {
+            return None;
         }
-        Some(Box::new(smaller))
-    }
-
-    pub(super) fn is_delivery_suspended(&self, queue: &Name) -> bool {
-        let budget = self.memory_budget();
-        self.engine().peek(|state| budget.suspends_first_deliveries(&state.machine, queue))
+        command.with_error_class_only().map(Box::new)
     }
 
     /// Trims stored job results and errors whenever this node is the leader and memory is low.
@@ -135,13 +94,8 @@ impl RaftQueues {
 
     async fn trim(&self, until: Instant) -> Result<(), CausedFault> {
         let (_turn, budget) = (self.memory.trimming.lock().await, self.memory_budget());
-        let plan = self.engine().peek(|state| {
-            let (machine, used) = (&state.machine, state.machine.memory());
-            budget
-                .needs_trim(used, machine.trimmable_memory())
-                .then(|| budget.plan_trim(used, &machine.memory_by_queue()))
-        });
-        self.service.trim(plan.unwrap_or_default(), until).await.map(drop)
+        let plan = self.engine().peek(|state| budget.plan(&state.machine));
+        self.service.trim(plan, until).await.map(drop)
     }
 
     fn is_memory_low(&self) -> bool {
@@ -199,14 +153,4 @@ impl RaftQueues {
         }
         Ok(())
     }
-}
-
-/// Builds the reply to a pop that is held back for lack of memory. The reply reports the queue as
-/// paused, because all consumers keep polling a paused queue.
-pub(super) async fn memory_full_pop_reply(wait: Duration, until: Instant) -> QueueReply {
-    let left = until.saturating_duration_since(Instant::now());
-    tokio::time::sleep(wait.min(left / 2).min(HELD_BACK_WAIT)).await;
-    let why = "the memory of the nodes is full of failed and finished jobs: see docs/operate/sizing.md, \"Memory\"";
-    let popped = Popped { paused: Some(why.to_owned()), ..Popped::default() };
-    QueueReply::Outcome { outcome: Outcome::Popped(popped), durability: Durability::Quorum }
 }

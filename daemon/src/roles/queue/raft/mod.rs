@@ -128,15 +128,13 @@ impl RaftQueues {
                 }
                 // Read the flag from the original request: converting to an older format drops it.
                 let is_follow_up = matches!(request, QueueRequest::Do { command, .. } if command.is_push_from_running_job());
+                if spec.needs_disk_space || matches!(command, Command::Pop { .. }) {
+                    self.trim_if_behind(until).await?;
+                }
                 let admit = || self.admit_push(queue, command.size(), is_follow_up);
                 let _pending = spec.needs_disk_space.then(admit).transpose()?;
                 let wait = Duration::from_millis(*wait_ms);
-                let is_pop = matches!(command, Command::Pop { .. });
-                let admitted = if is_pop { self.admit_pop(queue, until).await? } else { None };
-                if is_pop && admitted.is_none() {
-                    return Ok(Box::pin(memory::memory_full_pop_reply(wait, until)).await);
-                }
-                let smaller = self.shrink_pop_if_memory_low(queue, command);
+                let smaller = self.without_error_text(queue, command);
                 let command = smaller.as_deref().unwrap_or(command);
                 let id = self.knows_once().then_some(id);
                 let done = self.service.execute_command(queue, command, id, wait, until);
@@ -246,10 +244,6 @@ impl RaftQueues {
 impl Explains for RaftQueues {
     fn fetch_peer_activity(&self, _: &[Name]) -> BoxFuture<'_, Vec<Option<ActivityReport>>> {
         Box::pin(std::future::ready(Vec::new()))
-    }
-
-    fn is_memory_full(&self, queue: &Name) -> bool {
-        self.is_delivery_suspended(queue)
     }
 
     fn exports_metrics(&self) -> bool {

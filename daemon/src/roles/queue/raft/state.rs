@@ -6,8 +6,7 @@ use dsync_core::format::{Format, Rule};
 use dsync_core::memory::LargestUse;
 use dsync_core::priority_queue::{OrderKey, Priority};
 use dsync_core::queue::{
-    Applied, Batch, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
-    find_largest_memory_use,
+    Applied, Batch, Budget, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
 };
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
@@ -23,6 +22,8 @@ use crate::telemetry::Metrics;
 const MOVED: usize = 32;
 /// More jobs and answers than these are dropped by a thread of their own: that takes longer than a command may.
 const DROPPED_HERE: usize = 10_000;
+/// How many queues one log entry trims to make room for a restore.
+const TRIMS_PER_ENTRY: usize = 8;
 
 /// The replicated queues, and data that only this process needs.
 #[derive(Debug)]
@@ -102,10 +103,14 @@ impl Machine for QueueState {
     }
 
     fn largest_memory_use(&self) -> Option<LargestUse> {
-        find_largest_memory_use(
-            self.machine.footprints(),
-            self.machine.format().has(Rule::TrimHistory),
-        )
+        self.machine.largest_memory_use()
+    }
+
+    fn free_memory(&self) -> Option<Batch> {
+        let plan = Budget::plan_for_restore(&self.machine).into_iter().take(TRIMS_PER_ENTRY);
+        let requests: Vec<_> =
+            plan.map(|(queue, trim)| Request { queue, command: Command::Trim(trim) }).collect();
+        (!requests.is_empty()).then_some(Batch { requests })
     }
 
     fn read(from: &mut Source) -> io::Result<QueueMachine> {

@@ -51,10 +51,6 @@ impl Explains for RedisQueues {
         Box::pin(join_all(others.map(|one| self.fetch_activity_from(one.address, queues))))
     }
 
-    fn is_memory_full(&self, _: &Name) -> bool {
-        false
-    }
-
     fn exports_metrics(&self) -> bool {
         self.members.owner_elsewhere(0).is_none()
     }

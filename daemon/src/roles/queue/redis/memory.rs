@@ -14,7 +14,7 @@ use dsync_core::queue::{
 use dsync_core::redis::errors::KnownError;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{ATTEMPT, RedisQueues};
+use super::{ATTEMPT, PendingCommand, RedisQueues};
 use crate::roles::queue::schedules::ScheduleHost as _;
 use crate::roles::queue::{BUDGET, explain};
 use crate::task::spawn;
@@ -34,6 +34,16 @@ pub(super) struct LastTrim {
     /// What uses the most memory in the queues, or `None` if their jobs use only a small part of
     /// Redis's memory.
     largest: Option<LargestUse>,
+    /// The result of [`Budget::only_full_queue`].
+    only_full_queue: Option<Name>,
+}
+
+/// What to do with a push that Redis has refused for lack of memory.
+pub(super) struct PushAgain {
+    /// The push to send instead, if it may use the reserve for follow-ups.
+    pub(super) replacement: Option<PendingCommand>,
+    /// The non-retryable error to report if Redis refuses the push again.
+    pub(super) refusal: CausedFault,
 }
 
 pub(super) fn is_out_of_memory(fault: &CausedFault) -> bool {
@@ -55,14 +65,14 @@ impl RedisQueues {
 
     /// Tries to free memory after Redis refused a push. `sent` is when the push was sent.
     ///
-    /// Returns the non-retryable error to report if Redis refuses the push again, or `None` if
-    /// trimming leaves no time to retry the push before `until`.
+    /// Returns `None` if trimming leaves no time to retry the push before `until`.
     pub(super) async fn free_memory_for_push(
         &self,
+        push: &PendingCommand,
         sent: Instant,
         refusal: CausedFault,
         until: Instant,
-    ) -> Option<CausedFault> {
+    ) -> Option<PushAgain> {
         let this = self.clone();
         // A slow round must outlive this request, or each retry by the client would start over.
         let trimming = spawn(async move {
@@ -71,17 +81,30 @@ impl RedisQueues {
             if last.started_at < Some(sent) {
                 this.trim_with_backoff(&mut last).await;
             }
-            last.largest.clone()
+            (last.largest.clone(), last.only_full_queue.clone())
         });
         let time_for_retry = ATTEMPT.min(until.saturating_duration_since(Instant::now()) / 2);
-        let largest = timeout_at(until - time_for_retry, trimming).await.ok()?.ok()?;
+        let (largest, full) = timeout_at(until - time_for_retry, trimming).await.ok()?.ok()?;
         let refusal = CausedFault { code: Code::LimitReached, retryable: false, ..refusal };
-        Some(match largest {
+        let refusal = match largest {
             Some(LargestUse { what, fix }) => {
                 refusal.detail(what).hint(format!("{fix}; or raise maxmemory"))
             }
             None => refusal,
-        })
+        };
+        let replacement = full.filter(|full| *full != push.queue).map(|_| {
+            let mut push = push.clone();
+            push.command.mark_push_from_running_job();
+            push
+        });
+        Some(PushAgain { replacement, refusal })
+    }
+
+    /// Returns the command to execute instead, if there is no memory for the error in this one.
+    pub(super) fn without_error_text(&self, pending: &PendingCommand) -> Option<PendingCommand> {
+        self.redis_memory().filter(|(used, budget)| !budget.redis_keeps_errors(*used))?;
+        let command = pending.command.with_error_class_only()?;
+        Some(PendingCommand { command, queue: pending.queue.clone(), ..*pending })
     }
 
     fn redis_memory(&self) -> Option<(u64, Budget)> {
@@ -93,12 +116,12 @@ impl RedisQueues {
         if last.idle_until > Some(begun) || !self.format().has(Rule::TrimHistory) {
             return;
         }
-        let has_room = self.trim(last, begun + BUDGET).await.unwrap_or_else(|fault| {
+        let has_room = self.trim(last, begun + BUDGET).await.inspect_err(|fault| {
             tracing::debug!("cannot trim results and errors: {}", fault.message);
-            false
         });
         last.started_at = Some(begun);
-        if !has_room {
+        // A failed round has not shown that there is nothing to trim.
+        if matches!(has_room, Ok(false)) {
             last.idle_until = Some(Instant::now() + IDLE_MAX.min(begun.elapsed() * IDLE_FACTOR));
         }
     }
@@ -109,9 +132,10 @@ impl RedisQueues {
         self.link.check_now().await;
         let Some((used, budget)) = self.redis_memory() else { return Ok(false) };
         let work: u64 = queues.iter().map(|(_, memory)| memory.bytes.work()).sum();
-        let footprints = queues.iter().map(|(name, memory)| (name, &memory.bytes));
+        let footprints = queues.iter().map(|(name, memory)| (name, memory.bytes));
         last.largest = find_largest_memory_use(footprints, true).filter(|_| work > used / 8);
-        let plan = budget.plan_trim(used, &queues);
+        last.only_full_queue = budget.only_full_queue(&queues).cloned();
+        let plan = budget.plan_for_redis(used, &queues, self.format());
         Ok(!budget.is_short(used) || self.service.trim(plan, until).await? > 0)
     }
 

@@ -53,6 +53,9 @@ const ATTEMPT: Duration = Duration::from_millis(300);
 /// How long the node in charge has to answer, in addition to the request's own wait, before this
 /// node serves it.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a command is retried if the node has never reached Redis. That is probably a wrong
+/// setting, and the caller must get the cause before its own timeout.
+const FIRST_CONTACT: Duration = Duration::from_secs(2);
 /// Pause before the queues are listed again if Redis could not be reached.
 const AGAIN: Duration = Duration::from_secs(1);
 /// How long after its start a node holds pushes and pops back until a new store has raised its format.
@@ -286,8 +289,9 @@ impl RedisQueues {
         let (begun, mut memory_refusal) = (Instant::now(), None);
         let mut unknown =
             UnknownOutcome::new(super::known_for(&pending.command, self.knows_once()));
+        let mut replacement = self.without_error_text(pending).map(Box::new);
         loop {
-            let sent = begun.elapsed();
+            let (sent, pending) = (begun.elapsed(), replacement.as_deref().unwrap_or(pending));
             let owner = self.members.owner_elsewhere(partition).filter(|_| elsewhere);
             let answer = match owner {
                 Some((owner, address)) => {
@@ -315,17 +319,19 @@ impl RedisQueues {
                 if let Some(refusal) = memory_refusal {
                     return self.forwarder.answer(Err(unknown.worst(refusal)));
                 }
-                memory_refusal =
-                    Box::pin(self.free_memory_for_push(begun + sent, fault.clone(), until)).await;
-                if memory_refusal.is_none() {
+                let freed = self.free_memory_for_push(pending, begun + sent, fault.clone(), until);
+                let Some(again) = Box::pin(freed).await else {
                     // Trimming continues, so the error stays retryable.
                     return self.forwarder.answer(Err(unknown.worst(fault)));
-                }
+                };
+                (replacement, memory_refusal) =
+                    (again.replacement.map(Box::new), Some(again.refusal));
                 continue;
             }
             unknown.add(sent, &fault);
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
-            if Instant::now() + RETRY + ATTEMPT >= until {
+            let is_hopeless = sent > FIRST_CONTACT && self.link.cluster().borrow().is_none();
+            if is_hopeless || Instant::now() + RETRY + ATTEMPT >= until {
                 return self.forwarder.answer(Err(unknown.worst(fault)));
             }
             tokio::time::sleep(RETRY).await;
@@ -468,7 +474,7 @@ impl RedisQueues {
 }
 
 /// A command in progress.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct PendingCommand {
     queue: Name,
     command: Command,

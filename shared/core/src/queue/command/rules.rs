@@ -12,6 +12,7 @@ use crate::queue::{DEDUP_MS, DEFAULT_LEASE_MS, JobId, POP_MEMORY_MS, Receipt};
 use crate::record::{OptionalFields, Record};
 use crate::spec::{Idempotency, RequestKind, Spec};
 use crate::superseded_queue_command;
+use crate::work::failure::class_only;
 
 /// The idempotency of commands that nodes wrap in [`Command::Once`].
 const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
@@ -119,13 +120,13 @@ impl Command {
             // Refused if a client sends them.
             Self::SwapSchedule(_) => internal(Rule::Schedules, "queue swap"),
             Self::SetClock { .. } => internal(Rule::QueueClock, "queue clock"),
-            Self::Trim(_) => internal(Rule::TrimHistory, "queue trim").with_release_priority(),
+            Self::Trim(trim) => internal(trim.rule(), "queue trim").with_release_priority(),
             Self::Fire(_) => internal(Rule::ScheduleRedriveTtl, "queue swap"),
             // In the audit log, `Adjust` appears under the name of the command that it replaces.
             Self::Adjust(change) => {
                 let is_limit = change.changes_limits();
                 let name = if is_limit { "queue limit" } else { "queue configure" };
-                Spec::new(name, Admin, Manage, WITHIN_ONCE, Rule::AdjustSettings.since())
+                Spec::new(name, Admin, Manage, WITHIN_ONCE, change.first_format())
             }
             Self::Postpone(_) => {
                 settle("queue release", Rule::DelayedRelease.since()).with_release_priority()
@@ -200,6 +201,21 @@ impl Command {
             Self::Fire(Fire { swap, .. }) => Some(Self::SwapSchedule(swap)),
             _ => None,
         }
+    }
+
+    /// Returns a copy of a nack, reject or postponement whose error is reduced to its
+    /// [class](class_only), or `None` for other commands.
+    #[doc(hidden)]
+    pub fn with_error_class_only(&self) -> Option<Self> {
+        let (Items::Returned(_), error) = self.contents() else { return None };
+        let mut command = Some(self).filter(|_| !error.is_empty())?.clone();
+        if let Self::Nack { error, .. }
+        | Self::Reject { error, .. }
+        | Self::Postpone(Postpone { note: error, .. }) = &mut command
+        {
+            *error = class_only(error);
+        }
+        Some(command)
     }
 
     /// Whether it needs the time of day.

@@ -1,6 +1,7 @@
 //! A partial update of a queue's limits and settings, which the store merges into the current ones.
 #![expect(clippy::option_option, reason = "a setting stays, is removed, or is set")]
 
+use crate::format::{Format, Rule};
 use crate::queue::{Backoff, Limits, Overflow, Rate, Settings, SqsSettings};
 use crate::record::Record;
 
@@ -37,6 +38,9 @@ pub struct SettingsChange {
     /// How long jobs may be stalled before a warning is reported. 0 disables warnings.
     #[record(tag = 2, since = 4)]
     pub warn_after_ms: Option<Option<u64>>,
+    /// Whether the queue deletes its oldest dead letters when memory is full.
+    #[record(tag = 3, since = 6)]
+    pub deletes_dead_letters: Option<bool>,
 }
 
 impl SettingsChange {
@@ -72,6 +76,12 @@ impl SettingsChange {
             || self.burst.is_some()
             || self.dedup_ms.is_some()
             || self.warn_after_ms.is_some()
+            || self.deletes_dead_letters.is_some()
+    }
+
+    /// Returns the first format that supports the update.
+    pub(super) fn first_format(&self) -> Format {
+        self.since().max(Rule::AdjustSettings.since())
     }
 
     /// Returns the limits that result from applying this update to `now`.
@@ -105,8 +115,10 @@ impl SettingsChange {
                 message_bytes: self.sqs_message_bytes.unwrap_or(old.sqs.message_bytes),
             },
         };
-        // Storing settings keeps an empty queue alive, which preserves its warning threshold.
-        let creates = self.creates || self.warn_after_ms.flatten().is_some();
+        // Storing settings keeps an empty queue alive, which preserves these two values.
+        let creates = self.creates
+            || self.warn_after_ms.flatten().is_some()
+            || self.deletes_dead_letters == Some(true);
         (creates || now.is_some() || new != old).then_some(new)
     }
 }

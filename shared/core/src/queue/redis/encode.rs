@@ -216,6 +216,9 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Trim(trim @ Trim::Errors { .. }) => {
             args.extend([number(trim.batch()), Vec::new()]);
         }
+        Command::Trim(trim @ Trim::DeadLetters { .. }) => {
+            args.extend([number(trim.batch()), b"dead".to_vec()]);
+        }
         Command::Adjust(change) => args.extend(encode_settings_change(change)),
         Command::SwapSchedule(swap) => encode_swap(args, swap, swap.job.clone().map(Into::into)),
         Command::Fire(fire) => encode_swap(args, &fire.swap, fire.item()),

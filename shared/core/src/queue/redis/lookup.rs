@@ -131,7 +131,7 @@ pub(super) fn decode_queue_diagnostics(
 ) -> Read<Box<QueueFacts>> {
     let [counts, notes, places, ends, of_memory] = answer.array()?;
     let [of_stats, packed, waiting, schedules] = counts.array()?;
-    let [warn_after, paused_by, paused_for] = notes.array()?;
+    let [warn_after, paused_by, paused_for, has_groups] = notes.array()?;
     let [leased, first_waiting, group, in_group] = places.array()?;
     let [next_due, last_dead, died, oldest_dead] = ends.array()?;
     let one = |job: Reply| job.option().map(|job| details(job, now)).transpose();
@@ -154,6 +154,7 @@ pub(super) fn decode_queue_diagnostics(
         died_lately: died.count()?,
         memory: decode_memory(of_memory)?,
         oldest_dead_ms: oldest_dead.count()?,
+        has_groups: has_groups.count()? > 0,
     }))
 }
 
@@ -171,6 +172,10 @@ pub(super) fn decode_memory(answer: Reply) -> Read<QueueMemory> {
         result_count: next()?,
         long_error_count: next()?,
         discarded: Discarded { results: next()?, errors: next()?, dead_letters: next()? },
+        deletes_dead_letters: next()? > 0,
+        deletable_count: next()?,
+        deletable_bytes: next()?,
+        deleted_for_memory: next()?,
     })
 }
 

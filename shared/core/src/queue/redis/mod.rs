@@ -173,6 +173,8 @@ mod tests {
             format!("AWAITED_MS = {}\n", crate::queue::trim::AWAITED_MS),
             format!("RECENT_MS = {}\n", crate::queue::trim::RECENT_MS),
             format!("SHORT_ERROR_BYTES = {}\n", crate::queue::trim::SHORT_ERROR_BYTES),
+            format!("SUMMARY_BYTES = {}\n", crate::queue::trim::SUMMARY_BYTES),
+            format!("DROPPED = '{}'\n", crate::queue::push::DROPPED),
             format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
             format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),
             format!("SCHEDULES_MAX = {}\n", crate::queue::SCHEDULES_MAX),

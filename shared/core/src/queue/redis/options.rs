@@ -150,8 +150,8 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
 ///
 /// The fifth is whether the queue must store settings, followed by `!` if the update applies only
 /// to a queue that has none yet. The sixth is the warning threshold: empty to keep it, or `-` to
-/// remove it.
-pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 6] {
+/// remove it. The seventh is whether dead letters may be deleted: `y`, `n`, or empty to keep that.
+pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 7] {
     let threshold = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), |ms| ms.to_string());
     let part = |width, is_given| vec![if is_given { b'y' } else { b'n' }; width];
     let follows = change.burst.is_none() && change.rate.is_some();
@@ -183,6 +183,7 @@ pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 6] {
         of_settings.concat(),
         [part(1, settings.is_some()), vec![b'!'; change.only_if_new.into()]].concat(),
         change.warn_after_ms.map(threshold).unwrap_or_default().into(),
+        change.deletes_dead_letters.map(|deletes| part(1, deletes)).unwrap_or_default(),
     ]
 }
 

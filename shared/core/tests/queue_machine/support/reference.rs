@@ -19,7 +19,7 @@ struct Job {
 #[derive(Debug, Clone)]
 enum At {
     Ready(i64),
-    Delayed(u64, bool),
+    Delayed(u64),
     Leased(u64, u64),
     Dead(u64),
 }
@@ -160,7 +160,7 @@ impl Reference {
             At::Ready(_) | At::Delayed(..) if job.ends.is_some_and(|end| end <= now) => {
                 Some((1, job.ends.unwrap(), 0))
             }
-            At::Delayed(due, _) if due <= now => Some((2, due, 0)),
+            At::Delayed(due) if due <= now => Some((2, due, 0)),
             _ => None,
         };
         let (mut head, mut last) = (self.head, 0);
@@ -179,10 +179,7 @@ impl Reference {
                     self.fail(at, "the lease of worker ran out", Some(0));
                 }
                 1 => self.jobs[at].at = At::Dead(now),
-                _ => match self.jobs[at].at {
-                    At::Delayed(_, true) => self.move_to_head(at),
-                    _ => self.move_to_tail(at),
-                },
+                _ => self.move_to_tail(at),
             }
         }
         self.in_order(head);
@@ -250,7 +247,7 @@ impl Reference {
             }
         }
         let at = if new.delay_ms > 0 {
-            At::Delayed(self.now + new.delay_ms, false)
+            At::Delayed(self.now + new.delay_ms)
         } else {
             self.tail += 1;
             At::Ready(self.tail)
@@ -407,7 +404,7 @@ impl Reference {
         if pause == 0 {
             self.move_to_head(at);
         } else {
-            job.at = At::Delayed(now + pause, true);
+            job.at = At::Delayed(now + pause);
         }
         Settled::Done
     }

@@ -10,7 +10,9 @@
 --                x: there, if it has ever had any of `u` to `i`; a: when the first schedule is due, there if it has any;
 --                w: where in `h` the search for groups with room goes on, after their limit has changed;
 --                since format 4, P and B: when it was paused, and by whom; W: its threshold for warnings;
---                since format 5, R, E and D: the counts of `Discarded`; Em and Ed: where trimming continues in `m` and `d`
+--                since format 5, R, E and D: the counts of `Discarded`; Em and Ed: where trimming continues in `m` and `d`;
+--                since format 6, K: there if any dead letter may be deleted for memory; F: how many were; Ex: where in `x` the
+--                search for expired and dropped jobs continues
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one
@@ -140,9 +142,10 @@ end
 -- The approximate memory of a job or a result in Redis, excluding its payload.
 local ITEM_BYTES = 260
 
--- Returns MARKS with only both ends of their last error.
-local function shorten_errors(marks)
+-- Returns MARKS with only both ends of their last error, and with its summary line if `keeps_summary` is set.
+local function shorten_errors(marks, keeps_summary)
   local SHORT_ERROR_BYTES = 256
+  local SUMMARY_BYTES = 242
   local head = marks ~= '' and 14 + byte(marks, 14)
   if not head or byte(marks, head + 1) == 0 then return marks end
   local last, at = nil, head + 2
@@ -154,7 +157,9 @@ local function shorten_errors(marks)
     -- As `text::abridged`, which does not split a UTF-8 character.
     local mark = ' … '
     local half = floor((SHORT_ERROR_BYTES - #mark) / 2)
-    local to, from = half, #last - half + 1
+    local summary = keeps_summary and #(string.match(last, '^[^\n]*\n\n') or '') or 0
+    local to = summary <= SUMMARY_BYTES and max(half, summary) or half
+    local from = #last - (2 * half - to) + 1
     while bit.band(byte(last, to + 1), 192) == 128 do to = to - 1 end
     while bit.band(byte(last, from), 192) == 128 do from = from + 1 end
     last = sub(last, 1, to) .. mark .. sub(last, from)

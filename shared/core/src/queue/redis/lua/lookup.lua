@@ -209,7 +209,10 @@ end
 
 -- The numbers of `QueueMemory`, in the order of its fields.
 local function queue_memory()
-  local packed, slices, results, errors, letters = unpack(call('HMGET', C, COUNTERS, 'd', 'R', 'E', 'D'))
+  local packed, slices, results, errors, letters, deletes, deleted, bounds =
+    unpack(call('HMGET', C, COUNTERS, 'd', 'R', 'E', 'D', 'K', 'F', 'l'))
+  -- Dropped jobs are not counted, so all dead letters of a queue that drops jobs are candidates.
+  local deletable = (deletes or (bounds and byte(bounds, 9) == 1)) and call('HLEN', D) or 0
   load_state(packed or string.rep('\0', 160))
   local ends, sample, sampled_bytes = call('HLEN', base .. 'j'), call('HRANDFIELD', base .. 'j', SAMPLE * 4), 0
   for _, id in ipairs(sample) do sampled_bytes = sampled_bytes + call('HSTRLEN', base .. 'j', id) end
@@ -219,7 +222,8 @@ local function queue_memory()
     s.bytes + call('HLEN', B) * ITEM_BYTES, s.dead_bytes + call('HLEN', D) * ITEM_BYTES,
     ends * (ITEM_BYTES + sampled_bytes / max(#sample, 1)), live_bytes + dead_bytes,
     remembered_id_bytes(slices or '') + call('HLEN', base .. 'q') * 1024,
-    ends, live_count + dead_count, tonumber(results or 0), tonumber(errors or 0), tonumber(letters or 0)
+    ends, live_count + dead_count, tonumber(results or 0), tonumber(errors or 0), tonumber(letters or 0),
+    deletes and 1 or 0, deletable, deletable > 0 and s.dead_bytes + deletable * ITEM_BYTES or 0, tonumber(deleted or 0)
   }
 end
 
@@ -270,7 +274,7 @@ local function queue_facts()
   local dead = call('ZRANGE', X, -1, -1)[1]
   return {
     { stats, settings, call('ZCARD', base .. 'h'), call('HLEN', base .. 'q') },
-    { tonumber(threshold or -1), by, since and max(now - tonumber(since), 0) or -1 },
+    { tonumber(threshold or -1), by, since and max(now - tonumber(since), 0) or -1, call('EXISTS', base .. 'k') },
     { oldest, waiting, group, listed(places) },
     { of_member(call('ZRANGEBYSCORE', Z, '-inf', '(' .. never, 'LIMIT', 0, 1)[1]),
       dead and (details(view(id_of(dead), 'x', 0))) or false, call('ZCOUNT', X, integer(now - tonumber(ARGV[4])), '+inf'),

@@ -47,9 +47,13 @@ parts.memory = (is_rare or full) and function()
     return #ids
   end
 
+  local function shorten_marks(marks)
+    return shorten_errors(marks, has(Rule.TrimKeepsSummary))
+  end
+
   local function shorten_letter(letter)
     local _, cause, marks, record = open_dead(letter)
-    marks = shorten_errors(marks)
+    marks = shorten_marks(marks)
     return sub(letter, 1, 8 + #cause) .. pack('>I4', #marks) .. marks .. record
   end
 
@@ -74,16 +78,58 @@ parts.memory = (is_rare or full) and function()
     return count
   end
 
-  -- Arguments: the most items, and how many results to keep, or nothing to trim errors. Returns the number of trimmed items.
+  -- Reads dead letters from rank `from` on. Returns the ids and records of at most `most` whose cause is wanted, and how
+  -- many others it has passed.
+  local function find_letters(from, most, is_wanted)
+    local ids, records, skipped, bytes = {}, {}, 0, 0
+    for _, member in ipairs(call('ZRANGE', X, from, from + SCAN_ITEMS - 1)) do
+      local letter = call('HGET', D, id_of(member))
+      local _, cause, _, record = open_dead(letter)
+      if is_wanted(cause) then ids[#ids + 1], records[#ids + 1] = id_of(member), record else skipped = skipped + 1 end
+      bytes = bytes + #letter
+      if #ids == most or bytes >= SCAN_BYTES then break end
+    end
+    return ids, records, skipped
+  end
+
+  -- Dead letters have no index by cause, so each command looks at the next ones for expired and dropped jobs. If it
+  -- finds none, it deletes the oldest, provided that the queue allows that.
+  local function delete_letters(most)
+    local DROPPED = 'dropped: the queue was full'
+    local deletes, cursor, bounds = unpack(call('HMGET', C, 'K', 'Ex', 'l'))
+    if not deletes and not (bounds and byte(bounds, 9) == 1) then return 0 end
+    cursor = tonumber(cursor or 0)
+    if cursor >= call('ZCARD', X) then cursor = 0 end
+    local ids, records, skipped = find_letters(cursor, most, function(cause)
+      return sub(cause, 1, #DROPPED) == DROPPED or (deletes and cause == EXPIRED)
+    end)
+    cursor = cursor + skipped
+    if #ids == 0 and deletes then
+      ids, records = find_letters(0, most, function() return true end)
+      cursor = max(cursor - #ids, 0)
+    end
+    need('dead').unbury(ids, records)
+    s.purged = s.purged + #ids
+    call('HSET', C, 'Ex', cursor)
+    call('HINCRBY', C, 'F', #ids)
+    return #ids
+  end
+
+  -- Arguments: the most items, and how many results to keep, `dead` to delete dead letters, or nothing to trim errors.
+  -- Returns the number of trimmed items.
   local function trim(at)
     local most, keep, count = tonumber(ARGV[at]), tonumber(ARGV[at + 1]), nil
     local used, limit = server_memory()
     -- In a Redis Cluster, it may be another server that is short of memory.
     if used < limit * 0.8 then return 0, at + 2 end
-    if keep then
+    if ARGV[at + 1] == 'dead' then
+      work = WORK_MAX
+      -- Another node may have made room already.
+      return used >= limit * 0.9 and delete_letters(most) or 0, at + 2
+    elseif keep then
       count = trim_results(most, keep)
     else
-      count = trim_errors('m', shorten_errors, most)
+      count = trim_errors('m', shorten_marks, most)
       count = count + trim_errors('d', shorten_letter, most - count)
     end
     if count > 0 then call('HINCRBY', C, keep and 'R' or 'E', count) end

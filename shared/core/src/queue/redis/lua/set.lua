@@ -169,15 +169,17 @@ parts.set = is_rare and function()
     return concat(bytes)
   end
 
-  -- `limits, mask, SETTINGS, mask`, y if the queue must have settings, and the threshold: see `change_bytes` in `options.rs`.
+  -- `limits, mask, SETTINGS, mask`, y if the queue must have settings, the threshold, and whether dead letters may be deleted:
+  -- see `encode_settings_change` in `options.rs`.
   local function adjust(at)
-    if packed_settings and sub(ARGV[at + 4], 2) == '!' then return 1, at + 6 end
+    if packed_settings and sub(ARGV[at + 4], 2) == '!' then return 1, at + 7 end
+    if ARGV[at + 6] == 'n' then call('HDEL', C, 'K') elseif ARGV[at + 6] == 'y' then call('HSET', C, 'K', 1) end
     if ARGV[at + 5] == '-' then call('HDEL', C, 'W') elseif ARGV[at + 5] ~= '' then call('HSET', C, 'W', ARGV[at + 5]) end
     local follows = limits.burst == 0 or limits.burst == floor(whole_rate(packed_limits) / 10)
     local own = packed_settings and merged(packed_settings, ARGV[at + 2], ARGV[at + 3], 'y')
     store_limits(merged(packed_limits or DEFAULT_LIMITS, ARGV[at], ARGV[at + 1], follows and 'y?' or 'y'))
     if own or sub(ARGV[at + 4], 1, 1) == 'y' then store_settings(own or ARGV[at + 2]) end
-    return 1, at + 6
+    return 1, at + 7
   end
 
   local function clear_fence(at)

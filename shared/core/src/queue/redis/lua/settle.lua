@@ -349,7 +349,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local function end_delays(most)
     local ended = over(Z, most, extras and MOVED or HANDLED)
     if #ended == 0 then return end
-    local marked = call('EXISTS', M) == 1
+    local marked = not has(Rule.RetriesJoinTail) and call('EXISTS', M) == 1
     many('ZREM', Z, ended)
     for _, member in ipairs(ended) do
       local id = id_of(member)
