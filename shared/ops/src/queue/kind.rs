@@ -19,6 +19,23 @@ pub(super) fn decode_celery_envelope(payload: &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// Returns whether a payload is a Celery message that a running task has sent: the next task of a
+/// chain, a callback, or a retry.
+pub fn is_celery_follow_up(payload: &[u8]) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Envelope {
+        headers: Headers,
+    }
+    #[derive(serde::Deserialize)]
+    struct Headers {
+        parent_id: Option<String>,
+        retries: Option<u64>,
+    }
+    let envelope = decode_celery_envelope(payload);
+    let envelope = envelope.and_then(|text| serde_json::from_str::<Envelope>(&text).ok());
+    envelope.is_some_and(|it| it.headers.parent_id.is_some() || it.headers.retries > Some(0))
+}
+
 pub(super) fn job_kind(job: &JobView) -> Option<String> {
     let stated = job.headers.iter().find(|(name, _)| name == KIND_HEADER);
     let kind = stated.map(|(_, kind)| kind.clone()).or_else(|| task_name(&job.payload))?;
@@ -49,6 +66,18 @@ fn task_name(payload: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_celery_message_is_a_follow_up_if_it_has_a_parent_or_is_a_retry() {
+        let is_follow_up = |headers: &str| {
+            let envelope = format!(r#"{{"body": "W10=", "headers": {{{headers}}}}}"#);
+            is_celery_follow_up(BASE64_STANDARD.encode(envelope).as_bytes())
+        };
+        assert!(is_follow_up(r#""parent_id": "a", "retries": 0"#));
+        assert!(is_follow_up(r#""parent_id": null, "retries": 1"#));
+        assert!(!is_follow_up(r#""parent_id": null, "retries": 0"#));
+        assert!(!is_follow_up("") && !is_celery_follow_up(b"text"));
+    }
 
     #[test]
     fn tasks_of_celery_and_django_are_named_also_in_a_cut_payload() {

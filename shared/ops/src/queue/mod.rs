@@ -31,6 +31,7 @@ pub use audit::{Audit, QueueAudit};
 pub use defaults::{Create, Defaults, QueueDefaults};
 pub use fence::{ClearFence, QueueFence};
 pub use job::{IfExistsArg, JobFields, JobFlags, Payload, blank, delay_until, headers};
+pub use kind::is_celery_follow_up;
 pub use limit::{Limit, QueueLimits, rate_of};
 pub use list::{List, QueueList};
 pub use pause::{Pause, QueuePause, Resume};

@@ -5,8 +5,8 @@ use dsync_core::queue::{
     BATCH_BYTES_MAX, Command, JobId, Outcome, Pushed, SqsSettings, Submission, check,
 };
 use dsync_ops::human;
-use dsync_ops::queue::blank;
 use dsync_ops::queue::service::execute;
+use dsync_ops::queue::{blank, is_celery_follow_up};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -186,7 +186,12 @@ async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<Submission>) -> Resul
             bytes <= BATCH_BYTES_MAX
         };
         let count = jobs.iter().take_while(fits).count().max(1);
-        let command = Command::push(jobs.drain(..count).collect());
+        // SQS has no way to mark a follow-up, but Celery's messages tell that a task has sent them.
+        let is_follow_up = jobs.iter().take(count).all(|it| is_celery_follow_up(&it.job.payload));
+        let mut command = Command::push(jobs.drain(..count).collect());
+        if is_follow_up {
+            command.mark_push_from_running_job();
+        }
         let reply = execute(&call.backend, queue, command).await?;
         if let Outcome::Pushed(pushed) = &reply.outcome
             && pushed.len() == count
