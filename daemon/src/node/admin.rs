@@ -208,6 +208,9 @@ impl NodeService {
             AdminRequest::SnapshotWrite { id, offset, data, done } => {
                 self.restore(backup::Upload { id, offset, data, done }, within).await
             }
+            AdminRequest::CheckRestore(backup) => {
+                raft()?.check_restore(&backup).map(|()| AdminReply::Done("fits".to_owned()))
+            }
             AdminRequest::DialCheck { address } => {
                 let address = self.address_of_target(&address)?;
                 Ok(AdminReply::Dial(self.dial_check(&address).await))
@@ -254,6 +257,7 @@ fn needs_leader(request: &AdminRequest) -> bool {
             // The rest of a backup is where its beginning was.
             | AdminRequest::SnapshotRead { id: 0, .. }
             | AdminRequest::SnapshotWrite { .. }
+            | AdminRequest::CheckRestore(_)
             | AdminRequest::Members(_)
             | AdminRequest::Formats
             | AdminRequest::FinishUpgrade

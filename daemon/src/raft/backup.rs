@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dsync::api::AdminReply;
+use dsync::api::{AdminReply, RestoreCheck};
 use dsync::backup::{FORMAT, HEADER_MAX, Header};
 use dsync_core::Code;
 use dsync_core::error::{Cause, CausedFault};
@@ -175,12 +175,13 @@ impl Transfers {
         }
         let bytes = self.collect(upload)?;
         engine.check_room_for(bytes)?;
-        engine.check_memory_for_restore(bytes)?;
+        make_room(engine, bytes, until).await?;
         let whole = if done { self.into.end(id) } else { None };
         let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
         let opened = engine.run_blocking(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| failed(&error))??;
-        engine.check_memory_for_restore(memory_needed_for(&state.pieces))?;
+        let end = state.pieces.last_bytes();
+        make_room(engine, memory_needed_for(end, state.pieces.len()), until).await?;
         let count = replicate(engine, state, until).await?;
         let text = Restored { role, count }.report(header.index);
         tracing::warn!(event = %NodeEvent::SnapshotRestored, "{text}");
@@ -201,6 +202,24 @@ impl Transfers {
             interrupted("the leader has changed since the upload began, or the upload was idle for too long")
         })
     }
+}
+
+/// Refuses a backup for which the disks or the memory have no room, without changing anything.
+///
+/// # Errors
+/// `LimitReached`.
+pub(super) fn check_restore(engine: &Core, backup: &RestoreCheck) -> Result<(), CausedFault> {
+    engine.check_room_for(backup.bytes)?;
+    let before_checksum = backup.end.split_last_chunk::<8>().map(|(rest, _)| rest);
+    let end = before_checksum.and_then(<[u8]>::last_chunk).copied();
+    let length = usize::try_from(backup.bytes).unwrap_or(usize::MAX);
+    engine.check_memory_for_restore(memory_needed_for(end, length).max(backup.bytes))
+}
+
+/// Makes sure that `bytes` fit in memory alongside the current state, whose history yields to them.
+async fn make_room(engine: &Core, bytes: u64, until: Instant) -> Result<(), CausedFault> {
+    engine.check_memory_for_restore(bytes)?;
+    before_the_end(until, engine.free_memory_for_restore(bytes)).await
 }
 
 /// Sends a state through the log; the last piece replaces that of all nodes. Returns how many
@@ -359,7 +378,10 @@ mod tests {
     #[test]
     fn a_backup_tells_the_memory_of_its_state_unless_an_earlier_version_took_it() {
         let state = || encode::encode_later([7_u8; 30]);
-        let of = |state| memory_needed_for(&pieces(&encode::to_vec(&state).unwrap(), 7));
+        let of = |state| {
+            let state = pieces(&encode::to_vec(&state).unwrap(), 7);
+            memory_needed_for(state.last_bytes(), state.len())
+        };
         assert_eq!([of(with_memory_trailer(state(), 900)), of(state())], [900, 120]);
     }
 

@@ -255,6 +255,14 @@ impl RaftGroup {
         self.backups.read(&self.engine, self.role, id, at, within).await
     }
 
+    /// Checks that there is room to restore a backup.
+    ///
+    /// # Errors
+    /// The disks or the memory are too full.
+    pub fn check_restore(&self, backup: &dsync::api::RestoreCheck) -> Result<(), CausedFault> {
+        super::backup::check_restore(&self.engine, backup)
+    }
+
     /// Receives a piece of a backup.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ mod node_environment;
 mod queue;
 mod request;
 mod request_rules;
+mod restore;
 mod target;
 mod tokens;
 
@@ -36,6 +37,8 @@ pub use queue::{
     ACK_WAIT, Durability, POP_WAIT_MAX_MS, QueueReply, QueueRequest, Ring, RingMember,
 };
 pub use request::{Affinity, RoleRequest, Rules, ServiceRequest};
+#[doc(hidden)]
+pub use restore::RestoreCheck;
 #[doc(hidden)]
 pub use target::request_target;
 #[doc(hidden)]
@@ -171,6 +174,10 @@ pub enum AdminRequest {
     /// Returns this node's copy of the cluster's access tokens, after merging in any additions.
     #[doc(hidden)]
     Tokens(TokenChange),
+    /// Checks that there is room to restore a backup, and changes nothing. Forwarded to the leader.
+    /// Since format 6.
+    #[doc(hidden)]
+    CheckRestore(RestoreCheck),
 }
 
 /// Replies about nodes.

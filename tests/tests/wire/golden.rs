@@ -344,6 +344,7 @@ pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
         AdminRequest::Found(RoleRequest { role: Role::Queue }),
         AdminRequest::Accept(RoleRequest { role: Role::Cache }),
         AdminRequest::Tokens(TokenChange { list: "l".into() }),
+        AdminRequest::CheckRestore(RestoreCheck { bytes: 1, end: vec![2] }),
     ]
 }
 
@@ -354,7 +355,7 @@ fn admin_requests() {
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade SelfReport
-            ClientProbe Members Report RoleProbe Init Found Accept Tokens)
+            ClientProbe Members Report RoleProbe Init Found Accept Tokens CheckRestore)
     ));
 }
 

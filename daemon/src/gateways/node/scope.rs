@@ -156,6 +156,7 @@ pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
         | AdminRequest::RoleProbe(_)
         | AdminRequest::SnapshotRead { .. }
         | AdminRequest::SnapshotWrite { .. }
+        | AdminRequest::CheckRestore(_)
         | AdminRequest::RaftProbe
         | AdminRequest::RaftTransfer { .. }
         | AdminRequest::RaftReplace { .. }

@@ -12,7 +12,6 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::failed;
 use super::transfer_slots::SLOTS;
 use crate::raft::engine::Core;
-use crate::raft::state::chunks::Chunks;
 use crate::raft::state::encode::{self, Encode, FnWriter};
 use crate::raft::storage::snapshot::Written;
 use crate::raft::storage::snapshot_maintenance::Frozen;
@@ -33,13 +32,13 @@ pub(crate) fn with_memory_trailer(state: Encode, memory: u64) -> Encode {
     })
 }
 
-/// Returns the memory needed by the state in a backup. Without a trailer, assumes four times the
+/// Returns the memory needed by the state in a backup, given its last bytes. Without a trailer,
+/// assumes four times the
 /// encoded size, because the state may consist of small records.
-pub(super) fn memory_needed_for(state: &Chunks) -> u64 {
-    let end = state.last_bytes::<16>();
+pub(super) fn memory_needed_for(end: Option<[u8; 16]>, length: usize) -> u64 {
     let recorded =
         end.as_ref().and_then(|end| end.strip_prefix(&MEMORY_TRAILER_MAGIC)?.try_into().ok());
-    recorded.map_or_else(|| to_u64(state.len()).saturating_mul(4), u64::from_le_bytes)
+    recorded.map_or_else(|| to_u64(length).saturating_mul(4), u64::from_le_bytes)
 }
 
 /// Adds the header and the checksum to a state.

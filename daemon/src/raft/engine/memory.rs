@@ -13,7 +13,7 @@ use dsync_core::memory::{LargestUse, MEMORY_IS_FULL, Shortage, Usage, mib};
 use dsync_core::node::RaftId;
 use dsync_core::vec_map::VecMap;
 
-use super::Core;
+use super::{Core, ProposeError};
 use crate::raft::types::RaftNode;
 
 /// Timeout for fetching a member's memory limit.
@@ -102,14 +102,36 @@ impl Core {
         self.inner.shared.machine.lock().has_unfinished_restore()
     }
 
-    /// Refuses a restore unless `backup` more bytes fit in memory alongside the current state.
+    /// Excludes the pieces of an earlier restore, because the next restore replaces them.
+    fn usage_of_state(&self) -> Usage {
+        Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() }
+    }
+
+    /// Trims the current state until `backup` more bytes fit alongside it. Call
+    /// [`Self::check_memory_for_restore`] first, so that nothing is trimmed in vain.
+    pub(crate) async fn free_memory_for_restore(&self, backup: u64) -> Result<(), ProposeError> {
+        let mut before = u64::MAX;
+        loop {
+            let usage = self.usage_of_state();
+            if usage.fits_hard_limit(backup) || usage.used == before {
+                return Ok(());
+            }
+            before = usage.used;
+            let command = self.inner.shared.machine.lock().machine.free_memory();
+            let Some(command) = command else { return Ok(()) };
+            self.write(command).await?;
+        }
+    }
+
+    /// Refuses a restore unless `backup` more bytes fit in memory alongside the part of the current
+    /// state that cannot be trimmed.
     ///
     /// # Errors
     /// `LimitReached`; nothing was done.
     pub(crate) fn check_memory_for_restore(&self, backup: u64) -> Result<(), CausedFault> {
-        // Exclude the pieces of an earlier restore, because this restore replaces them.
-        let usage =
-            Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() };
+        let mut usage = self.usage_of_state();
+        let trimmable = self.inner.shared.machine.lock().machine.trimmable_memory();
+        usage.used = usage.used.saturating_sub(trimmable);
         if usage.fits_hard_limit(backup) {
             return Ok(());
         }

@@ -165,6 +165,10 @@ impl ServiceRequest for AdminRequest {
                 is_audited: *offset == 0,
                 ..spec("raft snapshot restore", Admin, NotIdempotent, FIRST)
             },
+            Self::CheckRestore(_) => {
+                spec("raft snapshot check", Admin, ReadOnly, Rule::RestoreChecks.since())
+                    .unaudited()
+            }
             Self::FinishUpgrade => {
                 spec("cluster upgrade --finish", Admin, Idempotent, Rule::UpgradeRequests.since())
                     .slow()

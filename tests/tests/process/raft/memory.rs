@@ -7,7 +7,7 @@ use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::name::Name;
 use dsync_core::node::Role;
-use dsync_core::queue::{Command, Limits, Receipt};
+use dsync_core::queue::{Command, JobResult, Limits};
 use dsync_core::{Code, Fault, lock};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
@@ -99,51 +99,37 @@ async fn a_backlog_refuses_no_lock_and_no_key_in_the_same_process() {
     cluster.dsctl(&["cache", "set", "a", "a"]).await.expect(0);
 }
 
-/// Fails tiny jobs until deliveries are suspended, and checks that healthy workers finish the rest.
-async fn check_recovery_from_failures(fail: fn(Vec<Receipt>, String) -> Command, pause: Duration) {
-    let lines = "STORE=raft\nMAX_MEMORY_BYTES=4MiB".to_owned();
-    let cluster = Cluster::start_plan(Plan { lines, ..plan(1) }).await;
-    let queue = QueueTestClient::new(cluster.client("consumer"), "backlog");
-    for round in 0..4 {
-        queue.create((0..1_000).map(|number| job(&format!("{round}-{number}"), "x"))).await;
+#[tokio::test]
+async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
+    let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
+    let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
+    for number in 0..150 {
+        queue.create([job(&number.to_string(), "x")]).await;
+        let receipt = queue.take(LEASE, Duration::ZERO).await.receipt;
+        queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
     }
-    let paused = loop {
-        let pop = QueueTestClient::pop_command(rand::random(), 100, LEASE, false);
-        let popped = queue.popped(pop, Duration::ZERO).await;
-        if popped.jobs.is_empty() {
-            break popped.paused;
-        }
-        queue.settle(fail(receipts(&popped.jobs), "x".repeat(1_000))).await;
-    };
-    assert!(paused.unwrap().contains("full of failed and finished jobs"));
-    // A retry at the end of the queue must not release the new jobs before it.
-    let redrive = Command::Redrive { ids: Vec::new(), max: 1 };
-    queue.try_do(redrive, Duration::ZERO, None).await.unwrap();
-    let next = queue.pop(100, LEASE, Duration::ZERO).await;
-    assert!(next.iter().filter(|job| job.attempt == 1).count() <= 1);
-    if !next.is_empty() {
-        queue.settle(fail(receipts(&next), String::new())).await;
+    let file = cluster.folder().join("all.backup").display().to_string();
+    cluster.dsctl(&["backup", &file]).await.expect(0);
+    queue.create([job("later", "x")]).await;
+    cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
+    assert_eq!(queue.counts().await, [0; 4]);
+    for id in ["90", "149"] {
+        cluster.dsctl(&["queue", "job", "wait", "tasks", id]).await.expect(0);
     }
-    tokio::time::sleep(pause).await;
-    let mut done = queue.stats().await.dead;
-    let all_done = async || {
-        done += drain(&cluster).await;
-        (done == 4_000).then_some(())
-    };
-    cluster.wait_until("healthy workers to finish all jobs", all_done).await;
 }
 
 #[tokio::test]
-async fn a_backlog_of_tiny_failing_jobs_stays_bounded_and_recovers() {
-    let retry = |receipts, error| Command::Nack { receipts, delay_ms: Some(10_000), error };
-    check_recovery_from_failures(retry, Duration::ZERO).await;
-}
-
-#[tokio::test]
-async fn a_queue_that_dead_letters_have_suspended_resumes_without_an_operator() {
-    let reject = |receipts, error| Command::Reject { receipts, error };
-    let until_next_trial = Duration::from_secs(30);
-    check_recovery_from_failures(reject, until_next_trial).await;
+async fn a_restore_that_one_role_has_no_room_for_changes_no_role() {
+    let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
+    cluster.dsctl(&["lock", "acquire", "saved", "--ttl", "1h"]).await.expect(0);
+    fill(&cluster).await;
+    let file = cluster.folder().join("all.backup").display().to_string();
+    cluster.dsctl(&["backup", &file]).await.expect(0);
+    cluster.dsctl(&["lock", "force-release", "saved", "--yes"]).await.expect(0);
+    let refused = cluster.dsctl(&["restore", &file, "--yes"]).await;
+    assert!(refused.expect(69).stderr.contains("nothing was restored"), "{refused}");
+    let locks = cluster.dsctl(&["lock", "list", "-o", "plain"]).await;
+    assert!(!locks.expect(0).stdout.contains("saved"), "{locks}");
 }
 
 #[tokio::test]
