@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::job::{Payload, headers};
+use super::search::fetch_payload_for_kind;
 use super::service::{get, if_supported, query};
 use crate::parameters::word_parameters;
 use crate::view::{Cell, Look, Table, View};
@@ -168,7 +169,11 @@ pub(super) async fn jobs(
         // An empty state is not the same as a missing queue.
         get(backend, queue).await?;
     }
-    Ok(QueueJobViewList::of(queue, &all, more))
+    let mut list = QueueJobViewList::of(queue, &all, more);
+    if state == State::Dead {
+        list.add_missing_kinds(backend, queue, all).await?;
+    }
+    Ok(list)
 }
 
 /// True if only the beginning of the payload is there.
@@ -354,6 +359,22 @@ impl QueueJobViewList {
         Self { items: jobs.iter().map(JobSummary::of).collect(), queue: queue.to_string(), more }
     }
 
+    /// Adds the kinds that the truncated payloads of `jobs` do not show.
+    pub(super) async fn add_missing_kinds(
+        &mut self,
+        backend: &dyn Backend,
+        queue: &Name,
+        jobs: Vec<JobView>,
+    ) -> Result<()> {
+        for (item, mut job) in self.items.iter_mut().zip(jobs) {
+            if item.facts.job_kind.is_none() {
+                if_supported(fetch_payload_for_kind(backend, queue, &mut job).await)?;
+                item.facts.job_kind = super::kind::job_kind(&job);
+            }
+        }
+        Ok(())
+    }
+
     /// Fills the columns of a table that are not plain fields.
     pub(super) fn fill(&self, table: Table, time_column: &str) -> Table {
         let jobs = || self.items.iter().map(|job| &job.facts);
@@ -396,7 +417,12 @@ impl Answer for QueueJobViewList {
         } else {
             "BYTES,STATE,PRIORITY"
         };
-        View::from(document).table(table.style_columns(spare, Look::Spare)).named("id")
+        let table = table
+            .beside(Table::of(document.records(), "LAST ERROR:error_summary"))
+            .style_columns("LAST ERROR", Look::IfAny)
+            .style_columns("LAST ERROR", Look::NotInPlain)
+            .style_columns(spare, Look::Spare);
+        View::from(document).table(table).named("id")
     }
 }
 

@@ -36,6 +36,22 @@ impl SearchText {
     }
 }
 
+/// Fetches the whole payload of a job if its kind cannot be determined otherwise.
+pub(super) async fn fetch_payload_for_kind(
+    backend: &dyn Backend,
+    queue: &Name,
+    job: &mut JobView,
+) -> Result<()> {
+    if needs_whole_payload(job) {
+        backend.renew_time();
+        let lookup = Query::Lookup { queue: queue.clone(), id: job.id.clone(), whole: true };
+        if let JobLookup::Present(whole) = send_lookup(backend, lookup).await? {
+            job.payload = whole.view.payload;
+        }
+    }
+    Ok(())
+}
+
 /// Shows `look` up to 1 000 jobs in a state, while it returns true. Returns where to go on, if jobs may remain.
 /// With `needs_kinds`, a job's whole payload is fetched if its kind cannot be determined otherwise.
 pub(super) async fn look_through(
@@ -54,13 +70,8 @@ pub(super) async fn look_through(
             return get(backend, queue).await.map(|_| None);
         }
         for mut job in jobs {
-            if needs_kinds && needs_whole_payload(&job) {
-                backend.renew_time();
-                let lookup =
-                    Query::Lookup { queue: queue.clone(), id: job.id.clone(), whole: true };
-                if let JobLookup::Present(whole) = send_lookup(backend, lookup).await? {
-                    job.payload = whole.view.payload;
-                }
+            if needs_kinds {
+                fetch_payload_for_kind(backend, queue, &mut job).await?;
             }
             if !look(&job) {
                 return Ok(Some(skip));

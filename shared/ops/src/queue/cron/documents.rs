@@ -101,6 +101,10 @@ impl ScheduleFields {
         Cell::or_none(self.next.first(), Cell::text)
     }
 
+    pub(super) fn overlap(&self) -> Cell {
+        Cell::or_none(self.no_overlap.then_some("never"), Cell::text)
+    }
+
     pub(super) fn state(&self) -> Cell {
         match &self.problem {
             Some(problem) => Cell::text(format!("overdue: {problem}")),

@@ -52,7 +52,8 @@ impl Operation for List {
             fits
         };
         let next = self.filter.scan(backend, &self.queue, self.skip, accept).await?;
-        let jobs = QueueJobViewList::of(&self.queue, &matches, next.is_some());
+        let mut jobs = QueueJobViewList::of(&self.queue, &matches, next.is_some());
+        jobs.add_missing_kinds(backend, &self.queue, matches).await?;
         Ok(QueueDeadLetterList { jobs, next })
     }
 }
