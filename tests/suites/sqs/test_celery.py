@@ -1,78 +1,13 @@
 """A real worker of Celery, where dsync differs from SQS or an error would end it."""
 
 import json
-import os
-import subprocess
-import sys
-import time
-import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from manual import celery_app, create_queue
-
-
-class Shop:
-    """A producer and a worker of workshop.py, for one queue."""
-
-    def __init__(self, node: str, queue: str, steps: Path) -> None:
-        self.node, self.queue, self.steps = node, queue, steps
-        self.app = celery_app(node)
-        self.worker: subprocess.Popen[bytes] | None = None
-        (steps / "notes").touch()
-
-    def configure(self, options: dict[str, object]) -> None:
-        self.app.conf.broker_transport_options.update(options)
-
-    def start_worker(self, as_printed: bool = False) -> None:
-        options = json.dumps({} if as_printed else {**self.app.conf.broker_transport_options, "wait_time_seconds": 1})
-        variables = {**os.environ, "NODE": self.node, "OPTIONS": options, "STEPS": str(self.steps), "C_FORCE_ROOT": "1"}
-        command = [sys.executable, "-m", "celery", "-A", "workshop", "worker", "--queues", self.queue, "--concurrency", "1"]
-        if not as_printed:
-            # So that the worker does not poll while its one task runs.
-            command += ["--prefetch-multiplier", "1"]
-        self.worker = subprocess.Popen(command, cwd=Path(__file__).parent, env=variables)
-
-    def close(self) -> None:
-        self.app.close()
-        if self.worker:
-            # Its child ends with it.
-            self.worker.kill()
-            self.worker.wait()
-
-    def send(self, task: str, *arguments: str, **options: object) -> None:
-        self.app.send_task(task, arguments, **{"queue": self.queue, **options})
-
-    def notes(self) -> list[str]:
-        return (self.steps / "notes").read_text().splitlines()
-
-    def wait_until(self, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + 60
-        while not condition():
-            assert self.worker and self.worker.poll() is None, "the worker has ended"
-            assert time.monotonic() < deadline, self.notes()
-            time.sleep(0.02)
-
-    def wait_for(self, note: str) -> None:
-        self.wait_until(lambda: note in self.notes())
-
-    def begin(self, label: str, ending: str) -> None:
-        self.send("slow", label, ending)
-        self.wait_for(f"{label} begun")
-
-    def end(self, label: str) -> None:
-        (self.steps / f"{label}.go").touch()
-
-    def still_works(self, label: str) -> None:
-        """The worker takes this task only when it has settled the one before."""
-        self.send("note", label)
-        self.wait_for(label)
-
-    def by_http(self, verb: str, query: str = "", body: bytes | None = None) -> Any:
-        with urllib.request.urlopen(f"{self.node}/v1/queue/{verb}/{self.queue}?{query}", body) as response:
-            return json.load(response)
+from driver import Shop
+from manual import create_queue
 
 
 @pytest.fixture
@@ -92,6 +27,7 @@ def test_a_task_that_fails_after_its_visibility_timeout_does_not_end_the_worker(
     url = sqs.create_queue(QueueName=shop.queue, Attributes={"VisibilityTimeout": "1"})["QueueUrl"]
     backoff = {"backoff_policy": {1: 1}, "backoff_tasks": ["slow"]} if ending == "failed" else {}
     shop.configure({"predefined_queues": {shop.queue: {"url": url, **backoff}}})
+    shop.keep_failed_tasks()
     shop.start_worker()
 
     shop.begin("waiting", ending)
@@ -114,6 +50,7 @@ def test_a_task_that_keeps_failing_becomes_a_dead_letter_of_its_own_queue(shop: 
     shop.queue += "-source"
     policy = json.dumps({"deadLetterTargetArn": target, "maxReceiveCount": 2})
     shop.configure({"visibility_timeout": 1, "sqs-creation-attributes": {"RedrivePolicy": policy}})
+    shop.keep_failed_tasks()
     shop.send("fail")
     shop.start_worker()
     shop.wait_until(lambda: shop.by_http("stats")["dead"] == 1)
@@ -143,19 +80,82 @@ def test_a_retry_in_a_full_queue_is_kept_by_a_redrive_policy(shop: Shop) -> None
     assert shop.by_http("stats")["totals"]["refused"] == 1
 
 
-def test_a_refused_retry_is_kept_by_the_queue_of_the_manual(shop: Shop) -> None:
-    create_queue(shop.node, shop.queue)
-    shop.by_http("defaults", "lease=2s", b"")
+def start_with_short_lease(shop: Shop) -> None:
+    """Starts the worker with a lease that lets a task return soon if the worker leaves it in the queue."""
+    shop.by_http("defaults", "lease=3s", b"")
     shop.start_worker()
-    shop.begin("slow", "retried")
+
+
+def test_a_failing_task_runs_as_often_as_its_own_settings_say(shop: Shop) -> None:
+    create_queue(shop.node, shop.queue)
+    start_with_short_lease(shop)
+    shop.send("always_fails", link_error=shop.signature("note", "callback"))
+    shop.wait_for("callback")
+    shop.wait_until_empty()
+    assert shop.notes() == ["failing"] * 3 + ["callback"]
+
+
+def test_a_task_that_is_rejected_for_good_runs_once(shop: Shop) -> None:
+    create_queue(shop.node, shop.queue)
+    start_with_short_lease(shop)
+    shop.send("rejects")
+    shop.wait_until(lambda: len(shop.notes()) > 1 or shop.by_http("stats")["totals"]["acked"])
+    assert shop.notes() == ["rejecting"]
+    shop.wait_until_empty()
+
+
+def test_a_task_that_hits_its_hard_time_limit_runs_once(shop: Shop) -> None:
+    create_queue(shop.node, shop.queue)
+    shop.start_worker()
+    shop.send("slow", "stuck", "done", time_limit=1)
+    shop.wait_until_empty()
+    shop.still_works("after")
+    assert shop.notes() == ["stuck begun", "after"]
+
+
+def test_the_recipe_survives_a_killed_process(shop: Shop) -> None:
+    create_queue(shop.node, shop.queue)
+    shop.start_worker(as_printed=True)
+    shop.begin("crash", "killed")
+    shop.end("crash")
+    shop.wait_for("crash again")
+
+
+def refuse_the_follow_up(shop: Shop, ending: str) -> None:
+    """Runs a chain whose first task finds the queue at its `--max-jobs` when it sends its retry or the next task."""
+    start_with_short_lease(shop)
+    (shop.signature("slow", "slow", ending) | shop.signature("note", "next")).delay()
+    shop.wait_for("slow begun")
     shop.by_http("limit", "max_jobs=1", b"")
     shop.end("slow")
-    shop.wait_for("slow again")
-    assert shop.by_http("stats")["totals"]["refused"] == 1
+    shop.wait_until(lambda: shop.by_http("stats")["totals"]["refused"])
+    shop.by_http("limit", "max_jobs=10", b"")
+    shop.wait_until_empty()
 
 
-def test_the_recipe_survives_a_killed_process_and_hours_of_failures(shop: Shop) -> None:
+@pytest.mark.parametrize("ending", ["done", "retried"])
+def test_max_jobs_cuts_a_chain_short(shop: Shop, ending: str) -> None:
     create_queue(shop.node, shop.queue)
+    refuse_the_follow_up(shop, ending)
+    assert shop.notes() == ["slow begun"]
+
+
+@pytest.mark.parametrize("ending", ["done", "retried"])
+def test_the_earlier_recipe_keeps_a_chain_at_max_jobs(shop: Shop, ending: str) -> None:
+    shop.use_earlier_recipe()
+    refuse_the_follow_up(shop, ending)
+    assert shop.notes() == ["slow begun", "slow again", "next"]
+
+
+def test_the_earlier_recipe_repeats_a_task_after_its_hard_time_limit(shop: Shop) -> None:
+    shop.use_earlier_recipe()
+    start_with_short_lease(shop)
+    shop.send("slow", "stuck", "done", time_limit=1)
+    shop.wait_until(lambda: shop.notes().count("stuck begun") > 1)
+
+
+def test_the_earlier_recipe_survives_a_killed_process_and_hours_of_failures(shop: Shop) -> None:
+    shop.use_earlier_recipe()
     shop.start_worker(as_printed=True)
     shop.begin("crash", "killed")
     shop.end("crash")

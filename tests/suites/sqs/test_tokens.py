@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_celery import Shop
+from driver import Shop
 
 
 def test_the_access_key_is_a_token(connect: Callable[..., Any], code: Callable[..., str], nodes: list[str]) -> None:

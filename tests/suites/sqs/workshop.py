@@ -1,4 +1,7 @@
-"""The manual's Celery application, with tasks that tests steer by files in the folder STEPS. OPTIONS adds transport options."""
+"""The manual's Celery application, with tasks that tests steer by files in the folder STEPS.
+
+OPTIONS adds transport options, and SETTINGS adds other settings.
+"""
 
 import json
 import os
@@ -15,6 +18,7 @@ app.conf.broker_transport_options.update(json.loads(os.environ["OPTIONS"]))
 for queue in app.conf.broker_transport_options.get("predefined_queues", {}).values():
     # JSON has made texts of its keys.
     queue["backoff_policy"] = {int(attempt): delay for attempt, delay in queue.get("backoff_policy", {}).items()}
+app.conf.update(json.loads(os.environ["SETTINGS"]))
 STEPS = Path(os.environ["STEPS"])
 
 
@@ -27,6 +31,31 @@ def note(label: str) -> None:
 @app.task(name="fail")
 def fail() -> None:
     raise ValueError("as ordered")
+
+
+@app.task(name="always_fails", autoretry_for=(ValueError,), max_retries=2, default_retry_delay=0)
+def always_fails() -> None:
+    note("failing")
+    fail()
+
+
+@app.task(name="rejects")
+def rejects() -> None:
+    note("rejecting")
+    raise Reject(requeue=False)
+
+
+@app.task(name="charge", bind=True)
+def charge(task: Any, order: str, document: str, retries: int) -> tuple[str, str]:
+    if task.request.retries < retries:
+        raise task.retry(countdown=0)
+    note(f"charge {order}")
+    return order, document
+
+
+@app.task(name="receipt")
+def receipt(charged: tuple[str, str]) -> None:
+    note(f"receipt {charged[0]}")
 
 
 @app.task(name="slow", bind=True)

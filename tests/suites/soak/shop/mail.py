@@ -5,6 +5,8 @@ from manual import celery_app
 from shop.journal import record
 
 app = celery_app("https://localhost:8080")
+# The soak has outages of the whole cluster, and no chain may be lost in them.
+app.conf.task_acks_on_failure_or_timeout = False
 
 
 @app.task(name="render")
