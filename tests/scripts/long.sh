@@ -35,6 +35,13 @@ doors() {
   report_steps
 }
 
+backlog() {
+  local release
+  # The last release whose jobs reserved no memory for their failure.
+  release=$(tests/scripts/release f438843)
+  RELEASED_DSD=$release/dsd NODE_MIB=512 suite frameworks -s -k 'test_full_cluster or test_small_backlog'
+}
+
 redis_suites() {
   require redis-suites need_program tclsh8.6 tcl8.6
   suite redis-suites
@@ -116,10 +123,9 @@ part() {
     sim4) simulate 'not test(/^lock::/) - test(::members_change_)' ;;
     members) DSYNC_SIM_SEEDS=200 simulate 'test(::members_change_)' ;;
     memory) tests/suites/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
-    backlog) NODE_MIB=512 suite frameworks -s -k test_full_cluster ;;
     kubernetes) rig kubernetes ;;
     deployment?) deployment "${1#deployment}" ;;
-    properties | doors | losses | containers | systemd | peers | soak) "$1" ;;
+    properties | doors | losses | backlog | containers | systemd | peers | soak) "$1" ;;
   esac
 }
 

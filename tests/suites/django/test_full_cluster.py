@@ -3,16 +3,13 @@
 NODE_MIB sets the memory of each node. With `-s`, the test prints how fast a full backlog drains.
 """
 
-import base64
 import os
-import re
-import socket
 import subprocess
 import threading
 import time
 from collections import deque
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +17,7 @@ import pytest
 from django.test import override_settings
 from dsync_client import Client, Error
 from helpers import Start, Until, task
+from limited_cluster import LimitedCluster
 
 NODE_MIB = int(os.environ.get("NODE_MIB", "24"))
 HTML = "x" * 30_000
@@ -29,41 +27,17 @@ BACKLOG_MAX = NODE_MIB
 pytestmark = pytest.mark.skipif("NODE_MIB" not in os.environ, reason="takes minutes: tests/run --long doors runs it")
 
 
-def free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
 @pytest.fixture
 def options(tmp_path: Path, queue: str) -> Iterator[dict[str, Any]]:
     """Starts the cluster, and returns the options of a backend for it."""
-    dsd, ports, secret = Path(os.environ["DSYNC_DSD"]), free_ports(3), tmp_path / "secret"
-    addresses = [f"127.0.0.1:{port}" for port in ports]
-    common = {"HOME": str(tmp_path), "CLUSTER_SECRET_FILE": str(secret)}
-
-    def dsctl(*arguments: str) -> str:
-        variables = {**common, "DSCTL_ENDPOINTS": ",".join(addresses), "DSCTL_TIMEOUT": "60s"}
-        return subprocess.check_output([dsd.with_name("dsctl"), *arguments], env=variables, text=True, cwd=tmp_path)
-
-    secret.write_bytes(base64.b64encode(os.urandom(32)))
-    settings = {**common, "NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": ",".join(addresses), "LOG_LEVEL": "error"}
-    settings["MAX_MEMORY_BYTES"] = f"{NODE_MIB * 9 // 10}MiB"
-    with ExitStack() as stack:
-        nodes = []
-        for port in ports:
-            own = {"NODE_ID": f"n{port}", "NODE_PORT": str(port), "DATA_DIR": str(tmp_path / str(port))}
-            nodes.append(stack.enter_context(subprocess.Popen([dsd], env={**settings, **own}, cwd=tmp_path)))
-            stack.callback(nodes[-1].kill)
-        dsctl("cluster", "init")
-        dsctl("cluster", "wait", "--for", "all-up")
+    with closing(LimitedCluster(tmp_path, NODE_MIB)) as cluster:
+        options = cluster.start(Path(os.environ["DSYNC_DSD"]))
         if NODE_MIB < 512:
             # The ids of two minutes of finished tasks can take more of so small a node than its backlog.
-            dsctl("queue", "create", queue)
-            dsctl("queue", "limit", queue, "--dedup", "10s")
-        (tmp_path / "ca.pem").write_text(dsctl("ca"))
-        token = dsctl("token", "create", "shop", "--role", "writer", "-o", "name").strip()
-        yield {"nodes": addresses, "token": token, "ca": str(tmp_path / "ca.pem")}
-        peaks = [int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())[0]) >> 10 for node in nodes]
+            cluster.dsctl("queue", "create", queue)
+            cluster.dsctl("queue", "limit", queue, "--dedup", "10s")
+        yield options
+        peaks = cluster.peaks_mib()
         print(f"peak memory of the nodes: {peaks} MiB")
         assert max(peaks) < 512
 
@@ -115,6 +89,8 @@ def test_a_full_cluster_works_its_way_out(options: dict[str, Any], queue: str, s
         with pytest.raises(Error, match=f"the jobs of queue {queue}") as refused:
             enqueue(100 * BACKLOG_MAX)
         assert (refused.value.code, refused.value.outcome) == ("limit_reached", "none")
+        # One full queue closes no other.
+        task("send_mail", f"{queue}-other").enqueue(HTML)
         full = drain_rate()
 
         totals = stats()["totals"]
