@@ -6,18 +6,16 @@ mod tokens;
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dsync::api::{AdminReply, AdminRequest, RestoreCheck};
+use dsync::api::{AdminReply, AdminRequest};
 use dsync::backup::{HEADER_MAX, Header};
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use dsync_ops::Backend as _;
 use dsync_ops::cluster::survey;
 use dsync_ops::node::{NodeRef, NodeRoute};
-use dsync_ops::queue::service::if_supported;
 use dsync_ops::raft::{Restored, group_route};
 use serde_json::json;
 
@@ -165,7 +163,15 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
     for part in &parts {
         if let Kind::State(role) = part.kind {
             let route = require_raft_route(role, ctx).await?;
-            check_room(&from, file, *part, &route, ctx).await?;
+            snapshot::check_room(
+                &from,
+                file,
+                part.offset..part.offset + part.size,
+                role,
+                &route,
+                ctx,
+            )
+            .await?;
         }
     }
     let names: Vec<&str> = parts.iter().map(|part| part.kind.as_str()).collect();
@@ -211,30 +217,6 @@ async fn require_raft_route(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
         "extract the parts with `tar -xf FILE`, then run `dsctl restore` on each .snap file that \
          you need",
     ))
-}
-
-/// Fails if the nodes of a role have no room for their part. Nodes of earlier versions cannot tell
-/// that in advance.
-async fn check_room(
-    from: &File,
-    file: &Path,
-    Part { kind, offset, size, .. }: Part,
-    route: &NodeRoute,
-    ctx: &Ctx,
-) -> Result<()> {
-    let length = size.min(RestoreCheck::END_BYTES);
-    let mut end = vec![0; usize::try_from(length).unwrap_or(0)];
-    from.read_exact_at(&mut end, offset + size - length)
-        .map_err(|error| file_error("read", file, &error))?;
-    ctx.renew_time();
-    let request = AdminRequest::CheckRestore(RestoreCheck { bytes: size, end });
-    if_supported(ctx.admin_at(route, request).await).map(drop).map_err(|error| {
-        let mut failure = Failure::from(error);
-        let why = &failure.fault.message;
-        failure.fault.message =
-            format!("nothing was restored, because the {} part cannot be: {why}", kind.as_str());
-        failure
-    })
 }
 
 /// Restores one part of a backup. Returns the number of restored records, if known, and a

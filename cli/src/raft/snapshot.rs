@@ -2,18 +2,20 @@
 
 use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest};
+use dsync::api::{AdminReply, AdminRequest, RestoreCheck};
 use dsync::backup;
 use dsync_core::error::Cause;
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::Document;
 use dsync_ops::node::NodeRoute;
+use dsync_ops::queue::service::if_supported;
 use dsync_ops::raft::{Restored, group_route};
 use dsync_ops::{Backend as _, Served};
 use serde_json::json;
@@ -192,9 +194,35 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     output::confirm(&question, ctx.settings.yes)?;
     ctx.renew_time();
     let route = group_route::of(role, ctx).await?.route;
+    check_room(&from, file, 0..total, its, &route, ctx).await?;
     let (report, served_by) = upload(&mut from, file, total, route, ctx).await?;
     ctx.out.show(&restored(file, total, its, &report, &served_by))?;
     Ok(Exit::Done)
+}
+
+/// Fails if the nodes have no room for the snapshot in this range of the file. An upload would find
+/// that out only after they have deleted history for it. Nodes of earlier versions cannot check.
+pub(crate) async fn check_room(
+    from: &File,
+    file: &Path,
+    range: Range<u64>,
+    role: Role,
+    route: &NodeRoute,
+    ctx: &Ctx,
+) -> Result<()> {
+    let bytes = range.end - range.start;
+    let length = bytes.min(RestoreCheck::END_BYTES);
+    let mut end = vec![0; usize::try_from(length).unwrap_or(0)];
+    from.read_exact_at(&mut end, range.end - length)
+        .map_err(|error| file_error("read", file, &error))?;
+    ctx.renew_time();
+    let request = AdminRequest::CheckRestore(RestoreCheck { bytes, end });
+    if_supported(ctx.admin_at(route, request).await).map(drop).map_err(|error| {
+        let mut failure = Failure::from(error);
+        let why = &failure.fault.message;
+        failure.fault.message = format!("{why} ({role} nodes); nothing was restored");
+        failure
+    })
 }
 
 /// Uploads and restores a snapshot of `total` bytes, read from the current position of `from`.

@@ -212,8 +212,8 @@ pub(super) fn check_restore(engine: &Core, backup: &RestoreCheck) -> Result<(), 
     engine.check_room_for(backup.bytes)?;
     let before_checksum = backup.end.split_last_chunk::<8>().map(|(rest, _)| rest);
     let end = before_checksum.and_then(<[u8]>::last_chunk).copied();
-    let length = usize::try_from(backup.bytes).unwrap_or(usize::MAX);
-    engine.check_memory_for_restore(memory_needed_for(end, length).max(backup.bytes))
+    // Without a trailer, the file may be truncated. The upload tells that from a lack of memory.
+    engine.check_memory_for_restore(memory_needed_for(end, 0).max(backup.bytes))
 }
 
 /// Makes sure that `bytes` fit in memory alongside the current state, whose history yields to them.

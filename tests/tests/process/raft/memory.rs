@@ -121,11 +121,15 @@ async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
 #[tokio::test]
 async fn a_restore_that_one_role_has_no_room_for_changes_no_role() {
     let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
-    cluster.dsctl(&["lock", "acquire", "saved", "--ttl", "1h"]).await.expect(0);
+    let acquired = cluster.dsctl(&["lock", "acquire", "saved", "--ttl", "1h", "-o", "json"]).await;
     fill(&cluster).await;
     let file = cluster.folder().join("all.backup").display().to_string();
     cluster.dsctl(&["backup", &file]).await.expect(0);
-    cluster.dsctl(&["lock", "force-release", "saved", "--yes"]).await.expect(0);
+    let token = acquired.ok().get("token").unwrap().to_string();
+    cluster
+        .dsctl(&["lock", "release", "saved", "--token", token.trim_matches('"')])
+        .await
+        .expect(0);
     let refused = cluster.dsctl(&["restore", &file, "--yes"]).await;
     assert!(refused.expect(69).stderr.contains("nothing was restored"), "{refused}");
     let locks = cluster.dsctl(&["lock", "list", "-o", "plain"]).await;
