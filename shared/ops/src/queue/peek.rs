@@ -17,7 +17,7 @@ use super::job::{Payload, headers};
 use super::search::fetch_payload_for_kind;
 use super::service::{get, if_supported, query};
 use crate::parameters::word_parameters;
-use crate::view::{Cell, Look, Table, View};
+use crate::view::{Cell, Look, Section, Table, View};
 use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
 
 /// Jobs in one request, if the caller wants more than one page.
@@ -417,12 +417,10 @@ impl Answer for QueueJobViewList {
         } else {
             "BYTES,STATE,PRIORITY"
         };
-        let table = table
-            .beside(Table::of(document.records(), "LAST ERROR:error_summary"))
-            .style_columns("LAST ERROR", Look::IfAny)
-            .style_columns("LAST ERROR", Look::NotInPlain)
-            .style_columns(spare, Look::Spare);
-        View::from(document).table(table).named("id")
+        let table = table.style_columns(spare, Look::Spare);
+        let wider = table.clone().beside(Table::of(document.records(), "LAST ERROR:error_summary"));
+        let wider = vec![Section::Table(wider.style_columns("LAST ERROR", Look::IfAny))];
+        View::from(document).table(table).with_terminal_sections(wider).named("id")
     }
 }
 

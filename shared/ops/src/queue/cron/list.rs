@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::documents::ScheduleFields;
 use super::{all, page};
-use crate::view::{Look, Table, View};
+use crate::view::{Look, Section, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
 
 /// List the schedules of a queue, with their next times
@@ -77,10 +77,8 @@ impl Answer for QueueScheduleList {
                 .fill("PAYLOAD", all().map(|fields| fields.payload.cell()));
         let overlap = Table::of(document.records(), "OVERLAP")
             .fill("OVERLAP", all().map(ScheduleFields::overlap));
-        let table = table
-            .beside(overlap)
-            .style_columns("OVERLAP", Look::IfAny)
-            .style_columns("OVERLAP", Look::NotInPlain);
-        View::from(document).table(table).named("schedule")
+        let wider = table.clone().beside(overlap).style_columns("OVERLAP", Look::IfAny);
+        let wider = vec![Section::Table(wider)];
+        View::from(document).table(table).with_terminal_sections(wider).named("schedule")
     }
 }
