@@ -194,6 +194,8 @@ impl<'a> Differential<'a> {
             {
                 exact.memory.bytes = estimate.memory.bytes;
                 exact.memory.long_error_count = estimate.memory.long_error_count;
+                exact.memory.deletable_count = estimate.memory.deletable_count;
+                exact.memory.deletable_bytes = estimate.memory.deletable_bytes;
             }
             same(&format!("{query:?}"), &machine, redis)?;
         }

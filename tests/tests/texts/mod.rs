@@ -29,6 +29,7 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("daemon/src/telemetry/metrics.rs", 1, "the reason in an event, which the recorded logs fix"),
     ("shared/core/src/doctor/docker/nodes.rs", 1, "which key a refused setting names"),
     ("shared/core/src/doctor/docker/oddities.rs", 1, "which path or key a finding names"),
+    ("shared/core/src/queue/jobs_memory.rs", 2, "the cause of a dead letter, which is stored data"),
     ("shared/core/src/queue/redis/decode.rs", 1, "an outcome that this file has just made"),
     ("shared/core/src/work/refusals.rs", 1, "the quotes in a message, to hide a client's input"),
     ("shared/ops/src/cluster/formats.rs", 1, "whether a text would be shown twice"),

@@ -12,7 +12,7 @@
 //!    from finishing.
 //! 3. **History yields to new work.** Results and long errors are trimmed from 85 % of the limit,
 //!    down to a sixteenth. Dropped jobs, and the dead letters of a queue that allows it, are
-//!    deleted where rule 2 would refuse a push to that queue.
+//!    deleted once a push has needed their room.
 //!
 //! A Redis script sees only its own queue and the server's total, so `redis/lua/memory.lua`
 //! approximates the first two rules.
@@ -47,12 +47,12 @@ impl Budget {
         self.is_short(used) && history > self.0 / 16
     }
 
-    /// Returns the commands that the leader of a Raft group must send now.
-    pub fn plan(self, machine: &QueueMachine) -> Vec<(Name, Trim)> {
+    /// Returns the commands that the leader of a Raft group must send now. Dead letters are deleted
+    /// only if a push [has needed their room](Self::needs_deletions).
+    pub fn plan(self, machine: &QueueMachine, needs_deletions: bool) -> Vec<(Name, Trim)> {
         let (used, (history, deletable)) =
             (machine.memory(), machine.freeable(machine.total_charge()));
-        let (trims, deletes) =
-            (self.needs_trim(used, history), deletable > 0 && used - history > self.0);
+        let (trims, deletes) = (self.needs_trim(used, history), needs_deletions && deletable > 0);
         let queues = if trims || deletes { machine.memory_by_queue() } else { Vec::new() };
         let mut plan = if trims { self.plan_trim(used, &queues) } else { Vec::new() };
         if deletes {
@@ -61,24 +61,30 @@ impl Budget {
         plan
     }
 
-    /// Returns the commands that a node must send now to a Redis that uses `used` bytes.
-    pub fn plan_for_redis(
+    /// Returns the commands that make room in a Redis that uses `used` bytes and has refused a push.
+    pub fn plan_for_refused_push(
         self,
         used: u64,
         queues: &[(Name, QueueMemory)],
         format: Format,
     ) -> Vec<(Name, Trim)> {
-        let plan = self.plan_trim(used, queues);
-        if !plan.is_empty() || !format.has(Rule::DeleteDeadLetters) {
-            return plan;
+        let mut plan = self.plan_trim(used, queues);
+        let deletable: u64 = queues.iter().map(|(_, it)| it.deletable_bytes).sum();
+        let would_help = deletable > used.saturating_sub(self.0);
+        if plan.is_empty() && would_help && format.has(Rule::DeleteDeadLetters) {
+            let mut missing = used.saturating_sub(self.0 - self.0 / 16);
+            for (name, memory) in self.deletion_candidates(queues) {
+                let bytes = missing.min(memory.deletable_bytes);
+                plan.extend((bytes > 0).then(|| (name.clone(), deletion_of(bytes, memory))));
+                missing -= bytes;
+            }
         }
-        // Redis itself refuses pushes at its limit, so the whole room must lie below that.
-        Self(self.0 - self.0 / 16).plan_deletions(used, queues)
+        plan
     }
 
     /// Returns commands that free whatever can be freed, for a state that is about to be replaced.
     pub fn plan_for_restore(machine: &QueueMachine) -> Vec<(Name, Trim)> {
-        Self(0).plan(machine)
+        Self(0).plan(machine, true)
     }
 
     /// Returns the commands that bring the history within its share. The largest histories shrink
@@ -118,25 +124,33 @@ impl Budget {
     fn plan_deletions(self, mut used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
         let beyond_limit = |it: &QueueMemory| it.bytes.work().saturating_sub(self.0);
         used = used.saturating_sub(queues.iter().map(|(_, it)| beyond_limit(it)).sum());
-        let mut candidates: Vec<_> =
-            queues.iter().filter(|(_, it)| it.deletable_bytes > 0).collect();
-        // What the largest one frees may spare the others.
-        candidates.sort_by_key(|(_, it)| std::cmp::Reverse(it.deletable_bytes));
         let mut plan = Vec::new();
-        for (name, memory) in candidates {
+        for (name, memory) in self.deletion_candidates(queues) {
             let own = memory.bytes.work();
             let others = used.saturating_sub(own.min(self.0));
             let excess = own.saturating_sub(self.allowance(others));
             if excess > 0 {
                 // Delete a little more than necessary, so that the next push needs no new round.
                 let bytes = (excess + own / 64).min(memory.deletable_bytes);
-                let count =
-                    memory.deletable_count.saturating_mul(bytes).div_ceil(memory.deletable_bytes);
-                plan.push((name.clone(), Trim::DeadLetters { count }));
+                plan.push((name.clone(), deletion_of(bytes, memory)));
                 used = others + own.saturating_sub(bytes).min(self.0);
             }
         }
         plan
+    }
+
+    /// Returns the queues to delete dead letters from, the largest first, because what they free
+    /// may spare the others. The smallest are left out as long as they would free next to nothing.
+    fn deletion_candidates(self, queues: &[(Name, QueueMemory)]) -> Vec<&(Name, QueueMemory)> {
+        let mut candidates: Vec<_> = queues.iter().collect();
+        candidates.sort_by_key(|(_, it)| it.deletable_bytes);
+        let mut total = 0;
+        candidates.retain(|(_, it)| {
+            total += it.deletable_bytes;
+            total > self.0 / 64
+        });
+        candidates.reverse();
+        candidates
     }
 
     /// Returns whether there is enough memory to accept a push. `pending` is the size of the
@@ -152,6 +166,23 @@ impl Budget {
             let (history, deletable) = machine.freeable(*charge);
             charge.bytes.total() - history - deletable
         };
+        self.has_room(machine, queue, is_follow_up, pending, work_of)
+    }
+
+    /// Returns whether a push would be refused if no dead letter could be deleted.
+    pub fn needs_deletions(self, machine: &QueueMachine, queue: &Name, is_follow_up: bool) -> bool {
+        let work_of = |charge: &Charge| charge.bytes.total() - machine.freeable(*charge).0;
+        !self.has_room(machine, queue, is_follow_up, 0, work_of)
+    }
+
+    fn has_room(
+        self,
+        machine: &QueueMachine,
+        queue: &Name,
+        is_follow_up: bool,
+        pending: u64,
+        work_of: impl Fn(&Charge) -> u64 + Copy,
+    ) -> bool {
         let all = machine.total_charge();
         let work = work_of(&all) + pending;
         if work < self.0 {
@@ -176,7 +207,8 @@ impl Budget {
     pub fn keeps_errors(self, machine: &QueueMachine, queue: &Name) -> bool {
         let all = machine.total_charge();
         // The errors of one queue must not cost the others theirs.
-        !self.needs_trim(all.bytes.total(), all.texts)
+        all.bytes.total() <= self.0
+            || all.texts <= self.0 / 16
             || machine.ledger.queues.get(queue).is_none_or(|own| own.texts < self.0 / 1_024)
     }
 
@@ -193,6 +225,12 @@ impl Budget {
         let largest = largest.bytes.work();
         (largest > self.0 / 2 && all - largest < self.0 / 16).then_some(name)
     }
+}
+
+/// Returns the command that deletes about `bytes` of a queue's dead letters.
+fn deletion_of(bytes: u64, memory: &QueueMemory) -> Trim {
+    let count = memory.deletable_count.saturating_mul(bytes).div_ceil(memory.deletable_bytes);
+    Trim::DeadLetters { count }
 }
 
 /// Returns the largest cap under which the sizes add up to at most `total`.

@@ -145,6 +145,8 @@ pub(super) struct Charge {
     pub(super) texts: u64,
     /// The part of the dead letters that may be deleted.
     pub(super) deletable: u64,
+    /// The part of the history that is the progress of ended deliveries.
+    progress: u64,
 }
 
 impl Charge {
@@ -153,6 +155,7 @@ impl Charge {
             bytes: self.bytes.combine(with.bytes, operation),
             texts: operation(self.texts, with.texts),
             deletable: operation(self.deletable, with.deletable),
+            progress: operation(self.progress, with.progress),
         }
     }
 }
@@ -205,8 +208,13 @@ impl Queue {
 
     pub(super) fn charge(&self) -> Charge {
         let QueueMemory { bytes, deletable_bytes, .. } = self.memory();
-        let texts = self.order.live.memory.texts.bytes() + self.order.letters.memory.texts.bytes();
-        Charge { bytes, texts, deletable: deletable_bytes }
+        let (live, letters) = (&self.order.live.memory, &self.order.letters.memory);
+        Charge {
+            bytes,
+            texts: live.texts.bytes() + letters.texts.bytes(),
+            deletable: deletable_bytes,
+            progress: live.old_progress.bytes + letters.old_progress.bytes,
+        }
     }
 }
 
@@ -231,7 +239,8 @@ impl QueueMachine {
     pub(super) fn freeable(&self, charge: Charge) -> (u64, u64) {
         let since = |rule, bytes| if self.format.has(rule) { bytes } else { 0 };
         (
-            since(Rule::TrimHistory, charge.bytes.history()),
+            since(Rule::TrimHistory, charge.bytes.history() - charge.progress)
+                + since(Rule::TrimKeepsSummary, charge.progress),
             since(Rule::DeleteDeadLetters, charge.deletable),
         )
     }

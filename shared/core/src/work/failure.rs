@@ -38,6 +38,10 @@ pub(crate) fn class_only(error: &str) -> String {
             && class.chars().any(|c| c.is_ascii_uppercase())
             && class.chars().filter(char::is_ascii_digit).count() <= 3
     };
+    // The Django backend reads the class back from a first line of this form.
+    if let Some(class) = error.split_once(":\n").map(|(class, _)| class).filter(is_class) {
+        return format!("{class}:\n{NOTE}");
+    }
     let class = line.split(':').next().filter(is_class);
     class.map_or_else(|| NOTE.to_owned(), |class| format!("{class}: {NOTE}"))
 }
@@ -136,6 +140,7 @@ mod tests {
     fn a_class_is_kept_but_nothing_that_differs_between_jobs() {
         let kept = |error| class_only(error).replace("text not stored: memory was full", "…");
         assert_eq!(kept("app.Http404: order 17\n\nTraceback"), "app.Http404: …");
+        assert_eq!(kept("builtins.KeyError:\nran from 2027\nKeyError: 1"), "builtins.KeyError:\n…");
         assert_eq!(["order 17 failed", "A1234: gone", ""].map(kept), ["…"; 3]);
     }
 

@@ -26,7 +26,7 @@ pub trait Bounded: Store {
 
     /// Returns the commands with which a node frees memory.
     fn plan(&self, used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
-        BUDGET.plan_for_redis(used, queues, self.format())
+        BUDGET.plan_for_refused_push(used, queues, self.format())
     }
 
     /// Whether a node passes this command on to the store.
@@ -41,7 +41,7 @@ impl Bounded for InMachine {
     }
 
     fn plan(&self, _: u64, _: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
-        BUDGET.plan(&self.0)
+        BUDGET.plan(&self.0, true)
     }
 
     fn admits(&self, queue: &Name, command: &Command) -> bool {

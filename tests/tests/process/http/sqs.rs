@@ -138,6 +138,15 @@ async fn a_worker_of_celery_outlasts_each_difference_on_redis() {
     a_worker_of_celery_outlasts_each_difference(Store::Redis).await;
 }
 
+#[tokio::test]
+async fn a_worker_of_celery_outlasts_full_memory() {
+    let mut command = python();
+    command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
+    command.arg("test_celery_full.py").env("DSCTL", dsync_tests::process::binaries::dsctl());
+    command.env("PATH", std::env::var_os("PATH").unwrap());
+    passes(command).await;
+}
+
 /// A worker of Celery. When it is dropped, it is killed with its children.
 struct Worker(Child);
 

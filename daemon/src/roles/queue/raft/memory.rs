@@ -1,6 +1,6 @@
 //! Applies the decisions of [`Budget`] at the leader of the queues.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync_core::error::CausedFault;
@@ -21,6 +21,8 @@ pub(super) struct MemoryState {
     /// could exhaust a memory reserve.
     pending_bytes: AtomicU64,
     trimming: tokio::sync::Mutex<()>,
+    /// Set when a push has taken the room of dead letters, until the next round of trimming.
+    needs_deletions: AtomicBool,
 }
 
 /// Counts a push as pending until it is dropped.
@@ -51,8 +53,13 @@ impl RaftQueues {
         let (total, bytes) = (&self.memory.pending_bytes, u64::try_from(size).unwrap_or(0));
         let (budget, pending) = (self.memory_budget(), total.fetch_add(bytes, Ordering::Relaxed));
         let push = PendingPush { total, bytes };
-        let is_admitted =
-            self.engine().peek(|state| budget.admits(&state.machine, queue, is_follow_up, pending));
+        let is_admitted = self.engine().peek(|state| {
+            let is_admitted = budget.admits(&state.machine, queue, is_follow_up, pending);
+            if is_admitted && budget.needs_deletions(&state.machine, queue, is_follow_up) {
+                self.memory.needs_deletions.store(true, Ordering::Relaxed);
+            }
+            is_admitted
+        });
         if is_admitted { Ok(push) } else { Err(self.engine().out_of_memory()) }
     }
 
@@ -94,7 +101,8 @@ impl RaftQueues {
 
     async fn trim(&self, until: Instant) -> Result<(), CausedFault> {
         let (_turn, budget) = (self.memory.trimming.lock().await, self.memory_budget());
-        let plan = self.engine().peek(|state| budget.plan(&state.machine));
+        let needs_deletions = self.memory.needs_deletions.swap(false, Ordering::Relaxed);
+        let plan = self.engine().peek(|state| budget.plan(&state.machine, needs_deletions));
         self.service.trim(plan, until).await.map(drop)
     }
 

@@ -9,7 +9,7 @@ use dsync_core::format::Rule;
 use dsync_core::memory::LargestUse;
 use dsync_core::name::Name;
 use dsync_core::queue::{
-    BATCH_MAX, Budget, Query, QueryResult, QueueMemory, find_largest_memory_use,
+    BATCH_MAX, Budget, Footprint, Query, QueryResult, QueueMemory, find_largest_memory_use,
 };
 use dsync_core::redis::errors::KnownError;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -31,6 +31,9 @@ const IDLE_MAX: Duration = Duration::from_secs(2);
 pub(super) struct LastTrim {
     started_at: Option<Instant>,
     idle_until: Option<Instant>,
+    /// Whether Redis had refused a push. Dead letters are deleted only then, so a
+    /// periodic round does not show that there is nothing to free.
+    was_for_push: bool,
     /// What uses the most memory in the queues, or `None` if their jobs use only a small part of
     /// Redis's memory.
     largest: Option<LargestUse>,
@@ -58,7 +61,7 @@ impl RedisQueues {
             sleep(CHECK_INTERVAL).await;
             let is_short = self.redis_memory().is_some_and(|(used, budget)| budget.is_short(used));
             if is_short && self.members.owner_elsewhere(0).is_none() {
-                self.trim_with_backoff(&mut *self.last_trim.lock().await).await;
+                self.trim_with_backoff(&mut *self.last_trim.lock().await, false).await;
             }
         }
     }
@@ -78,8 +81,8 @@ impl RedisQueues {
         let trimming = spawn(async move {
             let mut last = this.last_trim.lock().await;
             // A round that started earlier may have seen much less memory in use.
-            if last.started_at < Some(sent) {
-                this.trim_with_backoff(&mut last).await;
+            if last.started_at < Some(sent) || !last.was_for_push {
+                this.trim_with_backoff(&mut last, true).await;
             }
             (last.largest.clone(), last.only_full_queue.clone())
         });
@@ -111,32 +114,48 @@ impl RedisQueues {
         self.link.server()?.memory.map(|(used, limit)| (used, Budget(limit)))
     }
 
-    async fn trim_with_backoff(&self, last: &mut LastTrim) {
+    async fn trim_with_backoff(&self, last: &mut LastTrim, is_for_push: bool) {
         let begun = Instant::now();
-        if last.idle_until > Some(begun) || !self.format().has(Rule::TrimHistory) {
+        let is_idle = last.idle_until > Some(begun) && (last.was_for_push || !is_for_push);
+        if is_idle || !self.format().has(Rule::TrimHistory) {
             return;
         }
-        let has_room = self.trim(last, begun + BUDGET).await.inspect_err(|fault| {
+        let has_room = self.trim(last, is_for_push, begun + BUDGET).await.inspect_err(|fault| {
             tracing::debug!("cannot trim results and errors: {}", fault.message);
         });
-        last.started_at = Some(begun);
+        (last.started_at, last.idle_until, last.was_for_push) = (Some(begun), None, is_for_push);
         // A failed round has not shown that there is nothing to trim.
         if matches!(has_room, Ok(false)) {
             last.idle_until = Some(Instant::now() + IDLE_MAX.min(begun.elapsed() * IDLE_FACTOR));
         }
     }
 
-    /// Returns whether it has trimmed something, or has found that memory is not short.
-    async fn trim(&self, last: &mut LastTrim, until: Instant) -> Result<bool, CausedFault> {
+    /// Returns whether it has trimmed something, or has found enough free memory.
+    async fn trim(
+        &self,
+        last: &mut LastTrim,
+        is_for_push: bool,
+        until: Instant,
+    ) -> Result<bool, CausedFault> {
         let queues = self.memory_by_queue(until).await?;
         self.link.check_now().await;
         let Some((used, budget)) = self.redis_memory() else { return Ok(false) };
         let work: u64 = queues.iter().map(|(_, memory)| memory.bytes.work()).sum();
-        let footprints = queues.iter().map(|(name, memory)| (name, memory.bytes));
+        let footprints = queues.iter().map(|(name, memory)| {
+            let dead_letters =
+                if memory.deletes_dead_letters { 0 } else { memory.bytes.dead_letters };
+            (name, Footprint { dead_letters, ..memory.bytes })
+        });
         last.largest = find_largest_memory_use(footprints, true).filter(|_| work > used / 8);
         last.only_full_queue = budget.only_full_queue(&queues).cloned();
-        let plan = budget.plan_for_redis(used, &queues, self.format());
-        Ok(!budget.is_short(used) || self.service.trim(plan, until).await? > 0)
+        let plan = if is_for_push {
+            budget.plan_for_refused_push(used, &queues, self.format())
+        } else {
+            budget.plan_trim(used, &queues)
+        };
+        // Another round may just have made room. Backing off then would refuse the next pushes.
+        let has_room = is_for_push && used < budget.0 - budget.0 / 32;
+        Ok(!budget.is_short(used) || self.service.trim(plan, until).await? > 0 || has_room)
     }
 
     async fn memory_by_queue(

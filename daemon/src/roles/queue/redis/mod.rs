@@ -330,7 +330,7 @@ impl RedisQueues {
             }
             unknown.add(sent, &fault);
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
-            let is_hopeless = sent > FIRST_CONTACT && self.link.cluster().borrow().is_none();
+            let is_hopeless = sent > FIRST_CONTACT && !self.link.has_connected();
             if is_hopeless || Instant::now() + RETRY + ATTEMPT >= until {
                 return self.forwarder.answer(Err(unknown.worst(fault)));
             }

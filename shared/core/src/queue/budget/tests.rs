@@ -19,6 +19,7 @@ fn name(text: &str) -> Name {
 struct Leader {
     machine: QueueMachine,
     pushed: u128,
+    needs_deletions: bool,
 }
 
 impl Leader {
@@ -33,7 +34,7 @@ impl Leader {
             command = command.with_error_class_only().unwrap_or(command);
         }
         let outcome = self.apply(name(queue), command);
-        for (queue, trim) in BUDGET.plan(&self.machine) {
+        for (queue, trim) in BUDGET.plan(&self.machine, std::mem::take(&mut self.needs_deletions)) {
             self.apply(queue, Command::Trim(trim));
         }
         outcome
@@ -43,6 +44,8 @@ impl Leader {
         let is_admitted = BUDGET.admits(&self.machine, &name(queue), is_follow_up, 0);
         if is_admitted {
             self.pushed += 1;
+            self.needs_deletions =
+                BUDGET.needs_deletions(&self.machine, &name(queue), is_follow_up);
             let (id, payload) = (JobId::random(self.pushed), vec![7; TASK_BYTES]);
             self.run(
                 queue,
@@ -158,6 +161,36 @@ fn a_small_queue_keeps_its_deletable_dead_letters_beside_a_full_one() {
     leader.deliver_all("small", |receipt| reject(receipt, String::new()));
     leader.fill("large", false);
     assert_eq!(leader.memory("small").deletable_count, 100);
+}
+
+#[test]
+fn dead_letters_are_deleted_only_for_a_push_that_needs_their_room() {
+    let mut leader = Leader::default();
+    let change = SettingsChange { deletes_dead_letters: Some(true), ..SettingsChange::default() };
+    leader.run("tasks", Command::Adjust(Box::new(change)));
+    leader.fill("tasks", false);
+    leader.deliver_all("tasks", |receipt| {
+        let error = format!("KeyError: {}", receipt.id);
+        reject(receipt, error)
+    });
+    assert!(leader.push("other", false));
+    assert_eq!(leader.memory("tasks").deleted_for_memory, 0);
+    assert!(leader.push("tasks", false));
+    assert!(leader.memory("tasks").deleted_for_memory > 0);
+}
+
+#[test]
+fn progress_is_not_history_until_the_format_can_trim_it() {
+    let mut leader = Leader::default();
+    leader.machine.set_format(Format(5));
+    assert!(leader.push("tasks", false));
+    leader.deliver_all("tasks", |receipt| {
+        let progress = Command::Progress { receipt: receipt.clone(), text: "half".to_owned() };
+        [vec![progress], reject(receipt, String::new())].concat()
+    });
+    assert_eq!(leader.machine.trimmable_memory(), 0);
+    leader.machine.set_format(Format::LATEST);
+    assert!(leader.machine.trimmable_memory() > 0);
 }
 
 #[test]

@@ -203,16 +203,13 @@ impl Command {
         }
     }
 
-    /// Returns a copy of a nack, reject or postponement whose error is reduced to its
-    /// [class](class_only), or `None` for other commands.
+    /// Returns a copy of a nack or reject whose error is reduced to its class, or `None` for other
+    /// commands. The note of a postponement stays, because workers read it back.
     #[doc(hidden)]
     pub fn with_error_class_only(&self) -> Option<Self> {
-        let (Items::Returned(_), error) = self.contents() else { return None };
+        let (Self::Nack { error, .. } | Self::Reject { error, .. }) = self else { return None };
         let mut command = Some(self).filter(|_| !error.is_empty())?.clone();
-        if let Self::Nack { error, .. }
-        | Self::Reject { error, .. }
-        | Self::Postpone(Postpone { note: error, .. }) = &mut command
-        {
+        if let Self::Nack { error, .. } | Self::Reject { error, .. } = &mut command {
             *error = class_only(error);
         }
         Some(command)
