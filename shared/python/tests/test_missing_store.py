@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing
-from http.client import HTTPConnection
 
 from own_node import start_node
 from proxy import Fault, always
@@ -27,12 +25,6 @@ class MissingStore(Case):
             self.assertRaisesRegex(Unavailable, cause, client.queue("q").push, "x")
         with self.assertRaisesRegex(Unavailable, cause):
             asyncio.run(AsyncClient(node, timeout=2).cache.get("key"))
-
-    def test_a_plain_http_push_gets_the_cause_before_a_short_timeout(self) -> None:
-        node, cause = self.start_without_redis("queue")
-        with closing(HTTPConnection(node, timeout=7)) as connection:
-            connection.request("POST", "/v1/queue/push/q", "x")
-            self.assertIn(cause, connection.getresponse().read().decode())
 
     def test_a_node_that_forwards_the_request_names_the_cause_too(self) -> None:
         queue_node, cause = self.start_without_redis("queue")

@@ -170,11 +170,6 @@ impl RedisLink {
         }
     }
 
-    /// Returns whether this process has ever been connected to Redis.
-    pub fn has_connected(&self) -> bool {
-        self.shared.known.lock().standing.is_some()
-    }
-
     /// Why Redis cannot be used, if it cannot.
     pub fn problem(&self) -> Option<CausedFault> {
         self.up().err()

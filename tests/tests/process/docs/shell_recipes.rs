@@ -5,8 +5,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
+use dsync_core::node::Role;
 use dsync_tests::process::node::send;
-use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl};
+use dsync_tests::process::ports::Ports;
+use dsync_tests::process::{Background, Cluster, Plan, Run, binaries, dsctl};
 use dsync_tests::source::root;
 use rustix::process::Signal;
 
@@ -112,4 +114,20 @@ async fn several_commands_are_one_owner() {
     assert_eq!(ran(&cluster).len(), 1, "it went on without the lock");
     let held = cluster.dsctl(&["lock", "show", "accounts/bob", "-o", "name"]).await;
     assert_eq!(held.expect(0).stdout.trim(), "accounts/bob");
+}
+
+#[tokio::test]
+async fn the_curl_recipe_names_a_redis_that_cannot_be_reached() {
+    let mut ports = Ports::claim();
+    let lines = format!("STORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", ports.take());
+    let mut cluster =
+        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
+    cluster.spawn_all().await;
+    let page = fs::read_to_string(root().join("docs/clients/http.md")).unwrap();
+    let (_, recipes) = page.split_once("\n## Recipes for scripts\n").unwrap();
+    let functions = recipes.split("```").nth(1).unwrap().trim_start_matches("bash");
+    let script = format!("{functions}\nnodes=($DSCTL_ENDPOINTS); DS_TIMEOUT=3 push q x");
+    fs::write(cluster.folder().join("script"), script).unwrap();
+    let run = shell(&cluster, "bash script").await;
+    assert!(run.expect(1).stderr.contains("cannot be reached"), "{run}");
 }

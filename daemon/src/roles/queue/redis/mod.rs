@@ -53,9 +53,6 @@ const ATTEMPT: Duration = Duration::from_millis(300);
 /// How long the node in charge has to answer, in addition to the request's own wait, before this
 /// node serves it.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a command is retried if the node has never reached Redis. That is probably a wrong
-/// setting, and the caller must get the cause before its own timeout.
-const FIRST_CONTACT: Duration = Duration::from_secs(2);
 /// Pause before the queues are listed again if Redis could not be reached.
 const AGAIN: Duration = Duration::from_secs(1);
 /// How long after its start a node holds pushes and pops back until a new store has raised its format.
@@ -330,8 +327,7 @@ impl RedisQueues {
             }
             unknown.add(sent, &fault);
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
-            let is_hopeless = sent > FIRST_CONTACT && !self.link.has_connected();
-            if is_hopeless || Instant::now() + RETRY + ATTEMPT >= until {
+            if Instant::now() + RETRY + ATTEMPT >= until {
                 return self.forwarder.answer(Err(unknown.worst(fault)));
             }
             tokio::time::sleep(RETRY).await;
