@@ -2,15 +2,18 @@
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest};
-use dsync_core::node::ALL_ROLES;
+use dsync_core::Code;
+use dsync_core::node::{ALL_ROLES, Role};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{OfRole, group_route};
+use super::{OfRole, group, group_route};
 use crate::view::View;
-use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served};
+use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served, human};
 
 const COLUMNS: &str = "NODE:node,RESULT:message,SERVED BY:served_by,ROLE:role";
+/// A node whose syncs take this long loses an election to one with a fast disk.
+const SLOW_SYNC_US: u64 = 200_000;
 
 /// Transfer leadership to a node
 #[derive(Debug, Args, Parameters)]
@@ -99,6 +102,24 @@ pub struct Change {
     pub role: &'static str,
 }
 
+/// Refuses a transfer to the only node with a slow disk. It would stop all writes for an election
+/// that another node wins.
+async fn refuse_slow_target(backend: &dyn Backend, role: Role, node: &str) -> Result<()> {
+    let Ok(group) = group::group(backend, Some(role)).await else { return Ok(()) };
+    let statuses = group.replies.iter().filter_map(|reply| reply.answer.as_ref().ok());
+    let (targets, others): (Vec<_>, Vec<_>) = statuses.partition(|status| status.node == node);
+    let Some(target) = targets.first().filter(|it| it.leader.as_deref() != Some(node)) else {
+        return Ok(());
+    };
+    let are_others_fast = others.iter().all(|other| other.fsync_p99_us < target.fsync_p50_us / 4);
+    if target.fsync_p50_us < SLOW_SYNC_US || !are_others_fast {
+        return Ok(());
+    }
+    let sync = human::ms(target.fsync_p50_us / 1_000);
+    let text = format!("the disk of {node} is slow: a sync takes {sync}; nothing was changed");
+    Err(Error::new(Code::Unavailable, text).hint("choose another node, or repair its disk first"))
+}
+
 async fn change(
     backend: &dyn Backend,
     request: AdminRequest,
@@ -119,8 +140,15 @@ async fn change(
     for group in &groups {
         // On slow disks, one group can use most of the timeout.
         backend.renew_time();
+        let sent = async {
+            if matches!(request, AdminRequest::RaftTransfer { .. }) {
+                refuse_slow_target(backend, group.role, &node).await?;
+                backend.renew_time();
+            }
+            backend.admin_at(&group.route, request.clone()).await
+        };
         let label = if groups.len() > 1 { format!("{}: ", group.role) } else { String::new() };
-        match backend.admin_at(&group.route, request.clone()).await {
+        match sent.await {
             Ok(Served { reply: AdminReply::Done(message), by }) => {
                 done.push(format!("{label}{message}"));
                 served_by = by;

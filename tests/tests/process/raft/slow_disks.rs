@@ -167,6 +167,21 @@ async fn nobody_competes_with_the_target_of_a_transfer_when_all_disks_are_slow()
 }
 
 #[tokio::test]
+async fn a_transfer_to_the_only_slow_disk_is_refused() {
+    let (cluster, disks) = start().await;
+    disks[2].delay(400);
+    let is_known_as_slow = async || {
+        repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", "x"]).await;
+        let status =
+            cluster.dsctl(&["raft", "status", "m3", "--role", "queue", "-o", "json"]).await;
+        (status.json()["fsync_p50_us"].as_u64()? >= 400_000).then_some(())
+    };
+    cluster.wait_until("the median to rise", is_known_as_slow).await;
+    let ran = cluster.dsctl(&["raft", "transfer", "m3", "--role", "queue"]).await;
+    assert!(ran.expect(69).stderr.contains("the disk of m3 is slow"), "{ran}");
+}
+
+#[tokio::test]
 async fn slow_disks_that_serve_are_a_warning() {
     let (cluster, disks) = start().await;
     for disk in &disks {
