@@ -1,12 +1,13 @@
 //! Supervises the command that `lock run`, `queue work` and `cache get --or-load` start. If the
 //! command has its own process group, it gets the terminal when it needs it, and is killed with its
-//! descendants when dsctl dies.
+//! descendants when dsctl dies or the lease ends.
 
 mod guardian;
-mod leftovers;
+mod key_relay;
 mod orphans;
 mod process_tree;
 mod start_errors;
+mod stop;
 mod system;
 mod terminal;
 
@@ -23,6 +24,7 @@ use rustix::process::{
 };
 use tokio::process::{Child as Process, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -30,13 +32,20 @@ use crate::output::Output;
 
 use self::guardian::Guardian;
 use self::start_errors::cannot_start;
+use self::stop::Stop;
+use self::terminal::TerminalGuard;
 
 pub(crate) use guardian::GUARDIAN_NAME;
 pub(crate) use orphans::inherit_orphans;
+pub(crate) use stop::SHORT_GRACE;
 pub(crate) use system::exit_by_signal;
+pub(crate) use terminal::has_terminal;
 
 /// Maximum time until a change of the command is noticed that no signal reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long after Ctrl-Z the command's processes are continued again. Programs that restore the
+/// terminal first, such as editors, stop themselves later than the shell that runs them.
+const CONTINUE_PERIOD: Duration = Duration::from_secs(2);
 
 /// How to start a command.
 #[derive(Debug)]
@@ -45,7 +54,7 @@ pub(crate) struct SpawnOptions<'a> {
     pub(crate) variables: &'a [(&'static str, String)],
     /// Give it a process group of its own.
     pub(crate) group: bool,
-    /// Time on the boot clock from which on it may not start any more.
+    /// The first deadline; see [`Child::set_deadline`]. The command does not start after it.
     pub(crate) deadline: Option<Duration>,
     /// For notes to the user.
     pub(crate) out: &'a Output,
@@ -70,7 +79,12 @@ pub(crate) struct Child {
     /// The last termination signal sent to the command. Later signals do not overwrite TERM.
     stop_signal: Option<Signal>,
     /// The terminal, while the command has it.
-    terminal: Option<terminal::TerminalGuard>,
+    terminal: Option<TerminalGuard>,
+    /// When Ctrl-Z last stopped the command.
+    suspended_at: Option<Instant>,
+    /// Set while an INT is pending that `dsctl` has sent to itself, and must not forward.
+    has_raised_interrupt: bool,
+    stop: Stop,
     /// What the user was already told.
     warned: Warned,
 }
@@ -79,7 +93,6 @@ pub(crate) struct Child {
 struct Warned {
     out_of_reach: bool,
     wants_terminal: bool,
-    stopping_leftovers: bool,
 }
 
 /// Starts a command without a shell.
@@ -88,7 +101,8 @@ struct Warned {
 /// The exit codes of env(1): 127 if the command is not found, 126 if it is not executable, else
 /// 125. After the deadline: 73.
 pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
-    spawn(prepare(command, options)?, command, options)
+    let terminal = options.group.then(TerminalGuard::if_interactive).flatten();
+    spawn(prepare(command, options)?, command, options, terminal)
 }
 
 /// Starts a command with pipes for its stdin and stderr, and for its stdout if that is read.
@@ -105,7 +119,7 @@ pub(crate) fn start_piped(
         starting.stdout(Stdio::piped());
     }
     starting.stdin(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = spawn(starting, command, options)?;
+    let mut child = spawn(starting, command, options, None)?;
     let stdout = child.process.stdout.take();
     match (child.process.stdin.take(), child.process.stderr.take()) {
         (Some(stdin), Some(stderr)) => Ok((child, stdin, stdout, stderr)),
@@ -123,7 +137,7 @@ pub(crate) fn start_read(
 ) -> Result<(Child, ChildStdout)> {
     let mut starting = prepare(command, options)?;
     starting.stdout(Stdio::piped());
-    let mut child = spawn(starting, command, options)?;
+    let mut child = spawn(starting, command, options, None)?;
     let stdout = child.process.stdout.take();
     Ok((child, stdout.ok_or_else(|| run_failed("the command has no pipe".to_owned()))?))
 }
@@ -139,11 +153,20 @@ fn prepare(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> 
     Ok(starting)
 }
 
-fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
+/// Starts the command. With `terminal`, it runs in the foreground from its start.
+fn spawn(
+    mut starting: Command,
+    command: &[OsString],
+    options: &SpawnOptions<'_>,
+    mut terminal: Option<TerminalGuard>,
+) -> Result<Child> {
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
     let no_guardian = |error| run_failed(format!("cannot supervise the command: {error}"));
-    let socket =
-        options.group.then(|| Guardian::prepare(&mut starting)).transpose().map_err(no_guardian)?;
+    let prepared = options.group.then(|| Guardian::prepare(&mut starting, options.deadline));
+    let prepared = prepared.transpose().map_err(no_guardian)?;
+    if terminal.is_some() {
+        system::take_terminal_before_exec(&mut starting);
+    }
     if options.group {
         system::ignore_sigttin_and_sigttou(&mut starting);
     }
@@ -156,19 +179,26 @@ fn spawn(mut starting: Command, command: &[OsString], options: &SpawnOptions<'_>
     let Some(pid) = pid else {
         return Err(run_failed("the command has no process id".to_owned()));
     };
-    let guardian =
-        socket.map(|socket| Guardian::connect(pid, socket)).transpose().map_err(no_guardian)?;
+    let guardian = prepared.map(|(socket, timer)| Guardian::connect(pid, socket, timer));
+    let guardian = guardian.transpose().map_err(no_guardian)?;
     orphans::register_child(pid);
+    let pid = guardian.as_ref().map_or(pid, |guardian| guardian.command);
+    if let Some(terminal) = &mut terminal {
+        terminal.lend(pid);
+    }
     Ok(Child {
         process,
-        pid: guardian.as_ref().map_or(pid, |guardian| guardian.command),
+        pid,
         guardian,
         status: None,
         label: "the command".to_owned(),
         out: options.out.clone(),
         stopped: None,
         stop_signal: None,
-        terminal: None,
+        terminal,
+        suspended_at: None,
+        has_raised_interrupt: false,
+        stop: Stop::new(options.deadline),
         warned: Warned::default(),
     })
 }
@@ -199,7 +229,7 @@ impl Child {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(crate) async fn wait(&mut self) -> Result<ExitStatus> {
+    async fn wait_for_command(&mut self) -> Result<ExitStatus> {
         let ended = loop {
             if let Some(status) = self.status {
                 break Ok(status);
@@ -215,14 +245,12 @@ impl Child {
         };
         let ended =
             ended.map_err(|error| run_failed(format!("cannot wait for the command: {error}")))?;
-        if self.terminal.take().is_some()
-            && leftovers::termination_signal(ended) == Some(Signal::INT)
-        {
-            // Ctrl-C reached only the group of the command.
-            self.stop_signal.get_or_insert(Signal::INT);
-            // If the command did not handle the interrupt, dsctl must be interrupted too.
-            if ended.signal().is_some() {
-                kill_process(getpid(), Signal::INT).unwrap_or_default();
+        self.status = Some(ended);
+        if let Some(key) = self.terminal.take().and_then(TerminalGuard::take_back) {
+            self.stop_signal.get_or_insert(key);
+            // If the command did not handle Ctrl-C, dsctl must be interrupted too.
+            if ended.signal() == Some(Signal::INT.as_raw()) {
+                self.has_raised_interrupt = kill_process(getpid(), Signal::INT).is_ok();
             }
         }
         Ok(ended)
@@ -240,8 +268,12 @@ impl Child {
         let goes_on = match self.stopped {
             Some(Signal::TTIN | Signal::TTOU) => self.lend_terminal(),
             // Ctrl-Z. A suspended command would lose its lease.
-            Some(Signal::TSTP) => self.terminal.is_some(),
-            _ => false,
+            Some(Signal::TSTP) if self.terminal.is_some() => {
+                self.suspended_at = Some(Instant::now());
+                true
+            }
+            Some(_) => false,
+            None => self.suspended_at.is_some_and(|at| at.elapsed() < CONTINUE_PERIOD),
         };
         if goes_on {
             self.stopped = None;
@@ -249,20 +281,24 @@ impl Child {
         }
     }
 
+    /// Returns whether the command has the terminal now.
     fn lend_terminal(&mut self) -> bool {
         if self.terminal.is_none() {
-            self.terminal = terminal::lend(self.pid);
+            self.terminal = TerminalGuard::if_in_foreground();
         }
-        if self.terminal.is_none() && !std::mem::replace(&mut self.warned.wants_terminal, true) {
-            let text = "the command waits for the terminal: bring dsctl to the foreground (fg), or \
-                        use --foreground if this is inside another `lock run`";
+        let is_lent = self.terminal.as_mut().is_some_and(|terminal| terminal.lend(self.pid));
+        let has_asked = std::mem::replace(&mut self.warned.wants_terminal, !is_lent);
+        if !is_lent && !has_asked && !terminal::request_from_outer_dsctl() {
+            let text = "the command waits for the terminal: bring dsctl to the foreground (fg)";
             self.out.note_aside(text.to_owned());
         }
-        self.terminal.is_some()
+        is_lent
     }
 
+    /// Tests whether the command can be signalled, or its process group once it has exited. The
+    /// group would not tell earlier, because the key relay may be in it.
     fn test(&self) -> rustix::io::Result<()> {
-        if self.guardian.is_some() {
+        if self.guardian.is_some() && self.status.is_some() {
             test_kill_process_group(self.pid)
         } else {
             test_kill_process(self.pid)
@@ -272,8 +308,10 @@ impl Child {
     fn send(&self, signal: Signal) -> rustix::io::Result<()> {
         if self.guardian.is_some() {
             kill_process_group(self.pid, signal)
-        } else {
+        } else if self.status.is_none() {
             kill_process(self.pid, signal)
+        } else {
+            Ok(())
         }
     }
 
@@ -294,6 +332,9 @@ impl Child {
         if asks_to_end || signal == Signal::KILL {
             self.stop_signal = self.stop_signal.filter(|one| *one == Signal::TERM).or(Some(signal));
         }
+        if signal == Signal::TERM {
+            self.before_term();
+        }
         // Other errors mean that the command has just ended, which does not matter.
         if self.send(signal) == Err(Errno::PERM) {
             self.tell_out_of_reach();
@@ -308,6 +349,9 @@ impl Child {
     /// not continue the command. If the command shares dsctl's process group, the terminal has
     /// already sent the signal to it.
     pub(crate) fn pass_on(&mut self, signal: Signal) {
+        if signal == Signal::INT && std::mem::take(&mut self.has_raised_interrupt) {
+            return;
+        }
         let by_terminal = [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal);
         if signal == Signal::TSTP || (self.guardian.is_none() && by_terminal && terminal::is_own())
         {
@@ -315,7 +359,7 @@ impl Child {
         }
         // The terminal may signal processes of another user.
         if by_terminal && self.test() == Err(Errno::PERM) && terminal::is_own() {
-            self.terminal = terminal::lend(self.pid);
+            self.lend_terminal();
             if signal != Signal::WINCH {
                 self.out.note_aside(
                     "the command has the terminal now: press the key again to signal it".to_owned(),
@@ -326,34 +370,9 @@ impl Child {
         self.signal(signal);
     }
 
-    /// Kills all that the command has started, however deep: it may have ended before them. Without
-    /// a group of its own nothing is killed, as `--foreground` promises.
-    fn kill_leftover_processes(&self) {
-        if let Some(guardian) = &self.guardian {
-            self.kill_group();
-            process_tree::kill_all(|| process_tree::descendants(guardian.pid));
-        }
-    }
-
-    fn kill_group(&self) {
-        if self.send(Signal::KILL) == Err(Errno::PERM) {
-            let group = self.pid.as_raw_pid();
-            self.out.note_aside(format!(
-                "processes of another user are still running without the lease: stop them with \
-                 `sudo kill -KILL -- -{group}`"
-            ));
-        }
-    }
-
     /// Whether it runs as another user, and was not stopped by any signal.
     pub(crate) fn is_out_of_reach(&self) -> bool {
         self.warned.out_of_reach
-    }
-
-    /// Kills the command and all that it has started, and says so if somebody there cannot be killed.
-    pub(crate) fn kill(&mut self) {
-        self.signal(Signal::KILL);
-        self.kill_leftover_processes();
     }
 }
 
@@ -413,10 +432,21 @@ mod tests {
         child.wait().await.unwrap();
         // A group is there as long as anyone is in it.
         assert!(child.test().is_ok());
-        child.kill_leftover_processes();
+        child.kill();
         while child.test().is_ok() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    #[tokio::test]
+    async fn the_guardian_enforces_only_the_latest_deadline() {
+        let mut child = begin(&["sleep", "600"], &[]).unwrap();
+        child.set_deadline(system::boot_time() + Duration::from_secs(2));
+        child.set_deadline(system::boot_time() + Duration::from_secs(600));
+        assert!(tokio::time::timeout(Duration::from_millis(2_500), child.wait()).await.is_err());
+        child.set_deadline(Duration::ZERO);
+        assert_eq!(exit_of(child.wait().await.unwrap()).number(), 137);
+        assert!(child.has_expired());
     }
 
     #[tokio::test]

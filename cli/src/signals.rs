@@ -51,6 +51,8 @@ pub(crate) struct Signals {
     streams: Vec<(Signal, tokio::signal::unix::Signal)>,
     /// The last signal that ends the command.
     ended_by: Option<Signal>,
+    /// Whether [`Self::next_ending`] skips HUP.
+    pub(crate) is_hup_a_reload: bool,
 }
 
 impl Signals {
@@ -94,7 +96,7 @@ impl Signals {
             })?;
             streams.push((*one, stream));
         }
-        Ok(Self { streams, ended_by: None })
+        Ok(Self { streams, ended_by: None, is_hup_a_reload: false })
     }
 
     /// The next signal.
@@ -126,7 +128,7 @@ impl Signals {
     pub(crate) async fn next_ending(&mut self) -> Signal {
         loop {
             let one = self.next().await;
-            if ENDING.contains(&one) {
+            if ENDING.contains(&one) && !(one == Signal::HUP && self.is_hup_a_reload) {
                 return one;
             }
         }

@@ -1,10 +1,13 @@
 //! The guardian: a process between `dsctl` and a command, which kills the command and all its
-//! descendants if `dsctl` dies.
+//! descendants if `dsctl` dies, or if the lease ends.
 //!
 //! The guardian has its own process group, so signals to the group of `dsctl` do not reach it. It
 //! is a subreaper, so orphaned descendants are reparented to it. It reports the command's status
 //! over a socket, and treats EOF on that socket as the death of `dsctl`. To leave the descendants
 //! running, `dsctl` kills the guardian.
+//!
+//! The two share a timer on the boot clock. `dsctl` moves it after each renewal, so it expires if
+//! `dsctl` is suspended or gets no CPU time.
 //!
 //! The guardian is forked without an exec, which keeps short jobs cheap. It must therefore not
 //! allocate memory or take a lock.
@@ -12,17 +15,21 @@
 
 use std::ffi::CStr;
 use std::io::{self, Read as _};
-use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::sync::LazyLock;
+use std::time::Duration;
 use std::{iter, mem, ptr};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{
     Pid, Resource, Signal, WaitOptions, getpid, getppid, getrlimit, kill_process,
     kill_process_group, set_child_subreaper, setpgid, wait,
+};
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
@@ -41,8 +48,33 @@ const HAS_CHILDREN: i32 = 1 << 30;
 /// Flag that marks a report as a signal number instead of a wait status. The guardian reports the
 /// signals that it receives from outside the command's process tree.
 const SIGNALLED: i32 = 1 << 29;
+/// The report that the lease has ended, and that the guardian is killing all processes.
+const EXPIRED: i32 = 1 << 28;
+/// The address and length of the command line, which a forked process overwrites with its title.
+pub(super) static COMMAND_LINE: LazyLock<Option<(usize, usize)>> =
+    LazyLock::new(process_tree::argv_address_and_length);
 /// The pause between two searches for processes to kill.
 const KILL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
+
+/// A timer that makes the guardian kill the command and its descendants.
+#[derive(Debug)]
+pub(super) struct LeaseTimer(OwnedFd);
+
+impl LeaseTimer {
+    fn new() -> io::Result<Self> {
+        let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
+        Ok(Self(timerfd_create(TimerfdClockId::Boottime, flags)?))
+    }
+
+    /// Sets the timer to `deadline`, on the boot clock.
+    pub(super) fn set(&self, deadline: Duration) {
+        // A time of zero would disable the timer.
+        let Ok(it_value) = deadline.max(Duration::from_nanos(1)).try_into() else { return };
+        let once = Itimerspec { it_interval: Timespec::default(), it_value };
+        // If this fails, the earlier deadline stays in force.
+        timerfd_settime(&self.0, TimerfdTimerFlags::ABSTIME, &once).map(drop).unwrap_or_default();
+    }
+}
 
 /// The handle through which `dsctl` receives reports from a guardian process.
 #[derive(Debug)]
@@ -51,6 +83,9 @@ pub(super) struct Guardian {
     pub(super) command: Pid,
     /// False once the command is known to have exited without leaving any process running.
     pub(super) has_children: bool,
+    /// Whether the command was still running when the timer expired.
+    pub(super) has_expired: bool,
+    pub(super) timer: LeaseTimer,
     reports: tokio::net::UnixStream,
     /// The task that raises a signal in `dsctl` after the guardian has reported it.
     raise_task: Option<JoinHandle<()>>,
@@ -58,11 +93,17 @@ pub(super) struct Guardian {
 
 impl Guardian {
     /// Configures `command` to run as the child of a guardian, each in its own process group.
-    /// Returns the socket to pass to [`Self::connect`].
-    pub(super) fn prepare(command: &mut Command) -> io::Result<UnixStream> {
-        static COMMAND_LINE: LazyLock<Option<(usize, usize)>> =
-            LazyLock::new(process_tree::argv_address_and_length);
+    /// Returns the socket and the timer to pass to [`Self::connect`].
+    pub(super) fn prepare(
+        command: &mut Command,
+        deadline: Option<Duration>,
+    ) -> io::Result<(UnixStream, LeaseTimer)> {
         let (ours, theirs) = UnixStream::pair()?;
+        let timer = LeaseTimer::new()?;
+        if let Some(deadline) = deadline {
+            timer.set(deadline);
+        }
+        let timer_fd = timer.0.as_raw_fd();
         let (dsctl, command_line) = (getpid(), *COMMAND_LINE);
         command.process_group(0);
         // SAFETY: the closure runs in a process with one thread, makes only system calls, and does not allocate.
@@ -82,10 +123,10 @@ impl Guardian {
                     libc::SFD_CLOEXEC | libc::SFD_NONBLOCK,
                 ))?;
                 if let Some(command) = Pid::from_raw(check_syscall(libc::fork())?) {
-                    let [socket, signals] =
-                        [theirs.as_raw_fd(), signals].map(|fd| BorrowedFd::borrow_raw(fd));
+                    let [socket, signals, timer] = [theirs.as_raw_fd(), signals, timer_fd]
+                        .map(|fd| BorrowedFd::borrow_raw(fd));
                     set_process_title(command_line);
-                    GuardianProcess { dsctl, command, socket, signals }.run();
+                    GuardianProcess { dsctl, command, socket, signals, timer }.run();
                     libc::_exit(0);
                 }
                 setpgid(None, None)?;
@@ -93,17 +134,25 @@ impl Guardian {
                 die_with_parent(guardian)
             });
         }
-        Ok(ours)
+        Ok((ours, timer))
     }
 
     /// Connects to the guardian that was spawned as `pid`, and reads the command's process id,
     /// which the guardian has already sent.
-    pub(super) fn connect(pid: Pid, mut socket: UnixStream) -> io::Result<Self> {
+    pub(super) fn connect(pid: Pid, mut socket: UnixStream, timer: LeaseTimer) -> io::Result<Self> {
         let mut id = [0; 4];
         socket.set_nonblocking(true)?;
         socket.read_exact(&mut id)?;
         let command = Pid::from_raw(i32::from_ne_bytes(id)).ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Self { pid, command, has_children: true, reports: socket.try_into()?, raise_task: None })
+        Ok(Self {
+            pid,
+            command,
+            has_children: true,
+            has_expired: false,
+            timer,
+            reports: socket.try_into()?,
+            raise_task: None,
+        })
     }
 
     async fn read_guardian_report(&mut self) -> Option<i32> {
@@ -124,6 +173,10 @@ impl Guardian {
     /// Cancel safe, because each report is written and read in one piece.
     pub(super) async fn next_status(&mut self) -> ExitStatus {
         while let Some(report) = self.read_guardian_report().await {
+            if report == EXPIRED {
+                self.has_expired = true;
+                continue;
+            }
             if report & SIGNALLED == 0 {
                 self.has_children = report & HAS_CHILDREN != 0;
                 return ExitStatus::from_raw(report & !HAS_CHILDREN);
@@ -145,20 +198,27 @@ struct GuardianProcess<'a> {
     command: Pid,
     socket: BorrowedFd<'a>,
     signals: BorrowedFd<'a>,
+    timer: BorrowedFd<'a>,
 }
 
 impl GuardianProcess<'_> {
     /// Supervises the command until no descendant is left that the guardian could kill.
     fn run(&self) {
         self.send_report_to_parent(self.command.as_raw_pid());
-        close_all_except([self.socket.as_raw_fd(), self.signals.as_raw_fd()]);
+        let watched = [self.socket, self.signals, self.timer];
+        close_all_except(&mut watched.map(|fd| fd.as_raw_fd()));
         loop {
-            let mut events = [&self.socket, &self.signals].map(|fd| PollFd::new(fd, PollFlags::IN));
+            let mut events = watched.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
             poll(&mut events, None).unwrap_or_default();
             if !events[0].revents().is_empty() {
                 return self.kill_descendants();
             }
             self.forward_signals();
+            // The timer is read last, so that a command that has exited in time keeps its status.
+            if self.reap() && rustix::io::read(self.timer, &mut [0; 8]).is_ok() {
+                self.send_report_to_parent(EXPIRED);
+                self.kill_descendants();
+            }
             if !self.reap() {
                 return;
             }
@@ -209,10 +269,13 @@ impl GuardianProcess<'_> {
             }
             let sender = Process::read(info.ssi_pid.cast_signed());
             let mut lineage = iter::successors(sender, |one| Process::read(one.parent));
-            if lineage.any(|one| one.parent == getpid().as_raw_pid()) {
-                kill_process(self.dsctl, signal).unwrap_or_default();
-            } else {
+            if !lineage.any(|one| one.parent == getpid().as_raw_pid()) {
                 self.send_report_to_parent(SIGNALLED | signal.as_raw());
+            } else if signal == Signal::TTIN {
+                // A nested `dsctl` needs the terminal, but does not let the kernel stop it.
+                self.send_report_to_parent(libc::W_STOPCODE(libc::SIGTTIN) | HAS_CHILDREN);
+            } else {
+                kill_process(self.dsctl, signal).unwrap_or_default();
             }
         }
     }
@@ -242,13 +305,13 @@ impl GuardianProcess<'_> {
     }
 }
 
-fn check_syscall(result: libc::c_int) -> io::Result<libc::c_int> {
+pub(super) fn check_syscall(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
 /// Sets the name of this process, and overwrites its command line. `command_line` is the address
 /// and length of the arguments in memory.
-fn set_process_title(command_line: Option<(usize, usize)>) {
+pub(super) fn set_process_title(command_line: Option<(usize, usize)>) {
     // SAFETY: the name ends with a zero byte. The kernel has reported the range, which is on the initial stack, and
     // the guardian never reads its arguments.
     unsafe {
@@ -263,11 +326,13 @@ fn set_process_title(command_line: Option<(usize, usize)>) {
 
 /// Closes the file descriptors inherited from `dsctl`, except for `kept`. Otherwise its pipes and
 /// connections, and the sockets of other guardians, would stay open.
-fn close_all_except(mut kept: [RawFd; 2]) {
+pub(super) fn close_all_except(kept: &mut [RawFd]) {
     kept.sort_unstable();
-    let [low, high] = kept;
+    let high = kept.last().copied().unwrap_or(0);
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| RawFd::try_from(limit).ok());
-    for range in [0..low, low + 1..high, high + 1..RawFd::MAX] {
+    let starts = iter::once(0).chain(kept.iter().map(|fd| fd + 1));
+    let ends = kept.iter().copied().chain([RawFd::MAX]);
+    for range in starts.zip(ends).map(|(start, end)| start..end) {
         // SAFETY: the guardian never returns to the code that owns these descriptors.
         unsafe {
             // close_range requires Linux 5.9, so fall back to closing descriptors one by one.

@@ -1,7 +1,7 @@
 //! Finds processes in `/proc`. The [guardian](super::guardian) uses [`Process::read`] and [`for_each`], so these
 //! must not allocate memory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::mem::MaybeUninit;
@@ -9,10 +9,14 @@ use std::mem::MaybeUninit;
 use rustix::fs::{CWD, Mode, OFlags, RawDir, open, readlinkat_raw};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
+use super::GUARDIAN_NAME;
 use crate::signals::is_ignored;
 
 /// Maximum number of searches for one kill: processes of another user may go on starting others.
 const ROUNDS_MAX: usize = 100;
+
+/// Programs that do not forward TERM to the commands that they run.
+const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "fish", "ksh", "zsh"];
 
 /// A process, as `/proc` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +56,16 @@ impl Process {
     /// script ignore INT.
     pub(super) fn ignores(self, signal: Signal) -> bool {
         is_ignored(&self.read_proc_file("status"), signal)
+    }
+
+    /// Returns whether the process is a shell. Its name does not tell, because a script has its own.
+    pub(super) fn is_shell(self) -> bool {
+        let program = fs::read_link(format!("/proc/{}/exe", self.id)).unwrap_or_default();
+        program.file_name().is_some_and(|name| SHELLS.iter().any(|shell| name == *shell))
+    }
+
+    pub(super) fn is_guardian(self) -> bool {
+        self.read_proc_file("comm").trim_end().as_bytes() == GUARDIAN_NAME.to_bytes()
     }
 
     /// Returns the name and id of the process, for use in messages.
@@ -139,9 +153,41 @@ pub(super) fn descendants_in(all: &[Process], mut seen: BTreeSet<i32>) -> Vec<Pr
     }
 }
 
+/// Returns the process groups that a request to stop must reach. `all` are the descendants of
+/// `root`, parents first.
+///
+/// A program that starts a child in a new group, such as sudo or a nested `dsctl`, forwards signals
+/// to it, and many programs treat a second TERM as "exit immediately". Such a group is therefore
+/// omitted while its parent is alive, unless that is a shell.
+pub(super) fn groups_to_signal(
+    root: i32,
+    all: &[Process],
+    is_shell: impl Fn(Process) -> bool,
+) -> BTreeSet<i32> {
+    let mut reached = BTreeMap::<i32, Process>::new();
+    for one in all {
+        let is_reached = reached
+            .get(&one.parent)
+            .is_some_and(|parent| parent.group == one.group || is_shell(*parent));
+        if is_reached || one.parent == root {
+            reached.insert(one.id, *one);
+        }
+    }
+    reached.values().map(|one| one.group).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_groups_below_a_program_that_forwards_signals_are_left_to_it() {
+        // The shell 2 runs 3 in a new group, and 4 in its own. 4 supervises 5, another shell.
+        let all = [(2, 1, 2), (3, 2, 3), (4, 2, 2), (5, 4, 5), (6, 5, 6), (7, 1, 7)];
+        let all = all.map(|(id, parent, group)| Process { id, parent, group, started: 0 });
+        let groups = groups_to_signal(1, &all, |one| [2, 5].contains(&one.id));
+        assert_eq!(groups, BTreeSet::from([2, 3, 7]));
+    }
 
     #[test]
     fn a_process_is_read_whatever_its_name() {

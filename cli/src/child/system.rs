@@ -2,8 +2,8 @@
 //! and the end by a signal.
 #![expect(unsafe_code, reason = "these calls prepare and supervise child processes")]
 
-use std::fs::File;
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -14,6 +14,11 @@ use tokio::process::Command;
 
 /// The error of a command whose lease was over before it could start.
 pub(super) const TOO_LATE: i32 = libc::ETIME;
+
+/// Reads the clock of leases, which continues while the machine is suspended.
+pub(super) fn boot_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or(Duration::MAX)
+}
 
 /// Asks the kernel to kill this process when `parent` dies, because nothing would enforce the lease
 /// deadline after that.
@@ -35,10 +40,10 @@ pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: O
             if !has_guardian {
                 die_with_parent(parent)?;
             }
-            let now = clock_gettime(ClockId::Boottime);
-            let now = Duration::try_from(now).unwrap_or(Duration::MAX);
             match deadline {
-                Some(deadline) if now >= deadline => Err(io::Error::from_raw_os_error(TOO_LATE)),
+                Some(deadline) if boot_time() >= deadline => {
+                    Err(io::Error::from_raw_os_error(TOO_LATE))
+                }
                 _ => Ok(()),
             }
         });
@@ -64,9 +69,22 @@ pub(super) fn ignore_sigttin_and_sigttou(command: &mut Command) {
     }
 }
 
+/// Makes the command take the terminal on its stdin before it starts, because some programs check
+/// only once whether they are in the foreground.
+pub(super) fn take_terminal_before_exec(command: &mut Command) {
+    // SAFETY: the closure makes plain system calls, allocates no memory and takes no lock.
+    unsafe {
+        command.pre_exec(|| {
+            // Without the terminal, the command still runs, and gets it when it reads from it.
+            give_terminal(BorrowedFd::borrow_raw(libc::STDIN_FILENO), getpid()).unwrap_or_default();
+            Ok(())
+        });
+    }
+}
+
 /// Gives the terminal to a process group. This works from the background too, where the kernel
 /// would otherwise stop dsctl.
-pub(super) fn give_terminal(tty: &File, group: Pid) -> rustix::io::Result<()> {
+pub(super) fn give_terminal(tty: impl AsFd, group: Pid) -> rustix::io::Result<()> {
     // SAFETY: the sets are initialised by sigemptyset and by the first call of pthread_sigmask, and
     // live until the end of the block.
     unsafe {

@@ -1,5 +1,6 @@
 //! `dsctl lock acquire`.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use dsync::oneshot_acquire::AcquireRequest;
@@ -45,6 +46,7 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
         id: ctx.request_id,
         once: false,
         skips: args.common.skip_exit_code.is_some(),
+        unconfirmed: Cell::default(),
     };
     let mut signals = Signals::ending()?;
     let held = match (take(ctx, &options, &mut signals).await, args.common.skip_exit_code) {
@@ -104,7 +106,7 @@ async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit>
     ctx.out.note_aside("held until interrupted".to_owned());
     let end = loop {
         let now = ctx.net().boot_time();
-        let kept = renewer.now().until(held, None, now);
+        let kept = renewer.now().until(held, Duration::ZERO, now);
         let left = kept.lease.left(now);
         if kept.is_at_max_hold && left.is_zero() {
             return Err(lost(MAX_HOLD_IS_OVER));

@@ -45,9 +45,9 @@ pub(crate) struct Acquire {
 ///
 /// Waits until all locks are free (--wait and --no-wait limit that), renews them while the
 /// command runs, and releases them when it ends. The command runs without a shell in its own
-/// process group, and gets the signals that dsctl gets, and the terminal when it reads from it.
+/// process group, and gets the signals that dsctl gets, and can use the terminal.
 /// If the lease cannot be renewed, the command gets TERM, and all that it has started is killed before
-/// anyone else can get the locks; also if a signal ends it, or if dsctl itself is killed.
+/// anyone else can get the locks; also if a signal ends it, or if dsctl is killed or suspended.
 /// The command's environment has DSYNC_LOCK_NAME, _TOKEN,
 /// _MODE, _SESSION, _OWNER and _TTL_MS; with several locks, NAME, TOKEN and MODE have one line
 /// per lock. DSYNC_LOCK_IDS makes the `dsctl` commands that it starts a part of the same owner.
@@ -80,8 +80,8 @@ pub(crate) struct Run {
     /// After a loss of the locks, wait for them again and run the command again
     #[arg(long, conflicts_with_all = ["no_wait", "hold_at_least", "skip_exit_code"])]
     pub(crate) again: bool,
-    /// Time between TERM and KILL, also for leftovers; at most a third of the lease [default: a
-    /// third, at most 10s]
+    /// Time between TERM and KILL; shorter only if the lease cannot be renewed [default: a third of
+    /// the lease, at most 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, allow_hyphen_values = true)]
     pub(crate) grace: Option<Duration>,
     /// Keep the command in the process group of dsctl; then only the command itself is signalled and

@@ -37,7 +37,7 @@ impl Execute for Convert {
             }
             decided => decided,
         };
-        print(ctx, &verb.answer(&outcome, ctx.request_id)?)
+        print(ctx, &verb.answer(ctx, &outcome).await?)
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod refusal;
 mod release;
 mod run;
 mod show;
+mod supervise;
 mod watch;
 
 use self::args::{Acquire, Run};

@@ -1,27 +1,28 @@
-//! Decides what happens to a child process when its lease expires. Pure. Times are readings of
-//! `CLOCK_BOOTTIME`.
+//! Decides when the command of `lock run` is stopped. Pure. Times are readings of `CLOCK_BOOTTIME`.
 
 use std::time::Duration;
 
 use dsync_core::lock::Lease;
 
+use super::renewer::LeaseState;
+
 /// Default maximum time between TERM and KILL.
 const GRACE: Duration = Duration::from_secs(10);
+/// How long before an older request gets the lock the command must be dead.
+const REVOKED_MARGIN: Duration = Duration::from_millis(300);
 
-/// The next step for a child process.
+/// When a command is stopped, unless its lease is renewed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// Let it run, and check again after this time.
-    Run(Duration),
-    /// Send TERM, and KILL after this time.
-    Term(Duration),
-    /// Send KILL.
-    Kill,
+pub(crate) struct Schedule {
+    /// The time to send TERM.
+    pub(crate) stop_at: Duration,
+    /// The time by which all processes must be dead.
+    pub(crate) deadline: Duration,
 }
 
-/// Time from TERM to KILL: the requested one, but at most a third of the lease.
-pub(crate) fn grace(lease: Lease, asked: Option<Duration>) -> Duration {
-    asked.unwrap_or(GRACE).min(lease.ttl / 3)
+/// Returns the time from TERM to KILL. The default is a third of the lease, up to [`GRACE`].
+pub(crate) fn grace(lease: Lease, requested: Option<Duration>) -> Duration {
+    requested.unwrap_or_else(|| GRACE.min(lease.ttl / 3))
 }
 
 /// Returns when the next renewal is due. Up to a third of the lease is reserved for stopping the
@@ -31,60 +32,79 @@ pub(crate) fn renew_at(lease: Lease) -> Duration {
     lease.renew_at().min(lease.confirmed + (lease.ttl / 15).max(Duration::from_secs(1)))
 }
 
-/// The next step for the child process at `now`.
-pub(crate) fn phase(lease: Lease, now: Duration, grace: Duration) -> Phase {
-    let deadline = lease.deadline();
-    let term = deadline.saturating_sub(grace);
-    if now >= deadline {
-        Phase::Kill
-    } else if now >= term {
-        Phase::Term(deadline.saturating_sub(now))
+/// Returns the schedule for the current state of the lease.
+pub(crate) fn schedule(state: &LeaseState, grace: Duration) -> Schedule {
+    let expiry = state.lease.deadline();
+    let revocation = state.revoked.as_ref().map(|it| it.until.saturating_sub(REVOKED_MARGIN));
+    let stop_at = if state.lost.is_some() || revocation.is_some() {
+        Duration::ZERO
     } else {
-        Phase::Run(term.saturating_sub(now))
-    }
+        // The first two thirds of the lease are needed for renewing it.
+        let for_expiry = expiry.saturating_sub(grace.min(state.lease.ttl / 3));
+        state.hold_stop_at.map_or(for_expiry, |for_hold| for_hold.min(for_expiry))
+    };
+    Schedule { stop_at, deadline: revocation.map_or(expiry, |revocation| revocation.min(expiry)) }
 }
 
 #[cfg(test)]
 mod tests {
+    use dsync_core::name::Name;
+
     use super::*;
+    use crate::lock::lease::renewer::Revoked;
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
     const LEASE: Lease = Lease { confirmed: ms(100_000), ttl: ms(15_000) };
+    const HELD: LeaseState = LeaseState {
+        lease: LEASE,
+        lost: None,
+        revoked: None,
+        trouble: None,
+        hold_stop_at: None,
+        is_at_max_hold: false,
+    };
 
     #[test]
-    fn the_grace_is_at_most_a_third() {
+    fn only_the_default_grace_depends_on_the_lease() {
         assert_eq!(grace(LEASE, None), ms(5_000));
-        assert_eq!(grace(LEASE, Some(ms(60_000))), ms(5_000));
-        assert_eq!(grace(LEASE, Some(ms(100))), ms(100));
+        assert_eq!(grace(LEASE, Some(ms(60_000))), ms(60_000));
         assert_eq!(grace(Lease { ttl: ms(3_600_000), ..LEASE }, None), ms(10_000));
     }
 
     #[test]
-    fn first_term_then_kill() {
-        let at = |now| phase(LEASE, ms(now), ms(5_000));
-        assert_eq!(at(100_000), Phase::Run(ms(9_650)));
-        assert_eq!(at(109_649), Phase::Run(ms(1)));
-        assert_eq!(at(109_650), Phase::Term(ms(5_000)));
-        assert_eq!(at(114_649), Phase::Term(ms(1)));
-        assert_eq!(at(114_650), Phase::Kill);
-        // A machine that slept past the deadline kills at once.
-        assert_eq!(at(900_000), Phase::Kill);
+    fn an_expiring_lease_leaves_at_most_its_last_third_for_the_stop() {
+        for (grace, stop_at) in [(100, 114_550), (5_000, 109_650), (60_000, 109_650)] {
+            let expected = Schedule { stop_at: ms(stop_at), deadline: ms(114_650) };
+            assert_eq!(schedule(&HELD, ms(grace)), expected);
+        }
     }
 
     #[test]
-    fn a_lease_shorter_than_its_margin_is_over_at_once() {
-        let tiny = Lease { confirmed: ms(0), ttl: ms(10) };
-        assert_eq!(phase(tiny, ms(0), grace(tiny, None)), Phase::Kill);
+    fn a_lost_lock_and_the_hold_limit_stop_the_command_earlier() {
+        let lost = LeaseState { lost: Some("gone".to_owned()), ..HELD };
+        let limited = LeaseState { hold_stop_at: Some(ms(101_000)), ..HELD };
+        for (state, stop_at) in [(lost, 0), (limited, 101_000)] {
+            let expected = Schedule { stop_at: ms(stop_at), deadline: ms(114_650) };
+            assert_eq!(schedule(&state, ms(5_000)), expected);
+        }
+    }
+
+    #[test]
+    fn a_revoked_lock_ends_the_command_before_the_older_request_has_it() {
+        let name = |text| Name::parse("name", text).unwrap();
+        let revoked = Revoked { lock: name("a"), by: name("old@x"), until: ms(103_000) };
+        let state = LeaseState { revoked: Some(revoked), ..HELD };
+        assert_eq!(schedule(&state, ms(5_000)), Schedule { stop_at: ms(0), deadline: ms(102_700) });
     }
 
     #[test]
     fn a_keep_alive_in_time_always_comes_before_term() {
         for ttl in [1_000, 1_500, 15_000, 86_400_000] {
             let lease = Lease { confirmed: ms(0), ttl: ms(ttl) };
-            let term = lease.deadline().saturating_sub(grace(lease, None));
+            let term = schedule(&LeaseState { lease, ..HELD }, Duration::MAX).stop_at;
             assert!(renew_at(lease) < term, "{ttl}");
         }
     }

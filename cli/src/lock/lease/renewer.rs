@@ -36,7 +36,9 @@ pub(crate) struct LeaseState {
     pub(crate) revoked: Option<Revoked>,
     /// The last failure since the last success.
     pub(crate) trouble: Option<String>,
-    /// The maximum hold time ends within the grace period, so no renewal helps.
+    /// When the command must be asked to stop, to have its grace period before the maximum hold time.
+    pub(crate) hold_stop_at: Option<Duration>,
+    /// That time has come, so no renewal helps.
     pub(crate) is_at_max_hold: bool,
 }
 
@@ -45,15 +47,16 @@ pub(crate) const MAX_HOLD_IS_OVER: &str = "the --max-hold limit was reached";
 
 impl LeaseState {
     /// The state at `now`, with regard to the maximum hold time of these grants.
-    pub(crate) fn until(self, held: &Acquired, grace: Option<Duration>, now: Duration) -> Self {
+    pub(crate) fn until(self, held: &Acquired, grace: Duration, now: Duration) -> Self {
         let Some(ends) = held.hold_ends else { return self };
-        // By the first lease: the later ones get shorter towards the end.
-        let whole = held.lease.ttl.min(ends.saturating_sub(held.lease.confirmed));
-        let grace = deadline::grace(Lease { ttl: whole, ..held.lease }, grace);
+        // A long grace period must not use up a short hold.
+        let grace = grace.min(ends.saturating_sub(held.lease.confirmed) / 3);
         // The cluster knows nothing of the time of a command that has entered a grant.
         let ttl = self.lease.ttl.min(ends.saturating_sub(self.lease.confirmed));
         let lease = Lease { ttl, ..self.lease };
-        Self { lease, is_at_max_hold: now + grace.max(MARGIN) >= ends, ..self }
+        let last_lease = Lease { confirmed: ends.saturating_sub(ttl), ttl };
+        let stop_at = last_lease.deadline().saturating_sub(grace.max(MARGIN));
+        Self { lease, hold_stop_at: Some(stop_at), is_at_max_hold: now >= stop_at, ..self }
     }
 }
 
@@ -95,6 +98,7 @@ impl LeaseRenewer {
             lost: None,
             revoked: None,
             trouble: None,
+            hold_stop_at: None,
             is_at_max_hold: false,
         });
         let work = Work {

@@ -1,27 +1,26 @@
 //! Acquires locks: sends the request, waits for the decision, and withdraws what is not wanted any
 //! more.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting};
 use dsync::wait::drive;
 use dsync_core::lock::wait::{End, Wait, Withdrawal};
-use dsync_core::lock::{Grant, GrantStatus, Lease, Outcome, Policy, RequestKey, SessionId};
+use dsync_core::lock::{Grant, Lease, Outcome, RequestKey, SessionId};
 use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
 
 use dsync_ops::Reason;
-use dsync_ops::lock::Holders;
 use dsync_ops::lock::refusal::id_reused;
 use dsync_ops::lock::request_id_reuse;
-use dsync_ops::lock::service::{find, query};
+use dsync_ops::lock::service::find;
+use dsync_ops::lock::{Holders, preempted_holders};
 
 use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
-use crate::output::{human, progress};
+use crate::output::progress;
 use crate::signals::{Signals, interrupted};
 
 use super::service::{CommandWaiter, TimedService};
@@ -44,6 +43,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) once: bool,
     /// Whether the command is silently skipped if another client holds the lock.
     pub(crate) skips: bool,
+    /// Receives the withdrawal of a failed request, if the cluster has not confirmed it.
+    pub(crate) unconfirmed: Cell<Option<Withdrawal>>,
 }
 
 /// The grants.
@@ -124,8 +125,10 @@ async fn acquire_once(
         return result;
     }
     // Another signal does not cancel this: nobody would get the lock until the lease ends.
-    if let Some(withdrawal) = wait.withdrawal() {
-        withdraw(ctx, withdrawal, CLEANUP_TIMEOUT).await;
+    if let Some(withdrawal) = wait.withdrawal()
+        && !withdraw(ctx, withdrawal, CLEANUP_TIMEOUT).await
+    {
+        options.unconfirmed.set(Some(withdrawal));
     }
     result
 }
@@ -149,22 +152,27 @@ pub(crate) async fn give_back(
 /// Withdraws a lock request, and returns whether the cluster confirmed that within `limit`. If not,
 /// the request ends when its lease or its maximum wait expires.
 pub(crate) async fn withdraw(ctx: &Ctx, withdrawal: Withdrawal, limit: Duration) -> bool {
-    let last = TimedService { ctx, within: limit };
-    let closing = async {
-        loop {
-            match oneshot_acquire::withdraw(&last, withdrawal).await {
-                Ok(()) => return true,
-                // The cluster may be back in time.
-                Err(Failure { fault, .. })
-                    if fault.retryable || fault.effect == Effect::Unknown =>
-                {
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-                Err(_) => return false,
-            }
-        }
-    };
+    let closing = withdraw_until_answered(ctx, withdrawal, limit);
     tokio::time::timeout(limit, closing).await.unwrap_or(false)
+}
+
+/// Repeats a withdrawal until the cluster confirms or refuses it, and returns whether it was
+/// confirmed. Each attempt may take `attempt_timeout`.
+pub(crate) async fn withdraw_until_answered(
+    ctx: &Ctx,
+    withdrawal: Withdrawal,
+    attempt_timeout: Duration,
+) -> bool {
+    let service = TimedService { ctx, within: attempt_timeout };
+    loop {
+        match oneshot_acquire::withdraw(&service, withdrawal).await {
+            Ok(()) => return true,
+            Err(Failure { fault, .. }) if fault.retryable || fault.effect == Effect::Unknown => {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            Err(_) => return false,
+        }
+    }
 }
 
 /// Sends the request, and waits for the decision as long as the user wants.
@@ -178,16 +186,13 @@ async fn acquire(
     let (ask, what) = (&options.ask, options.ask.what());
     let repeated = ctx.settings.request_id == Some(options.id);
     let pending = ask.start(ctx, waiter, options.id, repeated, wait).await?;
-    waiter.served_by.replace(pending.served_by);
+    waiter.served_by.replace(pending.served_by.clone());
     let has_waited = pending.grants.is_err();
     if let (true, Ok(grants)) = (repeated, &pending.grants) {
         request_id_reuse::check(ctx, ask, grants).await?;
     }
-    if let (Policy::WoundWait, Err(waiting)) = (ask.policy, &pending.grants) {
-        // Limit the time for the report, because the queued request is not renewed during it.
-        drop(
-            tokio::time::timeout(ask.waiting / 4, print_preempted_holders(ctx, ask, waiting)).await,
-        );
+    for holder in preempted_holders(ctx, ask, &pending).await {
+        ctx.out.note(&holder.describe());
     }
     let text = pending.grants.err().map(|waiting| waiting_text(&what, &waiting));
     waiting.replace(text.clone());
@@ -218,31 +223,6 @@ async fn acquire(
         End::Forgotten => Err(refusal::of(&Outcome::SessionExpired, &what)),
         End::Lapsed | End::PartlyLost => Err(expired_grant_error(&what, repeated)),
         End::KeyReused => Err(id_reused(&what).into()),
-    }
-}
-
-/// Prints which holders lose their locks to this wound-wait request.
-async fn print_preempted_holders(ctx: &Ctx, ask: &AcquireRequest, waiting: &Waiting) {
-    for holder in &waiting.blockers {
-        for want in &ask.wants {
-            let (lock, token) = (want.lock.clone(), holder.token);
-            let request =
-                LockRequest::Holding { lock, token, known: GrantStatus::Held, wait_ms: 0 };
-            let read =
-                |reply| if let LockReply::Holding(status) = reply { Some(status) } else { None };
-            let when = match query(ctx, request, read).await {
-                Ok(GrantStatus::Revoked { by, grace_ms }) if by == ask.owner => {
-                    format!("loses it in {} if this request is still waiting", human::ms(grace_ms))
-                }
-                // A holder that watches its grant may have released the lock before this query.
-                Ok(GrantStatus::Gone) if ask.wants.len() == 1 => "has released it".to_owned(),
-                _ => continue,
-            };
-            ctx.out.note(&format!(
-                "wound-wait takes {} from {} (token {}), who {when}",
-                want.lock, holder.owner, token.0
-            ));
-        }
     }
 }
 

@@ -9,13 +9,14 @@ use dsync::queue::{Delivered, JobGuard, QueueError, StopReason};
 use dsync_core::Code;
 use dsync_core::queue::RESULT_MAX;
 use dsync_core::schedule::{SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
+use futures::FutureExt as _;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::watch;
 
 use super::args::Work;
-use crate::child::{self, Child, SpawnOptions};
+use crate::child::{self, Child, SHORT_GRACE, SpawnOptions};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -27,11 +28,6 @@ use super::tail::{Tail, error_text};
 
 /// Exit code of a command that asks for a retry.
 const TRY_AGAIN: u8 = 75;
-/// Time between TERM and KILL for a command whose lease was lost, because another consumer may have
-/// the job.
-const SHORT_GRACE: Duration = Duration::from_millis(500);
-/// How often the job's lease is checked while waiting for its command to exit after SIGTERM.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much later than its command the worker may receive the same signal.
 const SAME_SIGNAL: Duration = Duration::from_millis(200);
 /// Time for settling a job after a second signal.
@@ -299,56 +295,51 @@ async fn watch_over(
     mut stage: watch::Receiver<Stage>,
 ) -> Result<End> {
     child.label = format!("the command of job {}", job.id());
-    let give_back = stage.wait_for(|stage| *stage == Stage::GiveBack);
-    let ended = tokio::select! {
-        status = child.wait() => End::Itself(status?),
-        () = job.lost() => End::Stopped(job.stop_reason().unwrap_or(StopReason::LeaseLost)),
-        _ = give_back => End::GivenBack,
-    };
-    let is_lost = || {
-        ctx.net().boot_time() >= job.deadline() || job.stop_reason() == Some(StopReason::LeaseLost)
-    };
-    let grace = match ended {
-        End::Itself(status) => {
-            if child.was_signaled_to_stop(status)
-                || failed_during_shutdown(child, status, &mut stage).await
-            {
-                child.stop_leftover_processes(args.grace, is_lost).await;
-            } else if args.stop_leftovers {
-                child.send_term_to_leftover_processes().await;
-                child.stop_leftover_processes(args.grace, is_lost).await;
-            } else {
-                child.warn_about_leftover_processes(status, "job's lease").await;
+    // TERM must come before the end of the lease. It comes late, so that jobs outlast long outages.
+    let notice = SHORT_GRACE.min(job.lease() / 10);
+    let mut end = None;
+    loop {
+        let (now, deadline, reason) = (ctx.net().boot_time(), job.deadline(), job.stop_reason());
+        match reason {
+            None => child.set_deadline(deadline),
+            Some(StopReason::LeaseLost) => child.lose_lease(),
+            // The lease is no longer extended, and the job must be settled before it ends.
+            Some(_) => child.set_deadline(deadline.saturating_sub(SHORT_GRACE)),
+        }
+        let until_expiry = deadline.checked_sub(now + notice);
+        let reason = reason.or_else(|| until_expiry.is_none().then_some(StopReason::LeaseLost));
+        end = end.or(reason.map(End::Stopped));
+        if end.is_some() {
+            child.stop(args.grace);
+        }
+        let pause = until_expiry.unwrap_or(notice).min(notice);
+        let giving_back = stage.wait_for(|stage| *stage == Stage::GiveBack).map(drop);
+        let status = tokio::select! {
+            status = child.wait() => status?,
+            () = job.lost(), if end.is_none() => continue,
+            () = giving_back, if end.is_none() => {
+                end = Some(End::GivenBack);
+                continue;
             }
-            return Ok(ended);
+            () = tokio::time::sleep(pause) => continue,
+        };
+        if child.has_expired() {
+            return Ok(end.unwrap_or(End::Stopped(StopReason::LeaseLost)));
         }
-        // The lease is not renewed any more: the command must be gone, and the job settled, before
-        // it ends.
-        End::Stopped(_) => {
-            let left = job.deadline().saturating_sub(ctx.net().boot_time());
-            args.grace.min(left.saturating_sub(SHORT_GRACE).max(SHORT_GRACE))
+        if let Some(end) = end {
+            return Ok(end);
         }
-        End::GivenBack => args.grace,
-    };
-    let asked = tokio::time::Instant::now();
-    child.signal(Signal::TERM);
-    // Also watch for the loss of the lease, which may expire before the grace period ends.
-    let loss = async {
-        while !is_lost() {
-            tokio::time::sleep(POLL_INTERVAL).await;
+        if !child.was_signaled_to_stop(status)
+            && !failed_during_shutdown(child, status, &mut stage).await
+        {
+            if !args.stop_leftovers {
+                child.warn_about_leftover_processes(status, "job's lease").await;
+                return Ok(End::Itself(status));
+            }
+            child.wait_briefly_for_leftovers_to_exit().await;
         }
-        tokio::time::sleep(SHORT_GRACE).await;
-    };
-    let has_ended = tokio::select! {
-        waited = tokio::time::timeout(grace, child.wait()) => waited.is_ok(),
-        () = loss => false,
-    };
-    if !has_ended {
-        child.kill();
-        child.wait().await?;
+        end = Some(End::Itself(status));
     }
-    child.stop_leftover_processes(grace.saturating_sub(asked.elapsed()), is_lost).await;
-    Ok(ended)
 }
 
 /// Writes the payload to stdin. A command does not have to read it.

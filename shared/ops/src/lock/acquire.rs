@@ -11,6 +11,7 @@ use dsync_core::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::PreemptedHolder;
 use crate::documents::ids::mode;
 use crate::parameters::word_parameters;
 use crate::view::View;
@@ -202,6 +203,9 @@ pub struct LockGrant {
     expires_in_ms: u64,
     /// The node that answered.
     served_by: String,
+    /// Over HTTP with `wound-wait`: the holders that this request has preempted. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    preempted: Vec<PreemptedHolder>,
 }
 
 impl LockGrant {
@@ -223,7 +227,15 @@ impl LockGrant {
             ttl_ms: human::millis(ttl),
             expires_in_ms: human::millis(left),
             served_by: served_by.to_owned(),
+            preempted: Vec::new(),
         }
+    }
+
+    /// Adds those of `holders` that have lost this lock.
+    #[must_use]
+    pub fn with_preempted(mut self, holders: &[PreemptedHolder]) -> Self {
+        self.preempted = holders.iter().filter(|one| one.name == self.name).cloned().collect();
+        self
     }
 }
 

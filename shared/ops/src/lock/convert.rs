@@ -75,13 +75,15 @@ impl Convert {
     }
 
     /// The answer for the decision.
-    pub fn answer(&self, outcome: &Outcome, request_id: u128) -> Result<LockConversion> {
+    pub async fn answer(&self, backend: &dyn Backend, outcome: &Outcome) -> Result<LockConversion> {
         if let Outcome::Converted(grant) = outcome
             && grant.lock == self.name
         {
             return Ok(LockConversion::of(grant));
         }
-        Err(refusal::of_token(outcome, &self.name, self.token, None).of_request(request_id))
+        let outcome = refusal::with_current_holders(backend, outcome, &self.name).await;
+        Err(refusal::of_token(&outcome, &self.name, self.token, None)
+            .of_request(backend.request_id()))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Turns the outcomes of lock requests into errors.
 
+use std::borrow::Cow;
+
 use dsync::lock::cycle::describe_cycle;
 use dsync::oneshot_acquire::AcquireRequest;
 use dsync_core::Code;
@@ -9,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::deadlocks::LockWait;
 use super::holders::{Holders, NoteFields};
+use super::service::find;
 use crate::documents::ids::mode;
 use crate::{Backend, Error, Long, Reason, human};
 
@@ -74,6 +77,9 @@ pub async fn not_granted(
 ) -> Error {
     let what = request.what();
     let mut error = of(outcome, &what).of_request(backend.request_id());
+    if *outcome == (Outcome::WouldBlock { holders: Vec::new(), delay: None }) {
+        return explain_without_holders(backend, error, request).await;
+    }
     let blockers =
         if let Outcome::WouldBlock { holders, .. } = outcome { Some(holders) } else { None };
     if blockers.map_or(*outcome != Outcome::Timeout, Vec::is_empty) {
@@ -99,7 +105,48 @@ pub async fn not_granted(
     error.with("holders", holders.iter().map(|(one, note)| fields(one, note)).collect())
 }
 
-/// The same for a request by token. If that token still holds the lock, several commands have shared the grant,
+/// Checks a refusal that names no holders. Waiters may be the reason, but a busy cluster also stores
+/// refusals without their holders, and returns them like that to a repeated request.
+async fn explain_without_holders(
+    backend: &dyn Backend,
+    mut error: Error,
+    request: &AcquireRequest,
+) -> Error {
+    let mut has_waiters = false;
+    for want in &request.wants {
+        let Ok(Some(mut lock)) = find(backend, &want.lock).await else { continue };
+        lock.holders.retain(|holder| want.mode.conflicts(holder.mode));
+        if !lock.holders.is_empty() && lock.waiters.is_empty() {
+            lock.holders.truncate(LISTED.into());
+            return would_block(&request.what(), &lock.holders, None)
+                .of_request(backend.request_id());
+        }
+        has_waiters |= !lock.waiters.is_empty();
+    }
+    if !has_waiters {
+        error.fault.message =
+            format!("{} was busy when this request was first made", request.what());
+    }
+    error
+}
+
+/// Adds the current holders to the refusal of a token, if it names none. It may have been stored
+/// without them, or before the lock was granted again.
+pub(super) async fn with_current_holders<'a>(
+    backend: &dyn Backend,
+    outcome: &'a Outcome,
+    name: &Name,
+) -> Cow<'a, Outcome> {
+    if matches!(outcome, Outcome::NotHolder { current } if current.is_empty())
+        && let Ok(Some(mut lock)) = find(backend, name).await
+    {
+        lock.holders.truncate(LISTED.into());
+        return Cow::Owned(Outcome::NotHolder { current: lock.holders });
+    }
+    Cow::Borrowed(outcome)
+}
+
+/// The error for a refused request by token. If that token still holds the lock, several commands have shared the grant,
 /// and the level that the request was for has ended.
 pub(super) fn of_token(
     outcome: &Outcome,

@@ -69,6 +69,7 @@ impl Release {
         {
             return Ok(LockRelease::of(name, token, remaining));
         }
+        let outcome = &*refusal::with_current_holders(backend, outcome, name).await;
         let Some(grant) = self.token.and_then(|token| refusal::still_held(outcome, token)) else {
             return Err(refusal::of(outcome, name.as_str()).of_request(backend.request_id()));
         };

@@ -6,6 +6,7 @@ use dsync_core::lock::SessionId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::PreemptedHolder;
 use crate::view::View;
 use crate::{Answer, Long, Parameters};
 
@@ -35,6 +36,9 @@ pub struct LockTicket {
     pub poll_within_ms: u64,
     /// The node that answered.
     pub served_by: String,
+    /// In the first answer with `wound-wait`: the holders that this request preempts. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub preempted: Vec<PreemptedHolder>,
 }
 
 impl Answer for LockTicket {

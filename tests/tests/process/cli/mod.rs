@@ -14,6 +14,7 @@ mod shell_inner;
 mod shell_matrix;
 mod shell_notes;
 pub(crate) mod shell_owners;
+mod shell_stops;
 mod shell_terminal;
 mod shells;
 mod streams;

@@ -150,3 +150,69 @@ async fn a_job_asks_at_the_terminal_too() {
     terminal.shows("it was yes").await;
     assert_eq!(terminal.code().await, 0);
 }
+
+#[tokio::test]
+async fn a_nested_command_reads_the_terminal_also_in_a_pipeline() {
+    let cluster = Cluster::start(1).await;
+    let ask = "dsctl lock run y -- dsctl lock run z -- sh -c \"read a; echo got \\$a\"";
+    for command in [
+        format!("dsctl lock run x -- {ask}"),
+        format!("dsctl lock run x -- {ask} | cat"),
+        format!("dsctl lock run x -- sh -c '{ask} | cat'"),
+    ] {
+        let mut terminal = Terminal::start(&cluster, &format!("{command}; read more; exit $more"));
+        terminal.press("yes\n9\n");
+        terminal.shows("got yes").await;
+        assert_eq!(terminal.code().await, 9, "{command}");
+    }
+}
+
+/// A program that ignores TTIN gets an error instead of being stopped, so nothing would tell `dsctl`.
+#[tokio::test]
+async fn a_command_is_in_the_foreground_from_its_start() {
+    let cluster = Cluster::start(1).await;
+    let mut terminal = Terminal::start(
+        &cluster,
+        "dsctl lock run x -- sh -c 'trap \"\" TTIN; read a; exit ${a:-1}'",
+    );
+    terminal.press("7\n");
+    assert_eq!(terminal.code().await, 7);
+}
+
+#[tokio::test]
+async fn a_command_that_cannot_start_returns_the_terminal() {
+    let cluster = Cluster::start(1).await;
+    let mut terminal =
+        Terminal::start(&cluster, "dsctl lock run x -- /nonexistent; read a; exit $a");
+    terminal.press("7\n");
+    assert_eq!(terminal.code().await, 7);
+}
+
+#[tokio::test]
+async fn a_pager_keeps_the_terminal() {
+    let cluster = Cluster::start(1).await;
+    let command = "sh -c 'echo text; until [ -e done ]; do sleep 0.05; done'";
+    let pager = "{ read text; read key < /dev/tty; touch done; exit $key; }";
+    let mut terminal =
+        Terminal::start(&cluster, &format!("dsctl lock run x -- {command} | {pager}"));
+    terminal.press("7\n");
+    assert_eq!(terminal.code().await, 7);
+}
+
+#[tokio::test]
+async fn ctrl_c_reaches_the_caller_and_a_command_that_handles_it_once_each() {
+    let cluster = Cluster::start(1).await;
+    let job = "trap 'echo job >> log; asked=1' INT; echo ready
+        until [ -n \"$asked\" ]; do sleep 0.05; done; sleep 0.5; exit 3";
+    fs::write(cluster.folder().join("job"), job).unwrap();
+    for wrapper in ["", "dsctl lock run y --"] {
+        let script = format!(
+            "rm -f log; trap 'echo caller >> log' INT; dsctl lock run x -- {wrapper} sh job; exit $?"
+        );
+        let mut terminal = Terminal::start(&cluster, &script);
+        terminal.shows("ready").await;
+        terminal.press(CTRL_C);
+        assert_eq!(terminal.code().await, 3);
+        assert_eq!(fs::read_to_string(cluster.folder().join("log")).unwrap(), "job\ncaller\n");
+    }
+}

@@ -108,7 +108,8 @@ async fn a_wounded_holder_is_promised_only_the_grace_period() {
     let node = &dev.lock;
     token_of(node, "age", "id=old&ttl=1h").await;
     let young = token_of(node, "a", "ttl=1h").await;
-    post(node, "acquire/a?id=old&policy=wound-wait&wait=1h&poll=0").await.expect(202);
+    let ticket = post(node, "acquire/a?id=old&policy=wound-wait&wait=1h&poll=0").await.expect(202);
+    assert_eq!(ticket["preempted"][0]["token"], young.as_str(), "{ticket}");
     for line in ["GET /v1/lock/validate", "POST /v1/lock/renew"] {
         let answer = ask(node, &format!("{line}/a?token={young}"), b"").await;
         let is_short = || answer.expect(200)["expires_in_ms"].as_u64().unwrap() <= 2_000;
@@ -216,4 +217,31 @@ async fn a_key_without_an_owner_from_a_proxy_is_warned_of() {
     assert!(!is_warned());
     ask_with(&dev.lock, "POST /v1/lock/acquire/b", &headers, b"").await.expect(200);
     wait_until("the warning", async || is_warned().then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_repeated_refusal_makes_no_false_claim_about_the_lock() {
+    let dev = Dev::start();
+    let node = &dev.lock;
+    let token = token_of(node, "a", "ttl=1h").await;
+    // After this many refusals, further ones are stored without their holders.
+    let mut web = Web::open(node).await;
+    for _ in 0..1_001 {
+        web.ask("POST /v1/lock/acquire/a", &[], b"").await;
+        assert_eq!(web.answer().await.unwrap().status, 423);
+    }
+    post_as(node, "acquire", "acquire/a").await.expect(423);
+    post(node, &format!("release/a?token={token}")).await.expect(200);
+    let again = post_as(node, "acquire", "acquire/a").await.text();
+    assert!(again.contains("a was busy when this request was first made"), "{again}");
+}
+
+#[tokio::test]
+async fn a_repeated_release_names_the_current_holder() {
+    let dev = Dev::start();
+    let first = post_as(&dev.lock, "k", "release/a?token=99").await.text();
+    assert!(first.contains("nobody holds it"), "{first}");
+    token_of(&dev.lock, "a", "ttl=1h&owner=ann").await;
+    let again = post_as(&dev.lock, "k", "release/a?token=99").await.text();
+    assert!(again.contains("it is held by ann"), "{again}");
 }

@@ -10,7 +10,10 @@ use dsync_core::name::Name;
 use dsync_ops::human::millis;
 use dsync_ops::lock::request_id_reuse;
 use dsync_ops::lock::service::{self, Locks};
-use dsync_ops::lock::{Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, LockTicket};
+use dsync_ops::lock::{
+    Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, LockTicket, PreemptedHolder,
+    preempted_holders,
+};
 use dsync_ops::{Answer, Long, Result, Route};
 use http::{StatusCode, header};
 
@@ -62,6 +65,7 @@ pub(super) struct Session {
     pub(super) owner: Name,
     /// Whether a single grant is returned as one document instead of a list.
     pub(super) single: bool,
+    pub(super) preempted: Vec<PreemptedHolder>,
 }
 
 async fn serve(
@@ -121,6 +125,7 @@ async fn acquire(
             wait.keep_renewing(id, session_lease(&view, asked));
         }
     }
+    let preempted = preempted_holders(backend, request, &pending).await;
     let end = drive(waiter, wait).await?;
     if let (true, End::Held { grants, .. }) = (backend.has_key && pending.grants.is_err(), &end) {
         request_id_reuse::check(backend, request, grants).await?;
@@ -131,7 +136,7 @@ async fn acquire(
     if matches!(end, End::Parked { .. }) && pending.key != only_request(id) {
         return Err(refusal::has_no_ticket(&what));
     }
-    let session = Session { id, owner: request.owner.clone(), single };
+    let session = Session { id, owner: request.owner.clone(), single, preempted };
     reply(context, waiter, &session, end, &what)
 }
 
@@ -139,7 +144,7 @@ async fn acquire(
 pub(super) fn reply(
     context: &Context,
     waiter: &NodeWaiter<'_>,
-    Session { id, owner, single }: &Session,
+    Session { id, owner, single, preempted }: &Session,
     end: End,
     what: &str,
 ) -> Result<Reply> {
@@ -147,7 +152,9 @@ pub(super) fn reply(
     match end {
         End::Held { grants, lease } => {
             let (ttl, left) = (lease.ttl, waiter.remaining_ttl(lease));
-            let document = |grant| LockGrant::of(grant, owner, *id, ttl, left, &served_by);
+            let document = |grant| {
+                LockGrant::of(grant, owner, *id, ttl, left, &served_by).with_preempted(preempted)
+            };
             Ok(match grants.as_slice() {
                 [grant] if *single => context.reply(&document(grant)),
                 all => context.reply(&LockGrantList { items: all.iter().map(document).collect() }),
@@ -156,7 +163,9 @@ pub(super) fn reply(
         End::Parked { position, lease } => {
             let (session, owner) = (Long(id.0), owner.to_string());
             let poll_within_ms = millis(waiter.remaining_ttl(lease));
-            let ticket = LockTicket { session, owner, position, poll_within_ms, served_by };
+            let preempted = preempted.clone();
+            let ticket =
+                LockTicket { session, owner, position, poll_within_ms, served_by, preempted };
             let location = format!("/v1/lock/ticket/{}", id.0);
             let reply = context.reply(&ticket).status(StatusCode::ACCEPTED);
             Ok(reply.header(header::LOCATION, &location))

@@ -39,7 +39,7 @@ async fn convert(mut context: Context) -> Result<Reply> {
             if backend.has_key { refusal::still_queued(why) } else { mark_outcome_unknown(why) }
         })?;
     }
-    let answer = verb.answer(&outcome, backend.id)?;
+    let answer = verb.answer(backend, &outcome).await?;
     // An answer that is remembered says nothing about the grant.
     let validate = Validate { name: verb.name, token: Token(answer.token.0) };
     if backend.has_key && validate.holder(backend).await?.is_none() {

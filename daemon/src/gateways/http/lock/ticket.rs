@@ -62,7 +62,8 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     let mut wait = Wait::new(key, waiter.long_poll_limits(time));
     wait.resume(Take { key, session: id, lease, wants: Vec::new(), ttl, status }, waiter.now());
     let end = drive(&waiter, &mut wait).await?;
-    reply(&context, &waiter, &Session { id, owner: view.owner, single: true }, end, &what)
+    let session = Session { id, owner: view.owner, single: true, preempted: Vec::new() };
+    reply(&context, &waiter, &session, end, &what)
 }
 
 impl OwnEndpoint for Cancel {

@@ -1,0 +1,144 @@
+//! Supervises the command of `lock run` while its lease is renewed.
+
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use dsync_core::Code;
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
+
+use crate::child::{self, Child};
+use crate::error::{Failure, Result};
+use crate::exit::Exit;
+use crate::signals::Signals;
+
+use super::Ctx;
+use super::args::Run;
+use super::lease::deadline;
+use super::lease::renewer::{LeaseRenewer, LeaseState, MAX_HOLD_IS_OVER};
+use super::lease::take::Acquired;
+
+/// Time between two checks of the clock, which continues while the machine is suspended.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for tokio to deliver a signal that the process has already received.
+const SIGNAL_LAG: Duration = Duration::from_millis(1);
+
+/// Waits for the command, passes on signals, and makes sure that it ends before the lease expires.
+pub(super) async fn supervise(
+    ctx: &Ctx,
+    held: &Acquired,
+    mut child: Child,
+    args: &Run,
+    signals: &mut Signals,
+) -> Result<Exit> {
+    let grace = deadline::grace(held.lease, args.grace);
+    let mut renewer =
+        LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
+    // The error to exit with, once the command is being stopped because of its lock.
+    let mut loss = None;
+    loop {
+        let now = ctx.net().boot_time();
+        let state = renewer.now().until(held, grace, now);
+        let schedule = deadline::schedule(&state, grace);
+        child.set_deadline(schedule.deadline);
+        if state.lost.is_some() {
+            child.lose_lease();
+        }
+        if now >= schedule.stop_at && !child.is_stopping() {
+            child.stop(grace);
+            loss = Some(if now < schedule.deadline {
+                ctx.out.note_aside(format!("{}; stopping the command (TERM)", why(&state)));
+                lost(&state)
+            } else {
+                lost_while_suspended(&state, args)
+            });
+        }
+        let until_stop = schedule.stop_at.checked_sub(now).unwrap_or(POLL_INTERVAL);
+        tokio::select! {
+            status = child.wait() => {
+                let status = status?;
+                let expiry = || child.has_expired().then(|| lost_while_suspended(&state, args));
+                // Stdout belongs to the command.
+                match loss.take().or_else(expiry).map(Failure::on_stderr) {
+                    Some(loss) if child.is_out_of_reach() => {
+                        return Err(loss.hint(
+                            "the command kept running without the lock: dsctl has no permission to stop it",
+                        ));
+                    }
+                    Some(loss) => return Err(loss),
+                    None if !child.is_stopping()
+                        && must_stop_leftovers(&mut child, status, args, signals).await => child.stop(grace),
+                    None => return Ok(child::exit_of(status)),
+                }
+            }
+            signal = signals.next() => {
+                // SIGALRM marks a time limit. Many programs ignore it, so kill the command.
+                if signal == Signal::ALARM { child.kill() } else { child.pass_on(signal) }
+            }
+            () = renewer.changed() => {}
+            () = sleep(until_stop.min(POLL_INTERVAL)) => {}
+        }
+    }
+}
+
+/// Returns whether the processes that outlive the command must end before the locks are released. A
+/// script exits immediately on a signal, but its workers may need more time.
+async fn must_stop_leftovers(
+    child: &mut Child,
+    status: ExitStatus,
+    args: &Run,
+    signals: &mut Signals,
+) -> bool {
+    // systemd may signal dsctl and the command together, and the exit may be noticed first.
+    if let Ok(signal) = timeout(SIGNAL_LAG, signals.next_ending()).await {
+        child.pass_on(signal);
+    }
+    if child.was_signaled_to_stop(status) {
+        return true;
+    }
+    if args.stop_leftovers {
+        child.wait_briefly_for_leftovers_to_exit().await;
+    } else {
+        child.warn_about_leftover_processes(status, "lock").await;
+    }
+    args.stop_leftovers
+}
+
+fn why(lease_state: &LeaseState) -> String {
+    match (&lease_state.revoked, &lease_state.lost, &lease_state.trouble) {
+        (Some(revoked), ..) => {
+            format!("{} goes to an older request from {}", revoked.lock, revoked.by)
+        }
+        (None, ..) if lease_state.is_at_max_hold => MAX_HOLD_IS_OVER.to_owned(),
+        (None, Some(why), _) => why.clone(),
+        (None, None, Some(trouble)) => format!("the lease could not be renewed: {trouble}"),
+        (None, None, None) => "the lease could not be renewed in time".to_owned(),
+    }
+}
+
+fn lost(lease_state: &LeaseState) -> Failure {
+    if lease_state.revoked.is_some() {
+        return Failure::new(Code::Wounded, why(lease_state))
+            .hint("the command was stopped before the older request was granted; run it again");
+    }
+    let hint = if lease_state.lost.is_some() {
+        "the command was stopped within half a second; the lock is granted again LOCK_DELAY_MS \
+         after the loss"
+    } else {
+        "the command was stopped before anyone else could get the lock"
+    };
+    Failure::new(Code::SessionExpired, format!("the lock was lost: {}", why(lease_state)))
+        .hint(hint)
+        .named("lock_lost")
+        .exit(Exit::LockLost)
+}
+
+/// The error for a lease that ended before `dsctl` could ask the command to stop.
+fn lost_while_suspended(lease_state: &LeaseState, args: &Run) -> Failure {
+    lost(lease_state).hint(if args.foreground {
+        "dsctl was suspended beyond the end of the lease: the command may have kept running \
+         while another client held the lock"
+    } else {
+        "dsctl was suspended beyond the end of the lease, so the command was killed without a grace period"
+    })
+}
