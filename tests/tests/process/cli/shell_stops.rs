@@ -5,6 +5,7 @@
 use std::fs;
 use std::time::Duration;
 
+use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Background, Cluster};
 
 use super::shell_doubts::Shell;
