@@ -166,7 +166,8 @@ pub(super) async fn done(
     value: String,
     action: Action,
 ) -> Vec<Observed> {
-    let may_evict = action.edit().condition == Condition::Always;
+    // As the manual says of commands that time out: these would have replaced any old value.
+    let may_evict = matches!(action.edit().condition, Condition::Always | Condition::Present);
     match user.act(name, action).await {
         Ok(Changed { outcome: Outcome::Set, version }) => vec![Observed::Wrote(value, version)],
         Ok(Changed { outcome: Outcome::Unmet(now), version }) => {

@@ -86,6 +86,10 @@ async fn a_new_leader_does_not_wait_for_the_long_lease_of_a_stopped_node() {
 #[tokio::test]
 async fn a_new_leader_waits_for_the_long_lease_of_the_old_one() {
     let mut nodes = start(60_000).await;
+    // A follower learns that a write is stable when it reads the key, or at its next renewal.
+    for follower in [1, 2] {
+        assert_eq!(at(&nodes, follower).await.ask("GET untouched").await, "$3 old");
+    }
     nodes.cluster.node(0).kill();
     nodes.cluster.wait_for_leader().await;
     let mut client = at(&nodes, 1).await;
