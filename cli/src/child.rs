@@ -3,9 +3,9 @@
 //! descendants when dsctl dies or the lease ends.
 
 mod guardian;
-mod key_relay;
 mod orphans;
 mod process_tree;
+mod relay;
 mod start_errors;
 mod stop;
 mod system;
@@ -24,13 +24,13 @@ use rustix::process::{
 };
 use tokio::process::{Child as Process, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::Instant;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::Output;
 
 use self::guardian::Guardian;
+use self::relay::Relay;
 use self::start_errors::cannot_start;
 use self::stop::Stop;
 use self::terminal::TerminalGuard;
@@ -43,9 +43,6 @@ pub(crate) use terminal::has_terminal;
 
 /// Maximum time until a change of the command is noticed that no signal reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long after Ctrl-Z the command's processes are continued again. Programs that restore the
-/// terminal first, such as editors, stop themselves later than the shell that runs them.
-const CONTINUE_PERIOD: Duration = Duration::from_secs(2);
 
 /// How to start a command.
 #[derive(Debug)]
@@ -80,8 +77,8 @@ pub(crate) struct Child {
     stop_signal: Option<Signal>,
     /// The terminal, while the command has it.
     terminal: Option<TerminalGuard>,
-    /// When Ctrl-Z last stopped the command.
-    suspended_at: Option<Instant>,
+    /// Declared after `terminal`, so that no key reaches the command's group once the relay is gone.
+    relay: Option<Relay>,
     /// Set while an INT is pending that `dsctl` has sent to itself, and must not forward.
     has_raised_interrupt: bool,
     stop: Stop,
@@ -101,8 +98,12 @@ struct Warned {
 /// The exit codes of env(1): 127 if the command is not found, 126 if it is not executable, else
 /// 125. After the deadline: 73.
 pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
-    let terminal = options.group.then(TerminalGuard::if_interactive).flatten();
-    spawn(prepare(command, options)?, command, options, terminal)
+    let terminal = options.group.then(TerminalGuard::if_unshared).flatten();
+    let mut child = spawn(prepare(command, options)?, command, options, terminal)?;
+    if has_terminal() {
+        child.start_relay();
+    }
+    Ok(child)
 }
 
 /// Starts a command with pipes for its stdin and stderr, and for its stdout if that is read.
@@ -168,7 +169,7 @@ fn spawn(
         system::take_terminal_before_exec(&mut starting);
     }
     if options.group {
-        system::ignore_sigttin_and_sigttou(&mut starting);
+        system::ignore_sigttin_and_sigttou(&mut starting, terminal::is_own());
     }
     system::before_exec(&mut starting, options.group, options.deadline);
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
@@ -196,7 +197,7 @@ fn spawn(
         stopped: None,
         stop_signal: None,
         terminal,
-        suspended_at: None,
+        relay: None,
         has_raised_interrupt: false,
         stop: Stop::new(options.deadline),
         warned: Warned::default(),
@@ -234,7 +235,7 @@ impl Child {
             if let Some(status) = self.status {
                 break Ok(status);
             }
-            self.look();
+            self.continue_if_stopped();
             let Some(guardian) = &mut self.guardian else { break self.process.wait().await };
             if let Ok(status) = tokio::time::timeout(POLL_INTERVAL, guardian.next_status()).await {
                 match status.stopped_signal() {
@@ -246,7 +247,8 @@ impl Child {
         let ended =
             ended.map_err(|error| run_failed(format!("cannot wait for the command: {error}")))?;
         self.status = Some(ended);
-        if let Some(key) = self.terminal.take().and_then(TerminalGuard::take_back) {
+        self.terminal = None;
+        if let Some(key) = self.relay.as_mut().and_then(Relay::finish) {
             self.stop_signal.get_or_insert(key);
             // If the command did not handle Ctrl-C, dsctl must be interrupted too.
             if ended.signal() == Some(Signal::INT.as_raw()) {
@@ -256,47 +258,8 @@ impl Child {
         Ok(ended)
     }
 
-    /// Continues a command that the kernel stopped because of the terminal. Nobody else would: a
-    /// shell sees only dsctl, which runs on and renews the lease.
-    fn look(&mut self) {
-        if self.guardian.is_none() {
-            return;
-        }
-        if self.test() == Err(Errno::PERM) {
-            self.tell_out_of_reach();
-        }
-        let goes_on = match self.stopped {
-            Some(Signal::TTIN | Signal::TTOU) => self.lend_terminal(),
-            // Ctrl-Z. A suspended command would lose its lease.
-            Some(Signal::TSTP) if self.terminal.is_some() => {
-                self.suspended_at = Some(Instant::now());
-                true
-            }
-            Some(_) => false,
-            None => self.suspended_at.is_some_and(|at| at.elapsed() < CONTINUE_PERIOD),
-        };
-        if goes_on {
-            self.stopped = None;
-            self.send(Signal::CONT).unwrap_or_default();
-        }
-    }
-
-    /// Returns whether the command has the terminal now.
-    fn lend_terminal(&mut self) -> bool {
-        if self.terminal.is_none() {
-            self.terminal = TerminalGuard::if_in_foreground();
-        }
-        let is_lent = self.terminal.as_mut().is_some_and(|terminal| terminal.lend(self.pid));
-        let has_asked = std::mem::replace(&mut self.warned.wants_terminal, !is_lent);
-        if !is_lent && !has_asked && !terminal::request_from_outer_dsctl() {
-            let text = "the command waits for the terminal: bring dsctl to the foreground (fg)";
-            self.out.note_aside(text.to_owned());
-        }
-        is_lent
-    }
-
     /// Tests whether the command can be signalled, or its process group once it has exited. The
-    /// group would not tell earlier, because the key relay may be in it.
+    /// group would not tell earlier, because the relay may be in it.
     fn test(&self) -> rustix::io::Result<()> {
         if self.guardian.is_some() && self.status.is_some() {
             test_kill_process_group(self.pid)
@@ -333,7 +296,7 @@ impl Child {
             self.stop_signal = self.stop_signal.filter(|one| *one == Signal::TERM).or(Some(signal));
         }
         if signal == Signal::TERM {
-            self.before_term();
+            self.stop.record_term(self.pid);
         }
         // Other errors mean that the command has just ended, which does not matter.
         if self.send(signal) == Err(Errno::PERM) {

@@ -151,7 +151,7 @@ const OWNERS: [Owner; 9] = [
     Owner {
         what: "holds unsafe code",
         words: &["unsafe "],
-        owners: &["cli/src/child/guardian.rs", "cli/src/child/system.rs"],
+        owners: &["cli/src/child/guardian.rs", "cli/src/child/relay.rs", "cli/src/child/system.rs"],
     },
     Owner {
         what: "asks for the wall clock",

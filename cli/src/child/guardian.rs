@@ -49,7 +49,7 @@ const HAS_CHILDREN: i32 = 1 << 30;
 /// signals that it receives from outside the command's process tree.
 const SIGNALLED: i32 = 1 << 29;
 /// The report that the lease has ended, and that the guardian is killing all processes.
-const EXPIRED: i32 = 1 << 28;
+const TIMER_FIRED: i32 = 1 << 28;
 /// The address and length of the command line, which a forked process overwrites with its title.
 pub(super) static COMMAND_LINE: LazyLock<Option<(usize, usize)>> =
     LazyLock::new(process_tree::argv_address_and_length);
@@ -173,7 +173,7 @@ impl Guardian {
     /// Cancel safe, because each report is written and read in one piece.
     pub(super) async fn next_status(&mut self) -> ExitStatus {
         while let Some(report) = self.read_guardian_report().await {
-            if report == EXPIRED {
+            if report == TIMER_FIRED {
                 self.has_expired = true;
                 continue;
             }
@@ -216,7 +216,7 @@ impl GuardianProcess<'_> {
             self.forward_signals();
             // The timer is read last, so that a command that has exited in time keeps its status.
             if self.reap() && rustix::io::read(self.timer, &mut [0; 8]).is_ok() {
-                self.send_report_to_parent(EXPIRED);
+                self.send_report_to_parent(TIMER_FIRED);
                 self.kill_descendants();
             }
             if !self.reap() {
@@ -269,13 +269,13 @@ impl GuardianProcess<'_> {
             }
             let sender = Process::read(info.ssi_pid.cast_signed());
             let mut lineage = iter::successors(sender, |one| Process::read(one.parent));
-            if !lineage.any(|one| one.parent == getpid().as_raw_pid()) {
-                self.send_report_to_parent(SIGNALLED | signal.as_raw());
-            } else if signal == Signal::TTIN {
-                // A nested `dsctl` needs the terminal, but does not let the kernel stop it.
+            if signal == Signal::TTIN {
+                // The relay or a nested `dsctl` reports that some process needs the terminal.
                 self.send_report_to_parent(libc::W_STOPCODE(libc::SIGTTIN) | HAS_CHILDREN);
-            } else {
+            } else if lineage.any(|one| one.parent == getpid().as_raw_pid()) {
                 kill_process(self.dsctl, signal).unwrap_or_default();
+            } else {
+                self.send_report_to_parent(SIGNALLED | signal.as_raw());
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::signals::is_ignored;
 /// Maximum number of searches for one kill: processes of another user may go on starting others.
 const ROUNDS_MAX: usize = 100;
 
-/// Programs that do not forward TERM to the commands that they run.
+/// Programs that do not forward TERM to the commands that they run, unless a script tells them to.
 const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "fish", "ksh", "zsh"];
 
 /// A process, as `/proc` shows it.
@@ -158,17 +158,17 @@ pub(super) fn descendants_in(all: &[Process], mut seen: BTreeSet<i32>) -> Vec<Pr
 ///
 /// A program that starts a child in a new group, such as sudo or a nested `dsctl`, forwards signals
 /// to it, and many programs treat a second TERM as "exit immediately". Such a group is therefore
-/// omitted while its parent is alive, unless that is a shell.
+/// omitted while its parent is alive, unless `is_passive` says that it will not forward anything.
 pub(super) fn groups_to_signal(
     root: i32,
     all: &[Process],
-    is_shell: impl Fn(Process) -> bool,
+    is_passive: impl Fn(Process) -> bool,
 ) -> BTreeSet<i32> {
     let mut reached = BTreeMap::<i32, Process>::new();
     for one in all {
         let is_reached = reached
             .get(&one.parent)
-            .is_some_and(|parent| parent.group == one.group || is_shell(*parent));
+            .is_some_and(|parent| parent.group == one.group || is_passive(*parent));
         if is_reached || one.parent == root {
             reached.insert(one.id, *one);
         }

@@ -20,6 +20,8 @@ use crate::output::human;
 /// Time between TERM and KILL once another client may have the lock or job. It is shorter than the
 /// default lock delay.
 pub(crate) const SHORT_GRACE: Duration = Duration::from_millis(500);
+/// How long before the deadline `dsctl` sends KILL. The guardian would not tell the user.
+const KILL_LEAD: Duration = Duration::from_millis(40);
 /// How often to check whether the processes have exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long helper processes, such as the `tee` in `> >(tee log)`, get to finish before they count
@@ -71,6 +73,10 @@ struct Grace {
 impl Stop {
     pub(super) fn new(deadline: Option<Duration>) -> Self {
         Self { deadline, ..Self::default() }
+    }
+
+    pub(super) fn record_term(&mut self, group: Pid) {
+        self.terminated.insert(group.as_raw_pid());
     }
 }
 
@@ -141,12 +147,19 @@ impl Child {
             return self.status.filter(|_| now >= killed_at + KILL_TIMEOUT);
         }
         let grace_end = grace.start.saturating_add(grace.length);
-        if now >= self.stop.deadline.map_or(grace_end, |deadline| deadline.min(grace_end)) {
+        let last_moment = self.stop.deadline.map(|deadline| deadline.saturating_sub(KILL_LEAD));
+        if now >= last_moment.map_or(grace_end, |last| last.min(grace_end)) {
             if self.status.is_some() {
                 self.report_leftover_processes("killing", &processes);
             } else {
-                let why = if now >= grace_end { "the grace period" } else { "the lease" };
-                self.out.note_aside(format!("{why} has ended; killing {}", self.label));
+                let had_no_grace =
+                    self.stop.deadline.is_some_and(|deadline| deadline <= grace.start);
+                let why = if had_no_grace {
+                    "the lease has expired"
+                } else {
+                    "the grace period has ended"
+                };
+                self.out.note_aside(format!("{why}; killing {}", self.label));
             }
             self.kill();
             self.stop.killed_at = Some(now);
@@ -165,7 +178,7 @@ impl Child {
             && !std::mem::replace(&mut self.stop.has_reported_wait, true)
         {
             self.out.note_aside(format!(
-                "waiting up to {} for the command's remaining processes to exit",
+                "waiting for the command's remaining processes to exit, for up to {} if the lease lasts",
                 human::ms(human::millis(grace.length))
             ));
         }
@@ -175,7 +188,13 @@ impl Child {
     /// Sends TERM to the processes that have not received it yet.
     fn send_term(&mut self, processes: &[Process], is_late: bool) {
         let own_group = self.pid.as_raw_pid();
-        let earlier = self.stop_signal.filter(|_| self.status.is_some());
+        // A command that has outlived HUP has only reloaded its settings.
+        let has_ended_command = |signal: &Signal| {
+            self.status.is_some_and(|it| {
+                *signal != Signal::HUP || termination_signal(it) == Some(Signal::HUP)
+            })
+        };
+        let earlier = self.stop_signal.filter(has_ended_command);
         match earlier {
             _ if self.stop.terminated.contains(&own_group) => {}
             // The processes may still be cleaning up after the signal that ended the command.
@@ -194,19 +213,14 @@ impl Child {
             }
             None => self.signal(Signal::TERM),
         }
-        self.send_term_to_other_groups(processes);
+        self.send_term_to_other_groups(processes, is_late);
     }
 
-    /// Records that the command's process group is about to get TERM, and sends it to the other
-    /// groups. Those come first, while the parents that will forward it are still alive.
-    pub(super) fn before_term(&mut self) {
-        self.stop.terminated.insert(self.pid.as_raw_pid());
-        self.send_term_to_other_groups(&self.running_processes().unwrap_or_default());
-    }
-
-    fn send_term_to_other_groups(&mut self, processes: &[Process]) {
+    fn send_term_to_other_groups(&mut self, processes: &[Process], is_late: bool) {
         let Some(guardian) = &self.guardian else { return };
-        let groups = groups_to_signal(guardian.pid.as_raw_pid(), processes, Process::is_shell);
+        // A script may be stopping its children in order, or it may only be waiting for them.
+        let is_passive = |parent: Process| is_late && parent.is_shell();
+        let groups = groups_to_signal(guardian.pid.as_raw_pid(), processes, is_passive);
         for group in groups.into_iter().filter_map(Pid::from_raw) {
             if group != self.pid && self.stop.terminated.insert(group.as_raw_pid()) {
                 kill_process_group(group, Signal::TERM).unwrap_or_default();

@@ -52,9 +52,11 @@ pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: O
 
 /// Ignores SIGTTIN and SIGTTOU in dsctl, as timeout(1) does. The terminal stops a whole pipeline if
 /// one of its processes uses it from the background. The command is in another process group, so it
-/// would keep running without lease renewals. The command gets the signal dispositions that dsctl
-/// inherited.
-pub(super) fn ignore_sigttin_and_sigttou(command: &mut Command) {
+/// would keep running without lease renewals.
+///
+/// The command gets the dispositions that dsctl inherited, except at a terminal. There the signals
+/// show that it needs the terminal, and a shell ignores them in `$(…)`.
+pub(super) fn ignore_sigttin_and_sigttou(command: &mut Command, is_at_terminal: bool) {
     static INHERITED: OnceLock<[(libc::c_int, libc::sighandler_t); 2]> = OnceLock::new();
     // SAFETY: signal takes plain numbers, and is async-signal-safe. dsctl has no handlers for these two.
     unsafe {
@@ -62,7 +64,7 @@ pub(super) fn ignore_sigttin_and_sigttou(command: &mut Command) {
         let inherited = *INHERITED.get_or_init(|| [libc::SIGTTIN, libc::SIGTTOU].map(ignore));
         command.pre_exec(move || {
             for (signal, action) in inherited {
-                libc::signal(signal, action);
+                libc::signal(signal, if is_at_terminal { libc::SIG_DFL } else { action });
             }
             Ok(())
         });

@@ -28,6 +28,10 @@ use super::tail::{Tail, error_text};
 
 /// Exit code of a command that asks for a retry.
 const TRY_AGAIN: u8 = 75;
+/// A lease up to this length needs all its time for the renewal, so KILL comes without TERM.
+const LEASE_WITHOUT_NOTICE: Duration = Duration::from_millis(200);
+/// Minimum time between two checks of a job's lease.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// How much later than its command the worker may receive the same signal.
 const SAME_SIGNAL: Duration = Duration::from_millis(200);
 /// Time for settling a job after a second signal.
@@ -296,7 +300,7 @@ async fn watch_over(
 ) -> Result<End> {
     child.label = format!("the command of job {}", job.id());
     // TERM must come before the end of the lease. It comes late, so that jobs outlast long outages.
-    let notice = SHORT_GRACE.min(job.lease() / 10);
+    let notice = SHORT_GRACE.min(job.lease().saturating_sub(LEASE_WITHOUT_NOTICE) / 10);
     let mut end = None;
     loop {
         let (now, deadline, reason) = (ctx.net().boot_time(), job.deadline(), job.stop_reason());
@@ -304,7 +308,7 @@ async fn watch_over(
             None => child.set_deadline(deadline),
             Some(StopReason::LeaseLost) => child.lose_lease(),
             // The lease is no longer extended, and the job must be settled before it ends.
-            Some(_) => child.set_deadline(deadline.saturating_sub(SHORT_GRACE)),
+            Some(_) => child.set_deadline(deadline.saturating_sub(notice)),
         }
         let until_expiry = deadline.checked_sub(now + notice);
         let reason = reason.or_else(|| until_expiry.is_none().then_some(StopReason::LeaseLost));
@@ -312,7 +316,7 @@ async fn watch_over(
         if end.is_some() {
             child.stop(args.grace);
         }
-        let pause = until_expiry.unwrap_or(notice).min(notice);
+        let pause = until_expiry.unwrap_or(notice).min(notice).max(POLL_INTERVAL_MIN);
         let giving_back = stage.wait_for(|stage| *stage == Stage::GiveBack).map(drop);
         let status = tokio::select! {
             status = child.wait() => status?,

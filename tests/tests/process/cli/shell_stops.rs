@@ -46,9 +46,13 @@ async fn the_command_of_a_suspended_dsctl_is_dead_before_the_next_grant() {
 #[tokio::test]
 async fn a_worker_behind_a_script_gets_its_grace_at_the_hold_limit() {
     let shell = shell_with_worker();
-    for wrapper in ["", "dsctl lock run inner --"] {
+    for job in [
+        "sh worker 10",
+        "dsctl lock run inner -- sh worker 10",
+        "trap : TERM; setsid -w sh worker 0",
+    ] {
         let script = format!(
-            "rm -f log; dsctl lock run l --max-hold 9s -- sh -c '{wrapper} sh worker 10; true'; echo $?; cat log
+            "rm -f log; dsctl lock run l --max-hold 9s -- sh -c '{job}; true'; echo $?; cat log
             dsctl lock run inner -n -- echo free"
         );
         let run = shell.run(&script).await;
@@ -62,7 +66,7 @@ async fn every_process_gets_one_term_whichever_group_it_is_in() {
     for job in [
         "sh worker 5 & wait",
         "setsid sh worker 5 & wait",
-        "trap : TERM; setsid -w sh worker 5",
+        "setsid sh worker 5 & trap \"sleep 0.3; kill $!; wait\" TERM; wait",
         "setsid sh -c \"sh worker 5; true\" & wait",
         "dsctl lock run inner -- sh -c \"setsid sh worker 5 & wait\"; true",
     ] {
@@ -82,6 +86,17 @@ async fn the_grace_may_exceed_the_lease_while_that_is_renewed() {
     let script = format!(
         "dsctl lock run l --ttl 6s --grace 1m -- sh -c 'sh worker 70; true' & {UNTIL_BEGUN}
         kill $!; dsctl lock run l -- cat log"
+    );
+    assert_eq!(shell_with_worker().run(&script).await.stdout, "term\nclean\n");
+}
+
+#[tokio::test]
+async fn an_earlier_reload_does_not_delay_the_stop_of_leftovers() {
+    let job = "(trap : HUP; . ./worker) & trap \"touch reloaded\" HUP
+        until [ -e reloaded ]; do sleep 0.05; done; exit 1";
+    let script = format!(
+        "dsctl lock run l --grace 1h --stop-leftovers -- sh -c '{job}' sh 0 & {UNTIL_BEGUN}
+        kill -HUP $!; wait; cat log"
     );
     assert_eq!(shell_with_worker().run(&script).await.stdout, "term\nclean\n");
 }

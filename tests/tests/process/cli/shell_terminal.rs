@@ -173,18 +173,44 @@ async fn a_command_is_in_the_foreground_from_its_start() {
     let cluster = Cluster::start(1).await;
     let mut terminal = Terminal::start(
         &cluster,
-        "dsctl lock run x -- sh -c 'trap \"\" TTIN; read a; exit ${a:-1}'",
+        "exec dsctl lock run x -- sh -c 'trap \"\" TTIN; read a; exit ${a:-1}'",
     );
     terminal.press("7\n");
     assert_eq!(terminal.code().await, 7);
 }
 
 #[tokio::test]
-async fn a_command_that_cannot_start_returns_the_terminal() {
+async fn a_command_reads_the_terminal_behind_a_wrapper_or_with_ttin_ignored() {
     let cluster = Cluster::start(1).await;
-    let mut terminal =
-        Terminal::start(&cluster, "dsctl lock run x -- /nonexistent; read a; exit $a");
+    for script in [
+        "dsctl lock run x -- timeout --foreground 60 sh -c 'read a; exit $a'; exit $?",
+        "trap '' TTIN; exit $(dsctl lock run x -- head -n 1)",
+    ] {
+        let mut terminal = Terminal::start(&cluster, script);
+        terminal.press("7\n");
+        assert_eq!(terminal.code().await, 7, "{script}");
+    }
+}
+
+#[tokio::test]
+async fn a_caller_keeps_the_terminal_beside_its_command() {
+    let cluster = Cluster::start(1).await;
+    let script = "dsctl lock run x -- sh -c 'touch began; sleep 60' </dev/tty &
+        until [ -e began ]; do sleep 0.05; done; read a; kill $!; wait; exit $a";
+    let mut terminal = Terminal::start(&cluster, script);
     terminal.press("7\n");
+    assert_eq!(terminal.code().await, 7);
+}
+
+#[tokio::test]
+async fn ctrl_z_is_undone_even_if_it_stops_only_a_descendant() {
+    let cluster = Cluster::start(1).await;
+    let job = "trap : TSTP; sh -c \"echo ready; read a\"; exit 7";
+    let mut terminal =
+        Terminal::start(&cluster, &format!("exec dsctl lock run x -- sh -c '{job}'"));
+    terminal.shows("ready").await;
+    terminal.press(CTRL_Z);
+    terminal.press("yes\n");
     assert_eq!(terminal.code().await, 7);
 }
 
@@ -202,7 +228,7 @@ async fn a_pager_keeps_the_terminal() {
 #[tokio::test]
 async fn ctrl_c_reaches_the_caller_and_a_command_that_handles_it_once_each() {
     let cluster = Cluster::start(1).await;
-    let job = "trap 'echo job >> log; asked=1' INT; echo ready
+    let job = "trap 'echo job >> log; asked=1' INT; read a; echo ready
         until [ -n \"$asked\" ]; do sleep 0.05; done; sleep 0.5; exit 3";
     fs::write(cluster.folder().join("job"), job).unwrap();
     for wrapper in ["", "dsctl lock run y --"] {
@@ -210,6 +236,7 @@ async fn ctrl_c_reaches_the_caller_and_a_command_that_handles_it_once_each() {
             "rm -f log; trap 'echo caller >> log' INT; dsctl lock run x -- {wrapper} sh job; exit $?"
         );
         let mut terminal = Terminal::start(&cluster, &script);
+        terminal.press("yes\n");
         terminal.shows("ready").await;
         terminal.press(CTRL_C);
         assert_eq!(terminal.code().await, 3);
