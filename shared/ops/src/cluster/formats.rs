@@ -17,8 +17,6 @@ pub(super) struct UpgradeReport {
     pub(super) by: NodeRef,
     /// The progress.
     pub(super) upgrade: Upgrade,
-    /// The node does not support the format at which the upgrade ends, so it cannot finish it.
-    pub(super) is_earlier: bool,
 }
 
 /// Asks nodes of each role, or of one role, until one can tell the progress. Nodes of the first
@@ -47,9 +45,8 @@ async fn report(
         match ask(backend, &one.known, AdminRequest::Formats).await {
             Ok(AdminReply::Formats(upgrade)) => {
                 let latest = upgrade.goal();
-                let is_earlier = upgrade.latest < latest;
                 let upgrade = Upgrade { latest, ..*upgrade };
-                return Some(Ok(UpgradeReport { by: one.known.clone(), upgrade, is_earlier }));
+                return Some(Ok(UpgradeReport { by: one.known.clone(), upgrade }));
             }
             Err(fault) if is_outage(&fault) => {
                 failed.get_or_insert_with(|| explained(one, fault));

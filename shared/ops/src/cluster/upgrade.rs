@@ -92,18 +92,16 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
             .hint("the nodes run an earlier version: upgrade them one by one"));
     }
     if args.finish {
-        // The roles of one process can only be downgraded together, so check that all of them are
-        // ready before finishing the upgrade of any.
-        if replies.iter().any(|one| one.answer.as_ref().is_ok_and(NodeInfo::has_all_roles)) {
-            if !refused.is_empty() {
-                return Err(refused.swap_remove(0));
-            }
-            told.iter().try_for_each(|one| one.upgrade.check())?;
+        // After a refusal, the operator must still be able to roll back every role.
+        if !refused.is_empty() {
+            return Err(refused.swap_remove(0));
         }
+        let mut unfinished = told.iter().filter(|one| !one.upgrade.is_finished());
+        unfinished.try_for_each(|one| one.upgrade.check())?;
         for one in &mut told {
             match finish(one, backend).await {
                 Ok(()) => {}
-                // A refusal for one role does not stop the others.
+                // The upgrade can no longer be undone, so finish as much of it as possible.
                 Err(failure) => refused.push(failure),
             }
         }
@@ -140,10 +138,6 @@ fn mark_upgrade_outcome_unknown(mut error: Error) -> Error {
 async fn finish(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
     if told.upgrade.is_finished() {
         return Ok(());
-    }
-    if told.is_earlier {
-        // It would activate its own format, and call that the end.
-        told.upgrade.check()?;
     }
     let answer = backend.admin_at(&backend.route_to(&told.by), AdminRequest::FinishUpgrade).await;
     // The last attempt does not tell what earlier ones have left in the log.

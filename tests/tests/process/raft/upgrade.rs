@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 pub(crate) fn name_as_the_first_version(node: &Node) {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let dir = &node.data_dir;
-    let mut identity = Identity::open(Arc::clone(&fs), dir, &node.name, Role::Lock, 1, 1).unwrap();
+    let mut identity = Identity::open(Arc::clone(&fs), dir, &node.name, node.role, 1, 1).unwrap();
     identity.join(ClusterId::formed_at(Format::FIRST, 0xabc)).unwrap();
     drop(LogStore::open(fs, &dir.join("log"), LogOptions::default()).unwrap());
 }
@@ -102,6 +102,27 @@ async fn an_upgrade_is_finished_when_every_node_was_heard_and_not_before() {
     assert!(status(&cluster).await.get("unfinished_upgrades").is_none());
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
+}
+
+#[tokio::test]
+async fn no_role_is_finished_while_another_is_not_ready() {
+    let mut locks = Cluster::prepare(Plan { size: 1, ..Plan::default() });
+    let lines = "STORE=raft\n".to_owned();
+    let mut queues = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
+    for cluster in [&mut locks, &mut queues] {
+        name_as_the_first_version(&cluster.nodes[0]);
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+    }
+    queues.wait_for_convergence().await;
+    queues.stop_all().await;
+    queues.node(0).spawn();
+    queues.node(1).spawn();
+    queues.wait_for_leader().await;
+    let endpoints = format!("{},{}", locks.endpoints(), queues.endpoints());
+    let finish = ["cluster", "upgrade", "--finish", "--timeout", "30s"];
+    dsync_tests::process::dsctl::run(&endpoints, &finish).await.expect(73);
+    assert_eq!(upgrade(&locks).await["finished"], false);
 }
 
 #[tokio::test]
