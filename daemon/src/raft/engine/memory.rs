@@ -143,7 +143,7 @@ impl Core {
         );
         let fits_alone = Usage { used: 0, ..usage }.fits_hard_limit(backup);
         let empty =
-            "empty the cluster first (`dsctl queue purge`, `dsctl cache invalidate --all`), or ";
+            "empty the cluster first (`dsctl queue delete`, `dsctl cache invalidate --all`), or ";
         let alternative = if fits_alone { empty } else { "" };
         let hint = format!("{alternative}give the nodes more memory (MAX_MEMORY_BYTES)");
         Err(CausedFault::new(Code::LimitReached, text).hint(hint))

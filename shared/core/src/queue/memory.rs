@@ -12,7 +12,7 @@ use crate::format::Rule;
 use crate::memory::{LargestUse, mib, records_size};
 use crate::name::Name;
 use crate::record::Record;
-use crate::text::shell_word;
+use crate::text::{dsctl_command, shell_word};
 
 /// Memory usage in bytes, by category.
 #[doc(hidden)]
@@ -104,27 +104,37 @@ pub fn find_largest_memory_use<'a>(
     };
     let (queue, bytes) = queues.into_iter().max_by_key(|(_, bytes)| largest_part(bytes))?;
     let (size, word) = (largest_part(&bytes), shell_word(queue.as_str()));
+    let command =
+        |verb: &str, flags: &str| dsctl_command(&format!("queue {verb}"), &[queue.as_str()], flags);
+    // A value that begins with a dash would be taken for a flag.
+    let confirm =
+        format!("--confirm{}{word}", if queue.as_str().starts_with('-') { '=' } else { ' ' });
     let (part, fix) = if size == bytes.jobs {
         (
             "jobs",
             format!(
-                "let workers finish those jobs, or delete them with `dsctl queue purge {word} --confirm {word}`"
+                "let workers finish those jobs, or delete them with {}",
+                command("purge", &confirm)
             ),
         )
     } else if size == bytes.dead_letters {
         (
             "dead letters",
             format!(
-                "retry them with `dsctl queue dlq redrive {word} --all`, delete them with `dsctl queue dlq purge {word} --all`, \
-                 or let the queue delete the oldest with `dsctl queue limit {word} --dead-letters delete-oldest`"
+                "retry them with {}, delete them with {}, or let the queue delete the oldest with {}",
+                command("dlq redrive", "--all"),
+                command("dlq purge", "--all"),
+                command("limit", "--dead-letters delete-oldest")
             ),
         )
     } else if size == bytes.other {
         (
             "ids of finished jobs and the schedules",
             format!(
-                "ids expire after the dedup window, which `dsctl queue limit {word} --dedup 10s` shortens for later jobs; \
-             `dsctl queue delete {word} --confirm {word}` frees them now, but deletes the whole queue"
+                "ids expire after the dedup window, which {} shortens for later jobs; {} frees them \
+                 now, but deletes the whole queue",
+                command("limit", "--dedup 10s"),
+                command("delete", &confirm)
             ),
         )
     } else {
