@@ -62,7 +62,10 @@ type QueueTrend = Counts & { trend: number[]; memory?: { total_bytes: number } }
 type QueueOverview = Record<JobState, number> & { age_ms: number | null; queues: number; items: QueueTrend[] };
 type Step = Record<"ago_ms" | "length_ms" | "pushed" | "done" | "failed" | "ready", number>;
 type ErrorGroup = { job_kind?: string; error: string; ids: string[] };
-type Consumer = { name: string; seen_ms_ago: number; waiting: boolean };
+type Consumer = { name: string; seen_ms_ago: number; waiting: boolean } & Record<
+  "running" | "oldest_lease_ms" | "done" | "failed",
+  number | null
+>;
 
 interface Limits extends Record<"max_jobs" | "max_in_flight" | "rate_per_s", number> {
   overflow: string;

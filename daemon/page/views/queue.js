@@ -134,6 +134,10 @@ function workers({ consumers }) {
       (one) => (one.waiting ? badge("good", "waits for a job") : `${duration(one.seen_ms_ago)} ago`),
       "figure",
     ],
+    ["Running", (one) => (one.running === null ? NONE : figure(one.running)), "figure"],
+    ["Oldest lease", (one) => (one.oldest_lease_ms === null ? NONE : duration(one.oldest_lease_ms)), "figure"],
+    ["Recently done", (one) => (one.done === null ? NONE : figure(one.done)), "figure"],
+    ["Recently failed", (one) => (one.failed === null ? NONE : figure(one.failed, parts.JOB_TONES.dead)), "figure"],
   ];
   const list = (/** @type {Consumer[]} */ some) => table("Workers", columns, some, (one) => one.name);
   const [first, rest] = [consumers.slice(0, WORKERS), consumers.slice(WORKERS)];

@@ -164,6 +164,8 @@ pub(super) fn explained() -> Explained {
     Explained::Queue(Some(Box::new(QueueReport {
         memory: QueueMemory::default(),
         newer_findings: Vec::new(),
+        workers: Vec::new(),
+        format_6_findings: Vec::new(),
         has_unlimited_groups: false,
         stats: super::golden_queue::stats(),
         waiting_for_group: 1,

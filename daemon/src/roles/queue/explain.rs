@@ -201,7 +201,7 @@ async fn survey(
     unused.truncate(UNUSED_MAX);
     let mut survey = Survey { unchecked: saturating_u64(all.len()), ..Survey::default() };
     for report in build_reports(host, &all, until).await? {
-        if survey.warnings.len() >= WARNINGS_MAX {
+        if survey.all_warnings().count() >= WARNINGS_MAX {
             break;
         }
         (survey.checked, survey.unchecked) = (survey.checked + 1, survey.unchecked - 1);

@@ -27,11 +27,11 @@ fn stuck_work_checks(
     id: &'static str,
     subject: fn(Name) -> Subject,
 ) -> Vec<Check> {
-    let Survey { warnings, checked, unchecked, newer_warnings } = match survey {
+    let survey @ Survey { checked, unchecked, .. } = match survey {
         Ok(survey) => survey,
         Err(why) => return vec![Check::unknown(id, format!("no {noun} was checked: {why}"))],
     };
-    let found = warnings.iter().chain(newer_warnings).map(|(name, obstacle)| {
+    let found = survey.all_warnings().map(|(name, obstacle)| {
         Check::warn(
             obstacle.name_and_check_id().1,
             format!("{noun} {name}: {}", obstacle.summary()),

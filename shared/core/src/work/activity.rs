@@ -2,14 +2,17 @@
 //!
 //! The data is not replicated, because a poll must not cost a write.
 
+mod recorder;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::failure;
+use self::recorder::CommandRecorder;
+use super::workers::{Results, Worker};
 use crate::name::Name;
-use crate::queue::{Command, Delivery, JobId, NewJob, Outcome, Pushed, Receipt, Settled};
+use crate::queue::{Command, JobId, Outcome};
 use crate::record::Record;
 
 /// The length of a counting period. Recent counts cover the current period and the previous one.
@@ -23,6 +26,8 @@ const CONSUMERS_MAX: usize = 100;
 const ALL_CONSUMERS_MAX: usize = 20_000;
 /// Maximum number of tracked in-flight deliveries.
 const RUNNING_MAX: usize = 50_000;
+/// The number of successful jobs from which on a queue's usual run time counts as known.
+const TIMED_RUNS_MIN: u64 = 10;
 /// Maximum number of queues in [`ActivityReport::starved`].
 const STARVED_MAX: usize = 100;
 
@@ -86,10 +91,10 @@ impl Tally {
         self.earlier.plus(self.current)
     }
 
-    /// Returns whether pushes exceeded deliveries in both periods, so that a single large batch
+    /// Returns whether pushes exceeded finished jobs in both periods, so that a single large batch
     /// does not count as growth.
     pub(super) fn is_backlog_growing(&self) -> bool {
-        [self.earlier, self.current].iter().all(|period| period.pushed > period.delivered)
+        [self.earlier, self.current].iter().all(|period| period.pushed > period.done)
     }
 }
 
@@ -115,6 +120,15 @@ pub struct Activity {
     /// The latest dead letter id that a push collided with, and the number of collisions with it.
     #[record(tag = 1, since = 5)]
     pub(super) dead_duplicates: Option<Streak>,
+    /// What each consumer runs and has finished, sorted by name.
+    #[record(tag = 2, since = 6)]
+    pub(super) workers: Vec<Worker>,
+    /// The number of deliveries that have ended without a success since the last one.
+    #[record(tag = 3, since = 6)]
+    pub(super) unfinished_in_a_row: u64,
+    /// The longest run time of any successful job, once enough jobs have run to judge by it.
+    #[record(tag = 4, since = 6)]
+    pub(super) run_time_record_ms: Option<u64>,
 }
 
 impl Activity {
@@ -141,6 +155,17 @@ impl Activity {
         self.drained_ms_ago = self.drained_ms_ago.min(other.drained_ms_ago);
         self.done_ms_ago = self.done_ms_ago.min(other.done_ms_ago);
         self.dead_duplicates = self.dead_duplicates.take().max(other.dead_duplicates);
+        self.unfinished_in_a_row = self.unfinished_in_a_row.max(other.unfinished_in_a_row);
+        self.run_time_record_ms = self.run_time_record_ms.max(other.run_time_record_ms);
+        self.workers.extend(other.workers);
+        self.workers.sort_by(|a, b| a.name.cmp(&b.name));
+        self.workers.dedup_by(|later, first| {
+            let is_same = later.name == first.name;
+            if is_same {
+                first.merge(later);
+            }
+            is_same
+        });
     }
 
     /// Returns a lower bound on the time since `consumer` was last active.
@@ -177,6 +202,7 @@ pub enum Timing {
 struct ConsumerState {
     at_ms: u64,
     open_pops: u32,
+    results: Results,
 }
 
 #[derive(Debug, Default)]
@@ -190,12 +216,21 @@ struct QueueState {
     unnamed_ms: u64,
     done_ms: u64,
     dead_duplicates: Option<Streak>,
+    unfinished_in_a_row: u64,
+    /// The number of successful jobs whose run time is known.
+    timed_runs: u64,
+    /// The longest of those run times. It does not decay, so that a rare long job is remembered.
+    run_time_record_ms: u64,
 }
 
 #[derive(Debug)]
 struct InFlightDelivery {
+    /// The hash of the queue's name.
+    queue: u64,
     consumer: Name,
     since_ms: u64,
+    /// The end of the lease.
+    until_ms: u64,
     attempt: u32,
     lease_ms: u64,
 }
@@ -212,8 +247,12 @@ pub struct ActivityLog {
     running: BTreeMap<u64, InFlightDelivery>,
 }
 
+fn queue_key(queue: &Name) -> u64 {
+    xxh3_64(queue.as_str().as_bytes())
+}
+
 fn delivery_key(queue: &Name, id: &JobId) -> u64 {
-    xxh3_64_with_seed(id.as_str().as_bytes(), xxh3_64(queue.as_str().as_bytes()))
+    xxh3_64_with_seed(id.as_str().as_bytes(), queue_key(queue))
 }
 
 impl ActivityLog {
@@ -239,7 +278,8 @@ impl ActivityLog {
             self.consumers = self.queues.values().map(|queue| queue.consumers.len()).sum();
             self.since_ms = self.since_ms.max(now - PERIOD_MS);
         }
-        for QueueState { tally, .. } in self.queues.values_mut() {
+        for QueueState { tally, consumers, .. } in self.queues.values_mut() {
+            consumers.values_mut().for_each(|consumer| consumer.results.advance(passed));
             let last = std::mem::take(&mut tally.current);
             tally.longest_run_ms -= tally.longest_run_ms / 100 * last.done.min(50);
             tally.earlier = if passed == 1 { last } else { Counts::default() };
@@ -274,8 +314,8 @@ impl ActivityLog {
             }
         }
         let seen = consumers.entry(consumer.clone()).or_default();
-        let open_pops = seen.open_pops.saturating_add_signed(if begins { 1 } else { -1 });
-        *seen = ConsumerState { at_ms: now, open_pops };
+        seen.open_pops = seen.open_pops.saturating_add_signed(if begins { 1 } else { -1 });
+        seen.at_ms = now;
     }
 
     /// Records an executed command, and passes any job wait times and run times to `timed`.
@@ -306,7 +346,10 @@ impl ActivityLog {
                 popped.jobs.iter().for_each(|job| recorder.record_delivery(consumer, job, *ack));
             }
             (_, Outcome::Settled(all)) => recorder.record_settlement(command, all),
-            (Command::Purge | Command::Delete, _) => recorder.known.tally = Tally::default(),
+            (Command::Purge | Command::Delete, _) => {
+                recorder.known.tally = Tally::default();
+                recorder.known.unfinished_in_a_row = 0;
+            }
             // If the dead letter still exists, the next push with its id records the collision
             // again.
             (Command::Redrive { .. } | Command::PurgeDead { .. }, _) => {
@@ -327,9 +370,22 @@ impl ActivityLog {
         let starved = all.filter(|(_, queue)| is_starved(queue)).map(|(name, _)| name.clone());
         let unknown = QueueState::default();
         let of = |name| self.snapshot_queue(now, self.queues.get(name).unwrap_or(&unknown));
-        ActivityReport {
-            queues: queues.iter().map(of).collect(),
-            starved: starved.take(STARVED_MAX).collect(),
+        let mut activities: Vec<Activity> = queues.iter().map(of).collect();
+        self.add_running_jobs(now, queues.iter().map(queue_key).zip(&mut activities).collect());
+        ActivityReport { queues: activities, starved: starved.take(STARVED_MAX).collect() }
+    }
+
+    /// Counts the running jobs of each consumer, in one pass over all deliveries.
+    fn add_running_jobs(&self, now: u64, mut activities: BTreeMap<u64, &mut Activity>) {
+        for run in self.running.values().filter(|run| run.until_ms > now) {
+            if let Some(Activity { workers, .. }) = activities.get_mut(&run.queue)
+                && let Ok(index) = workers.binary_search_by(|one| one.name.cmp(&run.consumer))
+                && let Some(worker) = workers.get_mut(index)
+            {
+                worker.running += 1;
+                worker.oldest_lease_ms =
+                    worker.oldest_lease_ms.max(Some(now.saturating_sub(run.since_ms)));
+            }
         }
     }
 
@@ -353,129 +409,10 @@ impl ActivityLog {
             drained_ms_ago: ago(queue.drained_ms),
             done_ms_ago: ago(queue.done_ms),
             dead_duplicates: queue.dead_duplicates.clone(),
+            workers: queue.consumers.iter().map(|(name, seen)| seen.results.report(name)).collect(),
+            unfinished_in_a_row: queue.unfinished_in_a_row,
+            run_time_record_ms: (queue.timed_runs >= TIMED_RUNS_MIN)
+                .then_some(queue.run_time_record_ms),
         }
-    }
-}
-
-/// Records the effects of one command in the activity of its queue.
-struct CommandRecorder<'a> {
-    now: u64,
-    queue: &'a Name,
-    known: &'a mut QueueState,
-    running: &'a mut BTreeMap<u64, InFlightDelivery>,
-    timed: &'a mut dyn FnMut(Timing),
-}
-
-impl CommandRecorder<'_> {
-    fn record_push(&mut self, NewJob { id, delay_ms, .. }: &NewJob, how: &Pushed) {
-        let earlier = self.known.dead_duplicates.take_if(|(_, dead)| dead == id.as_str());
-        if matches!(how, Pushed::Duplicate { state: crate::queue::State::Dead }) {
-            self.known.dead_duplicates = Some((earlier.map_or(0, |it| it.0) + 1, id.to_string()));
-        }
-        let Tally { current, duplicates, least_delay_ms, .. } = &mut self.known.tally;
-        *least_delay_ms = Some(least_delay_ms.unwrap_or(u64::MAX).min(*delay_ms));
-        match how {
-            Pushed::Created => (current.pushed, duplicates.0) = (current.pushed + 1, 0),
-            Pushed::Duplicate { .. } => *duplicates = (duplicates.0 + 1, id.to_string()),
-            Pushed::Refused(_) => current.refused += 1,
-            Pushed::Replaced | Pushed::Follows | Pushed::StaleFence(_) => {}
-        }
-    }
-
-    fn record_delivery(&mut self, consumer: &Name, job: &Delivery, is_done: bool) {
-        self.known.tally.current.delivered += 1;
-        self.known.delivered_ms = Some(self.now);
-        self.known.tally.last_lease_ms = job.lease_ms;
-        if job.attempt == 1 {
-            (self.timed)(Timing::Waited(job.age_ms));
-        }
-        if is_done {
-            return self.record_success(0);
-        }
-        // Bound the map. Otherwise jobs that were purged or died unreported would stay forever.
-        if self.running.len() >= RUNNING_MAX {
-            self.running.pop_first();
-        }
-        let Delivery { attempt, lease_ms, .. } = *job;
-        let run =
-            InFlightDelivery { consumer: consumer.clone(), since_ms: self.now, attempt, lease_ms };
-        let before = self.running.insert(delivery_key(self.queue, &job.receipt.id), run);
-        let has_expired =
-            |run: &InFlightDelivery| run.attempt < attempt && job.last_error.is_some();
-        if let Some(run) = before.filter(has_expired).filter(|run| {
-            // A quicker redelivery means that another node received the result. Allow some margin,
-            // because a pop is answered slightly after its lease begins.
-            self.now.saturating_sub(run.since_ms) >= run.lease_ms / 2
-        }) {
-            let tally = &mut self.known.tally;
-            tally.current.expired += 1;
-            (tally.done_since_expiry, tally.expired_lease_ms) = (0, run.lease_ms);
-        }
-    }
-
-    fn record_success(&mut self, ran_ms: u64) {
-        let tally = &mut self.known.tally;
-        tally.current.done += 1;
-        tally.done_since_expiry += 1;
-        tally.failures.0 = 0;
-        tally.longest_run_ms = tally.longest_run_ms.max(ran_ms);
-        self.known.done_ms = self.now;
-    }
-
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command shows consumer activity")]
-    fn record_settlement(&mut self, command: &Command, all: &[Settled]) {
-        let is_valid = |(_, how): &(&Receipt, &Settled)| **how != Settled::Stale;
-        match command {
-            Command::Finish(ack) if !ack.is_late => {
-                for one in ack.receipts.iter().zip(all) {
-                    if is_valid(&one) {
-                        let ran_ms = self.finish_delivery(one.0);
-                        self.record_success(ran_ms);
-                    } else {
-                        self.known.tally.current.late += 1;
-                    }
-                }
-            }
-            Command::Nack { receipts, error, .. } | Command::Reject { receipts, error } => {
-                // A nack with an explicit, nonzero delay is a planned retry, so it is not counted
-                // as a failure.
-                let is_failure = !matches!(command, Command::Nack { delay_ms: Some(1..), .. });
-                for (receipt, _) in receipts.iter().zip(all).filter(is_valid) {
-                    self.finish_delivery(receipt);
-                    self.known.tally.failures.0 += u64::from(is_failure);
-                }
-                self.known.tally.failures.1 = failure::masked_summary(error);
-            }
-            Command::Extend { receipts, .. } => {
-                receipts
-                    .iter()
-                    .zip(all)
-                    .filter(is_valid)
-                    .for_each(|(one, _)| self.mark_consumer_seen(one));
-            }
-            Command::Progress { receipt, .. } => self.mark_consumer_seen(receipt),
-            _ => {}
-        }
-    }
-
-    fn mark_consumer_seen(&mut self, receipt: &Receipt) {
-        let run = self.running.get(&delivery_key(self.queue, &receipt.id));
-        if let Some(seen) = run.and_then(|run| self.known.consumers.get_mut(&run.consumer)) {
-            seen.at_ms = self.now;
-        } else {
-            self.known.unnamed_ms = self.now;
-        }
-    }
-
-    /// Records the end of a delivery. Returns the job's run time, or 0 if the delivery is not
-    /// tracked, as when another node delivered the job.
-    fn finish_delivery(&mut self, receipt: &Receipt) -> u64 {
-        self.mark_consumer_seen(receipt);
-        let Some(run) = self.running.remove(&delivery_key(self.queue, &receipt.id)) else {
-            return 0;
-        };
-        let ran_ms = self.now.saturating_sub(run.since_ms);
-        (self.timed)(Timing::Ran(ran_ms));
-        ran_ms
     }
 }

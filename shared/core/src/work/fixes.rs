@@ -89,6 +89,20 @@ impl Obstacle {
                  using up their attempts",
                 queue("pause", "")
             ),
+            Self::WorkerFails { .. } => {
+                "stop that worker, because it uses up the attempts of good jobs; then compare its \
+                 code, settings and machine with those of the others"
+                    .to_owned()
+            }
+            Self::LongJob { holder, .. } => format!(
+                "{}allow longer jobs with {}",
+                holder.fix(name),
+                queue("limit", "--warn-after 1h")
+            ),
+            Self::NoProgress { .. } => format!(
+                "more workers would not help; {} and the workers' logs show why the jobs come back",
+                queue("peek", "--state delayed")
+            ),
             Self::LeasesRunOut { lease_ms, late, .. } => {
                 let seconds = lease_ms.saturating_mul(10).div_ceil(1_000).min(86_400);
                 let first = if *late > 0 {
@@ -132,8 +146,8 @@ impl Obstacle {
                 force_release(token)
             ),
             Self::LockHeld { token, .. } => format!(
-                "if the holder hangs, stop it or run {}; a holder with --note or --max-hold does \
-                 not cause this warning",
+                "if the holder hangs, stop it or run {}; a holder with --max-hold, or with \
+                 --note and a short lease, does not cause this warning",
                 force_release(token)
             ),
         }

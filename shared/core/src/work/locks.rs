@@ -1,5 +1,6 @@
 //! Explains why requests are waiting for a lock.
 
+use super::skipped::SHORT_LEASE_MS;
 use super::{Finding, Obstacle, WARN_AFTER_MS};
 use crate::lock::{HolderDetails, LockView};
 
@@ -7,7 +8,7 @@ use crate::lock::{HolderDetails, LockView};
 ///
 /// An elected leader with standbys is indistinguishable from a hung holder. The finding is
 /// therefore not a warning if the holder has set a note (which says why it holds the lock or where
-/// it runs) or a maximum hold time.
+/// it runs) and renews a short lease, or has a maximum hold time.
 pub fn explain_lock(lock: &LockView, first: Option<&HolderDetails>) -> Option<Finding> {
     let (holder, waiter) = (lock.holders.first()?, lock.waiters.first()?);
     let waited_ms = lock.waiters.iter().map(|one| one.waiting_ms).max()?;
@@ -26,7 +27,9 @@ pub fn explain_lock(lock: &LockView, first: Option<&HolderDetails>) -> Option<Fi
         first_waiter: waiter.owner.clone(),
         waited_ms,
     };
-    Some(obstacle.into_finding(
-        is_long && first.is_some_and(|first| first.note.is_none() && first.hold_left_ms.is_none()),
-    ))
+    let is_unexplained = |first: &HolderDetails| {
+        let may_be_forgotten = first.holder.expires_in_ms > SHORT_LEASE_MS;
+        (first.note.is_none() || may_be_forgotten) && first.hold_left_ms.is_none()
+    };
+    Some(obstacle.into_finding(is_long && first.is_some_and(is_unexplained)))
 }

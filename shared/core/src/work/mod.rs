@@ -19,6 +19,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 mod turnover;
+mod workers;
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,7 @@ pub use self::locks::explain_lock;
 pub use self::queues::{explain, explain_job, explain_schedule};
 pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;
+pub use self::workers::Worker;
 use crate::name::Name;
 use crate::queue::{QueueMemory, Rate, Stats};
 use crate::record::Record;
@@ -171,6 +173,24 @@ pub enum Obstacle {
         tries: u64,
         last_ms_ago: u64,
     },
+    /// One consumer has failed `in_a_row` different jobs, while the others finished `others_done`.
+    WorkerFails {
+        consumer: Name,
+        in_a_row: u64,
+        others_done: u64,
+        error: String,
+    },
+    /// A job has run far longer than `longest_ms`, the longest run time of the queue's other jobs.
+    LongJob {
+        holder: Holder,
+        longest_ms: u64,
+    },
+    /// Jobs wait while the last `deliveries` have all ended without finishing their job.
+    NoProgress {
+        waiting: u64,
+        deliveries: u64,
+        for_ms: u64,
+    },
 }
 
 /// A job that occupies a slot under a concurrency limit.
@@ -216,14 +236,21 @@ pub struct QueueReport {
     /// Whether jobs have groups although the queue has no limit per group, so that they overlap.
     #[record(tag = 3, since = 6)]
     pub has_unlimited_groups: bool,
+    /// What each consumer runs and has finished, sorted by name.
+    #[record(tag = 4, since = 6)]
+    pub workers: Vec<Worker>,
+    /// Like `newer_findings`, for the findings that format 5 clients cannot decode.
+    #[record(tag = 5, since = 6)]
+    pub format_6_findings: Vec<Finding>,
 }
 
 impl QueueReport {
     /// Moves the findings that older clients cannot decode to `newer_findings`, which they skip.
     #[must_use]
     pub fn split_off_newer_findings(mut self) -> Self {
-        self.newer_findings
-            .extend(self.findings.extract_if(.., |it| it.obstacle.is_newer_than_format_4()));
+        for (format, list) in [(5, &mut self.newer_findings), (6, &mut self.format_6_findings)] {
+            list.extend(self.findings.extract_if(.., |it| it.obstacle.first_format() == format));
+        }
         self
     }
 
@@ -231,6 +258,7 @@ impl QueueReport {
     #[must_use]
     pub fn merge_newer_findings(mut self) -> Self {
         self.findings.append(&mut self.newer_findings);
+        self.findings.append(&mut self.format_6_findings);
         self.findings.sort_by_key(|finding| !finding.is_warning);
         self
     }
@@ -248,27 +276,39 @@ pub struct Survey {
     /// The warnings that clients of format 4 cannot decode.
     #[record(tag = 1, since = 5)]
     pub newer_warnings: Vec<(Name, Obstacle)>,
+    /// The warnings that clients of format 5 cannot decode.
+    #[record(tag = 2, since = 6)]
+    pub format_6_warnings: Vec<(Name, Obstacle)>,
 }
 
 impl Survey {
     /// Adds a warning.
     pub fn warn(&mut self, name: Name, obstacle: Obstacle) {
-        let list = if obstacle.is_newer_than_format_4() {
-            &mut self.newer_warnings
-        } else {
-            &mut self.warnings
+        let list = match obstacle.first_format() {
+            6 => &mut self.format_6_warnings,
+            5 => &mut self.newer_warnings,
+            _ => &mut self.warnings,
         };
         list.push((name, obstacle));
+    }
+
+    /// Returns all warnings.
+    pub fn all_warnings(&self) -> impl Iterator<Item = &(Name, Obstacle)> {
+        self.warnings.iter().chain(&self.newer_warnings).chain(&self.format_6_warnings)
     }
 }
 
 impl Obstacle {
-    /// Returns whether this variant was added after format 4.
-    const fn is_newer_than_format_4(&self) -> bool {
-        matches!(
-            self,
-            Self::DeadLetterLimit { .. } | Self::DeadDuplicates { .. } | Self::LockSkipped { .. }
-        )
+    /// Returns the first format whose clients can decode this variant.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all other variants are in format 4")]
+    const fn first_format(&self) -> u8 {
+        match self {
+            Self::WorkerFails { .. } | Self::LongJob { .. } | Self::NoProgress { .. } => 6,
+            Self::DeadLetterLimit { .. }
+            | Self::DeadDuplicates { .. }
+            | Self::LockSkipped { .. } => 5,
+            _ => 4,
+        }
     }
 
     /// Returns the obstacle's name in JSON and metrics, and the id of the doctor check that reports
@@ -283,6 +323,9 @@ impl Obstacle {
             Self::RateLimit { .. } => ("rate_limit", "DS-WORK-001"),
             Self::Group { .. } => ("group", "DS-WORK-001"),
             Self::NotDue { .. } => ("not_due", "DS-WORK-001"),
+            Self::NoProgress { .. } => ("no_progress", "DS-WORK-001"),
+            Self::LongJob { .. } => ("long_job", "DS-WORK-003"),
+            Self::WorkerFails { .. } => ("worker_fails", "DS-WORK-004"),
             Self::Full { .. } => ("full", "DS-WORK-002"),
             Self::Duplicates { .. } => ("duplicates", "DS-WORK-002"),
             Self::LeasesRunOut { .. } => ("leases_run_out", "DS-WORK-003"),

@@ -1,7 +1,7 @@
 //! Finds the obstacles of queues, jobs and schedules, and decides which of them are warnings.
 
 use super::activity::Activity;
-use super::{Finding, Holder, Obstacle, QueueReport, WARN_AFTER_MS, failure};
+use super::{Finding, Holder, Obstacle, QueueReport, WARN_AFTER_MS, Worker, failure};
 use crate::queue::{
     DEAD_MAX, DEAD_MS, JobDetails, JobId, Overflow, QueueFacts, Settings, State, Stats,
 };
@@ -13,6 +13,10 @@ const TRIAL_QUEUE_JOBS: u64 = 10;
 const HOUR_MS: u64 = 3_600_000;
 /// How long a job may keep its consumer busy without a warning, if no run time is known yet.
 const FIRST_RUN_MS: u64 = 600_000;
+/// A job counts as hanging after this multiple of the longest known run time, but not before
+/// [`HANG_MIN_MS`].
+const HANG_FACTOR: u64 = 10;
+const HANG_MIN_MS: u64 = 300_000;
 /// Minimum number of failures or refusals for a problem to count as recurring.
 const PATTERN_MIN: u64 = 3;
 /// The number of consecutive failures or successes that counts as a trend.
@@ -40,14 +44,14 @@ pub fn explain(
         queue.check_expired_leases(),
         queue.check_dead_letters(),
         queue.check_dead_letter_limit(),
-        queue.check_failure_streak(),
+        queue.check_failing_worker().or_else(|| queue.check_failure_streak()),
         queue.check_job_limit(),
         queue.check_dead_letter_id_collisions().or_else(|| queue.check_duplicates()),
         facts.next_due.as_ref().filter(|_| facts.stats.ready == 0).map(not_due_finding),
     ];
     let mut findings: Vec<Finding> = found.into_iter().flatten().collect();
     if !findings.iter().any(|one| one.is_warning) {
-        findings.extend(queue.check_silent_consumer());
+        findings.extend(queue.check_silent_consumer().or_else(|| queue.check_long_job()));
     }
     schedule_findings.sort_by_key(|one| !one.is_warning);
     findings.extend(schedule_findings.into_iter().take(SCHEDULE_FINDINGS_MAX));
@@ -64,7 +68,9 @@ pub fn explain(
         findings,
         consumers: activity.consumers.clone(),
         memory: facts.memory,
+        workers: activity.workers.clone(),
         newer_findings: Vec::new(),
+        format_6_findings: Vec::new(),
         has_unlimited_groups: facts.has_groups
             && facts.settings.is_none_or(|settings| settings.max_per_group == 0),
     }
@@ -79,14 +85,18 @@ pub fn explain_job(job: &JobDetails, queue_findings: Vec<Finding>) -> Vec<Findin
         Obstacle::MemoryFull { .. }
         | Obstacle::NoConsumer { .. }
         | Obstacle::Busy { .. }
+        | Obstacle::NoProgress { .. }
         | Obstacle::InFlightLimit { .. }
         | Obstacle::RateLimit { .. } => is_due,
         Obstacle::Group { .. } => job.waits_for_group,
-        Obstacle::SilentConsumer { holder, .. } => holder.id == job.view.id.as_str(),
+        Obstacle::SilentConsumer { holder, .. } | Obstacle::LongJob { holder, .. } => {
+            holder.id == job.view.id.as_str()
+        }
         Obstacle::Full { .. }
         | Obstacle::JobsDie { .. }
         | Obstacle::DeadLetterLimit { .. }
         | Obstacle::JobsFail { .. }
+        | Obstacle::WorkerFails { .. }
         | Obstacle::LeasesRunOut { .. }
         | Obstacle::Duplicates { .. }
         | Obstacle::NotDue { .. }
@@ -207,6 +217,15 @@ impl QueueChecker<'_> {
         }
         // A job's age includes its delay, so cap the age at the time since the last empty pop.
         let age = oldest_ms.min(activity.drained_ms_ago);
+        if activity.unfinished_in_a_row >= STREAK && activity.done_ms_ago >= POLL_MS {
+            let (deliveries, for_ms) = (activity.unfinished_in_a_row, activity.done_ms_ago);
+            // Failures and expired leases have their own warnings.
+            let is_explained = self.check_failure_streak().or_else(|| self.check_expired_leases());
+            let is_warning = is_late(age, for_ms) && !is_explained.is_some_and(|it| it.is_warning);
+            return Some(
+                Obstacle::NoProgress { waiting, deliveries, for_ms }.into_finding(is_warning),
+            );
+        }
         let is_known = activity.tally.longest_run_ms > 0 || activity.asked_ms_ago >= FIRST_RUN_MS;
         let is_warning = is_late(age, if is_known { activity.asked_ms_ago } else { 0 });
         Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.into_finding(is_warning))
@@ -268,6 +287,38 @@ impl QueueChecker<'_> {
         })
     }
 
+    /// Reports the oldest leased job if it runs far longer than any job before it.
+    fn check_long_job(&self) -> Option<Finding> {
+        let (holder, longest_ms) =
+            (to_holder(self.facts.leased.first()?), self.activity.run_time_record_ms?);
+        let unusual_ms = longest_ms.saturating_mul(HANG_FACTOR);
+        let is_warning = holder.leased_for_ms >= self.facts.warn_after_ms.unwrap_or(HANG_MIN_MS);
+        (holder.leased_for_ms >= unusual_ms.max(self.warning_threshold_ms().min(WARN_AFTER_MS)))
+            .then(|| Obstacle::LongJob { holder, longest_ms }.into_finding(is_warning))
+    }
+
+    /// Reports a consumer that fails every job while another one succeeds, so that neither the jobs
+    /// nor a shared service can be the cause.
+    fn check_failing_worker(&self) -> Option<Finding> {
+        let is_failing = |one: &&Worker| {
+            one.failed_in_a_row >= STREAK
+                && one.failed > 0
+                && self
+                    .activity
+                    .consumers
+                    .iter()
+                    .any(|it| it.name == one.name && it.seen_ms_ago < WARN_AFTER_MS)
+        };
+        let workers = &self.activity.workers;
+        let worst = workers.iter().filter(is_failing).max_by_key(|one| one.failed_in_a_row)?;
+        let is_healthy = |one: &&Worker| one.failed_in_a_row < PATTERN_MIN;
+        let others_done = workers.iter().filter(is_healthy).map(|one| one.done).sum();
+        let (consumer, error) = (worst.name.clone(), worst.last_error.clone());
+        let obstacle =
+            Obstacle::WorkerFails { consumer, in_a_row: worst.failed_in_a_row, others_done, error };
+        (others_done >= PATTERN_MIN).then(|| obstacle.into_finding(true))
+    }
+
     const fn live_job_count(&self) -> u64 {
         self.stats.ready + self.stats.delayed + self.stats.leased
     }
@@ -301,6 +352,7 @@ impl QueueChecker<'_> {
             .contains(&last.time_ms)
             && !self.is_barely_used();
         let is_warning = is_significant_fraction(lately, lately + done)
+            || lately >= STREAK && lately.saturating_mul(100) >= lately + done
             || is_significant_fraction(dead, dead + self.stats.totals.acked)
             || is_latest_outcome;
         let obstacle = Obstacle::JobsDie {

@@ -20,7 +20,7 @@ const SPAN_MIN_MS: u64 = 10_000;
 const LIVE_HOLDER_MS: u64 = 3_600_000;
 /// A lock with at most this much lease time left is not considered forgotten: it is either being
 /// renewed or will expire soon.
-const SHORT_LEASE_MS: u64 = 600_000;
+pub(super) const SHORT_LEASE_MS: u64 = 600_000;
 
 #[derive(Debug)]
 struct Tries {

@@ -138,6 +138,20 @@ impl Obstacle {
                 "the last {in_a_row} deliveries have all failed{}",
                 prefix_if_some(": ", Some(error).filter(|error| !error.is_empty()))
             ),
+            Self::WorkerFails { consumer, in_a_row, others_done, error } => format!(
+                "worker {consumer} has failed its last {in_a_row} jobs, while the other workers \
+                 finished {others_done}{}",
+                prefix_if_some(": ", Some(error).filter(|error| !error.is_empty()))
+            ),
+            Self::LongJob { holder, longest_ms } => {
+                format!("{holder}; no finished job took longer than {}", time(longest_ms))
+            }
+            Self::NoProgress { waiting, deliveries, for_ms } => format!(
+                "{}, and none has finished for {}: the last {deliveries} deliveries all failed, \
+                 expired or were postponed",
+                jobs(waiting),
+                time(for_ms)
+            ),
             Self::LeasesRunOut { expired, delivered, late, lease_ms } => format!(
                 "{expired} of the last {delivered} deliveries were redeliveries of a job whose lease of {} ran out: {}",
                 time(lease_ms),

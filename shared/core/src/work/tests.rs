@@ -22,12 +22,19 @@ struct Work {
     log: ActivityLog,
     now: u64,
     index: u64,
+    /// The consumer that pops.
+    worker: Name,
 }
 
 impl Work {
     fn with_jobs(count: usize) -> Self {
-        let mut work =
-            Self { machine: QueueMachine::new(), log: ActivityLog::default(), now: 1, index: 0 };
+        let mut work = Self {
+            machine: QueueMachine::new(),
+            log: ActivityLog::default(),
+            now: 1,
+            index: 0,
+            worker: name("w"),
+        };
         work.push(count, 0);
         work
     }
@@ -61,14 +68,14 @@ impl Work {
 
     fn pop(&mut self, max: u32, lease_ms: u64) -> Vec<Receipt> {
         for begins in [true, false] {
-            self.log.record_pop(self.now, &name("q"), &name("w"), begins);
+            self.log.record_pop(self.now, &name("q"), &self.worker, begins);
         }
         let pop = Command::Pop {
             request: self.index.into(),
             max,
             lease_ms,
             ack: false,
-            consumer: name("w"),
+            consumer: self.worker.clone(),
         };
         let Outcome::Popped(popped) = self.run(&pop) else { return Vec::new() };
         popped.jobs.into_iter().map(|job| job.receipt).collect()
@@ -198,12 +205,17 @@ fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
         more_holders: 0,
         more_waiters: 0,
     };
-    let warns = |minutes: u64, note: Option<&str>| {
-        let (holder, note, held_ms) =
-            (holder.clone(), note.map(str::to_owned), Some(minutes * MINUTE));
+    let warns_with_lease = |minutes: u64, note: Option<&str>, expires_in_ms| {
+        let (holder, note, held_ms) = (
+            lock::Holder { expires_in_ms, ..holder.clone() },
+            note.map(str::to_owned),
+            Some(minutes * MINUTE),
+        );
         let details = HolderDetails { lock: name("l"), holder, note, held_ms, hold_left_ms: None };
         explain_lock(&view, Some(&details)).unwrap().is_warning
     };
+    assert!(warns_with_lease(2, Some("build 4711"), 720 * MINUTE));
+    let warns = |minutes, note| warns_with_lease(minutes, note, 15_000);
     assert_eq!([warns(1, None), warns(2, None), warns(600, Some("at a:1"))], [false, true, false]);
 }
 
@@ -306,4 +318,98 @@ fn a_job_that_is_run_early_misses_its_worker() {
     let change = crate::queue::JobChange::Reschedule { delay_ms: 0, at_ms: None };
     work.run(&Command::ChangeJob { id, change });
     assert_eq!(work.warnings_after(90 * MINUTE), ["no_consumer"]);
+}
+
+impl Work {
+    fn nack(&mut self, delay_ms: Option<u64>) {
+        let receipts = self.pop(1, MINUTE);
+        self.run(&Command::Nack { receipts, delay_ms, error: "no database".to_owned() });
+    }
+
+    fn workers(&mut self) -> Vec<Worker> {
+        self.log.report(self.now, &[name("q")]).queues.remove(0).workers
+    }
+}
+
+#[test]
+fn a_worker_that_fails_among_healthy_ones_is_named_until_it_stops() {
+    let mut work = Work::with_jobs(100);
+    for _ in 0..12 {
+        work.worker = name("bad");
+        work.nack(None);
+        work.worker = name("good");
+        work.finish(1, 10);
+    }
+    assert_eq!(work.warnings_after(0), ["worker_fails"]);
+    let counts: Vec<_> = work.workers().iter().map(|one| (one.done, one.failed)).collect();
+    assert_eq!(counts, [(0, 12), (12, 0)]);
+    work.finish(100, 3 * MINUTE);
+    assert!(!work.warnings_after(0).contains(&"worker_fails"));
+}
+
+#[test]
+fn no_worker_is_blamed_if_all_fail_or_one_job_keeps_failing() {
+    let mut work = Work::with_jobs(5);
+    work.worker = name("other");
+    work.finish(5, 10);
+    work.worker = name("w");
+    work.push(1, 0);
+    (0..12).for_each(|_| work.nack(Some(0)));
+    assert_eq!(work.warnings_after(0), ["jobs_fail"]);
+    work.push(100, 0);
+    for worker in ["w", "other"].repeat(12) {
+        work.worker = name(worker);
+        work.nack(None);
+    }
+    assert_eq!(work.warnings_after(0), ["jobs_fail"]);
+}
+
+#[test]
+fn a_job_that_hangs_among_short_ones_warns_although_its_lease_is_renewed() {
+    let warnings_after_minutes = |usual_ms, minutes| {
+        let mut work = Work::with_jobs(11);
+        work.finish(10, usual_ms);
+        let receipts = work.pop(1, 2 * MINUTE);
+        for _ in 0..minutes {
+            work.now += MINUTE;
+            work.run(&Command::Extend { receipts: receipts.clone(), lease_ms: 2 * MINUTE });
+        }
+        let worker = work.workers().remove(0);
+        assert_eq!((worker.running, worker.oldest_lease_ms), (1, Some(minutes * MINUTE)));
+        work.warnings_after(0)
+    };
+    assert_eq!(warnings_after_minutes(10, 4), NONE);
+    assert_eq!(warnings_after_minutes(10, 5), ["long_job"]);
+    assert_eq!(warnings_after_minutes(2 * MINUTE, 19), NONE);
+}
+
+#[test]
+fn postponed_jobs_are_no_progress() {
+    let mut work = Work::with_jobs(500);
+    for _ in 0..130 {
+        work.now += 1_000;
+        work.nack(Some(1_000));
+    }
+    assert_eq!(work.warnings_after(0), ["no_progress"]);
+    work.finish(1, 10);
+    assert_eq!(work.warnings_after(0), NONE);
+}
+
+#[test]
+fn a_steady_share_of_dying_jobs_warns() {
+    let mut work = Work::with_jobs(510);
+    work.reject(10);
+    work.finish(500, 10);
+    assert_eq!(work.warnings_after(0), ["jobs_die"]);
+}
+
+#[test]
+fn a_returned_or_expired_job_is_not_running() {
+    let mut work = Work::with_jobs(2);
+    let receipts = work.pop(1, MINUTE);
+    work.pop(1, MINUTE);
+    work.run(&Command::Release { receipts });
+    assert_eq!(work.workers()[0].running, 1);
+    work.now += MINUTE;
+    assert_eq!(work.workers()[0].running, 0);
 }

@@ -74,7 +74,8 @@ impl Answer for LockWaitGraph {
         let note = match self.items.len() {
             0 => "there are no waiters",
             _ => {
-                "these waiters are not deadlocked: a request that would cause a deadlock is refused (exit 81)"
+                "a request that would cause a deadlock is refused (exit 81), but only commands with the same --id, \
+                 or inside one `lock run`, are known to belong together; others can still deadlock"
             }
         };
         let view = View::from(self.document())

@@ -253,6 +253,27 @@ struct QueueConsumer {
     seen_ms_ago: u64,
     /// Whether the consumer is currently waiting for a job.
     waiting: bool,
+    /// The number of jobs that it has leased. This and the next three fields are null if the nodes are older than 0.1.4.
+    running: Option<u64>,
+    /// Time since the oldest of its jobs was delivered; null if it has none.
+    oldest_lease_ms: Option<u64>,
+    /// The jobs that it has finished in the last 5 to 10 minutes.
+    done: Option<u64>,
+    /// Its deliveries that failed or expired in that time.
+    failed: Option<u64>,
+}
+
+impl QueueConsumer {
+    fn describe_work(&self) -> Option<String> {
+        let (name, running, done, failed) = (&self.name, self.running?, self.done?, self.failed?);
+        let oldest = self.oldest_lease_ms.map(|ms| format!(" (the oldest for {})", human::ms(ms)));
+        let oldest = oldest.unwrap_or_default();
+        (running + done + failed > 0).then(|| {
+            format!(
+                "worker {name}: {running} running{oldest}; recently {done} done, {failed} failed"
+            )
+        })
+    }
 }
 
 impl Diagnostics {
@@ -260,10 +281,17 @@ impl Diagnostics {
     const CONSUMERS_SHOWN: usize = 5;
 
     fn of(report: QueueReport) -> Self {
-        let consumer = |Consumer { name, seen_ms_ago, is_waiting }| QueueConsumer {
-            name: name.into(),
-            seen_ms_ago,
-            waiting: is_waiting,
+        let consumer = |Consumer { name, seen_ms_ago, is_waiting }| {
+            let worker = report.workers.iter().find(|worker| worker.name == name);
+            QueueConsumer {
+                name: name.into(),
+                seen_ms_ago,
+                waiting: is_waiting,
+                running: worker.map(|worker| worker.running),
+                oldest_lease_ms: worker.and_then(|worker| worker.oldest_lease_ms),
+                done: worker.map(|worker| worker.done),
+                failed: worker.map(|worker| worker.failed),
+            }
         };
         Self {
             obstacles: Obstacle::from_findings(&report.stats.queue, &report.findings),
@@ -275,7 +303,7 @@ impl Diagnostics {
     }
 
     fn append_notes(&self, view: View) -> View {
-        let one = |QueueConsumer { name, seen_ms_ago, waiting }: &QueueConsumer| {
+        let one = |QueueConsumer { name, seen_ms_ago, waiting, .. }: &QueueConsumer| {
             if *waiting {
                 format!("{name} (waiting)")
             } else {
@@ -288,6 +316,10 @@ impl Diagnostics {
         names.extend((more > 0).then(|| format!("and {more} more")));
         let names = if names.is_empty() { "none seen".to_owned() } else { names.join(", ") };
         let mut view = view.note("").note(format!("consumers: {names}"));
+        let mut workers: Vec<_> = self.consumers.iter().collect();
+        workers.sort_by_key(|one| std::cmp::Reverse((one.failed, one.oldest_lease_ms)));
+        let lines = workers.into_iter().filter_map(QueueConsumer::describe_work);
+        view = lines.take(Self::CONSUMERS_SHOWN).fold(view, View::note);
         if self.groups_overlap.is_some() {
             let queue = dsync_core::text::shell_word(self.queue.as_str());
             view = view.note(format!(

@@ -77,12 +77,18 @@ pub(super) async fn diagnose_schedules(
 ) -> Result<Vec<Finding>, CausedFault> {
     /// A long cron expression takes up to a millisecond.
     const DIAGNOSED_PER_STEP: usize = 16;
+    /// The doctor waits two seconds for all queues, so later schedules stay unchecked.
+    const TIME_LIMIT: std::time::Duration = std::time::Duration::from_millis(500);
+    let begun = Instant::now();
     let now_ms = host.time_of_day().now_ms(host).await?;
     let (mut found, mut after) = (Vec::new(), None);
     loop {
         let (mut page, more) = records(host, queue, ScheduleFilter::After(after), until).await?;
         for some in page.chunks(DIAGNOSED_PER_STEP) {
             let _turn = host.service().calendar_turn.lock().await;
+            if begun.elapsed() > TIME_LIMIT {
+                return Ok(found);
+            }
             tokio::task::yield_now().await;
             found.extend(some.iter().filter_map(|(name, stored)| {
                 let record = decode(name, stored).ok()?;

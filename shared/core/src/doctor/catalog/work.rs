@@ -10,7 +10,7 @@ pub(super) const CHECKS: &[Entry] = &[
         55,
         "queues deliver their jobs",
         "Jobs have been stalled for two minutes, or their backlog keeps growing: the queue is \
-         paused, has no free consumer, or a limit holds them back. `dsctl queue show Q` shows the \
+         paused, has no free consumer, finishes no job, or a limit holds them back. `dsctl queue show Q` shows the \
          reason immediately. If the wait is intended, `dsctl queue limit Q --warn-after 1h` \
          allows more time, and 0 disables all warnings for the queue.",
     ),
@@ -29,15 +29,18 @@ pub(super) const CHECKS: &[Entry] = &[
         "jobs finish before their leases expire",
         "Work is done twice: a fifth of the recent deliveries were redeliveries after an expired \
          lease, or one in a hundred was acknowledged too late. This check also reports an \
-         inactive consumer with a long lease, whose job is blocked until the lease expires.",
+         inactive consumer with a long lease, whose job is blocked until the lease expires, and a \
+         job that has run for five minutes, and ten times as long as any before it.",
     ),
     check(
         "DS-WORK-004",
         Work,
         55,
         "jobs succeed",
-        "A fifth of the recent jobs, or of all jobs, became dead letters; or the last job died, \
-         and none has succeeded since; or ten deliveries in a row have failed.",
+        "A fifth of the recent jobs, or of all jobs, became dead letters; or ten recent jobs \
+         and one in a hundred did; or the last job died, and none has succeeded since; or ten \
+         deliveries in a row have failed; or one worker has failed ten jobs in a row while others \
+         succeed.",
     ),
     check(
         "DS-WORK-005",
@@ -54,7 +57,7 @@ pub(super) const CHECKS: &[Entry] = &[
         55,
         "locks are released",
         "A lock has been held for two minutes, and others wait for it or keep giving up. A \
-         holder with a note or a max hold is assumed to hold the lock intentionally, as an \
+         holder with a max hold, or with a note and at most ten minutes of lease, is assumed to hold the lock intentionally, as an \
          elected leader does.",
     ),
     check(
