@@ -143,3 +143,32 @@ groups:
         annotations:
           summary: "a change of the {{ $labels.role }} members does not end"
           description: "dsctl raft peers; dsctl doctor cluster raft."
+      - alert: DsyncDiskNearlyFull
+        expr: dsync_disk_free_bytes < 512 * 1024 * 1024 and dsync_disk_free_bytes / dsync_disk_size_bytes < 0.2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free"
+          description: "Free space on the disk of DATA_DIR, but delete nothing in that folder (DS-RAFT-009)."
+      - alert: DsyncTooManyClients
+        expr: dsync_connections{plane="client"} / ignoring (plane) dsync_connections_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is close to its limit of client connections"
+          description: "dsctl doctor cluster health names the address and token with the most (DS-NET-019)."
+      - alert: DsyncOverMemoryBudget
+        # A node with a tiny budget exceeds it with its program alone.
+        expr: process_resident_memory_bytes > on (job, instance) (dsync_memory_budget_bytes > 256 * 1024 * 1024)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more memory than its budget, and may be killed"
+          description: "dsctl cluster status shows the memory of each node; give it more, or lower CACHE_MEMORY_BYTES."
+      - alert: DsyncBackupIsOld
+        # Nodes forget the time when they restart, so look back. A cluster without any backup raises no alert.
+        expr: time() - max by (role) (max_over_time(dsync_last_backup_timestamp_seconds[14d])) > 2 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "the {{ $labels.role }} nodes have sent no backup for two days"
+          description: "journalctl -u dsync-backup shows why; dsctl backup FILE takes one now."

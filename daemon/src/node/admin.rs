@@ -203,7 +203,8 @@ impl NodeService {
                 Box::pin(self.replace(node)).await.map(AdminReply::Done)
             }
             AdminRequest::SnapshotRead { id, offset } => {
-                Box::pin(raft()?.read_backup(id, offset, within)).await
+                let reply = Box::pin(raft()?.read_backup(id, offset, within)).await;
+                reply.inspect(|reply| self.record_backup_if_complete(offset, reply))
             }
             AdminRequest::SnapshotWrite { id, offset, data, done } => {
                 self.restore(backup::Upload { id, offset, data, done }, within).await

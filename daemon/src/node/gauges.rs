@@ -2,18 +2,31 @@
 
 use std::time::Duration;
 
+use dsync::api::AdminReply;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::environment::resident_memory;
 use crate::node::{NodeService, Parts, RunningRole};
 use crate::raft::{EngineStats, Leadership};
-use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway};
+use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway, wall_ms};
 
 /// Interval of updates.
 const EVERY: Duration = Duration::from_secs(1);
 /// Timeout for collecting the metrics of all queues.
 const QUEUE_METRICS_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl NodeService {
+    /// Records the time of a backup if `reply`, which starts at `offset`, is its last piece.
+    pub(super) fn record_backup_if_complete(&self, offset: u64, reply: &AdminReply) {
+        if let AdminReply::Snapshot { total, data, .. } = reply
+            && u64::try_from(data.len()).is_ok_and(|length| offset + length >= *total)
+        {
+            self.parts().telemetry.metrics.process.last_backup.set(Some(wall_ms() / 1_000));
+        }
+    }
+}
 
 /// Watches a node until it stops.
 pub async fn watch(
@@ -46,6 +59,7 @@ pub async fn update_metrics_on_each_scrape(service: NodeService) {
     let Parts { role, telemetry, security, me, .. } = service.parts();
     let (metrics, mut scrapes) =
         (&telemetry.metrics.work, telemetry.metrics.work.subscribe_to_scrapes());
+    let start_time = (wall_ms() / 1_000).saturating_sub(me.started.elapsed().as_secs());
     while scrapes.changed().await.is_ok() {
         let begun = Instant::now();
         let (queues, locks) = match role {
@@ -59,10 +73,24 @@ pub async fn update_metrics_on_each_scrape(service: NodeService) {
         {
             metrics.set_certificate_expiry(me.config.security.tls.is_some(), left);
         }
+        if me.config.runs_process_wide_tasks() {
+            update_process_metrics(&service, start_time).await;
+        }
         metrics.publish(&queues.unwrap_or_default(), locks.unwrap_or_default());
         // Pause for as long as the scrape took, so that frequent scrapes cannot starve other work.
         tokio::time::sleep(begun.elapsed()).await;
     }
+}
+
+async fn update_process_metrics(service: &NodeService, start_time: u64) {
+    let (parts, space) = (service.parts(), service.disk_facts().await.space);
+    let process = &parts.telemetry.metrics.process;
+    process.resident_memory.set(resident_memory());
+    process.start_time.set(Some(start_time));
+    process.memory_budget.set(parts.me.config.limits.memory_bytes);
+    process.disk_free.set(space.map(|space| space.free));
+    process.disk_size.set(space.map(|space| space.total));
+    process.connections_limit.set(u64::try_from(parts.clients_max).ok());
 }
 
 fn update_connection_metrics(parts: &Parts) {

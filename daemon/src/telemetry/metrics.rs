@@ -23,6 +23,7 @@ use super::labels::{
     ElectionReason, Expired, HeldBack, JobEvent, Kind, Outcome, Plane, RaftState, ScheduleEvent,
     TurnedAway,
 };
+use super::process::ProcessMetrics;
 use super::work::WorkMetrics;
 
 /// Range of the latency histogram: 50 µs to 50 µs times 2^17, which is 6.5 s.
@@ -89,6 +90,10 @@ struct ByScheduleEvent {
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
+    /// For the metrics without the prefix of dsync.
+    standard_registry: Registry,
+    /// Metrics of the process and its machine.
+    pub process: ProcessMetrics,
     connections: Family<ByPlane, Level>,
     requests: Family<ByOutcome, Counter>,
     latency: Family<ByKind, Histogram>,
@@ -159,6 +164,8 @@ impl Metrics {
     fn with_registry(registry: Registry) -> Arc<Self> {
         let mut metrics = Self {
             registry,
+            standard_registry: Registry::default(),
+            process: ProcessMetrics::default(),
             connections: Family::default(),
             requests: Family::default(),
             latency: Family::new_with_constructor(latency_histogram),
@@ -196,6 +203,8 @@ impl Metrics {
         metrics.register_raft();
         metrics.register_locks();
         metrics.register_queues();
+        metrics.process.register(&mut metrics.registry);
+        metrics.process.register_standard(&mut metrics.standard_registry);
         metrics.cache.register(&mut metrics.registry);
         metrics.work.register(&mut metrics.registry);
         metrics.begin_at_zero();
@@ -426,6 +435,7 @@ impl Metrics {
     /// None are known; the encoder's signature allows one.
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let (mut page, _guard) = (String::new(), self.work.update_lock.lock());
+        text::encode_registry(&mut page, &self.standard_registry)?;
         text::encode(&mut page, &self.registry)?;
         Ok(page)
     }

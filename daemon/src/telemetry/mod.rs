@@ -12,6 +12,7 @@ mod log_queue;
 mod logging;
 mod metrics;
 mod moved_modules;
+mod process;
 mod readiness;
 mod recent;
 mod work;
@@ -31,6 +32,7 @@ pub use labels::{
 pub use lines::{Lines, LogFilter};
 pub use logging::{ADMIN, CannotLog, flush_log, init, init_quiet, write_to_stderr};
 pub use metrics::Metrics;
+pub use process::{OptionalGauge, ProcessMetrics};
 pub use readiness::Readiness;
 pub use recent::Recent;
 pub use work::{LockFigures, QueueFigures, WorkMetrics};

@@ -45,6 +45,7 @@ fn every_metric_is_in_the_document_and_no_other() {
     let metrics = Metrics::new();
     metrics.request(RequestKind::Push, Outcome(Ok(())), Duration::from_millis(1));
     metrics.work.add_placeholder_series();
+    metrics.process.add_placeholder_series();
     let page = metrics.encode().unwrap();
     let names = page.lines().filter_map(|line| line.strip_prefix("# HELP "));
     let names: Vec<&str> = names.filter_map(|line| line.split(' ').next()).collect();

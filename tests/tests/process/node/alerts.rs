@@ -18,7 +18,7 @@ use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::local::Local;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::rules::{STEP, Watch};
-use dsync_tests::process::{Cluster, Plan, Redis, dsctl};
+use dsync_tests::process::{Cluster, Plan, Redis, dsctl, machines};
 use dsync_tests::source::root;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -340,4 +340,52 @@ fn work_that_stays_stuck_and_what_is_running_out() {
             "DsyncRefusesClients"
         ]
     );
+}
+
+#[tokio::test]
+async fn a_node_reports_its_process_disk_connections_and_last_backup() {
+    let cluster = machines::start(1, "MAX_MEMORY_BYTES=512MiB").await;
+    let node = &cluster.nodes[0];
+    assert!(!http_get(&node.metrics, "/metrics").await.contains("\ndsync_last_backup"));
+    cluster.dsctl(&["backup", cluster.folder().join("saved").to_str().unwrap()]).await.expect(0);
+    let page = http_get(&node.metrics, "/metrics").await;
+    let series =
+        |name: &str| page.lines().filter(|line| line.starts_with(name)).collect::<Vec<_>>();
+    let value = |name| series(name)[0].rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+    let (started, saved) = (value("process_start_time_seconds"), value("dsync_last_backup"));
+    assert!((started..started + 600).contains(&saved), "{page}");
+    assert_eq!([series("process_resident").len(), series("dsync_last_backup").len()], [1, 3]);
+    assert!((1 << 20..512 << 20).contains(&value("process_resident")), "{page}");
+    assert!(value("dsync_disk_free") <= value("dsync_disk_size"), "{page}");
+
+    // The real faults would take days, or fill this machine, so the page's values are replaced.
+    let watch_with = |values: &[(&str, &str)]| {
+        let edit = |line: &str| match values.iter().find(|(name, _)| line.starts_with(name)) {
+            Some((_, value)) => format!("{} {value}\n", line.rsplit_once(' ').unwrap().0),
+            None => format!("{line}\n"),
+        };
+        // promtool adds a role label of its own.
+        let lines =
+            page.lines().filter(|line| !line.contains("role=") || line.contains("role=\"lock\""));
+        let page: String = lines.map(edit).collect();
+        let page = page
+            .replace("role=\"lock\",", "")
+            .replace(",role=\"lock\"", "")
+            .replace("role=\"lock\"", "");
+        let mut watch = Watch::default();
+        for _ in 0..3 {
+            watch.add([(("m1".to_owned(), "lock".to_owned()), Some(page.clone()))].into());
+        }
+        watch
+    };
+    raised(&watch_with(&[]), &NONE);
+    let faults = [
+        ("dsync_disk_free_bytes", "1000"),
+        ("dsync_connections{", "4000"),
+        ("process_resident_memory_bytes", "600000000"),
+        ("dsync_last_backup", "-200000"),
+    ];
+    let expected =
+        ["DsyncDiskNearlyFull", "DsyncTooManyClients", "DsyncOverMemoryBudget", "DsyncBackupIsOld"];
+    raised(&watch_with(&faults), &expected);
 }

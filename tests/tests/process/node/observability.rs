@@ -25,7 +25,7 @@ async fn alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
     // An idle node has no series of these. The tests of alerts and of the doctor give them some.
     let mut known = metrics(
         "dsync_certificate_left_seconds dsync_refusals dsync_queue_warning dsync_queue_depth \
-         dsync_queue_oldest_job_seconds",
+         dsync_queue_oldest_job_seconds dsync_last_backup_timestamp_seconds",
     );
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let lines = if role == Role::Lock { "" } else { "STORE=raft\n" };

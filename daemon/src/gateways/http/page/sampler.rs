@@ -1,8 +1,9 @@
-//! Counts all queues every few seconds, once for all pages that are open at this node.
+//! Counts all queues, once for all pages that are open at this node.
 //!
-//! It begins with the first request, so a cluster that nobody looks at pays nothing.
+//! It counts every few seconds while a page is open, and otherwise just often enough to plot the
+//! last hour. A node without the queue role starts at the first request.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use dsync_core::error::CausedFault;
@@ -11,24 +12,30 @@ use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_ops::queue::service::query;
 use dsync_ops::{Result, human};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::node::Node;
+use crate::inbound::Authenticator;
 use crate::task::spawn;
 
-/// It goes on for so long after the last request: over a weekend.
-const UNATTENDED: Duration = Duration::from_secs(72 * 3_600);
-/// How long a request waits for the first count.
+/// How long after the last request the page counts as open.
+const OPEN_PAGE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The extra pause between two counts while no page is open.
+const IDLE_PAUSE: Duration = Duration::from_secs(55);
+/// How long the first request of a page waits for a fresh count.
 const FIRST: Duration = Duration::from_millis(500);
 /// Queues in one request. Writes wait while it is answered.
 const PAGE: u32 = 200;
 
 /// The task that counts, and what it has found.
 pub(crate) struct Sampler {
-    /// When somebody last asked; `None`: the task does not run.
+    started: Once,
+    /// When a page last asked.
     asked: Mutex<Option<Instant>>,
+    page_opened: Notify,
     begun: Instant,
     found: watch::Sender<Found>,
 }
@@ -43,26 +50,45 @@ pub(super) struct Found {
 
 impl Default for Sampler {
     fn default() -> Self {
-        Self { asked: Mutex::new(None), begun: Instant::now(), found: watch::Sender::default() }
+        Self {
+            started: Once::new(),
+            page_opened: Notify::new(),
+            asked: Mutex::new(None),
+            begun: Instant::now(),
+            found: watch::Sender::default(),
+        }
     }
 }
 
 impl Sampler {
+    /// Starts the task, unless it is running.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        authenticator: Arc<dyn Authenticator>,
+        stop: CancellationToken,
+    ) {
+        self.started.call_once(|| {
+            // Not with a caller's token, which may be limited, or be revoked.
+            let access = authenticator.for_probe();
+            spawn(Arc::clone(self).run(Node { access, authenticator, reply_memory: None, stop }));
+        });
+    }
+
     /// Reads what was found, with the time on the clock of the history. Starts the task if necessary.
     pub(super) async fn read<T>(
         self: &Arc<Self>,
         caller: &Node,
         read: impl FnOnce(&Found, u64) -> T,
     ) -> T {
-        let was_idle = self.asked.lock().replace(Instant::now()).is_none();
-        if was_idle {
-            // Not with the caller's token, which may be limited, or be revoked.
-            let access = caller.authenticator.for_probe();
-            spawn(Arc::clone(self).run(Node { access, reply_memory: None, ..caller.clone() }));
+        let (was_open, mut found) = (self.is_page_open(), self.found.subscribe());
+        *self.asked.lock() = Some(Instant::now());
+        if !was_open {
+            self.start(Arc::clone(&caller.authenticator), caller.stop.clone());
+            self.page_opened.notify_one();
         }
-        let mut found = self.found.subscribe();
-        let is_there = |found: &Found| found.history.at_ms.is_some() || found.fault.is_some();
-        drop(timeout(FIRST, found.wait_for(is_there)).await);
+        if !was_open || found.borrow().history.at_ms.is_none() && found.borrow().fault.is_none() {
+            drop(timeout(FIRST, found.changed()).await);
+        }
         read(&self.found.borrow(), self.now_ms())
     }
 
@@ -72,7 +98,10 @@ impl Sampler {
 
     async fn run(self: Arc<Self>, node: Node) {
         let counting = async {
-            while self.is_wanted() {
+            loop {
+                if !self.is_page_open() {
+                    timeout(IDLE_PAUSE, self.page_opened.notified()).await.unwrap_or_default();
+                }
                 let begun = Instant::now();
                 let counted = count(&node).await;
                 let queues = counted.as_ref().map_or(0, Vec::len);
@@ -93,13 +122,8 @@ impl Sampler {
         node.stop.run_until_cancelled(counting).await;
     }
 
-    /// If not, forgets all: the next request starts anew.
-    fn is_wanted(&self) -> bool {
-        let mut asked = self.asked.lock();
-        if asked.take_if(|asked| asked.elapsed() > UNATTENDED).is_some() {
-            self.found.send_replace(Found::default());
-        }
-        asked.is_some()
+    fn is_page_open(&self) -> bool {
+        self.asked.lock().is_some_and(|asked| asked.elapsed() < OPEN_PAGE_TIMEOUT)
     }
 }
 
