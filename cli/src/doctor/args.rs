@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use dsync_core::doctor::entry;
+use dsync_core::doctor::parse_check_or_family;
 use dsync_ops::parse;
 
 /// `doctor`, with a verb or without.
@@ -107,11 +107,4 @@ pub(crate) enum FailOn {
     Fail,
     /// Failures, and warnings (exit code 2)
     Warning,
-}
-
-fn parse_check_or_family(text: &str) -> Result<String, &'static str> {
-    let id = text.trim().to_ascii_uppercase();
-    // Every family has a check numbered 001, so looking that up validates a family name.
-    let is_known = entry(&id).or_else(|| entry(&format!("{id}-001"))).is_some();
-    is_known.then_some(id).ok_or("use an id from `dsctl doctor list`, or a family such as DS-WORK")
 }

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, NodeInfo};
 use dsync::preamble::{ClientHello, Plane};
+use dsync_core::config::installed::NODE_FILE;
 use dsync_core::doctor::{
-    self, About, AddressSource, Dial, DialClass, DialResult, ExitReport, NodeObservation,
+    self, About, AddressSource, Check, Dial, DialClass, DialResult, ExitReport, NodeObservation,
     Observations, Scope, Unanswered,
 };
 use dsync_core::node::Role;
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::ctx::Ctx;
 use crate::output::human;
-use crate::settings::local_endpoints;
+use crate::settings::{Installed, local_endpoints, node_file};
 
 use super::node_client::{ReachedNode, Route};
 use super::{containers, queues, upgrades, writes};
@@ -82,7 +83,10 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     }
     let of_containers = if plan.containers { containers::checks(&containers) } else { Vec::new() };
     let containers = containers.into_iter().map(|one| one.seen).collect();
+    let is_whole = plan.scope == Scope::Cluster;
+    let of_installed_file = is_whole.then(|| check_installed_file(ctx, &reach, &nodes));
     Observations {
+        of_installed_file: of_installed_file.flatten().unwrap_or_default(),
         reach,
         nodes,
         write,
@@ -95,6 +99,19 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         probes,
         exits,
     }
+}
+
+/// Checks the installed node's file, if `dsctl` has taken the cluster from it.
+fn check_installed_file(
+    ctx: &Ctx,
+    reach: &[DialResult],
+    nodes: &[NodeObservation],
+) -> Option<Vec<Check>> {
+    // Other users cannot read the secret that the file names.
+    let is_used = ctx.settings.has_default_endpoints && rustix::process::geteuid().is_root();
+    let installed = is_used.then(Installed::find)??;
+    let (own, join) = (installed.endpoints().into_iter().next()?, installed.join_addresses());
+    Some(doctor::check_installed_file(node_file::read(NODE_FILE), (&own, &join), reach, nodes))
 }
 
 /// Splits each node that runs all roles into one entry per role, so that each role is examined like

@@ -58,7 +58,7 @@ impl Installed {
 
     /// Returns the local node's address, followed by the `JOIN` addresses. The local node may be
     /// missing from `JOIN` if it was added later.
-    pub(super) fn endpoints(&self) -> Vec<String> {
+    pub(crate) fn endpoints(&self) -> Vec<String> {
         let port = self.setting("NODE_PORT").unwrap_or_else(|| DEFAULT_PORT.to_string());
         let own = env_file::with_port(
             env_file::connectable_host(self.setting("NODE_HOST").as_deref()),

@@ -24,7 +24,7 @@ use dsync_ops::parse;
 use self::access::Access;
 use self::context::Contexts;
 use self::env_file::Expected;
-use self::installed::Installed;
+pub(crate) use self::installed::Installed;
 
 /// Default ports on this machine: those of the example node files.
 pub(crate) const LOCAL_PORTS: [u16; 9] = [8001, 8002, 8003, 9001, 9002, 9003, 7001, 7002, 7003];

@@ -6,8 +6,10 @@ use dsync::connection::IN_FLIGHT_PEER;
 use dsync_core::config::LimitsConfig;
 
 /// Descriptors for anything except accepted connections: files of the log and of snapshots,
-/// outgoing connections, connections for metrics.
+/// outgoing connections, connections for metrics, and [`ADMIN_CONNECTIONS`].
 pub(crate) const OWN_DESCRIPTORS: usize = 128;
+/// Connections beyond the limit of clients that are kept for `dsctl` with an admin's rights.
+pub(crate) const ADMIN_CONNECTIONS: usize = 16;
 /// Minimum number of descriptors for accepted connections, however low the limit of the process is.
 const DESCRIPTORS_MIN: usize = 32;
 /// If descriptors are short, handshakes beyond this number get only those that clients do not use.

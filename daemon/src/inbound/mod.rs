@@ -2,6 +2,7 @@
 //! the caller and the node. They are separate so that the gateways need not depend on the server.
 
 mod access;
+mod client_origins;
 mod counters;
 pub(crate) mod handshake_slots;
 mod identity;
@@ -14,7 +15,7 @@ pub(crate) mod refusals;
 pub(crate) mod replies;
 pub(crate) mod web_token;
 
-pub(crate) use self::limits::OWN_DESCRIPTORS;
+pub(crate) use self::limits::{ADMIN_CONNECTIONS, OWN_DESCRIPTORS};
 pub use access::Caller;
 pub(crate) use access::{Authenticator, NodeAccess};
 pub use counters::{CounterSnapshot, Counters};

@@ -161,7 +161,11 @@ impl NodeService {
                     "raise MAX_CLIENTS, or stop the program that holds the connections (ss -tnp)",
                 )
             };
-            let cause = format!("the node has {clients} of the {most} clients that {limit} allows");
+            let largest = parts.counters.origins.describe_largest();
+            let largest = largest.map(|text| format!("; {text}")).unwrap_or_default();
+            let cause = format!(
+                "the node has {clients} of the {most} clients that {limit} allows{largest}"
+            );
             found.push(Problem::warning("DS-NET-019", cause).fix(Fix::restart(fix)));
         }
         found

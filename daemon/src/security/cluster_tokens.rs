@@ -12,7 +12,7 @@ use dsync_core::access::ClusterTokens;
 use dsync_core::error::CausedFault;
 
 use super::Security;
-use crate::raft::storage::fs::{Fs as _, RealFs, read_all, replace};
+use crate::raft::storage::fs::{Fs as _, RealFs, replace};
 use crate::task::{join_few, run_blocking};
 
 /// Name of the token file in DATA_DIR. Nodes of earlier versions ignore this file in a data
@@ -39,12 +39,17 @@ impl Security {
     /// Fails if the file exists but cannot be read. Ignoring it could admit revoked tokens.
     pub fn load_tokens(&self, dir: &Path) -> Result<(), String> {
         let path = dir.join(FILE);
-        let list = match read_all(&RealFs, &path) {
+        let list = match std::fs::read(&path) {
             Ok(bytes) => ClusterTokens::parse(&String::from_utf8_lossy(&bytes)),
             // Treat an inaccessible directory like a missing file: a node on Redis can serve
             // without one.
             Err(_) if path.symlink_metadata().is_err() => Ok(ClusterTokens::default()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => {
+                let path = path.display();
+                return Err(format!(
+                    "{path} cannot be read ({error}): check the disk of DATA_DIR, and the owner of its files"
+                ));
+            }
         };
         let list = list.map_err(|why| {
             let path = path.display();

@@ -77,6 +77,8 @@ impl fmt::Debug for Server {
 #[derive(Debug)]
 pub(super) struct ConnectionSlots {
     pub(super) clients: Arc<Semaphore>,
+    /// For admins, once all slots of clients are taken.
+    pub(super) admins: Arc<Semaphore>,
     /// Half of the slots for nodes.
     pub(super) forwards: Arc<Semaphore>,
     /// The other half: Raft, the cache, and greetings.
@@ -202,6 +204,7 @@ impl Server {
             handshake_slots,
             connection_slots: ConnectionSlots {
                 clients: Arc::new(Semaphore::new(limits.clients)),
+                admins: Arc::new(Semaphore::new(crate::inbound::ADMIN_CONNECTIONS)),
                 forwards: Arc::new(Semaphore::new(limits.nodes.div_ceil(2))),
                 peers: Arc::new(Semaphore::new(limits.nodes.div_ceil(2))),
                 waits: Arc::new(Semaphore::new(limits.clients.div_ceil(2))),
@@ -213,6 +216,7 @@ impl Server {
             stop: stop.clone(),
             kill,
         });
+        super::visitors::start_sampler(&shared);
         let tasks = TaskTracker::new();
         tokio::select! {
             () = accept(self.listener, &shared, &tasks) => {}

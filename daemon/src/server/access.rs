@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
@@ -140,6 +140,8 @@ pub(super) struct NodeAuthenticator<N> {
     pub(super) placement: Placement,
     /// What everybody gets, if everybody is let in.
     pub(super) open: OnceLock<Arc<dyn NodeAccess>>,
+    /// Records the connection's token once, because HTTP sends it with every request.
+    pub(super) first_token: Once,
 }
 
 impl<N: NodeHandler> NodeAuthenticator<N> {
@@ -173,7 +175,10 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
             let open = self.open.get_or_init(|| self.access(Admission::OPEN));
             return Ok(Arc::clone(open));
         };
-        Ok(self.access(security.admit_web(token)?))
+        let admission = security.admit_web(token)?;
+        self.first_token
+            .call_once(|| self.counters.origins.set_token(self.connection, admission.token_name()));
+        Ok(self.access(admission))
     }
 
     fn for_probe(&self) -> Arc<dyn NodeAccess> {

@@ -14,6 +14,7 @@ use dsync::preamble::{ClientHello, Plane, Refusal};
 use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
 use dsync::transport::serve::{ConnectionLimits, FIRST_REQUEST, Link};
+use dsync_core::access::Right;
 use dsync_core::node::Role;
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
@@ -106,6 +107,9 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
         Plane::Client | Plane::Forward => &shared.counters.clients,
         Plane::Peer | Plane::Bulk => &shared.counters.peers,
     });
+    let _tracked = (plane == Plane::Client).then(|| {
+        shared.counters.origins.track(connection, from.ip(), caller.admission.token_name())
+    });
     let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
     let link = Link { stream, leftover, peer_format: format, stall_timeouts, inbound_budget };
     let scope = Scope {
@@ -185,7 +189,12 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
     let refused = match handshake {
         Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
             let admitted = admit(shared, &stream, &hail);
-            let seated = admitted.and_then(|a| Ok((a, reserve_slot(shared, hail.hello.plane)?)));
+            let seated = admitted.and_then(|admission| {
+                let slot = reserve_slot(shared, hail.hello.plane).or_else(|refusal| {
+                    reserve_admin_slot(shared, &hail.hello, &admission).ok_or(refusal)
+                })?;
+                Ok((admission, slot))
+            });
             match seated {
                 Ok((admission, slot_permit)) => {
                     greeting::welcome(&mut stream, shared.identity_of(hail.role)).await.ok()?;
@@ -335,6 +344,20 @@ fn reserve_slot<N, P>(
         );
         Refusal::new("busy", text)
     })
+}
+
+/// Reserves one of the slots that let an operator into a full node. They are only for `dsctl`,
+/// because a leaking application may have an admin's rights too, as all do without a secret.
+fn reserve_admin_slot<N, P>(
+    shared: &Shared<N, P>,
+    hello: &ClientHello,
+    admission: &Admission,
+) -> Option<OwnedSemaphorePermit> {
+    let is_operator =
+        hello.plane == Plane::Client && hello.id == "dsctl" && admission.right == Right::Admin;
+    let slots =
+        (is_operator && !shared.stop.is_cancelled()).then_some(&shared.connection_slots.admins)?;
+    Arc::clone(slots).try_acquire_owned().ok()
 }
 
 /// Waits for the first bytes after the greeting; false if the server stops before.

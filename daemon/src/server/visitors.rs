@@ -1,8 +1,8 @@
 //! Hands the connections of other protocols to their gateways.
 
 use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Once, OnceLock};
 
 use bytes::BytesMut;
 use dsync::net::Stream;
@@ -54,7 +54,20 @@ fn authenticator<N: NodeHandler, P>(
         memory: memory.clone(),
         placement: placement.clone(),
         open: OnceLock::new(),
+        first_token: Once::new(),
     })
+}
+
+/// Starts to count the queues on a node that serves them, so that its web page opens with a history.
+pub(super) fn start_sampler<N: NodeHandler, P>(shared: &Shared<N, P>) {
+    if shared.limits.http && shared.identity_of(Some(Role::Queue)).role == Role::Queue {
+        // Accepted connections are numbered from 1.
+        let (address, memory) =
+            (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), shared.budgets.open(0));
+        let authenticator =
+            authenticator(shared, "http", address, 0, &memory, &Placement::default());
+        shared.sampler.start(authenticator, shared.stop.clone());
+    }
 }
 
 /// Serves HTTP requests until the connection ends.
@@ -68,6 +81,7 @@ pub(super) async fn http<N: NodeHandler, P>(
     let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
     let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
+    let _tracked = shared.counters.origins.track(connection, from.ip(), None);
     let memory = shared.budgets.open(connection);
     let state = http::HttpState {
         authenticator: authenticator(shared, "http", from, connection, &memory, &placement),
@@ -105,6 +119,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
     let RespConnection { stream, head, local, slot_permit } = resp_connection;
     tracing::debug!(%from, connection, "connected by the Redis protocol");
     let _open = Gauge::up(&shared.counters.clients);
+    let _tracked = shared.counters.origins.track(connection, from.ip(), None);
     let memory = shared.budgets.open(connection);
     let state = resp::RespState {
         authenticator: authenticator(shared, "resp", from, connection, &memory, &placement),

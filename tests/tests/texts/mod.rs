@@ -36,6 +36,7 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("shared/ops/src/doctor/report.rs", 2, "whether a text would be shown twice"),
     ("shared/ops/src/node/reply.rs", 1, "a refused connection, to shorten it for a table"),
     ("shared/ops/src/queue/reader.rs", 1, "errors of serde_json"),
+    ("shared/rpc/src/client/retry.rs", 1, "whether a text would be shown twice"),
 ];
 
 /// Methods that look for their argument in a text.

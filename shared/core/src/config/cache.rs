@@ -87,7 +87,9 @@ pub(super) fn choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static s
 
 /// Reads a size: `64MiB`, `64mb` or a plain number of bytes.
 pub(super) fn bytes(values: &mut Values, key: Key, default: u64) -> u64 {
-    let fix = format!("{}=256MiB, or a number of bytes, at least 1MiB", key.name());
+    // The example for a whole node is the manual's minimum.
+    let example = if key == Key::MaxMemoryBytes { "512MiB" } else { "256MiB" };
+    let fix = format!("{}={example}, or a number of bytes, at least 1MiB", key.name());
     let value = values.read(key, default, &fix, |text| {
         let lower = text.to_ascii_lowercase();
         let units = [("kib", 1024), ("mib", MIB), ("gib", 1024 * MIB)];

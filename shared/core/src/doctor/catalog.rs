@@ -68,3 +68,14 @@ const fn check(
 ) -> Entry {
     Entry { id, category, rank, title, page }
 }
+
+/// Parses the id of a check, or of a family such as `DS-WORK`.
+///
+/// # Errors
+/// There is no such check or family.
+pub fn parse_check_or_family(text: &str) -> Result<String, &'static str> {
+    let id = text.trim().to_ascii_uppercase();
+    // Every family has a check numbered 001, so looking that up validates a family name.
+    let is_known = entry(&id).or_else(|| entry(&format!("{id}-001"))).is_some();
+    is_known.then_some(id).ok_or("use an id from `dsctl doctor list`, or a family such as DS-WORK")
+}

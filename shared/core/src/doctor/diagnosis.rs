@@ -1,6 +1,6 @@
 //! Runs the checks of a cluster, and chooses those that were asked for.
 
-use super::observations::Observations;
+use super::observations::{NodeObservation, Observations};
 use super::{
     Category, Check, Report, Status, all_roles, category, fixes, host, merge, network, queues,
     raft, redis, reported, root_cause, security, settings, stores, upgrade, write,
@@ -60,13 +60,28 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
     checks.extend(upgrade::checks(observed));
     reported::add_problems(observed, &mut checks);
     reported::add_probes(observed, &mut checks);
-    for check in &observed.of_containers {
+    for check in observed.of_containers.iter().chain(&observed.of_installed_file) {
         merge(&mut checks, check.clone());
     }
     security::refine_certificate_findings(observed, &mut checks);
     fixes::complete(observed, &mut checks);
     root_cause::inherit_fixes(observed, &mut checks);
+    skip_checks_before_init(observed, &mut checks);
     checks
+}
+
+/// A cluster that waits for `cluster init` cannot have a leader or serve writes, so those are not
+/// further failures.
+fn skip_checks_before_init(observed: &Observations, checks: &mut [Check]) {
+    if !observed.nodes.iter().all(NodeObservation::has_join_setting) {
+        return;
+    }
+    let unformed: Vec<Check> = checks.iter().filter(|it| it.id == "DS-RAFT-004").cloned().collect();
+    for check in checks.iter_mut().filter(|it| it.id != "DS-RAFT-004") {
+        if unformed.iter().any(|cause| root_cause::explains(observed, cause, check)) {
+            *check = Check::skip(check.id, "the cluster has not formed yet");
+        }
+    }
 }
 
 /// Derives the findings from the observations. If no node answers, only the network is checked.

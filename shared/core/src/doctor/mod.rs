@@ -15,6 +15,7 @@
 //! # Source
 //! The staged checks of `linkerd check` and of `rabbitmq-diagnostics`.
 
+mod advice;
 mod all_roles;
 mod cache;
 mod catalog;
@@ -27,6 +28,7 @@ mod docker;
 mod explanation;
 mod fixes;
 mod host;
+mod installed_file;
 mod legacy_report;
 mod members;
 #[expect(clippy::wildcard_enum_match_arm, reason = "most ways to fail are told alike")]
@@ -52,8 +54,9 @@ mod tests;
 
 use serde::Serialize;
 
+pub use advice::Absence;
 pub use all_roles::eq_ignoring_roles_and_numbers;
-pub use catalog::{Category, Entry, catalog, entry};
+pub use catalog::{Category, Entry, catalog, entry, parse_check_or_family};
 pub use config::{NodeFile, check_files};
 pub use diagnosis::{Scope, diagnose, diagnose_for_terminal};
 pub use dial::{AddressSource, Dial, DialClass, DialResult, Unanswered};
@@ -63,6 +66,7 @@ pub use docker::{
 };
 pub use explanation::{Condition, Explanation, Fix, FixKind};
 pub use host::{HostObservation, Occupied, check_host};
+pub use installed_file::check_installed_file;
 pub use legacy_report::{About, Departure, NodeProblem, SelfReport};
 pub use network::LookUp;
 pub use network::is_loopback;

@@ -378,6 +378,8 @@ pub struct Observations {
     pub containers: Vec<ContainerObservation>,
     /// The checks of these containers, if they were asked for.
     pub of_containers: Vec<Check>,
+    /// The findings about the file of the node that is installed on this machine.
+    pub of_installed_file: Vec<Check>,
     /// The probes through each node.
     pub probes: Vec<ClientProbe>,
     /// The exit reasons that nodes sent to their peers or saved on this machine.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::clusters::{self, Members};
 use super::dial::DialClass;
 use super::observations::{NodeObservation, Observations, RaftObservation};
-use super::{Check, Subject, disks, list, members, replicas};
+use super::{Absence, Check, Subject, disks, list, members, replicas};
 use crate::node::Role;
 use crate::vec_map::VecMap;
 
@@ -92,6 +92,26 @@ impl<'a> Group<'a> {
 
     pub(super) fn missing(&self) -> Vec<String> {
         self.voters.difference(&self.here).cloned().collect()
+    }
+
+    /// Returns the advice for the missing voters, by what their peers got when they connected.
+    fn missing_advice(&self) -> String {
+        let mut by_absence = VecMap::<Absence, Vec<String>>::new();
+        for name in self.missing() {
+            let mut seats = self.nodes.iter().flat_map(|(_, raft)| &raft.voters);
+            let address = seats.find(|(node, _)| *node == name).map_or(&name, |(_, at)| at);
+            let dials = self.nodes.iter().filter_map(|(node, _)| node.dials.get(address));
+            // A node that greets its peers, but not the doctor, is running.
+            let of_dial = |class| {
+                if class == DialClass::Ok { Some(Absence::Slow) } else { Absence::of(class) }
+            };
+            let is_replaced = self.wiped.contains(&name) || self.former.contains(&name);
+            let absence =
+                dials.filter_map(|dial| of_dial(dial.class)).min().filter(|_| !is_replaced);
+            by_absence.get_or_default(absence.unwrap_or(Absence::Refused)).push(name);
+        }
+        let advice = by_absence.into_iter().map(|(absence, names)| absence.advice(&list(&names)));
+        advice.collect::<Vec<_>>().join("; and ")
     }
 }
 
@@ -184,7 +204,7 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
             "wait for the election; if the problem persists, restart the {role} nodes one by one"
         )
     } else {
-        format!("start {}", list(&group.missing()))
+        group.missing_advice()
     };
     Check::fail("DS-RAFT-001", format!("the {role} nodes have no leader")).evidence(views).fix(fix)
 }
@@ -201,7 +221,7 @@ fn majority(group: &Group<'_>, led: bool) -> Option<Check> {
     let missing = group.missing();
     let first = missing.first().cloned().unwrap_or_default();
     let said = format!("not reached: {}; a majority is {}", list(&missing), group.majority());
-    let fix = format!("start {}", list(&missing));
+    let fix = group.missing_advice();
     if group.has_majority() || led {
         let spare = here.saturating_sub(group.majority());
         let text = if spare == 0 && group.has_majority() {

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::access::{Right, token_creation_hint};
+use dsync_core::doctor::{Absence, DialClass};
 use dsync_core::error::CausedFault;
 use dsync_core::node::Role;
 use dsync_core::unknown_outcome::UnknownOutcome;
@@ -375,10 +376,16 @@ impl<'a> CallInProgress<'a> {
             } else {
                 "check the outcome before retrying: the cluster may not recognize the request id"
             };
-            // A short last attempt must not hide the progress that an earlier reply reported.
+            let mut message =
+                format!("request {id:032x} may have taken effect ({unknown_outcome})");
+            let mut hint = hint.to_owned();
+            // A short last attempt must not hide what a node has answered to an earlier one.
+            if let Some(reply) = self.refusal.as_ref().filter(|it| !message.contains(&it.message)) {
+                message = format!("{}; {message}", reply.message);
+                hint = reply.hint.as_ref().map_or(hint.clone(), |own| format!("{own}; {hint}"));
+            }
             let reply = self.refusal.filter(|reply| reply.effect == Effect::Unknown);
             let cause = reply.and_then(|reply| reply.cause);
-            let message = format!("request {id:032x} may have taken effect ({unknown_outcome})");
             return CausedFault { cause, ..CausedFault::unknown(message).hint(hint) };
         }
         match self.refusal {
@@ -431,6 +438,25 @@ fn shut_out(failure: &ConnectError) -> Option<CausedFault> {
     Some(CausedFault::new(Code::Denied, failure.to_string()).hint(hint))
 }
 
+/// Returns the advice for the endpoint that came closest to answering.
+fn unreachable_hint(failures: &[ConnectError]) -> String {
+    let absence = |failure: &ConnectError| {
+        // This class also covers a request that was sent but not answered.
+        let class = DialClass::parse(failure.class.as_str()).filter(|it| *it != DialClass::Timeout);
+        Absence::of(class?).filter(|it| *it != Absence::Refused)
+    };
+    let closest = failures.iter().filter_map(|one| Some((absence(one)?, &one.address))).min();
+    match closest {
+        Some((absence, address)) => absence.advice(address),
+        None if failures.iter().any(|one| one.class == Class::Timeout) => {
+            "the node may be overloaded or suspended, its machine may be off, or a firewall may \
+             drop the packets; `dsctl doctor` tells these apart"
+                .to_owned()
+        }
+        None => "check that dsd is running at that address, or run `dsctl doctor`".to_owned(),
+    }
+}
+
 /// One fault for all endpoints, with the error of each.
 fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> CausedFault {
     if let Some(fault) = failures.iter().find_map(shut_out) {
@@ -450,8 +476,7 @@ fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> CausedFaul
     let any = |class| failures.iter().any(|failure| failure.class == class);
     let all_wrong = !failures.is_empty() && failures.iter().all(|f| f.class.is_wrong());
     if !all_wrong {
-        return CausedFault::unavailable(text)
-            .hint("check that dsd is running at that address, or run `dsctl doctor`");
+        return CausedFault::unavailable(text).hint(unreachable_hint(failures));
     }
     if any(Class::WrongCluster) {
         return CausedFault::new(Code::WrongCluster, text).hint("check the endpoints");

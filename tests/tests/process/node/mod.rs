@@ -16,6 +16,7 @@ mod links;
 mod logs;
 mod networks;
 mod observability;
+mod operators;
 mod overload;
 mod peers;
 mod slow;

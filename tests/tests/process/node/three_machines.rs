@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::security::cluster_tokens::{closed, create};
 
 /// Runs a script in that folder, without any setting for `dsctl`.
-async fn shell(folder: &Path, script: &str) -> Run {
+pub(super) async fn shell(folder: &Path, script: &str) -> Run {
     let mut command = Command::new("bash");
     // Nodes in the background must not outlive a script that fails.
     command.args(["-ec", &format!("trap 'kill $(jobs -p) 2>/dev/null || :' EXIT\n{script}")]);

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
 use dsync_core::doctor::{
     AddressSource, Dial, DialClass, DialResult, NodeObservation, Observations, QueuesObservation,
-    Scope, Unanswered, diagnose,
+    Scope, Unanswered, diagnose, parse_check_or_family,
 };
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
@@ -33,7 +33,12 @@ const QUEUES: u32 = 100;
 
 /// Collects the observations, and applies the rules of the doctor.
 pub(super) async fn health(context: Context) -> Result<Reply> {
-    let (Health { quick }, backend) = (context.parameters()?, &context.backend);
+    let (Health { quick, skip }, backend) = (context.parameters()?, &context.backend);
+    let skip = skip.iter().flat_map(|list| list.split(',')).map(|id| {
+        parse_check_or_family(id)
+            .map_err(|hint| Error::usage(format!("skip: unknown check {id:?}")).hint(hint))
+    });
+    let skip = skip.collect::<Result<Vec<_>>>()?;
     let (known, by) = (backend.nodes().await?, backend.served_by());
     let mut served = node_infos(backend, known).await;
     let unmet = unmet(&served);
@@ -64,7 +69,8 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
 
     let seen =
         Observations { reach, nodes, queues, work, upgrades, exits, ..Observations::default() };
-    Ok(Reply::of(DoctorReport::of(&diagnose(&seen, Scope::Cluster)).document(), by))
+    let report = diagnose(&seen, Scope::Cluster).without_checks(&seen, &skip);
+    Ok(Reply::of(DoctorReport::of(&report).document(), by))
 }
 
 /// What each of these nodes says of itself. Unlike a survey, it keeps two nodes with one name: that is a finding.

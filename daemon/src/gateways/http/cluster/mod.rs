@@ -12,6 +12,8 @@ use super::route::Endpoint;
 struct Health {
     /// Leave out the check that counts every job, which is slow if there are many
     quick: bool,
+    /// Leave out a check, or a family such as DS-WORK; may be repeated
+    skip: Vec<String>,
 }
 
 /// The routes.

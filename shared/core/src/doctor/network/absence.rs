@@ -1,10 +1,10 @@
 //! Addresses at which no node answers.
 
-use super::super::Check;
 use super::super::dial::{Dial, DialClass};
 use super::super::docker::ContainerObservation;
 use super::super::observations::Observations;
 use super::super::security::shut;
+use super::super::{Absence, Check};
 use super::{exit_reason, is_loopback, links, unanswered};
 use crate::access::{Right, token_creation_hint};
 
@@ -54,6 +54,11 @@ pub(super) fn anybody(observed: &Observations) -> Option<Check> {
     let all = |class| {
         !observed.reach.is_empty() && observed.reach.iter().all(|one| one.dial.class == class)
     };
+    let full = observed.reach.iter().find(|one| one.dial.class == DialClass::Busy);
+    if let Some(full) = full {
+        let check = Check::fail("DS-NET-001", "no node accepts more connections").evidence(tried);
+        return Some(check.fix(Absence::TurnedAway.advice(&full.address)));
+    }
     let fix = match (ended.first(), down.as_slice()) {
         (None, _) if all(DialClass::Dns) => {
             "check the host names of the endpoints, and DNS on this machine (getent hosts)"
@@ -128,10 +133,7 @@ fn of_dial(name: &str, address: &str, dial: &Dial) -> Check {
 // If no node name is known for the address, another program may be listening there.
 let doubt = if name == address { "check that this is the address of a dsd, and not of another program; if so, " } else { "" };
             Check::fail("DS-NET-012", format!("{name}{where_} is running but does not answer")).fix(
-                format!(
-                    "{doubt}check the process of {name}: it is suspended (kill -CONT), has no CPU time, \
-                     or its disk hangs; otherwise restart it"
-                ),
+                format!("{doubt}{}", Absence::Slow.advice(name)),
             )
         }
         DialClass::Dns => Check::fail(
@@ -141,10 +143,7 @@ let doubt = if name == address { "check that this is the address of a dsd, and n
         .fix(format!("start {name} (with Compose: up -d); if it is running, check DNS, and the host in {address}")),
         DialClass::Busy => {
             let text = format!("{name}{where_} accepts no more connections: {}", dial.detail);
-            Check::warn("DS-NET-012", text).fix(format!(
-                "unless {name} is stopping, raise the limit that it names and restart it, or stop \
-                 the program that has so many connections (ss -tnp)"
-            ))
+            Check::warn("DS-NET-012", text).fix(Absence::TurnedAway.advice(name))
         }
         _ => {
             // If no node ever heard of it, it is unknown whether it uses another port.

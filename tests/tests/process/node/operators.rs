@@ -1,0 +1,156 @@
+//! The doctor names the cause that it has observed, on three closed nodes with all roles.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::process::Command;
+
+use dsync_tests::process::doctor::Diagnosis;
+use dsync_tests::process::namespace::Namespace;
+use dsync_tests::process::{Background, Cluster, Dev, Run, dsctl, machines, web};
+use rustix::process::Signal;
+
+use super::three_machines::shell;
+use crate::security::cluster_tokens::closed;
+
+async fn create_writer(cluster: &Cluster, name: &str) -> String {
+    let run = cluster.dsctl(&["token", "create", name, "--role", "writer", "-o", "name"]).await;
+    run.expect(0).stdout.trim().to_owned()
+}
+
+async fn run_with_token(cluster: &Cluster, token: &str, arguments: &[&str]) -> Run {
+    let mut command = dsctl::command(&cluster.endpoints(), arguments);
+    command.env("DSCTL_TOKEN", token);
+    dsctl::run_command(command).await
+}
+
+#[tokio::test]
+async fn an_admin_gets_into_a_full_node_and_learns_who_fills_it() {
+    let cluster = machines::start(1, &(closed() + "MAX_CLIENTS=6")).await;
+    let token = create_writer(&cluster, "leaky").await;
+    let waiters: Vec<_> = (0..8)
+        .map(|_| {
+            let mut command =
+                dsctl::command(&cluster.endpoints(), &["queue", "work", "q", "--", "true"]);
+            command.env("DSCTL_TOKEN", &token);
+            tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap()
+        })
+        .collect();
+    let is_turned_away = async || {
+        let run = run_with_token(&cluster, &token, &["lock", "list", "--timeout", "1s"]).await;
+        run.stderr.contains("MAX_CLIENTS").then_some(run)
+    };
+    let refused = cluster.wait_until("the node to be full", is_turned_away).await;
+    assert!(refused.stderr.contains("too many connections"), "{refused}");
+    let report = run_with_token(&cluster, &token, &["doctor", "cluster", "health"]).await;
+    assert!(!report.stdout.contains("start the nodes"), "{report}");
+
+    Diagnosis::finding(&cluster, "come from 127.0.0.1 with the token leaky").await;
+    cluster.dsctl(&["cluster", "status"]).await.expect(0);
+    cluster.dsctl(&["backup", cluster.folder().join("saved").to_str().unwrap()]).await.expect(0);
+    drop(waiters);
+}
+
+#[tokio::test]
+async fn a_cluster_that_waits_for_init_has_one_cause() {
+    let mut cluster = machines::prepare(3, 3, &closed());
+    cluster.spawn_all().await;
+    let (_, fix) = Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
+    assert!(fix.contains("dsctl cluster init"), "{fix}");
+    let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
+    let mut failures = findings.iter().filter(|(_, status, _)| status == "fail");
+    assert!(failures.all(|(id, ..)| id == "DS-RAFT-004"), "{findings:?}");
+}
+
+#[tokio::test]
+async fn an_init_that_times_out_names_the_silent_address() {
+    let mut cluster = machines::prepare(3, 3, &closed());
+    cluster.spawn_all().await;
+    cluster.node(2).signal(Signal::STOP);
+    let init = dsctl::run(&cluster.nodes[0].listen, &["cluster", "init", "--timeout", "8s"]).await;
+    assert!(init.code != 0 && init.stderr.contains(&cluster.nodes[2].listen), "{init}");
+}
+
+#[tokio::test]
+async fn a_running_node_is_never_to_be_started() {
+    let mut cluster = machines::start(3, &closed()).await;
+    cluster.node(2).signal(Signal::STOP);
+    let (_, fix) = Diagnosis::finding(&cluster, "2 of 3 voting").await;
+    assert!(fix.contains("check the process of m3") && !fix.contains("start m3"), "{fix}");
+}
+
+#[tokio::test]
+async fn the_worker_that_fails_every_job_is_named() {
+    let cluster = machines::start(3, &closed()).await;
+    let endpoints = cluster.endpoints();
+    let _workers = [("good", "true"), ("bad", "false")].map(|(name, command)| {
+        Background::start(&endpoints, &["queue", "work", "q", "--owner", name, "--", command])
+    });
+    let is_named = async || {
+        for _ in 0..10 {
+            cluster.dsctl(&["queue", "push", "q", "x"]).await.expect(0);
+        }
+        let report = Diagnosis::of(&endpoints).await;
+        report.run.stdout.contains("queue q: worker bad has failed its last").then_some(())
+    };
+    cluster.wait_until("the doctor to name the worker", is_named).await;
+    let shown = cluster.dsctl(&["queue", "show", "q", "-o", "json"]).await.ok();
+    for one in shown["consumers"].as_array().unwrap() {
+        let (none, some) =
+            if one["name"] == "bad" { ("done", "failed") } else { ("failed", "done") };
+        assert!(one[none] == 0 && one[some].as_u64() >= Some(3), "{one}");
+    }
+    let table = cluster.dsctl(&["queue", "show", "q", "-o", "table"]).await;
+    assert!(table.stdout.contains("worker bad: ") && table.stdout.contains("0 done"), "{table}");
+}
+
+#[tokio::test]
+async fn the_http_route_skips_checks_as_dsctl_does() {
+    let dev = Dev::start();
+    let health = async |query: &str| {
+        web::ask(&dev.lock, &format!("GET /v1/doctor/cluster/health{query}"), b"").await
+    };
+    assert!(health("").await.text().contains("DS-RAFT-001"));
+    let skipped = health("?skip=ds-raft").await.text();
+    assert!(skipped.contains("DS-NET-001") && !skipped.contains("DS-RAFT-"), "{skipped}");
+    assert_eq!(health("?skip=nonsense").await.status, 400);
+}
+
+#[tokio::test]
+async fn the_doctor_checks_the_file_of_the_installed_node() {
+    let test = "node::operators::the_doctor_checks_the_file_of_the_installed_node";
+    let Some(_network) = Namespace::enter(test) else { return };
+    let cluster = machines::start(3, "").await;
+    shell(cluster.folder(), "mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
+    let (_, port) = cluster.nodes[0].listen.split_once(':').unwrap();
+    let report_with = async |lines: String| {
+        let file = format!("NODE_TYPE=all\nNODE_HOST=127.0.0.1\nNODE_PORT={port}\n{lines}\n");
+        fs::write("/etc/dsync/node.env", file).unwrap();
+        shell(cluster.folder(), "dsctl doctor cluster health -o json").await.stdout
+    };
+    let join = format!("JOIN={}", cluster.endpoints());
+    let good = report_with(join.clone()).await;
+    assert!(good.contains("DS-NET-001") && !good.contains("node.env"), "{good}");
+    let invalid = report_with(format!("{join}\nMAX_MEMORY_BYTES=lots")).await;
+    assert!(invalid.contains("cannot start again") && invalid.contains("=512MiB"), "{invalid}");
+    let outdated = report_with("JOIN=127.0.0.1:9".to_owned()).await;
+    assert!(outdated.contains("names no other member"), "{outdated}");
+}
+
+#[tokio::test]
+async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
+    let test = "node::operators::a_read_only_disk_is_not_blamed_on_the_stored_tokens";
+    let Some(_network) = Namespace::enter(test) else { return };
+    let mut cluster = machines::start(1, &closed()).await;
+    create_writer(&cluster, "app").await;
+    let node = cluster.node(0);
+    node.kill();
+    let mounted = Command::new("mount")
+        .args(["--bind", "-o", "ro"])
+        .args([&node.data_dir, &node.data_dir])
+        .status();
+    assert!(mounted.unwrap().success());
+    node.spawn();
+    assert_ne!(node.exit_code(std::time::Duration::from_secs(60)).await, 0);
+    let log = node.tail(5);
+    assert!(log.contains("Read-only") && !log.contains("move it away"), "{log}");
+}
