@@ -9,8 +9,6 @@ mod host;
 mod monitoring;
 mod node_client;
 mod observe;
-mod queues;
-mod upgrades;
 pub(crate) mod view;
 mod writes;
 

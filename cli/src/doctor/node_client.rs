@@ -3,24 +3,18 @@
 
 use std::time::Duration;
 
-use dsync::api::{
-    AdminReply, AdminRequest, NodeEnvironment, NodeInfo, QueueReply, QueueRequest, RaftStatus,
-    request_target,
-};
+use async_trait::async_trait;
+use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest, request_target};
 use dsync::{CallOptions, Client};
-use dsync_core::doctor::Dial;
+use dsync_core::Fault;
 use dsync_core::node::{DirectoryEntry, Role};
 use dsync_core::queue::{Query, QueryResult};
-use dsync_core::{Code, Fault};
-use dsync_ops::doctor::observations as seen;
+use dsync_ops::doctor::collect::Examinee;
 
 use crate::connect;
 use crate::ctx::{Ctx, unexpected};
 
 use super::observe::EACH;
-
-/// Timeout of a request for which a node may need up to a second to ask another one.
-const FROM_INSIDE: Duration = Duration::from_millis(1_300);
 
 /// A node that answered, and the route to it.
 pub(super) struct ReachedNode {
@@ -81,19 +75,6 @@ impl Route {
         }
     }
 
-    pub(super) async fn raft(&self, ctx: &Ctx) -> Option<RaftStatus> {
-        match self.ask(ctx, AdminRequest::RaftStatus, EACH).await {
-            Ok(AdminReply::Raft(status)) => Some(*status),
-            _ => None,
-        }
-    }
-
-    /// Requests the node's report. The reply variant depends on the node's version. Returns `None`
-    /// if the request fails, as it does before format 3.
-    pub(super) async fn report(&self, ctx: &Ctx) -> Option<AdminReply> {
-        self.ask(ctx, AdminRequest::Report, FROM_INSIDE).await.ok()
-    }
-
     /// Every node that it knows.
     pub(super) async fn directory(&self, ctx: &Ctx) -> Vec<DirectoryEntry> {
         let route = Self { role: Some(Role::Lock), ..self.clone() };
@@ -102,39 +83,31 @@ impl Route {
             _ => Vec::new(),
         }
     }
+}
 
-    pub(super) async fn around(&self, ctx: &Ctx, writes: bool) -> Option<NodeEnvironment> {
-        let look = |writes| self.ask(ctx, AdminRequest::Surroundings { writes }, FROM_INSIDE);
-        let mut environment = look(writes).await;
-        // A reader may look, but not write.
-        if writes && environment.as_ref().is_err_and(|fault| fault.code == Code::Denied) {
-            environment = look(false).await;
-        }
-        match environment {
-            Ok(AdminReply::Surroundings(environment)) => Some(*environment),
-            _ => None,
-        }
+/// A reached node, as the shared collector uses it.
+pub(super) struct RemoteNode<'a>(pub(super) &'a Ctx, pub(super) &'a ReachedNode);
+
+#[async_trait]
+impl Examinee for RemoteNode<'_> {
+    fn info(&self) -> &NodeInfo {
+        &self.1.info
     }
 
-    /// Sends a query about queues.
-    pub(super) async fn queues(
-        &self,
-        ctx: &Ctx,
-        query: Query,
-        within: Duration,
-    ) -> Option<QueryResult> {
-        let options = options(ctx, within, self.target.clone());
-        let asked = self.client.queue(QueueRequest::Read(query), options);
-        match tokio::time::timeout(within, asked).await.ok()?.ok()?.result.ok()? {
+    fn address(&self) -> &str {
+        &self.1.reached
+    }
+
+    async fn ask(&self, request: AdminRequest, timeout: Duration) -> Result<AdminReply, Fault> {
+        self.1.route.ask(self.0, request, timeout).await
+    }
+
+    async fn query(&self, query: Query, timeout: Duration) -> Option<QueryResult> {
+        let Self(ctx, ReachedNode { route, .. }) = self;
+        let options = options(ctx, timeout, route.target.clone());
+        let asked = route.client.queue(QueueRequest::Read(query), options);
+        match tokio::time::timeout(timeout, asked).await.ok()?.ok()?.result.ok()? {
             QueueReply::Seen { seen, .. } => Some(seen),
-            _ => None,
-        }
-    }
-
-    pub(super) async fn dial(&self, ctx: &Ctx, address: &str) -> Option<Dial> {
-        let request = AdminRequest::DialCheck { address: address.to_owned() };
-        match self.ask(ctx, request, FROM_INSIDE).await {
-            Ok(AdminReply::Dial(report)) => seen::dial(report),
             _ => None,
         }
     }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{AdminReply, NodeInfo};
+use dsync::api::NodeInfo;
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::config::installed::NODE_FILE;
 use dsync_core::doctor::{
@@ -14,21 +14,19 @@ use dsync_core::doctor::{
     Observations, Scope, Unanswered,
 };
 use dsync_core::node::Role;
+use dsync_ops::doctor::collect::{self, NodeSamples};
 use dsync_ops::doctor::{notes, observations as seen, work};
 use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::ctx::Ctx;
-use crate::output::human;
 use crate::settings::{Installed, local_endpoints, node_file};
 
-use super::node_client::{ReachedNode, Route};
-use super::{containers, queues, upgrades, writes};
+use super::node_client::{ReachedNode, RemoteNode, Route};
+use super::{containers, writes};
 
 /// Timeout of one request.
-pub(super) const EACH: Duration = Duration::from_secs(1);
-/// Time between two readings of the Raft status if there is a problem.
-const BETWEEN: Duration = Duration::from_millis(1_500);
+pub(super) const EACH: Duration = collect::REQUEST_TIMEOUT;
 /// Maximum time for everything before the last test write.
 const WHOLE: Duration = Duration::from_millis(4_500);
 
@@ -49,38 +47,28 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let (mut reach, mut met) = meet_endpoints(ctx).await;
     meet_those_told_of(ctx, &mut reach, &mut met).await;
     let met = split_multi_role_nodes(ctx, met).await;
-    let begun = Instant::now();
+    let examinees: Vec<_> = met.iter().map(|one| RemoteNode(ctx, one)).collect();
     let writes_redis = plan.writes && covers(Scope::Redis);
-    let views = join_all(met.iter().map(|one| observe_node(ctx, one, writes_redis))).await;
-    let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
+    let mut samples = NodeSamples::take(&examinees, writes_redis).await;
     // Nodes of earlier versions would show the probes in their listings.
-    let probes = (writes_redis || plan.writes && covers(Scope::Write))
-        && reports.iter().all(Option::is_some);
-    let infos: Vec<&NodeInfo> = met.iter().map(|one| &one.info).collect();
-    let mut exits: Vec<ExitReport> = reach.iter().filter_map(local_exit_report).collect();
-    for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
-        exits.extend(seen::add_report(node, report, info, &infos));
-    }
+    let probes = (writes_redis || plan.writes && covers(Scope::Write)) && samples.have_all_reported;
+    let (infos, nodes) = (met.iter().map(|one| &one.info).collect::<Vec<_>>(), &samples.nodes);
     let lacks_redis =
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
-    let is_missed = doctor::is_missed(&reach, &nodes) || nodes.iter().any(lacks_redis);
+    let is_missed = doctor::is_missed(&reach, nodes) || nodes.iter().any(lacks_redis);
     let (work, write, probes, cache, queues, upgrades, containers, again) = tokio::join!(
         when(plan.scope == Scope::Cluster, work::observe(ctx, &infos)),
-        when(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, &nodes, until)),
+        when(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, nodes, until)),
         when(probes, writes::probe(ctx, &met, until)),
         when(covers(Scope::Write), writes::cache_usage(ctx, &met)),
-        when(covers(Scope::Redis), queues::audit(ctx, &met)),
-        when(covers(Scope::Network), upgrades::examine(ctx, &met)),
+        when(covers(Scope::Redis), collect::audit_queues(&examinees)),
+        when(covers(Scope::Network), collect::upgrades(&examinees)),
         when(is_missed || plan.containers, containers::examine(&reach, until)),
-        // A second reading shows whether anything has changed.
-        when(nodes.iter().any(NodeObservation::needs_second_sample), async {
-            tokio::time::sleep_until(begun + BETWEEN).await;
-            join_all(met.iter().map(|one| one.route.raft(ctx))).await
-        }),
+        samples.second_sample(&examinees),
     );
-    for (node, status) in nodes.iter_mut().zip(again) {
-        node.raft.extend(status.map(seen::raft));
-    }
+    samples.add_second_sample(again);
+    let NodeSamples { nodes, exits, .. } = samples;
+    let exits = reach.iter().filter_map(local_exit_report).chain(exits).collect();
     let of_containers = if plan.containers { containers::checks(&containers) } else { Vec::new() };
     let containers = containers.into_iter().map(|one| one.seen).collect();
     let is_whole = plan.scope == Scope::Cluster;
@@ -350,27 +338,4 @@ async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<
             (dialed, None)
         }
     }
-}
-
-/// The whole view of one node, and its report if it can make one.
-async fn observe_node(
-    ctx: &Ctx,
-    one: &ReachedNode,
-    writes: bool,
-) -> (NodeObservation, Option<AdminReply>) {
-    let mut node = seen::node(&one.reached, &one.info);
-    let addresses: Vec<String> = one.info.peers.iter().map(|peer| peer.address.clone()).collect();
-    let dials = addresses.iter().map(|address| one.route.dial(ctx, address));
-    let wall_ms = || human::millis(human::since_1970());
-    let asked = wall_ms();
-    let around = async { (one.route.around(ctx, writes).await, wall_ms()) };
-    let (dials, raft, (around, answered), report) =
-        tokio::join!(join_all(dials), one.route.raft(ctx), around, one.route.report(ctx));
-    let dialed = addresses.iter().cloned().zip(dials);
-    node.dials = dialed.filter_map(|(address, dial)| Some((address, dial?))).collect();
-    node.raft.extend(raft.map(seen::raft));
-    if let Some(around) = around {
-        seen::around(&mut node, around, asked, answered);
-    }
-    (node, report)
 }

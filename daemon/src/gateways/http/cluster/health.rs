@@ -1,18 +1,19 @@
 //! The doctor's health check, run by a node. All nodes are asked at the same time, and each checks its own
 //! connections; nothing is written.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest};
+use async_trait::async_trait;
+use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest, RequestHeader};
+use dsync_core::Fault;
 use dsync_core::doctor::{
-    AddressSource, Dial, DialClass, DialResult, NodeObservation, Observations, QueuesObservation,
-    Scope, Unanswered, diagnose, parse_check_or_family,
+    AddressSource, Dial, DialClass, DialResult, Observations, Scope, Unanswered, diagnose,
+    parse_check_or_family,
 };
-use dsync_core::format::Upgrade;
-use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::vec_map::VecSet;
 use dsync_ops::cluster::survey;
+use dsync_ops::doctor::collect::{self, Examinee, FORWARDED_TIMEOUT, NodeSamples};
 use dsync_ops::doctor::{DoctorReport, observations, work};
 use dsync_ops::node::{NodeRef, NodeReply};
 use dsync_ops::{Answer as _, Backend as _, Error, Result, Served};
@@ -23,13 +24,6 @@ use crate::gateways::http::backend::NodeBackend;
 use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
 use crate::task::join_few;
-
-/// Time limit of one request to another node.
-const EACH: Duration = Duration::from_millis(1_300);
-/// Time between two samples of a node whose Raft state is changing, or should be.
-const BETWEEN: Duration = Duration::from_millis(1_500);
-/// Maximum number of queues whose jobs are counted.
-const QUEUES: u32 = 100;
 
 /// Collects the observations, and applies the rules of the doctor.
 pub(super) async fn health(context: Context) -> Result<Reply> {
@@ -43,30 +37,18 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     let mut served = node_infos(backend, known).await;
     let unmet = unmet(&served);
     served.extend(node_infos(backend, unmet).await);
-    let begun = Instant::now();
     let met = met(&served, &by);
-    let views = join_few(met.iter().map(|(known, info)| view(backend, known, info)));
+    let members: Vec<_> = met.iter().map(|(known, info)| Member { backend, known, info }).collect();
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
-    let (work, reach, views, queues, upgrades) = tokio::join!(
+    let (work, reach, mut samples, queues, upgrades) = tokio::join!(
         work::observe(backend, &infos),
         join_few(served.iter().map(|one| reach(backend, one, &by))),
-        views,
-        async { if quick { None } else { queues(backend).await } },
-        upgrades(backend, &met),
+        NodeSamples::take(&members, false),
+        async { if quick { None } else { collect::audit_queues(&members).await } },
+        collect::upgrades(&members),
     );
-    let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
-    let mut exits = Vec::new();
-    for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
-        exits.extend(observations::add_report(node, report, info, &infos));
-    }
-    if nodes.iter().any(NodeObservation::needs_second_sample) {
-        tokio::time::sleep_until(begun + BETWEEN).await;
-        let again = join_few(met.iter().map(|(known, _)| raft(backend, known))).await;
-        for (node, status) in nodes.iter_mut().zip(again) {
-            node.raft.extend(status);
-        }
-    }
-
+    samples.add_second_sample(samples.second_sample(&members).await);
+    let NodeSamples { nodes, exits, .. } = samples;
     let seen =
         Observations { reach, nodes, queues, work, upgrades, exits, ..Observations::default() };
     let report = diagnose(&seen, Scope::Cluster).without_checks(&seen, &skip);
@@ -117,13 +99,6 @@ fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a
     met
 }
 
-/// A node's reply, if it comes in time.
-async fn ask(backend: &NodeBackend, known: &NodeRef, request: AdminRequest) -> Option<AdminReply> {
-    let target = backend.route_to(known).admin_target();
-    let served = backend.send_to(target, request, Instant::now() + EACH).await;
-    Some(served.ok()?.reply)
-}
-
 /// How a node is reached from this one.
 async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
     let NodeRef { node, role, address } = one.known.clone();
@@ -133,7 +108,7 @@ async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> Di
         }
         Err(fault) => {
             let request = AdminRequest::DialCheck { address: address.clone() };
-            let served = backend.send_to(None, request, Instant::now() + EACH).await;
+            let served = backend.send_to(None, request, Instant::now() + FORWARDED_TIMEOUT).await;
             let dial = match served.map(|served| served.reply) {
                 Ok(AdminReply::Dial(report)) => observations::dial(report),
                 // Only admins may make a node dial an address.
@@ -151,99 +126,39 @@ async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> Di
     DialResult { address, listed: AddressSource::Told, node, role, dial, silence }
 }
 
-async fn raft(
-    backend: &NodeBackend,
-    known: &NodeRef,
-) -> Option<dsync_core::doctor::RaftObservation> {
-    let reply = ask(backend, known, AdminRequest::RaftStatus).await?;
-    if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
+/// A node that has answered, as the shared collector uses it.
+struct Member<'a> {
+    backend: &'a NodeBackend,
+    known: &'a NodeRef,
+    info: &'a NodeInfo,
 }
 
-/// Collects the doctor's observations of one node, along with the node's own report.
-async fn view(
-    backend: &NodeBackend,
-    known: &NodeRef,
-    info: &NodeInfo,
-) -> (NodeObservation, Option<AdminReply>) {
-    let mut node = observations::node(&known.address, info);
-    let dial = |address: &String| {
-        let address = address.clone();
-        async move {
-            let request = AdminRequest::DialCheck { address: address.clone() };
-            let reply = ask(backend, known, request).await?;
-            let AdminReply::Dial(report) = reply else { return None };
-            Some((address, observations::dial(report)?))
-        }
-    };
-    let addresses: Vec<String> = info.peers.iter().map(|peer| peer.address.clone()).collect();
-    let sent = wall_ms();
-    let around = async {
-        let request = AdminRequest::Surroundings { writes: false };
-        (ask(backend, known, request).await, wall_ms())
-    };
-    let (dials, raft, (around, answered), report) = tokio::join!(
-        join_few(addresses.iter().map(dial)),
-        raft(backend, known),
-        around,
-        ask(backend, known, AdminRequest::Report),
-    );
-    node.dials = dials.into_iter().flatten().collect();
-    node.raft.extend(raft);
-    if let Some(AdminReply::Surroundings(around)) = around {
-        observations::around(&mut node, *around, sent, answered);
+#[async_trait]
+impl Examinee for Member<'_> {
+    fn info(&self) -> &NodeInfo {
+        self.info
     }
-    (node, report)
-}
 
-fn wall_ms() -> u64 {
-    UNIX_EPOCH.elapsed().map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
-}
-
-/// Counts the jobs of the first queues.
-async fn queues(backend: &NodeBackend) -> Option<QueuesObservation> {
-    let until = Instant::now() + EACH;
-    let head = dsync::api::RequestHeader { request_id: backend.id, hops: 0, target: None };
-    let look = async |query: Query| {
-        let served = backend.node.ask(QueueRequest::Read(query), &head, until).await;
-        match served.ok()?.reply {
-            QueueReply::Seen { seen, .. } => Some(seen),
-            QueueReply::Outcome { .. }
-            | QueueReply::Ring(_)
-            | QueueReply::Explained(_)
-            | QueueReply::Schedule(_)
-            | QueueReply::AckedAndPopped(..)
-            | QueueReply::Clock { .. } => None,
-        }
-    };
-    let page = Query::Queues { prefix: String::new(), after: None, limit: QUEUES };
-    let QueryResult::Queues { items, more } = look(page).await? else { return None };
-    let mut seen = QueuesObservation { more, ..QueuesObservation::default() };
-    for queue in items.into_iter().map(|stats| stats.queue) {
-        let Some(QueryResult::Audit(found)) = look(Query::Audit { queue: queue.clone() }).await
-        else {
-            seen.late = Some(queue);
-            break;
-        };
-        seen.audited += 1;
-        if !found.is_empty() {
-            seen.findings.push((queue, found));
-        }
+    fn address(&self) -> &str {
+        &self.known.address
     }
-    Some(seen)
-}
 
-/// How far each role is with an upgrade.
-async fn upgrades(backend: &NodeBackend, met: &[(&NodeRef, &NodeInfo)]) -> Vec<Upgrade> {
-    let of_role = async |role| {
-        for (known, _) in met.iter().filter(|(_, info)| info.role == role) {
-            if let Some(AdminReply::Formats(upgrade)) =
-                ask(backend, known, AdminRequest::Formats).await
-            {
-                return Some(*upgrade);
-            }
-        }
-        None
-    };
-    let all = join_few([Role::Lock, Role::Queue, Role::Cache].map(of_role)).await;
-    all.into_iter().flatten().collect()
+    /// Always uses the longer timeout, because this node forwards the request.
+    async fn ask(
+        &self,
+        request: AdminRequest,
+        _: Duration,
+    ) -> std::result::Result<AdminReply, Fault> {
+        let target = self.backend.route_to(self.known).admin_target();
+        let served =
+            self.backend.send_to(target, request, Instant::now() + FORWARDED_TIMEOUT).await;
+        served.map(|served| served.reply).map_err(Error::into_fault)
+    }
+
+    async fn query(&self, query: Query, timeout: Duration) -> Option<QueryResult> {
+        let head = RequestHeader { request_id: self.backend.id, hops: 0, target: None };
+        let served =
+            self.backend.node.ask(QueueRequest::Read(query), &head, Instant::now() + timeout);
+        if let QueueReply::Seen { seen, .. } = served.await.ok()?.reply { Some(seen) } else { None }
+    }
 }

@@ -1,0 +1,172 @@
+//! Collects the observations of the nodes that have answered, for both `dsctl` and HTTP.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dsync::api::{AdminReply, AdminRequest, NodeEnvironment, NodeInfo};
+use dsync_core::doctor::{Dial, ExitReport, NodeObservation, QueuesObservation, RaftObservation};
+use dsync_core::format::Upgrade;
+use dsync_core::node::Role;
+use dsync_core::queue::{Query, QueryResult};
+use dsync_core::{Code, Fault};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::observations;
+use crate::human;
+
+/// Timeout of a request that a node answers by itself.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of a request for which a node may need up to a second to ask another one.
+pub const FORWARDED_TIMEOUT: Duration = Duration::from_millis(1_300);
+/// Time between two samples of a Raft state that is changing, or should be.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(1_500);
+/// Maximum number of queues whose jobs are counted.
+const AUDITED_QUEUES_MAX: u32 = 100;
+
+/// One role of a node that has answered, and the way to ask it more.
+#[async_trait]
+pub trait Examinee: Sync {
+    /// What the node has said of itself.
+    fn info(&self) -> &NodeInfo;
+
+    /// The address at which it has answered.
+    fn address(&self) -> &str;
+
+    /// Sends an admin request to the node.
+    async fn ask(&self, request: AdminRequest, timeout: Duration) -> Result<AdminReply, Fault>;
+
+    /// Sends a query about queues. Returns `None` if it fails.
+    async fn query(&self, query: Query, timeout: Duration) -> Option<QueryResult>;
+}
+
+/// The observations of several nodes, in their order.
+#[derive(Debug)]
+pub struct NodeSamples {
+    /// The observation of each node.
+    pub nodes: Vec<NodeObservation>,
+    /// Why other nodes have exited, as far as these know.
+    pub exits: Vec<ExitReport>,
+    /// Whether every node has sent its own report, which those before format 3 cannot.
+    pub have_all_reported: bool,
+    taken: Instant,
+}
+
+impl NodeSamples {
+    /// Observes all nodes in parallel. With `writes`, they also test a write to their Redis.
+    pub async fn take(examinees: &[impl Examinee], writes: bool) -> Self {
+        let taken = Instant::now();
+        let views = join_all(examinees.iter().map(|one| observe(one, writes))).await;
+        let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
+        let have_all_reported = reports.iter().all(Option::is_some);
+        let infos: Vec<&NodeInfo> = examinees.iter().map(Examinee::info).collect();
+        let mut exits = Vec::new();
+        for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
+            exits.extend(observations::add_report(node, report, info, &infos));
+        }
+        Self { nodes, exits, have_all_reported, taken }
+    }
+
+    /// Samples the Raft state of each node again, if only that can tell whether it is stuck. Pass
+    /// the result to [`Self::add_second_sample`].
+    pub async fn second_sample(&self, examinees: &[impl Examinee]) -> Vec<Option<RaftObservation>> {
+        if !self.nodes.iter().any(NodeObservation::needs_second_sample) {
+            return Vec::new();
+        }
+        tokio::time::sleep_until(self.taken + SAMPLE_INTERVAL).await;
+        join_all(examinees.iter().map(|one| raft(one))).await
+    }
+
+    /// Adds the result of [`Self::second_sample`].
+    pub fn add_second_sample(&mut self, sample: Vec<Option<RaftObservation>>) {
+        for (node, raft) in self.nodes.iter_mut().zip(sample) {
+            node.raft.extend(raft);
+        }
+    }
+}
+
+/// Returns the observation of one node, and its own report if it can make one.
+async fn observe(examinee: &dyn Examinee, writes: bool) -> (NodeObservation, Option<AdminReply>) {
+    let mut node = observations::node(examinee.address(), examinee.info());
+    let dials = examinee.info().peers.iter().map(|peer| dial(examinee, &peer.address));
+    let wall_ms = || human::millis(human::since_1970());
+    let asked = wall_ms();
+    let (dials, raft, (environment, answered), report) = tokio::join!(
+        join_all(dials),
+        raft(examinee),
+        async { (environment(examinee, writes).await, wall_ms()) },
+        examinee.ask(AdminRequest::Report, FORWARDED_TIMEOUT),
+    );
+    node.dials = dials.into_iter().flatten().collect();
+    node.raft.extend(raft);
+    if let Some(environment) = environment {
+        observations::around(&mut node, environment, asked, answered);
+    }
+    (node, report.ok())
+}
+
+async fn dial(examinee: &dyn Examinee, address: &str) -> Option<(String, Dial)> {
+    let request = AdminRequest::DialCheck { address: address.to_owned() };
+    let AdminReply::Dial(report) = examinee.ask(request, FORWARDED_TIMEOUT).await.ok()? else {
+        return None;
+    };
+    Some((address.to_owned(), observations::dial(report)?))
+}
+
+async fn raft(examinee: &dyn Examinee) -> Option<RaftObservation> {
+    let reply = examinee.ask(AdminRequest::RaftStatus, REQUEST_TIMEOUT).await.ok()?;
+    if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
+}
+
+async fn environment(examinee: &dyn Examinee, writes: bool) -> Option<NodeEnvironment> {
+    let ask = |writes| examinee.ask(AdminRequest::Surroundings { writes }, FORWARDED_TIMEOUT);
+    let mut reply = ask(writes).await;
+    // A reader may look, but not write.
+    if writes && reply.as_ref().is_err_and(|fault| fault.code == Code::Denied) {
+        reply = ask(false).await;
+    }
+    if let AdminReply::Surroundings(environment) = reply.ok()? { Some(*environment) } else { None }
+}
+
+/// Returns the progress of the upgrade for each role. Nodes of the first version cannot answer.
+pub async fn upgrades(examinees: &[impl Examinee]) -> Vec<Upgrade> {
+    let all = join_all(Role::ALL.map(|role| upgrade(examinees, role))).await;
+    all.into_iter().flatten().collect()
+}
+
+async fn upgrade(examinees: &[impl Examinee], role: Role) -> Option<Upgrade> {
+    for one in examinees {
+        if one.info().role == role
+            && let Ok(AdminReply::Formats(upgrade)) =
+                one.ask(AdminRequest::Formats, REQUEST_TIMEOUT).await
+        {
+            return Some(*upgrade);
+        }
+    }
+    None
+}
+
+/// Compares the counts of the first queues with their jobs, for at most a second.
+pub async fn audit_queues(examinees: &[impl Examinee]) -> Option<QueuesObservation> {
+    let serves = |info: &NodeInfo| info.role == Role::Queue && info.state == "serving";
+    let examinee = examinees.iter().find(|one| serves(one.info()))?;
+    let until = Instant::now() + REQUEST_TIMEOUT;
+    let page = Query::Queues { prefix: String::new(), after: None, limit: AUDITED_QUEUES_MAX };
+    let QueryResult::Queues { items, more } = examinee.query(page, REQUEST_TIMEOUT).await? else {
+        return None;
+    };
+    let mut observed = QueuesObservation { more, ..QueuesObservation::default() };
+    for stats in items {
+        let (queue, left) = (stats.queue, until.saturating_duration_since(Instant::now()));
+        let audit = examinee.query(Query::Audit { queue: queue.clone() }, left).await;
+        let Some(QueryResult::Audit(found)) = audit else {
+            observed.late = Some(queue);
+            break;
+        };
+        observed.audited += 1;
+        if !found.is_empty() {
+            observed.findings.push((queue, found));
+        }
+    }
+    Some(observed)
+}
