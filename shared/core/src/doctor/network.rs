@@ -223,7 +223,11 @@ fn of_a_peer_that_does_not(
         );
         return Some(Check::fail("DS-NET-008", text).at(&node.node).because(said).fix(fix));
     }
-    if dial.class.is_other() {
+    // The check connects as a client. Nodes have their own slots, and a full node reports itself.
+    if dial.class == DialClass::Busy && observed.nodes.iter().any(|one| one.node == name) {
+        return None;
+    }
+    if dial.class.is_other() || dial.class == DialClass::Busy {
         return Some(absent(observed, &name, peer, dial).because(said));
     }
     if dial.class.is_shut() {

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use self::recorder::CommandRecorder;
 use super::workers::{Results, Worker};
 use crate::name::Name;
-use crate::queue::{Command, JobId, Outcome};
+use crate::queue::{Command, JobChange, JobId, Outcome};
 use crate::record::Record;
 
 /// The length of a counting period. Recent counts cover the current period and the previous one.
@@ -345,10 +345,15 @@ impl ActivityLog {
             (Command::Pop { consumer, ack, .. }, Outcome::Popped(popped)) => {
                 popped.jobs.iter().for_each(|job| recorder.record_delivery(consumer, job, *ack));
             }
+            (Command::ChangeJob { id, change: JobChange::ForceRelease { .. } }, _) => {
+                recorder.running.remove(&delivery_key(queue, id));
+            }
             (_, Outcome::Settled(all)) => recorder.record_settlement(command, all),
             (Command::Purge | Command::Delete, _) => {
                 recorder.known.tally = Tally::default();
                 recorder.known.unfinished_in_a_row = 0;
+                let key = queue_key(queue);
+                recorder.running.retain(|_, run| run.queue != key);
             }
             // If the dead letter still exists, the next push with its id records the collision
             // again.

@@ -91,7 +91,8 @@ impl Obstacle {
             ),
             Self::WorkerFails { .. } => {
                 "stop that worker, because it uses up the attempts of good jobs; then compare its \
-                 code, settings and machine with those of the others"
+                 code, settings and machine with those of the others. This warning ends two minutes \
+                 after the worker has stopped"
                     .to_owned()
             }
             Self::LongJob { holder, .. } => format!(

@@ -39,7 +39,10 @@ pub fn explain(
 ) -> QueueReport {
     let queue = QueueChecker { facts, stats: &facts.stats, activity };
     let found = [
-        queue.check_paused().or_else(|| queue.check_ready_jobs()),
+        queue
+            .check_paused()
+            .or_else(|| queue.check_ready_jobs())
+            .or_else(|| queue.check_postponed_jobs()),
         queue.check_group_limit(),
         queue.check_expired_leases(),
         queue.check_dead_letters(),
@@ -217,18 +220,36 @@ impl QueueChecker<'_> {
         }
         // A job's age includes its delay, so cap the age at the time since the last empty pop.
         let age = oldest_ms.min(activity.drained_ms_ago);
-        if activity.unfinished_in_a_row >= STREAK && activity.done_ms_ago >= POLL_MS {
-            let (deliveries, for_ms) = (activity.unfinished_in_a_row, activity.done_ms_ago);
-            // Failures and expired leases have their own warnings.
-            let is_explained = self.check_failure_streak().or_else(|| self.check_expired_leases());
-            let is_warning = is_late(age, for_ms) && !is_explained.is_some_and(|it| it.is_warning);
-            return Some(
-                Obstacle::NoProgress { waiting, deliveries, for_ms }.into_finding(is_warning),
-            );
+        if let Some(finding) = self.check_progress(|still_ms| is_late(age, still_ms)) {
+            return Some(finding);
         }
         let is_known = activity.tally.longest_run_ms > 0 || activity.asked_ms_ago >= FIRST_RUN_MS;
         let is_warning = is_late(age, if is_known { activity.asked_ms_ago } else { 0 });
         Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.into_finding(is_warning))
+    }
+
+    /// Reports workers that take jobs but finish none. `is_late` decides from the time since the last
+    /// success whether that is a warning.
+    fn check_progress(&self, is_late: impl Fn(u64) -> bool) -> Option<Finding> {
+        let (deliveries, for_ms) = (self.activity.unfinished_in_a_row, self.activity.done_ms_ago);
+        let waiting = self.stats.ready + self.stats.delayed;
+        // Failures and expired leases have their own warnings.
+        let other = self.check_failure_streak().or_else(|| self.check_expired_leases());
+        let is_warning = is_late(for_ms) && !other.is_some_and(|it| it.is_warning);
+        (deliveries >= STREAK && for_ms >= POLL_MS && waiting > 0)
+            .then(|| Obstacle::NoProgress { waiting, deliveries, for_ms }.into_finding(is_warning))
+    }
+
+    /// Reports jobs that keep being postponed, while none is ready. A few may be polling for an
+    /// event, so by default this warns only if they pile up.
+    fn check_postponed_jobs(&self) -> Option<Finding> {
+        let is_unwanted =
+            self.facts.warn_after_ms.is_some() || self.activity.tally.is_backlog_growing();
+        let is_ongoing =
+            self.activity.delivered_ms_ago < self.warning_threshold_ms().max(WARN_AFTER_MS);
+        let finding =
+            self.check_progress(|still_ms| is_unwanted && still_ms >= self.warning_threshold_ms());
+        finding.filter(|_| is_ongoing && self.stats.ready == 0)
     }
 
     /// Estimates how long a ready job has waited by subtracting the push delay from its age. A job

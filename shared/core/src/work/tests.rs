@@ -5,8 +5,8 @@ use super::*;
 use crate::Code;
 use crate::lock::{self, HolderDetails, LockView, Mode, SessionId, Token, Waiter};
 use crate::queue::{
-    Backoff, Batch, Command, JobId, NewJob, Outcome, Query, QueryResult, QueueMachine, Receipt,
-    Request,
+    Backoff, Batch, Command, JobId, NewJob, Outcome, Postpone, Query, QueryResult, QueueMachine,
+    Receipt, Request,
 };
 use crate::raft::LogPosition;
 
@@ -393,6 +393,27 @@ fn postponed_jobs_are_no_progress() {
     assert_eq!(work.warnings_after(0), ["no_progress"]);
     work.finish(1, 10);
     assert_eq!(work.warnings_after(0), NONE);
+}
+
+#[test]
+fn jobs_that_poll_warn_only_if_they_pile_up() {
+    let warnings_after_ten_minutes = |new_jobs| {
+        let mut work = Work::with_jobs(3);
+        for _ in 0..20 {
+            work.now += MINUTE / 2;
+            work.push(new_jobs, 0);
+            let receipts = work.pop(100, MINUTE);
+            work.run(&Command::Postpone(Postpone {
+                receipts,
+                delay_ms: 20_000,
+                note: String::new(),
+            }));
+        }
+        assert_eq!(work.workers()[0].running, 0);
+        work.warnings_after(0)
+    };
+    assert_eq!(warnings_after_ten_minutes(0), NONE);
+    assert_eq!(warnings_after_ten_minutes(1), ["no_progress"]);
 }
 
 #[test]

@@ -83,6 +83,9 @@ pub struct ClusterStatus {
     /// Whether any reachable node reports two different clusters for the same role.
     #[serde(skip)]
     is_split: bool,
+    /// What to do about the first node that did not answer.
+    #[serde(skip)]
+    advice: Option<String>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -125,6 +128,10 @@ impl ClusterStatus {
             labels: replies.iter().map(|one| one.known.label().to_owned()).collect(),
             summary: summary(replies),
             is_split: false,
+            advice: replies.iter().find_map(|one| {
+                let hint = one.answer.as_ref().err()?.hint.as_ref()?;
+                Some(format!("hint for {}: {hint}", one.known.label()))
+            }),
             processes: Vec::new(),
         }
     }
@@ -146,7 +153,7 @@ impl Answer for ClusterStatus {
             view = view.with_terminal_sections(
                 [Section::Table(table)]
                     .into_iter()
-                    .chain(problems.into_iter().map(Section::Note))
+                    .chain(problems.into_iter().chain(self.advice.clone()).map(Section::Note))
                     .collect(),
             );
         }

@@ -9,7 +9,7 @@ use dsync_tests::process::namespace::Namespace;
 use dsync_tests::process::{Background, Cluster, Dev, Run, dsctl, machines, web};
 use rustix::process::Signal;
 
-use super::three_machines::shell;
+use super::three_machines::{at_terminal, shell};
 use crate::security::cluster_tokens::closed;
 
 async fn create_writer(cluster: &Cluster, name: &str) -> String {
@@ -18,19 +18,19 @@ async fn create_writer(cluster: &Cluster, name: &str) -> String {
 }
 
 async fn run_with_token(cluster: &Cluster, token: &str, arguments: &[&str]) -> Run {
-    let mut command = dsctl::command(&cluster.endpoints(), arguments);
+    let mut command = dsctl::command(&cluster.nodes[0].listen, arguments);
     command.env("DSCTL_TOKEN", token);
     dsctl::run_command(command).await
 }
 
 #[tokio::test]
 async fn an_admin_gets_into_a_full_node_and_learns_who_fills_it() {
-    let cluster = machines::start(1, &(closed() + "MAX_CLIENTS=6")).await;
+    let cluster = machines::start(3, &(closed() + "MAX_CLIENTS=12")).await;
     let token = create_writer(&cluster, "leaky").await;
-    let waiters: Vec<_> = (0..8)
+    let waiters: Vec<_> = (0..14)
         .map(|_| {
             let mut command =
-                dsctl::command(&cluster.endpoints(), &["queue", "work", "q", "--", "true"]);
+                dsctl::command(&cluster.nodes[0].listen, &["queue", "work", "q", "--", "true"]);
             command.env("DSCTL_TOKEN", &token);
             tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap()
         })
@@ -45,6 +45,8 @@ async fn an_admin_gets_into_a_full_node_and_learns_who_fills_it() {
     assert!(!report.stdout.contains("start the nodes"), "{report}");
 
     Diagnosis::finding(&cluster, "come from 127.0.0.1 with the token leaky").await;
+    let report = Diagnosis::of(&cluster.endpoints()).await;
+    assert!(report.findings().iter().all(|(id, ..)| id != "DS-NET-009"), "{}", report.run);
     cluster.dsctl(&["cluster", "status"]).await.expect(0);
     cluster.dsctl(&["backup", cluster.folder().join("saved").to_str().unwrap()]).await.expect(0);
     drop(waiters);
@@ -66,8 +68,9 @@ async fn an_init_that_times_out_names_the_silent_address() {
     let mut cluster = machines::prepare(3, 3, &closed());
     cluster.spawn_all().await;
     cluster.node(2).signal(Signal::STOP);
-    let init = dsctl::run(&cluster.nodes[0].listen, &["cluster", "init", "--timeout", "8s"]).await;
-    assert!(init.code != 0 && init.stderr.contains(&cluster.nodes[2].listen), "{init}");
+    let init = cluster.dsctl(&["cluster", "init", "--timeout", "7s"]).await;
+    let cause = format!("cannot reach all addresses of JOIN; {}", cluster.nodes[2].listen);
+    assert!(init.code != 0 && init.stderr.contains(&cause), "{init}");
 }
 
 #[tokio::test]
@@ -76,6 +79,8 @@ async fn a_running_node_is_never_to_be_started() {
     cluster.node(2).signal(Signal::STOP);
     let (_, fix) = Diagnosis::finding(&cluster, "2 of 3 voting").await;
     assert!(fix.contains("check the process of m3") && !fix.contains("start m3"), "{fix}");
+    let status = at_terminal(&cluster, "cluster status").await;
+    assert!(status.contains("hint for m3: "), "{status}");
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ pub(super) async fn shell(folder: &Path, script: &str) -> Run {
 }
 
 /// Returns what `dsctl` prints at a terminal.
-async fn at_terminal(cluster: &Cluster, arguments: &str) -> String {
+pub(super) async fn at_terminal(cluster: &Cluster, arguments: &str) -> String {
     let access = dsync_tests::process::access::used().into_iter().flat_map(|it| it.variables());
     let variables: Vec<_> = access.map(|(key, value)| format!("{key}={value} ")).collect();
     let line = format!(

@@ -121,6 +121,12 @@ impl CommandRecorder<'_> {
                 }
                 self.known.tally.failures.1 = error;
             }
+            Command::Postpone(postpone) => {
+                for (receipt, _) in postpone.receipts.iter().zip(all).filter(is_valid) {
+                    self.finish_delivery(receipt);
+                    self.known.unfinished_in_a_row += 1;
+                }
+            }
             Command::Release { receipts } => {
                 for (receipt, _) in receipts.iter().zip(all).filter(is_valid) {
                     self.running.remove(&delivery_key(self.queue, &receipt.id));
