@@ -66,22 +66,19 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
     security::refine_certificate_findings(observed, &mut checks);
     fixes::complete(observed, &mut checks);
     root_cause::inherit_fixes(observed, &mut checks);
-    skip_checks_before_init(observed, &mut checks);
     checks
 }
 
-/// A cluster that waits for `cluster init` cannot have a leader or serve writes, so those are not
-/// further failures.
-fn skip_checks_before_init(observed: &Observations, checks: &mut [Check]) {
+/// Removes the findings that only follow from a missing `cluster init`, such as having no leader.
+fn remove_symptoms_before_init(observed: &Observations, checks: &mut Vec<Check>) {
     if !observed.nodes.iter().all(NodeObservation::has_join_setting) {
         return;
     }
     let unformed: Vec<Check> = checks.iter().filter(|it| it.id == "DS-RAFT-004").cloned().collect();
-    for check in checks.iter_mut().filter(|it| it.id != "DS-RAFT-004") {
-        if unformed.iter().any(|cause| root_cause::explains(observed, cause, check)) {
-            *check = Check::skip(check.id, "the cluster has not formed yet");
-        }
-    }
+    checks.retain(|check| {
+        check.id == "DS-RAFT-004"
+            || !unformed.iter().any(|cause| root_cause::explains(observed, cause, check))
+    });
 }
 
 /// Derives the findings from the observations. If no node answers, only the network is checked.
@@ -104,10 +101,11 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
     Report::of_cluster(observed, shown)
 }
 
-/// Like [`diagnose`], but with `NODE_TYPE=all` reports a finding only once if all three roles share
-/// it.
+/// Like [`diagnose`], but without the repetitions that scripts rely on: a finding that all three
+/// roles of `NODE_TYPE=all` share is reported once, and so is a missing `cluster init`.
 pub fn diagnose_for_terminal(observed: &Observations, scope: Scope) -> Report {
     let mut checks = diagnose(observed, scope).checks;
+    remove_symptoms_before_init(observed, &mut checks);
     if observed.has_all_roles() {
         all_roles::merge_findings_across_roles(&mut checks);
     }

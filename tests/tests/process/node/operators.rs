@@ -1,5 +1,5 @@
 //! The doctor names the cause that it has observed, on three closed nodes with all roles.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::process::Command;
@@ -58,9 +58,9 @@ async fn a_cluster_that_waits_for_init_has_one_cause() {
     cluster.spawn_all().await;
     let (_, fix) = Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
     assert!(fix.contains("dsctl cluster init"), "{fix}");
-    let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
-    let mut failures = findings.iter().filter(|(_, status, _)| status == "fail");
-    assert!(failures.all(|(id, ..)| id == "DS-RAFT-004"), "{findings:?}");
+    let shown = at_terminal(&cluster, "doctor cluster health || :").await;
+    assert!(shown.contains("DS-RAFT-004"), "{shown}");
+    assert!(!shown.contains("DS-RAFT-001") && !shown.contains("DS-WRITE-001"), "{shown}");
 }
 
 #[tokio::test]
