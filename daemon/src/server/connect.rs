@@ -188,14 +188,7 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
     };
     let refused = match handshake {
         Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
-            let admitted = admit(shared, &stream, &hail);
-            let seated = admitted.and_then(|admission| {
-                let slot = reserve_slot(shared, hail.hello.plane).or_else(|refusal| {
-                    reserve_admin_slot(shared, &hail.hello, &admission).ok_or(refusal)
-                })?;
-                Ok((admission, slot))
-            });
-            match seated {
+            match admit_and_reserve_slot(shared, &stream, &hail) {
                 Ok((admission, slot_permit)) => {
                     greeting::welcome(&mut stream, shared.identity_of(hail.role)).await.ok()?;
                     let rpc = RpcConnection { stream, hail, admission, leftover, slot_permit };
@@ -310,6 +303,17 @@ fn admit<N, P>(
         return Err(Refusal::new("cluster", MIXED));
     }
     Ok(admission)
+}
+
+fn admit_and_reserve_slot<N, P>(
+    shared: &Shared<N, P>,
+    stream: &Stream,
+    hail: &Hail,
+) -> Result<(Admission, OwnedSemaphorePermit), Refusal> {
+    let admission = admit(shared, stream, hail)?;
+    let slot = reserve_slot(shared, hail.hello.plane)
+        .or_else(|refusal| reserve_admin_slot(shared, &hail.hello, &admission).ok_or(refusal))?;
+    Ok((admission, slot))
 }
 
 /// Reserves a slot for this kind of connection, if there is one.

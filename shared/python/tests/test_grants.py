@@ -203,8 +203,9 @@ class Wounds(Case):
             self.assertTrue(lost.is_set())
 
     def test_a_request_logs_the_holder_that_it_preempts(self) -> None:
-        self.client.ask("POST", f"/v1/lock/acquire/{self.name}-age", {"id": self.name, "ttl": "1m"})
-        self.client.ask("POST", f"/v1/lock/acquire/{self.name}", {"owner": "ann", "ttl": "1m"})
-        with self.assertLogs("dsync_client", "WARNING") as logs:
-            self.client.lock(self.name, id=self.name, policy="wound-wait", wait=20).acquire().release()
+        # Nested locks have the age of the outermost one.
+        with self.client.lock(f"{self.name}-age"), self.assertLogs("dsync_client", "WARNING") as logs:
+            self.client.ask("POST", f"/v1/lock/acquire/{self.name}", {"owner": "ann", "ttl": "1m"})
+            with self.client.lock(self.name, policy="wound-wait", wait=20):
+                pass
         self.assertIn(f"wound-wait takes {self.name} from ann", logs.output[0])

@@ -30,7 +30,8 @@ pub struct Watch {
 
 /// What comes after a name of our metrics, for `promtool`.
 fn samples(page: &str) -> BTreeMap<String, f64> {
-    let lines = page.lines().filter(|line| line.starts_with("dsync_"));
+    let lines =
+        page.lines().filter(|line| line.starts_with("dsync_") || line.starts_with("process_"));
     let read = |line: &str| {
         let (series, value) = line.rsplit_once(' ')?;
         Some((series.to_owned(), value.parse().ok()?))

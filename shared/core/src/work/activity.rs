@@ -279,7 +279,9 @@ impl ActivityLog {
             self.since_ms = self.since_ms.max(now - PERIOD_MS);
         }
         for QueueState { tally, consumers, .. } in self.queues.values_mut() {
-            consumers.values_mut().for_each(|consumer| consumer.results.advance(passed));
+            for consumer in consumers.values_mut() {
+                consumer.results.advance(passed);
+            }
             let last = std::mem::take(&mut tally.current);
             tally.longest_run_ms -= tally.longest_run_ms / 100 * last.done.min(50);
             tally.earlier = if passed == 1 { last } else { Counts::default() };

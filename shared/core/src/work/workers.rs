@@ -61,8 +61,8 @@ impl Results {
     pub(super) fn record_failure(&mut self, job: u64, error: &str) {
         self.failed[1] += 1;
         self.failed_in_a_row += u64::from(self.last_failed.replace(job) != Some(job));
-        let start = error.get(..error.floor_char_boundary(Self::ERROR_BYTES_MAX));
-        start.unwrap_or_default().clone_into(&mut self.last_error);
+        let chars = error.char_indices().take_while(|(at, _)| *at < Self::ERROR_BYTES_MAX);
+        self.last_error = chars.map(|(_, letter)| letter).collect();
     }
 
     pub(super) fn advance(&mut self, periods: u64) {

@@ -19,20 +19,8 @@ pub(super) fn anybody(observed: &Observations) -> Option<Check> {
     if is_any_mute(observed) {
         return None;
     }
-    let knocked = observed.reach.iter().find_map(|one| Some((one, shut(&one.address, &one.dial)?)));
-    if let Some((one, mut check)) = knocked {
-        if one.dial.class == DialClass::Secret {
-            // No node accepts this caller, so the nodes are probably not at fault.
-            let text = "no node accepts the secret or context used here";
-            check = Check::fail("DS-SEC-001", text).fix(token_creation_hint(Right::Writer, &[]));
-        }
-        if one.dial.class == DialClass::Plain {
-            // Nodes without TLS are no error by themselves: this caller has the wrong credentials.
-            let text = "the nodes do not use TLS, but dsctl uses the context of a cluster with TLS";
-            check = Check::fail("DS-SEC-003", text)
-                .fix("run dsctl --context -, or set CLUSTER_SECRET_FILE on every node");
-        }
-        return Some(check.because(format!("from here: {}: {}", one.address, one.dial.detail)));
+    if let Some(check) = rejected_caller(observed) {
+        return Some(check);
     }
     let tried = observed.reach.iter().map(|one| format!("{}: {}", one.address, one.dial.detail));
     let behind = |one: &&ContainerObservation| {
@@ -85,6 +73,24 @@ pub(super) fn anybody(observed: &Observations) -> Option<Check> {
         .evidence(tried.chain(ended.into_iter().map(|(said, _)| said)))
         .fix(fix);
     Some(check)
+}
+
+/// Returns the finding for nodes that reject the credentials of this caller.
+fn rejected_caller(observed: &Observations) -> Option<Check> {
+    let knocked = observed.reach.iter().find_map(|one| Some((one, shut(&one.address, &one.dial)?)));
+    let (one, mut check) = knocked?;
+    if one.dial.class == DialClass::Secret {
+        // No node accepts this caller, so the nodes are probably not at fault.
+        let text = "no node accepts the secret or context used here";
+        check = Check::fail("DS-SEC-001", text).fix(token_creation_hint(Right::Writer, &[]));
+    }
+    if one.dial.class == DialClass::Plain {
+        // Nodes without TLS are no error by themselves: this caller has the wrong credentials.
+        let text = "the nodes do not use TLS, but dsctl uses the context of a cluster with TLS";
+        check = Check::fail("DS-SEC-003", text)
+            .fix("run dsctl --context -, or set CLUSTER_SECRET_FILE on every node");
+    }
+    Some(check.because(format!("from here: {}: {}", one.address, one.dial.detail)))
 }
 
 /// True if some address accepts connections but does not answer.
