@@ -103,6 +103,13 @@ impl RedisQueues {
         Some(PushAgain { replacement, refusal })
     }
 
+    /// Ends the backoff of trimming, because a queue's new settings may let it delete dead letters.
+    pub(super) fn resume_trimming(&self) {
+        let this = self.clone();
+        // A slow round may hold the lock.
+        spawn(async move { this.last_trim.lock().await.idle_until = None });
+    }
+
     /// Returns the command to execute instead, if there is no memory for the error in this one.
     pub(super) fn without_error_text(&self, pending: &PendingCommand) -> Option<PendingCommand> {
         self.redis_memory().filter(|(used, budget)| !budget.redis_keeps_errors(*used))?;

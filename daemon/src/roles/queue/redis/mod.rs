@@ -244,7 +244,11 @@ impl RedisQueues {
                 let wait_until = Instant::now() + Duration::from_millis(wait_ms);
                 let request = head.request_id;
                 let pending = PendingCommand { queue, command, request, durability, wait_until };
-                self.execute_command(head, &pending, until).await
+                let answer = self.execute_command(head, &pending, until).await;
+                if matches!(pending.command, Command::Adjust(_)) {
+                    self.resume_trimming();
+                }
+                answer
             }
             QueueRequest::Read(query) => {
                 let seen = self.query(&query, until).await;
