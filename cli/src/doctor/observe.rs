@@ -99,7 +99,14 @@ fn check_installed_file(
     let is_used = ctx.settings.has_default_endpoints && rustix::process::geteuid().is_root();
     let installed = is_used.then(Installed::find)??;
     let (own, join) = (installed.endpoints().into_iter().next()?, installed.join_addresses());
-    Some(doctor::check_installed_file(node_file::read(NODE_FILE), (&own, &join), reach, nodes))
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    Some(doctor::check_installed_file(
+        node_file::read(NODE_FILE),
+        &host,
+        (&own, &join),
+        reach,
+        nodes,
+    ))
 }
 
 /// Splits each node that runs all roles into one entry per role, so that each role is examined like

@@ -10,6 +10,7 @@ use super::{Check, Status, list};
 /// and `join` are the addresses in its `JOIN`.
 pub fn check_installed_file(
     file: NodeFile,
+    host_name: &str,
     (own, join): (&str, &[String]),
     reach: &[DialResult],
     nodes: &[NodeObservation],
@@ -20,7 +21,7 @@ pub fn check_installed_file(
         dialed?.dial.node.as_deref()
     };
     let name = file.file.name.clone();
-    let mut found = check_files(vec![file], "localhost").checks;
+    let mut found = check_files(vec![file], host_name).checks;
     found.retain(|check| check.id == "DS-CONF-001" && check.status == Status::Fail);
     for check in &mut found {
         check.status = Status::Warn;
