@@ -402,8 +402,9 @@ async fn a_log_is_rotated() {
     let log = cluster.node(0).log.clone();
     let act = async |to: &str| {
         cluster.dsctl(&["lock", "raise-token", "--to", to]).await.expect(0);
-        // It is written before the answer is.
-        fs::read_to_string(&log).unwrap()
+        // The node answers without waiting for its log.
+        let is_logged = async || fs::read_to_string(&log).ok().filter(|text| text.ends_with('\n'));
+        cluster.wait_until("the line in the log", is_logged).await
     };
     let first = act("100").await;
     let line = "admin action: lock raise-token 100";
