@@ -276,6 +276,8 @@ async fn take(
     within: Duration,
 ) -> Result<AdminReply, CausedFault> {
     engine.catch_up(within.min(CONFIRMED_WITHIN)).await.map_err(|e| not_done(&e))?;
+    // An untrimmed backup is better than none, for example if the disks are full.
+    drop(tokio::time::timeout(within / 4, engine.free_memory_for_backup()).await);
     let (index, t_ms, state) = engine.backup();
     let (backup, core) = (
         with_header_and_checksum(&Header { format: FORMAT, role, index, t_ms }, state),

@@ -9,7 +9,7 @@ use dsync_core::Code;
 use dsync_core::doctor::Problem;
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
-use dsync_core::memory::{LargestUse, MEMORY_IS_FULL, Shortage, Usage, mib};
+use dsync_core::memory::{LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, mib};
 use dsync_core::node::RaftId;
 use dsync_core::vec_map::VecMap;
 
@@ -110,14 +110,29 @@ impl Core {
     /// Trims the current state until `backup` more bytes fit alongside it. Call
     /// [`Self::check_memory_for_restore`] first, so that nothing is trimmed in vain.
     pub(crate) async fn free_memory_for_restore(&self, backup: u64) -> Result<(), ProposeError> {
+        self.reclaim_until(Reclaim::Everything, |usage| usage.fits_hard_limit(backup)).await
+    }
+
+    /// Trims the history that is overdue. Trimming runs on a timer, so a burst of results can take
+    /// the state so far beyond its limit that the same nodes could not restore a backup of it.
+    pub(crate) async fn free_memory_for_backup(&self) -> Result<(), ProposeError> {
+        let overdue = Reclaim::Overdue { limit: self.memory().limit };
+        self.reclaim_until(overdue, |usage| !usage.is_full()).await
+    }
+
+    async fn reclaim_until(
+        &self,
+        reclaim: Reclaim,
+        is_enough: impl Fn(Usage) -> bool,
+    ) -> Result<(), ProposeError> {
         let mut before = u64::MAX;
         loop {
             let usage = self.usage_of_state();
-            if usage.fits_hard_limit(backup) || usage.used == before {
+            if is_enough(usage) || usage.used == before {
                 return Ok(());
             }
             before = usage.used;
-            let command = self.inner.shared.machine.lock().machine.free_memory();
+            let command = self.inner.shared.machine.lock().machine.free_memory(reclaim);
             let Some(command) = command else { return Ok(()) };
             self.write(command).await?;
         }

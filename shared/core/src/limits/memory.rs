@@ -128,6 +128,18 @@ pub struct LargestUse {
     pub fix: String,
 }
 
+/// How much memory a state machine should free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reclaim {
+    /// Only the history that the next round of trimming would remove under this limit.
+    Overdue {
+        /// The limit of the state, in bytes.
+        limit: u64,
+    },
+    /// Everything that can be freed, because the state is about to be replaced.
+    Everything,
+}
+
 /// Converts bytes to MiB, rounding up.
 pub const fn mib(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)

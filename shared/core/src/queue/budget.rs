@@ -21,7 +21,7 @@ use super::memory::Charge;
 use super::query::count;
 use super::{QueueMachine, QueueMemory, Trim};
 use crate::format::{Format, Rule};
-use crate::memory::{RESERVE, percent};
+use crate::memory::{RESERVE, Reclaim, percent};
 use crate::name::Name;
 
 /// The memory limit of the queues, in bytes.
@@ -82,9 +82,12 @@ impl Budget {
         plan
     }
 
-    /// Returns commands that free whatever can be freed, for a state that is about to be replaced.
-    pub fn plan_for_restore(machine: &QueueMachine) -> Vec<(Name, Trim)> {
-        Self(0).plan(machine, true)
+    /// Returns the commands that free memory before a backup or a restore.
+    pub fn plan_reclaim(machine: &QueueMachine, reclaim: Reclaim) -> Vec<(Name, Trim)> {
+        match reclaim {
+            Reclaim::Overdue { limit } => Self(limit).plan(machine, false),
+            Reclaim::Everything => Self(0).plan(machine, true),
+        }
     }
 
     /// Returns the commands that bring the history within its share. The largest histories shrink

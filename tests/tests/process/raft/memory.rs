@@ -103,9 +103,13 @@ async fn a_backlog_refuses_no_lock_and_no_key_in_the_same_process() {
 async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
     let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
     let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
+    let mut leased = Vec::new();
     for number in 0..150 {
         queue.create([job(&number.to_string(), "x")]).await;
-        let receipt = queue.take(LEASE, Duration::ZERO).await.receipt;
+        leased.push(queue.take(LEASE, Duration::ZERO).await.receipt);
+    }
+    // All results arrive in a burst, so that the backup usually begins before they are trimmed.
+    for receipt in leased {
         queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
     }
     let file = cluster.folder().join("all.backup").display().to_string();

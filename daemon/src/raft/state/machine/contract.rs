@@ -4,7 +4,7 @@ use std::any::Any;
 use std::io;
 
 use dsync_core::format::Format;
-use dsync_core::memory::LargestUse;
+use dsync_core::memory::{LargestUse, Reclaim};
 use dsync_core::raft::LogPosition;
 use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
@@ -53,7 +53,7 @@ pub trait Machine: Send + 'static {
         0
     }
     /// Returns a command that frees some of the [trimmable memory](Self::trimmable_memory).
-    fn free_memory(&self) -> Option<Self::Command> {
+    fn free_memory(&self, _reclaim: Reclaim) -> Option<Self::Command> {
         None
     }
     /// Describes the largest consumer of the memory that cannot be trimmed.
@@ -115,7 +115,7 @@ pub(crate) trait AnyMachine: Send + 'static {
     fn memory(&self) -> u64;
     fn trimmable_memory(&self) -> u64;
     /// [`Machine::free_memory`], encoded as a log entry.
-    fn free_memory(&self) -> Option<Vec<u8>>;
+    fn free_memory(&self, reclaim: Reclaim) -> Option<Vec<u8>>;
     fn largest_memory_use(&self) -> Option<LargestUse>;
     /// Replaces the state with an empty one, and returns the old state.
     fn take_state(&mut self, index: u64) -> AnyState;
@@ -160,8 +160,8 @@ impl<M: Machine> AnyMachine for M {
         Machine::trimmable_memory(self)
     }
 
-    fn free_memory(&self) -> Option<Vec<u8>> {
-        encode(Kind::Command, &Machine::free_memory(self)?).ok()
+    fn free_memory(&self, reclaim: Reclaim) -> Option<Vec<u8>> {
+        encode(Kind::Command, &Machine::free_memory(self, reclaim)?).ok()
     }
 
     fn largest_memory_use(&self) -> Option<LargestUse> {

@@ -3,7 +3,7 @@
 use std::io;
 
 use dsync_core::format::{Format, Rule};
-use dsync_core::memory::LargestUse;
+use dsync_core::memory::{LargestUse, Reclaim};
 use dsync_core::priority_queue::{OrderKey, Priority};
 use dsync_core::queue::{
     Applied, Batch, Budget, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
@@ -106,8 +106,8 @@ impl Machine for QueueState {
         self.machine.largest_memory_use()
     }
 
-    fn free_memory(&self) -> Option<Batch> {
-        let plan = Budget::plan_for_restore(&self.machine).into_iter().take(TRIMS_PER_ENTRY);
+    fn free_memory(&self, reclaim: Reclaim) -> Option<Batch> {
+        let plan = Budget::plan_reclaim(&self.machine, reclaim).into_iter().take(TRIMS_PER_ENTRY);
         let requests: Vec<_> =
             plan.map(|(queue, trim)| Request { queue, command: Command::Trim(trim) }).collect();
         (!requests.is_empty()).then_some(Batch { requests })
