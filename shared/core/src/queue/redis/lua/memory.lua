@@ -57,6 +57,14 @@ parts.memory = (is_rare or full) and function()
     return sub(letter, 1, 8 + #cause) .. pack('>I4', #marks) .. marks .. record
   end
 
+  -- Removes the progress of an ended delivery from a job's extra fields. Returns '' if no field is left.
+  local function drop_progress(packed, id)
+    local extra = cmsgpack.unpack(packed)
+    if not extra.progress or call('HEXISTS', W, id) == 1 then return packed end
+    extra.progress = nil
+    return next(extra) and cmsgpack.pack(extra) or ''
+  end
+
   -- Shortens at most `most` values of the hash with that suffix, starting where the last command stopped.
   local function trim_errors(suffix, shorten, most)
     local key, count, items, bytes = base .. suffix, 0, 0, 0
@@ -66,9 +74,9 @@ parts.memory = (is_rare or full) and function()
       local found
       cursor, found = unpack(call('HSCAN', key, cursor, 'COUNT', 4))
       for at = 1, #found, 2 do
-        local short = shorten(found[at + 1])
+        local short = shorten(found[at + 1], found[at])
         if count < most and #short < #found[at + 1] then
-          call('HSET', key, found[at], short)
+          if short == '' then call('HDEL', key, found[at]) else call('HSET', key, found[at], short) end
           count = count + 1
         end
         items, bytes = items + 1, bytes + #found[at + 1]
@@ -133,6 +141,10 @@ parts.memory = (is_rare or full) and function()
       count = count + trim_errors('d', shorten_letter, most - count)
     end
     if count > 0 then call('HINCRBY', C, keep and 'R' or 'E', count) end
+    if not keep and has(Rule.TrimKeepsSummary) then
+      count = count + trim_errors('u', drop_progress, most - count)
+      count = count + trim_errors('v', drop_progress, most - count)
+    end
     work = WORK_MAX
     return count, at + 2
   end
