@@ -23,4 +23,5 @@ mod redis_store;
 mod redis_topologies;
 mod redis_work;
 mod schedules;
+mod stuck_groups;
 mod upgraded_groups;

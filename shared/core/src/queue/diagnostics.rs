@@ -7,11 +7,13 @@ use super::state::{JobNo, Queue};
 use super::{JobDetails, QueueMemory, Settings, Stats};
 use crate::name::Name;
 use crate::record::Record;
-use crate::work::WARN_AFTER_MS;
+use crate::work::{WARN_AFTER_MS, is_stalled_in_retries};
 
 /// Maximum number of leases to inspect. Those that expire last are chosen, because they can block
 /// the queue the longest.
 const LEASES_INSPECTED_MAX: usize = 1_000;
+/// Maximum number of groups to inspect for a job that waits for its retry.
+const GROUPS_INSPECTED_MAX: usize = 200;
 /// Maximum number of jobs in each list of [`QueueFacts`].
 const SAMPLE_JOBS_MAX: usize = 3;
 
@@ -32,8 +34,8 @@ pub struct QueueFacts {
     pub leased: Vec<JobDetails>,
     /// The oldest job that waits for its group.
     pub first_waiting: Option<JobDetails>,
-    /// The requested group. Defaults to a group that is blocked by an old lease, and otherwise to
-    /// the group of `first_waiting`.
+    /// The requested group. Defaults to a group that is blocked by an old lease, then to one that is
+    /// blocked by a failing job, and otherwise to the group of `first_waiting`.
     pub group: Option<Name>,
     /// A sample of the jobs that occupy the slots of `group`, leased jobs first.
     pub in_group: Vec<JobDetails>,
@@ -73,7 +75,14 @@ impl Queue {
         let old = oldest.iter().filter(|job| job.leased_for_ms >= Some(threshold));
         let blocked =
             old.filter_map(|job| job.group.as_ref()).find(|it| order.groups.has_waiting(it));
-        let group = group.or(blocked).cloned().or_else(|| first_waiting.as_ref()?.group.clone());
+        let blocked_by_retry = || {
+            let groups = order.groups.with_waiting_jobs().take(GROUPS_INSPECTED_MAX);
+            let holders = groups.filter_map(|group| details(order.groups.first_admitted(group)?));
+            let stalled = holders.filter(|job| is_stalled_in_retries(job, threshold));
+            stalled.map(|job| (job.view.time_ms, job.group)).max()?.1
+        };
+        let group = group.or(blocked).cloned().or_else(blocked_by_retry);
+        let group = group.or_else(|| first_waiting.as_ref()?.group.clone());
         let in_group = group.iter().flat_map(|group| {
             let group_of = |no: JobNo| Some(self.jobs.get(no)?.group()?.0);
             let running = leased.clone().filter(move |no| group_of(*no) == Some(group));

@@ -189,6 +189,11 @@ impl Groups {
         self.leases.get(group).copied().unwrap_or(0)
     }
 
+    /// Iterates over the groups that have waiting jobs.
+    pub(super) fn with_waiting_jobs(&self) -> impl Iterator<Item = &Name> {
+        std::iter::successors(self.group_after(None), |group| self.group_after(Some(group)))
+    }
+
     /// Returns the next group after `after` that has waiting jobs.
     fn group_after(&self, after: Option<&Name>) -> Option<&Name> {
         let first = self.waiting.0.ranks_past(move |(of, _)| Some(of) <= after).next();

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::activity::{Activity, ActivityLog, ActivityReport, Consumer, Timing};
 pub use self::locks::explain_lock;
+pub(crate) use self::queues::is_stalled_in_retries;
 pub use self::queues::{explain, explain_job, explain_schedule};
 pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;

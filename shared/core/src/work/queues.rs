@@ -31,6 +31,12 @@ const fn is_significant_fraction(count: u64, all: u64) -> bool {
     count >= PATTERN_MIN && count.saturating_mul(5) >= all
 }
 
+/// Returns whether a job waits for a retry, and either keeps failing or waits at least `threshold_ms`.
+pub(crate) fn is_stalled_in_retries(job: &JobDetails, threshold_ms: u64) -> bool {
+    job.view.state == State::Delayed
+        && (job.view.time_ms >= threshold_ms || u64::from(job.view.attempts) >= PATTERN_MIN)
+}
+
 /// Builds the report for a queue, including the given findings for its schedules.
 pub fn explain(
     facts: &QueueFacts,
@@ -275,10 +281,7 @@ impl QueueChecker<'_> {
             State::Leased => {
                 job.leased_for_ms.is_some_and(|ms| ms >= self.busy_warning_threshold_ms())
             }
-            State::Delayed => {
-                job.view.time_ms >= self.warning_threshold_ms()
-                    || u64::from(job.view.attempts) >= PATTERN_MIN
-            }
+            State::Delayed => is_stalled_in_retries(job, self.warning_threshold_ms()),
             // A different obstacle explains why a ready job is not delivered.
             State::Ready | State::Dead | State::Done => false,
         };

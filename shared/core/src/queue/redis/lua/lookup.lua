@@ -228,7 +228,7 @@ local function queue_memory()
 end
 
 -- As in `facts.rs`.
-local LEASES_SEEN, LISTED = 1000, 3
+local LEASES_SEEN, GROUPS_SEEN, LISTED = 1000, 200, 3
 
 -- The ids of the leases that end last, the oldest lease first.
 local function oldest_leases()
@@ -263,7 +263,25 @@ local function queue_facts()
     local is_old = max(now - floor(unpackb('>I8', one[2]) / 1000), 0) >= tonumber(threshold or ARGV[5])
     group = group or (is_old and one[3] and first_of_group('h', one[3]) and one[3])
   end
-  group = group or (waiting and waiting[3])
+  -- As `blocked_by_retry` in `diagnostics.rs`.
+  local function blocked_by_retry()
+    local from, longest, found = '-', -1, false
+    for _ = 1, GROUPS_SEEN do
+      local member = call('ZRANGEBYLEX', base .. 'h', from, '+', 'LIMIT', 0, 1)[1]
+      if not member then break end
+      local name = sub(member, 2, 1 + byte(member))
+      local ticket = first_of_group('H', name)
+      local holder = ticket and job(id_of(sub(ticket, -23)))
+      if holder and holder[2] == 'z' then
+        local left_ms, attempts = holder[5], holder[4] and unpackb('>I4', holder[4]) or 0
+        local is_stalled = left_ms >= tonumber(threshold or ARGV[5]) or attempts >= 3
+        if is_stalled and (left_ms > longest or left_ms == longest and name > found) then longest, found = left_ms, name end
+      end
+      from = '(' .. char(#name) .. name .. '\255'
+    end
+    return found
+  end
+  group = group or blocked_by_retry() or (waiting and waiting[3])
   if group then
     for n, extra in ipairs(fetch('HMGET', base .. 'u', leased)) do
       if extra and cmsgpack.unpack(extra).group == group then places[#places + 1] = leased[n] end

@@ -1,0 +1,64 @@
+//! Both stores find the group that a failing job blocks, whatever other groups wait for.
+#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+use dsync_core::format::Format;
+use dsync_core::name::Name;
+use dsync_core::queue::{Command, JobOptions, Outcome, Query, QueryResult, Settings, Submission};
+use dsync_core::work::{Activity, Obstacle, explain};
+use dsync_tests::jobs::test_client::job;
+use dsync_tests::process::{Redis, RedisPlan};
+use dsync_tests::queue::promises::{InMachine, InRedis, Store};
+
+const START_MS: u64 = 1_700_000_000_000;
+const MINUTE: u64 = 60_000;
+
+fn name(text: &str) -> Name {
+    Name::parse("name", text).unwrap()
+}
+
+fn a_retry_that_blocks_its_group_is_found_behind_an_older_backlog(store: &mut dyn Store) {
+    let queue = name("q");
+    let mut run = |command| store.run(&queue, Some(command), START_MS).0.unwrap();
+    run(Command::Configure { settings: Settings { max_per_group: 1, ..Settings::default() } });
+    for (id, group) in [("b1", "busy"), ("b2", "busy"), ("s1", "stuck"), ("s2", "stuck")] {
+        let options = JobOptions { group: Some(name(group)), ..JobOptions::default() };
+        run(Command::push(vec![Submission { job: job(id, ""), options }]));
+    }
+    let pop =
+        Command::Pop { request: 1, max: 2, lease_ms: MINUTE, ack: false, consumer: name("w") };
+    let Outcome::Popped(popped) = run(pop) else { panic!("no jobs were delivered") };
+    for delivery in popped.jobs {
+        let delay_ms = Some(if delivery.receipt.id.as_str() == "s1" { 60 * MINUTE } else { 0 });
+        run(Command::Nack { receipts: vec![delivery.receipt], delay_ms, error: String::new() });
+    }
+
+    let query = Query::Facts { queue, group: None, lately_ms: MINUTE };
+    let QueryResult::Facts(Some(facts)) = store.ask(&[query], START_MS + 10 * MINUTE).remove(0)
+    else {
+        panic!("the queue does not exist")
+    };
+    let findings = explain(&facts, &Activity::default(), Vec::new()).findings;
+    let mut warnings = findings.iter().filter(|finding| finding.is_warning);
+    assert!(
+        warnings.any(
+            |it| matches!(&it.obstacle, Obstacle::Group { group, .. } if *group == name("stuck"))
+        ),
+        "{findings:?}"
+    );
+}
+
+#[test]
+fn in_the_machine() {
+    a_retry_that_blocks_its_group_is_found_behind_an_older_backlog(&mut InMachine::new(
+        Format::LATEST,
+    ));
+}
+
+#[tokio::test]
+async fn in_redis() {
+    let server = Redis::start(RedisPlan::default()).await;
+    a_retry_that_blocks_its_group_is_found_behind_an_older_backlog(&mut InRedis::new(
+        &server,
+        Format::LATEST,
+    ));
+}
