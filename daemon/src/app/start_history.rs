@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::restarts::starts_since_boot;
+use dsync_core::doctor::restarts::Start;
 
 use crate::telemetry::wall_ms;
 
@@ -17,19 +17,15 @@ fn start_history_path(config: &NodeConfig) -> PathBuf {
     Path::new(&config.data_dir).join("starts")
 }
 
-/// Records that the node has started now. Returns the latest start times since the last clean
-/// shutdown or reboot, in milliseconds since the Unix epoch.
-pub(super) fn record(config: &NodeConfig) -> Vec<u64> {
+/// Records that the node has started now. Returns the latest starts since the last clean shutdown.
+pub(super) fn record(config: &NodeConfig) -> Vec<Start> {
     let earlier = fs::read_to_string(start_history_path(config)).unwrap_or_default();
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let mut starts = starts_since_boot(&earlier, boot_id.trim());
-    starts.push(wall_ms());
+    let mut starts: Vec<Start> = earlier.lines().filter_map(Start::parse).collect();
+    starts.push(Start { at_ms: wall_ms(), boot_id: boot_id.trim().to_owned() });
     starts.drain(..starts.len().saturating_sub(STARTS_MAX));
-    let lines: Vec<_> = starts.iter().map(u64::to_string).collect();
-    drop(fs::write(
-        start_history_path(config),
-        format!("{}\n{}", boot_id.trim(), lines.join("\n")),
-    ));
+    let history: String = starts.iter().map(Start::to_line).collect();
+    drop(fs::write(start_history_path(config), history));
     starts
 }
 

@@ -16,6 +16,8 @@ from shop.journal import Reader, record
 FAULT_SECONDS = 75
 # These describe the application and outlast a fault: Celery's long leases, dead letters, refused requests, and unread pages.
 LASTING_FINDINGS = {"DS-WORK-003", "DS-WORK-004", "DS-WORK-007", "DS-WORK-008"}
+# The doctor is right to report a machine whose power the soak has cut three times.
+REPEATED_POWER_CUTS = "its machine has rebooted"
 PUSHES = {"enqueue_order", "send_mail"}
 CALLS = {*PUSHES, "write_price", "read_price", "cache_page", "count_request", "hold_lock"}
 
@@ -76,7 +78,8 @@ class Scenario:
             return [name for name in ("order done", "mail done", "result") if not events[name] or events[name][-1]["at"] < start]
 
         def cluster_findings() -> list[dict[str, Any]]:
-            return [finding for finding in self._findings() if finding["id"] not in LASTING_FINDINGS]
+            findings = [finding for finding in self._findings() if finding["id"] not in LASTING_FINDINGS]
+            return [finding for finding in findings if REPEATED_POWER_CUTS not in finding["summary"]]
 
         self._expect_service(CALLS)
         self._expect("the backlog is done", start, 600, lambda: checks.unfinished(self._journal.events(), "order", start))

@@ -10,29 +10,57 @@ const RUN_MAX_MS: u64 = 3_600_000;
 /// Minimum uptime before the crash loop warning clears.
 const WARN_MIN_MS: u64 = 60_000;
 
-/// Parses a start history: the id of the machine's boot, and then one start time on each line.
-///
-/// Starts from an earlier boot are dropped. The node did not crash when its machine lost power, and
-/// its log would show no cause.
-pub fn starts_since_boot(history: &str, boot_id: &str) -> Vec<u64> {
-    let mut lines = history.lines();
-    if lines.next() == Some(boot_id) { lines.flat_map(str::parse).collect() } else { Vec::new() }
+/// A start of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Start {
+    /// Milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Identifies the boot of the machine. Empty if the system has no such id.
+    pub boot_id: String,
 }
 
-/// Returns a warning if the node is in a crash loop.
+impl Start {
+    /// Parses a line of the start history.
+    pub fn parse(line: &str) -> Option<Self> {
+        let (at_ms, boot_id) = line.split_once(' ')?;
+        Some(Self { at_ms: at_ms.parse().ok()?, boot_id: boot_id.to_owned() })
+    }
+
+    /// Formats a line of the start history.
+    pub fn to_line(&self) -> String {
+        format!("{} {}\n", self.at_ms, self.boot_id)
+    }
+}
+
+/// Returns a warning if the node or its machine is in a crash loop.
 ///
-/// `starts` holds the node's start times since its last clean shutdown, including this run.
-pub fn detect_crash_loop(starts: &[u64], uptime_ms: u64) -> Option<Problem> {
-    // Skip the first start: it did not follow a crash, and that run may have been long.
-    let restarts = starts.get(1..)?;
-    let runs = restarts.iter().zip(restarts.iter().skip(1)).map(|(a, b)| b.abs_diff(*a));
-    let runs: Vec<u64> = runs.rev().take_while(|run| *run <= RUN_MAX_MS).collect();
+/// `starts` holds the node's starts since its last clean shutdown, including this run.
+pub fn detect_crash_loop(starts: &[Start], uptime_ms: u64) -> Option<Problem> {
+    // A crash of the node and a reboot of its machine have different causes, so only the latest
+    // restarts of one kind are counted.
+    let restarts = starts.iter().zip(starts.iter().skip(1)).rev();
+    let mut restarts =
+        restarts.map(|(before, it)| (it.at_ms, it.boot_id != before.boot_id)).peekable();
+    let is_reboot = restarts.peek()?.1;
+    let times: Vec<u64> = restarts.take_while(|it| it.1 == is_reboot).map(|it| it.0).collect();
+    let runs = times.iter().zip(times.iter().skip(1)).map(|(a, b)| a.abs_diff(*b));
+    let runs: Vec<u64> = runs.take_while(|run| *run <= RUN_MAX_MS).collect();
     let longest = runs.get(..RESTARTS_MIN - 1)?.iter().max()?;
+    let (what, fix) = if is_reboot {
+        (
+            "its machine has rebooted",
+            "check the machine's power, its watchdog, and the end of the previous boot's log (journalctl -b -1)",
+        )
+    } else {
+        (
+            "it has restarted",
+            "find the cause in its log (journalctl or docker logs), and look for OOM kills in dmesg",
+        )
+    };
     (uptime_ms < WARN_MIN_MS.max(2 * longest)).then(|| {
         let (count, span) = (runs.len() + 1, duration(runs.iter().sum()));
-        let what = Explanation::new(format!("it has restarted {count} times within {span} without a clean shutdown"));
-        let fix = "find the cause in its log (journalctl or docker logs), and look for OOM kills in dmesg";
-        Problem::warning("DS-HOST-007", what).fix(fix)
+        let text = format!("{what} {count} times within {span} without a clean shutdown");
+        Problem::warning("DS-HOST-007", Explanation::new(text)).fix(fix)
     })
 }
 
@@ -40,17 +68,27 @@ pub fn detect_crash_loop(starts: &[u64], uptime_ms: u64) -> Option<Problem> {
 mod tests {
     use super::*;
 
+    fn start(minute: u64, boot_id: &str) -> Start {
+        let start = Start { at_ms: minute * 60_000, boot_id: boot_id.to_owned() };
+        start.to_line().lines().find_map(Start::parse).unwrap()
+    }
+
     #[test]
-    fn a_reboot_of_the_machine_resets_the_history() {
-        assert_eq!(starts_since_boot("first\n1\n2", "first"), [1, 2]);
-        assert!(starts_since_boot("first\n1\n2", "second").is_empty());
-        assert_eq!(starts_since_boot("\n1\n2", ""), [1, 2], "the system has no boot id");
+    fn reboots_and_crashes_are_counted_separately() {
+        let warning = |boots: [&str; 4]| {
+            let starts: Vec<_> = (0..).zip(boots).map(|(at, boot)| start(at, boot)).collect();
+            detect_crash_loop(&starts, 0).map(|problem| problem.what.summary)
+        };
+        assert!(warning(["a", "b", "c", "d"]).unwrap().contains("machine has rebooted 3 times"));
+        assert!(warning(["a", "a", "a", "a"]).unwrap().contains("it has restarted 3 times"));
+        assert_eq!(warning(["a", "b", "c", "c"]), None);
+        assert_eq!(warning(["a", "a", "a", "b"]), None);
     }
 
     #[test]
     fn three_close_restarts_warn_until_the_node_stays_up() {
         let warns = |minutes: &[u64], uptime: u64| {
-            let starts: Vec<_> = minutes.iter().map(|at| at * 60_000).collect();
+            let starts: Vec<_> = minutes.iter().map(|at| start(*at, "")).collect();
             detect_crash_loop(&starts, uptime * 60_000).is_some()
         };
         assert!(warns(&[0, 900, 910, 920], 19));

@@ -308,6 +308,6 @@ pub(super) const CHECKS: &[Entry] = &[
         "no node keeps crashing",
         "A node has restarted three times in a row without a clean shutdown, less than an hour \
          apart. The finding clears once the node has stayed up for twice the interval between \
-         those restarts, and for at least a minute. A reboot of its machine resets the count.",
+         those restarts, and for at least a minute. Reboots of its machine count in the same way.",
     ),
 ];
