@@ -236,6 +236,9 @@ async fn a_slot_that_is_left_migrating_refuses_without_doubt() {
     let fault = user.refused(Command::Push { jobs: vec![job("b", "")] }).await;
     assert_eq!(fault.effect, Effect::None, "{fault:?}");
     assert!(!cluster.nodes[0].logged().contains("broke"));
+    let report = cluster.dsctl(&["doctor", "cluster", "redis", "-o", "json"]).await;
+    assert!(report.expect(1).stdout.contains("is being moved away from"), "{report}");
+    assert!(report.stdout.contains("--cluster fix"), "{report}");
     shards.move_slot(&key_of(&user)).await;
     assert_eq!(ids(&user.pop(9, LONG, NONE).await), ["a"]);
 }

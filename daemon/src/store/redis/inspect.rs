@@ -275,7 +275,19 @@ async fn ask_all(all: &mut Cluster, observed: &mut RedisObservation) -> Result<(
     }
     // Each server has its own run id, but all of them have the same store.
     observed.run_id = store(all).await?;
+    observed.refuses_writes = describe_migrating_slot(all).await;
     Ok(())
+}
+
+/// Describes a slot that is being moved to another master. Only its current master lists it.
+async fn describe_migrating_slot(all: &Cluster) -> Option<String> {
+    let answers = all.ask_all(redis::cmd("CLUSTER").arg("NODES")).await;
+    answers.into_iter().find_map(|(address, answer)| {
+        // Hosted servers may forbid this command.
+        let nodes: String = redis::from_redis_value(answer.ok()?).ok()?;
+        let (_, slot) = nodes.split_once("->-")?.0.rsplit_once('[')?;
+        Some(format!("TRYAGAIN slot {slot} is being moved away from {address}"))
+    })
 }
 
 /// The weaker values of two servers.

@@ -123,7 +123,8 @@ pub(super) const KNOWN: &[Entry] = &[
         &[],
         "cannot serve this request now",
         "start the Redis servers that are down; a Redis Cluster needs a master for every slot \
-         ({cli} CLUSTER INFO), and the nodes need REDIS_CLUSTER in place of REDIS_HOST",
+         ({cli} CLUSTER INFO), an interrupted move of a slot must be finished (redis-cli \
+         --cluster fix ADDRESS), and the nodes need REDIS_CLUSTER in place of REDIS_HOST",
     ),
     entry(
         KnownError::ClusterMode,
