@@ -144,6 +144,13 @@ async fn a_node_is_replaced_and_then_all_are_moved() {
         let old = cluster.node(at).listen.clone();
         follow(&mut cluster, at, REPLACED, &[]).await;
         let new = cluster.node(at).listen.clone();
+        // The new node learns the names behind its PEER_ADDRESSES from their greetings. If the next
+        // node moved before that, its old address would count as a fourth node until a restart.
+        let knows_its_peers = async || {
+            let info = dsctl::run(&new, &["node", "info", &new, "-o", "json"]).await.json();
+            info["peers"].as_array()?.iter().all(|peer| peer["node"].is_string()).then_some(())
+        };
+        cluster.wait_until("the new node to greet its peers", knows_its_peers).await;
         for other in cluster.nodes.iter().filter(|node| node.listen != new) {
             other.edit(&old, &new);
         }
