@@ -10,7 +10,7 @@ use dsync::secure::{
 };
 use dsync_core::Code;
 use dsync_core::access::Right;
-use dsync_core::access::token_creation_hint;
+use dsync_core::access::any_token_hint;
 use dsync_core::text;
 use serde::{Deserialize, Serialize};
 
@@ -167,10 +167,7 @@ fn read_secret(file: &Path) -> Result<String> {
     read.and_then(|bytes| text::decode(&bytes)).map_err(|why| {
         let text = format!("the cluster's secret {} {why}", file.display());
         Failure::new(Code::Denied, text)
-            .hint(format!(
-                "run dsctl as a user that can read it; or, {}",
-                token_creation_hint(Right::Writer, &[])
-            ))
+            .hint(format!("run dsctl as a user that can read it; or, {}", any_token_hint()))
             .exit(Exit::Config)
     })
 }

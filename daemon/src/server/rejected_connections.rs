@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use dsync::preamble::Refusal;
 use dsync::protocol_sniff::Protocol;
 use dsync_core::Code;
-use dsync_core::access::{Right, token_creation_hint};
+use dsync_core::access::any_token_hint;
 use dsync_core::work::refusals::Refused;
 
 use crate::inbound::Counters;
@@ -27,7 +27,7 @@ fn record_refusal(
 
 /// Records a connection that was refused during its handshake or greeting.
 pub(super) fn record_refused_greeting(counters: &Counters, from: SocketAddr, refusal: &Refusal) {
-    let new_token = token_creation_hint(Right::Writer, &[]);
+    let new_token = any_token_hint();
     let (code, asked, fix) = match refusal.code.as_str() {
         "busy" => (
             Code::LimitReached,

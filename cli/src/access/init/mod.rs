@@ -162,8 +162,8 @@ fn remember(args: &Init, access: Option<Access>, ctx: &Ctx) -> Result<String> {
             contexts.current.replace(name.clone()).filter(|before| *before != name)
         {
             ctx.out.note(&format!(
-                "context {name} is in use from now on; to switch back, run \
-                 `dsctl context use {before}`"
+                "context {name} is in use from now on; to switch back, run {}",
+                dsync_core::text::dsctl_command("context use", &[&before], "")
             ));
         }
         Ok(())

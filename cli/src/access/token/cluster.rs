@@ -13,6 +13,7 @@ use dsync_ops::{Backend as _, Served};
 use futures::future::join_all;
 use serde_json::json;
 
+use super::revoke_command;
 use super::revoked;
 use crate::ctx::{Ctx, unexpected};
 use crate::error::{Failure, Result};
@@ -69,7 +70,7 @@ impl Answers {
     fn check_revocation_propagates(&self, name: &str) -> Result<()> {
         let (why, fix) = if !self.outdated_nodes().is_empty() {
             let why = format!("{} run an earlier version", self.outdated_nodes().join(", "));
-            (why, format!("run `dsctl token revoke {name} --file FILE` with their TOKENS_FILE"))
+            (why, format!("run {} with their TOKENS_FILE", revoke_command(name, "--file FILE")))
         } else if !self.succeeded_on_majority() {
             let first = self.failures.first().map(|(_, it)| it.fault.message.as_str());
             let why = format!(
@@ -201,7 +202,10 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     }
     if before.accepted.entries().any(|one| one.name == name) {
         return Err(Failure::usage(format!("the cluster already has a token {name}")).hint(
-            format!("choose another name, or revoke that token first: dsctl token revoke {name}"),
+            format!(
+                "choose another name, or revoke that token first: {}",
+                revoke_command(&name, "")
+            ),
         ));
     }
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
@@ -254,7 +258,7 @@ pub(super) fn client_setup_hint(entry: &Entry, nodes: &[String], ctx: &Ctx) -> S
 /// reading other copies of that file.
 pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
-    let again = format!("run `dsctl token revoke {name}`");
+    let again = format!("run {}", revoke_command(name, ""));
     let unconfirmed = |why: &str| {
         Failure::new(Code::Timeout, format!("token {name} may still be accepted: {why}"))
     };
@@ -345,7 +349,8 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
         ctx.out.note(&format!(
             "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it until it is \
-             removed from that file: also run `dsctl token revoke {name} --file FILE`"
+             removed from that file: also run {}",
+            revoke_command(name, "--file FILE")
         ));
     }
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use dsync::secure::Token;
 use dsync_core::Code;
 use dsync_core::access::{ClusterTokens, Entry, Right, TokenList, check_name, scoped_tokens_file};
+use dsync_core::text::{dsctl_command, shell_word};
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
@@ -94,8 +95,13 @@ fn check_new(name: &str, list: &TokenList, file: &Path) -> Result<()> {
     }
     let file = file.display();
     Err(Failure::usage(format!("{file} already has a token {name}")).hint(format!(
-        "choose another name, or remove that token first: dsctl token revoke {name} --file {file}"
+        "choose another name, or remove that token first: {}",
+        revoke_command(name, &format!("--file {}", shell_word(&file.to_string())))
     )))
+}
+
+fn revoke_command(name: &str, flags: &str) -> String {
+    dsctl_command("token revoke", &[name], flags)
 }
 
 fn take_out(name: &str, file: &Path) -> Result<Entry> {

@@ -48,6 +48,15 @@ fn without_an_answer_there_is_a_reason() {
 }
 
 #[test]
+fn a_node_that_does_not_answer_gets_its_advice() {
+    let mut sample = sample::sample();
+    let cluster = sample.cluster.as_mut().unwrap().found.as_mut().unwrap();
+    let silent = dsync_core::Fault::unavailable("no answer").hint("check its process");
+    cluster.nodes.first_mut().unwrap().answer = Err(silent);
+    assert!(draw(&sample, &State::default(), (120, 40)).contains(": check its process"));
+}
+
+#[test]
 fn the_help_takes_the_place_of_the_rows() {
     record("help", &sample::sample(), &State { help: true, paused: true, ..State::default() });
 }

@@ -51,7 +51,8 @@ impl ViewContent {
 /// Returns the content of one tab for display in a terminal.
 pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
     let cluster = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
-    match cluster.filter(|found| tab == Tab::Cluster && !found.processes.is_empty()) {
+    let cluster = cluster.filter(|_| tab == Tab::Cluster);
+    let mut content = match cluster.filter(|found| !found.processes.is_empty()) {
         Some(found) => {
             let (table, notes) = cluster::NodeProcess::table(&found.processes);
             ViewContent { table, notes }
@@ -62,7 +63,9 @@ pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
             ViewContent::of(sample.caches.as_ref(), columns, caches_shown)
         }
         None => tab_with_row_per_role(sample, tab),
-    }
+    };
+    content.notes.extend(cluster.and_then(|found| cluster::advice(&found.nodes)));
+    content
 }
 
 /// Returns whether the cache nodes read their replicas, and so have neither copies nor homes.

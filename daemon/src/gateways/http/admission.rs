@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dsync_core::access::{Right, token_creation_hint};
+use dsync_core::access::any_token_hint;
 use dsync_core::{Code, Effect};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
@@ -125,8 +125,7 @@ impl AdmittedRequest {
 }
 
 fn unauthorized(why: impl Into<String>) -> Problem {
-    Problem::new(Code::Denied, why).named(StatusCode::UNAUTHORIZED, "denied").hint(format!(
-        "send Authorization: Bearer TOKEN; {}",
-        token_creation_hint(Right::Writer, &[])
-    ))
+    Problem::new(Code::Denied, why)
+        .named(StatusCode::UNAUTHORIZED, "denied")
+        .hint(format!("send Authorization: Bearer TOKEN; {}", any_token_hint()))
 }

@@ -13,3 +13,11 @@ pub fn token_creation_hint(right: Right, prefixes: &[String]) -> String {
         prefixes.concat()
     )
 }
+
+/// Like [`token_creation_hint`], for a caller that was refused before its request was known.
+pub fn any_token_hint() -> String {
+    format!(
+        "{}; `--role reader` is enough to read, and administration needs `--role admin`",
+        token_creation_hint(Right::Writer, &[])
+    )
+}

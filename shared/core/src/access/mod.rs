@@ -8,7 +8,7 @@ mod member;
 mod tokens;
 
 pub use cluster_tokens::{ClusterTokens, Creation};
-pub use hint::token_creation_hint;
+pub use hint::{any_token_hint, token_creation_hint};
 pub use member::Member;
 pub use tokens::{
     Entry, Revocation, TOKENS_FAILURE, TOKENS_LISTED, TOKENS_NAMED, TokenList, check_name, hex,

@@ -2,7 +2,7 @@
 
 use super::observations::{NodeObservation, Observations};
 use super::{Check, Report, off};
-use crate::access::{Right, token_creation_hint};
+use crate::access::any_token_hint;
 
 /// Open files and sockets that a busy node needs.
 const OPEN_FILES: u64 = 4_096;
@@ -131,7 +131,7 @@ fn ports(observed: &HostObservation) -> Vec<Check> {
                 )
                 .at(&name)
                 .because(format!("{address}: {why}"))
-                .fix(token_creation_hint(Right::Writer, &[])),
+                .fix(any_token_hint()),
             ),
             Occupied::Other(what) => Some(
                 Check::fail("DS-HOST-001", format!("another program uses the port of {name}"))

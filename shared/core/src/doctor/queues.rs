@@ -13,8 +13,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         Check::warn("DS-QUEUE-001", format!("the counts of queue {queue} do not match its jobs"))
             .evidence(why.iter().map(|why| format!("{queue}: {why}")))
             .fix(format!(
-                "save its jobs (dsctl queue export {queue} jobs.jsonl), then find out whether \
-                 Redis has lost data"
+                "save its jobs with {}, then find out whether Redis has lost data",
+                crate::text::dsctl_command("queue export", &[queue.as_str(), "jobs.jsonl"], "")
             ))
     });
     wrong.collect()

@@ -6,7 +6,7 @@ use super::dial::{Dial, DialClass};
 use super::network::label;
 use super::observations::{NodeObservation, Observations};
 use crate::access::TOKENS_FAILURE;
-use crate::access::{Right, token_creation_hint};
+use crate::access::any_token_hint;
 use crate::config::{OLD_REDIS_PASSWORD, is_exposed, is_writable};
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
@@ -28,7 +28,7 @@ pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
         }
         DialClass::Denied => {
             Check::fail("DS-SEC-002", format!("{name} does not accept the token of dsctl"))
-                .fix(token_creation_hint(Right::Writer, &[]))
+                .fix(any_token_hint())
         }
         DialClass::Plain => {
             Check::fail("DS-SEC-003", format!("{name} does not use TLS, but the other nodes do"))

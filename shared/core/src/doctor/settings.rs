@@ -234,7 +234,7 @@ fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
     };
     let text = format!("only some nodes accept the token {first}{more}");
     Some(Check::warn("DS-SEC-009", text).at(&odd.node).evidence(said).fix(format!(
-        "if {first} must not be valid: dsctl token revoke {first}; otherwise add its line to the \
-         TOKENS_FILE of the others"
+        "if {first} must not be valid: {}; otherwise add its line to the TOKENS_FILE of the others",
+        crate::text::dsctl_command("token revoke", &[first], "")
     )))
 }

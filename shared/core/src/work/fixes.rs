@@ -56,11 +56,14 @@ impl Obstacle {
                 "fix its workers and retry its dead letters with {}, or give the nodes more memory; if an upgrade from 0.1.2 is unfinished, finishing it frees old results",
                 queue("dlq redrive", "--all")
             ),
-            Self::NoConsumer { .. } => format!(
-                "start its workers, or check their queue name, address and token; for a script: \
-                 `dsctl queue work {} -- COMMAND`",
-                shell_word(name)
-            ),
+            Self::NoConsumer { .. } => {
+                let start = "start its workers, or check their queue name, address and token";
+                // `queue work` uses `--` for the command, so it cannot take such a name.
+                if name.starts_with('-') {
+                    return start.to_owned();
+                }
+                format!("{start}; for a script: `dsctl queue work {} -- COMMAND`", shell_word(name))
+            }
             Self::Busy { holders, is_growing: false, .. } => free(holders) + "start more workers",
             Self::Busy { .. } => "start more workers, or raise their concurrency".to_owned(),
             Self::InFlightLimit { limit, holders, .. } => {

@@ -128,10 +128,7 @@ impl ClusterStatus {
             labels: replies.iter().map(|one| one.known.label().to_owned()).collect(),
             summary: summary(replies),
             is_split: false,
-            advice: replies.iter().find_map(|one| {
-                let hint = one.answer.as_ref().err()?.hint.as_ref()?;
-                Some(format!("hint for {}: {hint}", one.known.label()))
-            }),
+            advice: advice(replies),
             processes: Vec::new(),
         }
     }
@@ -147,16 +144,14 @@ impl Answer for ClusterStatus {
         let table = Table::of(document.records(), columns)
             .fill("STATE", self.items.iter().map(|one| state_cell(&one.state)))
             .fill("PROBLEMS", self.items.iter().map(|one| problems_cell(&one.problems)));
-        let mut view = View::from(document).table(table);
-        if !self.processes.is_empty() {
-            let (table, problems) = NodeProcess::table(&self.processes);
-            view = view.with_terminal_sections(
-                [Section::Table(table)]
-                    .into_iter()
-                    .chain(problems.into_iter().chain(self.advice.clone()).map(Section::Note))
-                    .collect(),
-            );
-        }
+        let (terminal_table, problems) = if self.processes.is_empty() {
+            (table.clone(), Vec::new())
+        } else {
+            NodeProcess::table(&self.processes)
+        };
+        let notes = problems.into_iter().chain(self.advice.clone()).map(Section::Note);
+        let sections = [Section::Table(terminal_table)].into_iter().chain(notes).collect();
+        let view = View::from(document).table(table).with_terminal_sections(sections);
         let view = view.note(&self.summary).names(self.labels.clone());
         if self.unfinished_upgrades.is_empty() {
             return view;
@@ -178,6 +173,14 @@ impl Answer for ClusterStatus {
             Verdict::Incomplete
         }
     }
+}
+
+/// Returns what to do about the first node that did not answer.
+pub fn advice(replies: &[NodeReply<NodeInfo>]) -> Option<String> {
+    replies.iter().find_map(|one| {
+        let hint = one.answer.as_ref().err()?.hint.as_ref()?;
+        Some(format!("hint for {}: {hint}", one.known.label()))
+    })
 }
 
 /// The problems of a node in a table.

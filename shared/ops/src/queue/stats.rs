@@ -321,10 +321,14 @@ impl Diagnostics {
         let lines = workers.into_iter().filter_map(QueueConsumer::describe_work);
         view = lines.take(Self::CONSUMERS_SHOWN).fold(view, View::note);
         if self.groups_overlap.is_some() {
-            let queue = dsync_core::text::shell_word(self.queue.as_str());
+            let limit = dsync_core::text::dsctl_command(
+                "queue limit",
+                &[self.queue.as_str()],
+                "--max-per-group 1",
+            );
             view = view.note(format!(
                 "note: jobs of one group can run at the same time, because the queue has no limit per \
-                 group; `dsctl queue limit {queue} --max-per-group 1` runs them one after another"
+                 group; {limit} runs them one after another"
             ));
         }
         Obstacle::append_notes(view, &self.obstacles)

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::access::{Right, token_creation_hint};
+use dsync_core::access::any_token_hint;
 use dsync_core::{Code, Fault};
 
 use super::{Client, ClientConfig, GivesUp};
@@ -97,7 +97,7 @@ fn network(vars: &dyn Fn(&str) -> Option<String>) -> Result<Net, Fault> {
         (Some(authorities), Some(token)) => (authorities, token),
         _ => {
             return Err(invalid("DSCTL_AUTHORITY and DSCTL_TOKEN must be set together")
-                .hint(token_creation_hint(Right::Writer, &[])));
+                .hint(any_token_hint()));
         }
     };
     let keys = authorities.split(',').map(|one| Fingerprint::parse(one.trim()));

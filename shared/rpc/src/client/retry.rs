@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync_core::access::{Right, token_creation_hint};
+use dsync_core::access::any_token_hint;
 use dsync_core::doctor::{Absence, DialClass};
 use dsync_core::error::CausedFault;
 use dsync_core::node::Role;
@@ -411,7 +411,7 @@ fn refused_fault(mut refusal: CausedFault, failures: &[ConnectError]) -> CausedF
 
 /// If a node refuses this client, that matters more than other nodes being down.
 fn shut_out(failure: &ConnectError) -> Option<CausedFault> {
-    let new_token = token_creation_hint(Right::Writer, &[]);
+    let new_token = any_token_hint();
     let hint = match failure.class {
         Class::Denied => new_token.as_str(),
         Class::Secret => {

@@ -56,6 +56,9 @@ async fn an_admin_gets_into_a_full_node_and_learns_who_fills_it() {
 async fn a_cluster_that_waits_for_init_has_one_cause() {
     let mut cluster = machines::prepare(3, 3, &closed());
     cluster.spawn_all().await;
+    for node in &cluster.nodes {
+        node.until_logged("waits for `dsctl cluster init`").await;
+    }
     let (_, fix) = Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
     assert!(fix.contains("dsctl cluster init"), "{fix}");
     let shown = at_terminal(&cluster, "doctor cluster health || :").await;
@@ -81,6 +84,32 @@ async fn a_running_node_is_never_to_be_started() {
     assert!(fix.contains("check the process of m3") && !fix.contains("start m3"), "{fix}");
     let status = at_terminal(&cluster, "cluster status").await;
     assert!(status.contains("hint for m3: "), "{status}");
+}
+
+#[tokio::test]
+async fn the_status_of_nodes_with_one_role_has_advice_only_at_a_terminal() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.node(2).signal(Signal::STOP);
+    let status = at_terminal(&cluster, "cluster status").await;
+    assert!(status.contains("hint for node-lock-3: "), "{status}");
+    let for_scripts = cluster.dsctl(&["cluster", "status"]).await;
+    assert!(!for_scripts.expect(0).stdout.contains("hint for"), "{for_scripts}");
+}
+
+#[tokio::test]
+async fn hints_work_for_a_name_that_begins_with_a_dash_and_name_every_role() {
+    let cluster = machines::start(1, &closed()).await;
+    let create = ["token", "create", "--role", "writer", "-o", "name", "--", "-ci"];
+    let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
+    let again = cluster.dsctl(&create).await;
+    let suggested = again.stderr.split('`').nth(1).unwrap_or_else(|| panic!("{again}"));
+    let words: Vec<_> = suggested.split(' ').skip(1).map(|word| word.trim_matches('\'')).collect();
+    cluster.dsctl(&words).await.expect(0);
+
+    let refused = run_with_token(&cluster, &token, &["lock", "list"]).await;
+    for role in ["reader", "writer", "admin"] {
+        assert!(refused.stderr.contains(&format!("--role {role}")), "{refused}");
+    }
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use super::super::observations::Observations;
 use super::super::security::shut;
 use super::super::{Absence, Check};
 use super::{exit_reason, is_loopback, links, unanswered};
-use crate::access::{Right, token_creation_hint};
+use crate::access::any_token_hint;
 
 /// Checks that a node answers. `None`: none does, but other checks report why.
 pub(super) fn anybody(observed: &Observations) -> Option<Check> {
@@ -82,7 +82,7 @@ fn rejected_caller(observed: &Observations) -> Option<Check> {
     if one.dial.class == DialClass::Secret {
         // No node accepts this caller, so the nodes are probably not at fault.
         let text = "no node accepts the secret or context used here";
-        check = Check::fail("DS-SEC-001", text).fix(token_creation_hint(Right::Writer, &[]));
+        check = Check::fail("DS-SEC-001", text).fix(any_token_hint());
     }
     if one.dial.class == DialClass::Plain {
         // Nodes without TLS are no error by themselves: this caller has the wrong credentials.
