@@ -16,6 +16,8 @@ use super::{NodeService, RunningRole};
 use crate::roles::cache::CacheRole;
 use crate::task::join_few;
 
+const FEWER_CLIENTS: &str = "stop the program that holds the connections (`ss -tnp` on its machine \
+    names it), or raise MAX_CLIENTS on all nodes and restart them one at a time";
 /// With fewer open files than this, a node has room for only a few hundred clients.
 const OPEN_FILES_MIN: u64 = 1_024;
 /// Timeout for rechecking Redis or DNS while a report is built.
@@ -154,19 +156,16 @@ impl NodeService {
         }
         if clients.saturating_mul(100) >= u64::try_from(most).unwrap_or(0).saturating_mul(NEAR) {
             let (limit, fix) = if most < parts.me.config.limits.clients {
-                ("its limit of open files", MORE_FILES)
+                ("its limit of open files", Fix::restart(MORE_FILES))
             } else {
-                (
-                    "MAX_CLIENTS",
-                    "raise MAX_CLIENTS, or stop the program that holds the connections (ss -tnp)",
-                )
+                ("MAX_CLIENTS", Fix::from(FEWER_CLIENTS))
             };
             let largest = parts.counters.origins.describe_largest();
             let largest = largest.map(|text| format!("; {text}")).unwrap_or_default();
             let cause = format!(
                 "the node has {clients} of the {most} clients that {limit} allows{largest}"
             );
-            found.push(Problem::warning("DS-NET-019", cause).fix(Fix::restart(fix)));
+            found.push(Problem::warning("DS-NET-019", cause).fix(fix));
         }
         found
     }

@@ -14,8 +14,9 @@ use super::state::{Extent, State};
 
 /// Minimum height in lines for anything besides the rows.
 const FULL_LAYOUT_HEIGHT: usize = 10;
-/// Maximum number of notes above the rows.
+/// Maximum number of notes above the rows, and of lines for each on a tall screen.
 const NOTES: usize = 3;
+const LINES_PER_NOTE: usize = 3;
 
 /// The keys and their descriptions.
 const KEYS: [(&str, &str); 9] = [
@@ -44,8 +45,10 @@ pub(super) fn draw_screen(
         grid::sort(&mut table, column);
     }
     let mut lines = head(sample, state, width, height);
-    let notes = notes.iter().take(NOTES).map(|note| cut(&human::printable(note), width));
-    lines.extend(notes.map(Line::from));
+    let per_note = (height / FULL_LAYOUT_HEIGHT).clamp(1, LINES_PER_NOTE);
+    for note in notes.iter().take(NOTES) {
+        lines.extend(wrap(&human::printable(note), width, per_note).into_iter().map(Line::from));
+    }
     let foot = usize::from(height >= FULL_LAYOUT_HEIGHT);
     let room = height.saturating_sub(lines.len() + foot);
     let (rows, columns) = (table.rows.len(), table.columns.len());
@@ -65,6 +68,23 @@ pub(super) fn draw_screen(
         lines.push(Line::from(cut(&foot_text(extent, above, sorted), width)).dim());
     }
     (lines, extent)
+}
+
+/// Breaks a text between words into at most `lines_max` lines. What does not fit is cut off.
+fn wrap(text: &str, width: usize, lines_max: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut rest = text;
+    while lines.len() + 1 < lines_max && rest.width() > width {
+        let breaks = rest.match_indices(' ').filter_map(|(at, _)| rest.split_at_checked(at));
+        let Some((line, after)) = breaks.take_while(|(line, _)| line.width() <= width).last()
+        else {
+            break;
+        };
+        lines.push(line.to_owned());
+        rest = after.trim_start();
+    }
+    lines.push(cut(rest, width));
+    lines
 }
 
 /// The head line: the state of the cluster, the leaders and the views.

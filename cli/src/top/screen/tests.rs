@@ -51,9 +51,9 @@ fn without_an_answer_there_is_a_reason() {
 fn a_node_that_does_not_answer_gets_its_advice() {
     let mut sample = sample::sample();
     let cluster = sample.cluster.as_mut().unwrap().found.as_mut().unwrap();
-    let silent = dsync_core::Fault::unavailable("no answer").hint("check its process");
+    let silent = dsync_core::Fault::unavailable("no answer").hint("word ".repeat(20) + "the end");
     cluster.nodes.first_mut().unwrap().answer = Err(silent);
-    assert!(draw(&sample, &State::default(), (120, 40)).contains(": check its process"));
+    assert!(draw(&sample, &State::default(), (80, 24)).contains("word the end"));
 }
 
 #[test]

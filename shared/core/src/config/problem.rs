@@ -87,7 +87,8 @@ impl Refused {
         let typo = typo.map_or(String::new(), |warning| format!(" ({warning})"));
         let more = match self.problems.len() - 1 {
             0 => String::new(),
-            more => format!(", and correct the {more} more that `dsd --check-config` lists"),
+            _ => ", and correct the other problems that `dsd --env-file FILE --check-config` lists"
+                .to_owned(),
         };
         Explanation::new(format!("its configuration is not valid: {place}: {message}{typo}"))
             .advise(Fix::start(format!("{fix}{more}")))

@@ -36,8 +36,8 @@ impl Absence {
                  the limit and restart {nodes}; `dsctl doctor` with an admin's rights still gets in, and names that program"
             ),
             Self::Slow => format!(
-                "check the process of {nodes}: it is suspended (kill -CONT), has no CPU time, or its \
-                 disk hangs; otherwise restart it"
+                "check the process of {nodes}: it is suspended, has no CPU time, or its \
+                 disk hangs; restart it if it does not recover"
             ),
             Self::Unreachable => format!(
                 "check the machine of {nodes}: it is off or overloaded, or a firewall or a missing \

@@ -94,20 +94,35 @@ impl<'a> Group<'a> {
         self.voters.difference(&self.here).cloned().collect()
     }
 
-    /// Returns the advice for the missing voters, by what their peers got when they connected.
+    /// Returns why a voter did not answer, by what its peers got when they connected.
+    fn absence_of(&self, name: &str) -> Option<Absence> {
+        let mut seats = self.nodes.iter().flat_map(|(_, raft)| &raft.voters);
+        let address = seats.find(|(node, _)| node == name).map_or(name, |(_, at)| at);
+        let dials = self.nodes.iter().filter_map(|(node, _)| node.dials.get(address));
+        // A node that greets its peers, but not the doctor, is running.
+        let of_dial = |class| {
+            if class == DialClass::Ok { Some(Absence::Slow) } else { Absence::of(class) }
+        };
+        dials.filter_map(|dial| of_dial(dial.class)).min()
+    }
+
+    /// Returns the leader if it has turned the doctor away, but a majority follows it.
+    fn full_leader(&self) -> Option<String> {
+        self.missing().into_iter().find(|name| {
+            let follows = |raft: &RaftObservation| {
+                raft.state == "follower" && raft.leader.as_ref() == Some(name)
+            };
+            let followers = self.nodes.iter().filter(|(_, raft)| follows(raft)).count();
+            followers + 1 >= self.majority() && self.absence_of(name) == Some(Absence::TurnedAway)
+        })
+    }
+
+    /// Returns the advice for the missing voters.
     fn missing_advice(&self) -> String {
         let mut by_absence = VecMap::<Absence, Vec<String>>::new();
         for name in self.missing() {
-            let mut seats = self.nodes.iter().flat_map(|(_, raft)| &raft.voters);
-            let address = seats.find(|(node, _)| *node == name).map_or(&name, |(_, at)| at);
-            let dials = self.nodes.iter().filter_map(|(node, _)| node.dials.get(address));
-            // A node that greets its peers, but not the doctor, is running.
-            let of_dial = |class| {
-                if class == DialClass::Ok { Some(Absence::Slow) } else { Absence::of(class) }
-            };
             let is_replaced = self.wiped.contains(&name) || self.former.contains(&name);
-            let absence =
-                dials.filter_map(|dial| of_dial(dial.class)).min().filter(|_| !is_replaced);
+            let absence = self.absence_of(&name).filter(|_| !is_replaced);
             by_absence.get_or_default(absence.unwrap_or(Absence::Refused)).push(name);
         }
         let advice = by_absence.into_iter().map(|(absence, names)| absence.advice(&list(&names)));
@@ -158,17 +173,18 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         found.extend(groups.flat_map(|other| disks::checks(&other)).filter(Check::is_finding));
         let led = group.leader();
         let mut of_all = vec![has_leader(&group, led)];
-        of_all.extend(majority(&group, led.is_some()));
+        let is_led = led.is_some() || group.full_leader().is_some();
+        of_all.extend(majority(&group, is_led));
         found.extend(enough(&group));
         found.extend(former(&group));
         found.extend(disks::wiped(&group, led.is_some()));
         found.extend(members::checks(observed, &group, led.is_some()));
-        if led.is_none() && group.forming() {
+        if !is_led && group.forming() {
             of_all.extend(formation(&group));
-        } else if led.is_none() && group.has_majority() {
+        } else if !is_led && group.has_majority() {
             of_all.extend(elections(&group));
         }
-        if led.is_none() {
+        if !is_led {
             of_all.extend(apart(&group));
         }
         found.extend(of_all.into_iter().map(|check| check.about(Subject::Group(role))));
@@ -190,6 +206,10 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
             "DS-RAFT-001",
             format!("{} leads the {role} nodes in term {term}", leader.node),
         );
+    }
+    if let Some(leader) = group.full_leader() {
+        let text = format!("{leader} leads the {role} nodes, according to its followers");
+        return Check::pass("DS-RAFT-001", text);
     }
     let views = group.nodes.iter().map(|(node, raft)| {
         let why = raft.last_election.as_ref().map_or(String::new(), |why| format!("; {why}"));

@@ -3,7 +3,7 @@
 use super::disks::SLOW_FLUSH_US;
 use super::observations::{ClientProbe, NodeObservation, Observations};
 use super::{About, Condition, Explanation, NOT_SERVING, Problem};
-use super::{Category, Check, Status, Subject, category, entry, list, merge};
+use super::{Category, Check, DialClass, Status, Subject, category, entry, list, merge};
 use crate::error::CausedFault;
 use crate::node::Role;
 use crate::{Code, Effect};
@@ -60,6 +60,20 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
             }
         }
     }
+    if is_every_node_full(observed) {
+        for check in found.iter_mut().filter(|it| it.id == "DS-NET-019" && it.is_finding()) {
+            check.status = Status::Fail;
+            check.evidence.push("every node refuses new clients, except admins".to_owned());
+        }
+    }
+}
+
+/// The doctor may have got in as an admin. The nodes connect to each other as ordinary clients do.
+fn is_every_node_full(observed: &Observations) -> bool {
+    observed.nodes.iter().all(|node| {
+        let mut dials = observed.nodes.iter().filter_map(|other| other.dials.get(&node.address));
+        dials.any(|dial| dial.class == DialClass::Busy)
+    })
 }
 
 /// Adds a finding about the workload, which the node only observed. Identical findings from several

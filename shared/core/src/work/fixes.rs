@@ -104,7 +104,7 @@ impl Obstacle {
                 queue("limit", "--warn-after 1h")
             ),
             Self::NoProgress { .. } => format!(
-                "more workers would not help; {} and the workers' logs show why the jobs come back",
+                "more workers would not help; the workers' logs show why the jobs come back, and {} lists the jobs",
                 queue("peek", "--state delayed")
             ),
             Self::LeasesRunOut { lease_ms, late, .. } => {

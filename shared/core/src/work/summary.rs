@@ -106,7 +106,7 @@ impl Obstacle {
                 time(oldest_ms)
             ),
             Self::Group { group, limit, waiting, holders } => format!(
-                "{} because of the max-per-group limit of {limit}; in group {group}, {}",
+                "{} because of the max-per-group limit of {limit}, counting all groups; in group {group}, {}",
                 jobs(waiting),
                 holders
                     .first()

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
-use dsync_core::Fault;
 use dsync_core::doctor::Condition;
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
+use dsync_core::{Code, Fault};
 use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -177,8 +177,14 @@ impl Answer for ClusterStatus {
 
 /// Returns what to do about the first node that did not answer.
 pub fn advice(replies: &[NodeReply<NodeInfo>]) -> Option<String> {
+    let is_any_up = replies.iter().any(|one| one.answer.is_ok());
     replies.iter().find_map(|one| {
-        let hint = one.answer.as_ref().err()?.hint.as_ref()?;
+        let fault = one.answer.as_ref().err()?;
+        let hint = if fault.code == Code::Denied && is_any_up {
+            "other nodes accept these credentials; `dsctl doctor` says what differs at this one"
+        } else {
+            fault.hint.as_deref()?
+        };
         Some(format!("hint for {}: {hint}", one.known.label()))
     })
 }

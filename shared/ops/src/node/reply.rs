@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Longest reason beside a node, in characters.
-const REASON_MAX: usize = 80;
+const REASON_MAX: usize = 200;
 
 /// A node that is known of.
 #[derive(Debug, Clone, PartialEq, Eq)]

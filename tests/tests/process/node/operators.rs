@@ -53,6 +53,48 @@ async fn an_admin_gets_into_a_full_node_and_learns_who_fills_it() {
 }
 
 #[tokio::test]
+async fn one_full_node_still_leads_and_a_full_cluster_fails() {
+    let cluster = machines::start(3, &(closed() + "MAX_CLIENTS=24")).await;
+    let token = create_writer(&cluster, "leaky").await;
+    let leader = cluster.dsctl(&["raft", "leader", "--role", "lock", "-o", "json"]).await.ok();
+    let (leaders, followers): (Vec<_>, Vec<_>) =
+        cluster.nodes.iter().partition(|node| leader["leader"] == node.name);
+    let with_token = |address: &str, arguments: &[&str]| {
+        let mut command = dsctl::command(address, arguments);
+        command.env("DSCTL_TOKEN", &token);
+        command
+    };
+    let fill = async |address: &str| {
+        let wait = || with_token(address, &["queue", "pop", "q", "--wait", "10m"]);
+        let start = |_| tokio::process::Command::from(wait()).kill_on_drop(true).spawn().unwrap();
+        let waiters: Vec<_> = (0..26).map(start).collect();
+        let is_full = async || {
+            let list = with_token(address, &["lock", "list", "--timeout", "1s"]);
+            dsctl::run_command(list).await.stderr.contains("MAX_CLIENTS").then_some(())
+        };
+        cluster.wait_until("the node to be full", is_full).await;
+        waiters
+    };
+
+    let mut waiters = fill(&leaders[0].listen).await;
+    let health = ["doctor", "cluster", "health", "--no-write", "-o", "json"];
+    let names_the_leader = async || {
+        let report = dsctl::run_command(with_token(&cluster.endpoints(), &health)).await;
+        report.stdout.contains("leads the lock nodes, according to its followers").then_some(())
+    };
+    cluster.wait_until("the doctor to name the full leader", names_the_leader).await;
+
+    for node in followers {
+        waiters.extend(fill(&node.listen).await);
+    }
+    let fails = async || {
+        let report = cluster.dsctl(&health).await;
+        (report.code == 1 && report.stdout.contains("every node refuses new clients")).then_some(())
+    };
+    cluster.wait_until("the doctor of an admin to fail", fails).await;
+}
+
+#[tokio::test]
 async fn a_cluster_that_waits_for_init_has_one_cause() {
     let mut cluster = machines::prepare(3, 3, &closed());
     cluster.spawn_all().await;

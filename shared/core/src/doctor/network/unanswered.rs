@@ -32,7 +32,7 @@ fn silent(observed: &Observations, one: &DialResult) -> Option<Check> {
     }
     let text = format!("{name} ({address}) accepts connections, but answers no requests");
     let fix = format!(
-        "check the process of {name}: it is suspended (kill -CONT), has no CPU time, or its disk \
+        "check the process of {name}: it is suspended, has no CPU time, or its disk \
          hangs; if it works, the network to it is too slow"
     );
     let by = silence.through.as_deref().unwrap_or("dsctl");
