@@ -20,7 +20,8 @@ use crate::error::{Failure, Result};
 /// Ctrl-C or TERM no more jobs are taken, and running commands can finish; a second one stops
 /// the commands and returns their jobs to the queue. The command's environment has DSYNC_QUEUE,
 /// DSYNC_JOB_ID, DSYNC_RECEIPT, DSYNC_TOKEN, DSYNC_ATTEMPT, DSYNC_MAX_ATTEMPTS, DSYNC_PRIORITY,
-/// DSYNC_LEASE_MS, DSYNC_HEADERS (JSON), DSYNC_GROUP, DSYNC_SCHEDULE and DSYNC_SCHEDULED_AT.
+/// DSYNC_LEASE_MS, DSYNC_HEADERS (JSON), DSYNC_GROUP, DSYNC_SCHEDULE and DSYNC_SCHEDULED_AT. If the
+/// job has a trace, it also gets TRACEPARENT and TRACESTATE.
 /// DSYNC_DSCTL_PID is the process id of dsctl.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl queue work mails --concurrency 4 -- ./send-mail.sh")]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dsync::queue::intake::Place;
 use dsync::queue::{Delivered, JobGuard, QueueError, StopReason};
 use dsync_core::Code;
-use dsync_core::queue::RESULT_MAX;
+use dsync_core::queue::{RESULT_MAX, TRACEPARENT_HEADER, TRACESTATE_HEADER};
 use dsync_core::schedule::{SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
 use futures::FutureExt as _;
 use rustix::process::Signal;
@@ -245,7 +245,7 @@ fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
     // Always set, so that none is inherited. A producer can put any text into a header, and a zero
     // byte would keep the command from starting.
     let of_header = |value: Option<&str>| value.unwrap_or_default().replace('\0', "");
-    vec![
+    let mut variables = vec![
         ("DSYNC_GROUP", of_header(job.group())),
         ("DSYNC_SCHEDULE", of_header(job.header(SCHEDULE_HEADER))),
         ("DSYNC_SCHEDULED_AT", of_header(job.header(SCHEDULED_AT_HEADER))),
@@ -258,7 +258,13 @@ fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
         ("DSYNC_PRIORITY", job.priority().to_string()),
         ("DSYNC_LEASE_MS", human::millis(job.lease()).to_string()),
         ("DSYNC_HEADERS", serde_json::Value::from(headers(job.headers())).to_string()),
-    ]
+    ];
+    // A job without a trace leaves the command in the trace of the worker, if that has one.
+    if let parent @ Some(_) = job.header(TRACEPARENT_HEADER) {
+        variables.push(("TRACEPARENT", of_header(parent)));
+        variables.push(("TRACESTATE", of_header(job.header(TRACESTATE_HEADER))));
+    }
+    variables
 }
 
 /// Systemd, a terminal and timeout(1) send the signal that stops a worker to its commands as well.

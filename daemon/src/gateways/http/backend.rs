@@ -9,6 +9,7 @@ use dsync::api::{
     QueueRequest, RequestHeader,
 };
 use dsync_core::name::Name;
+use dsync_core::queue::TraceContext;
 use dsync_ops::cluster::survey::EACH;
 use dsync_ops::node::{NodeRef, NodeRoute};
 use dsync_ops::{Backend, Call, Error, Result, Served};
@@ -28,6 +29,8 @@ pub(super) struct NodeBackend {
     pub(super) has_key: bool,
     /// Whether the `Dsync-Follow-Up` header is set, which marks requests made by a running job.
     pub(super) is_follow_up: bool,
+    /// The trace context of the request, which a push stores with its jobs.
+    pub(super) trace: Option<TraceContext>,
     /// When the response is due.
     pub(super) until: Instant,
     /// NODE_ID of the node that sent the latest reply.
@@ -37,7 +40,15 @@ pub(super) struct NodeBackend {
 impl NodeBackend {
     pub(super) fn new(node: Node, id: u128) -> Self {
         let until = Instant::now() + ANSWER_TIMEOUT;
-        Self { node, id, has_key: false, is_follow_up: false, until, served_by: Arc::default() }
+        Self {
+            node,
+            id,
+            has_key: false,
+            is_follow_up: false,
+            trace: None,
+            until,
+            served_by: Arc::default(),
+        }
     }
 
     /// The same with a new time limit, for a rollback.
@@ -90,10 +101,13 @@ impl Backend for NodeBackend {
 
     /// The route of a verb that waits has added that time to the limit.
     async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
-        if self.is_follow_up
-            && let QueueRequest::Do { command, .. } = &mut request
-        {
-            command.mark_push_from_running_job();
+        if let QueueRequest::Do { command, .. } = &mut request {
+            if self.is_follow_up {
+                command.mark_push_from_running_job();
+            }
+            if let Some(trace) = &self.trace {
+                command.set_trace(trace);
+            }
         }
         self.send(request, call.id).await
     }

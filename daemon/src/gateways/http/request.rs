@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use dsync::codec::LONG;
 use dsync::transport::InboundBudget;
 use dsync_core::error::CausedFault;
+use dsync_core::queue::{TRACEPARENT_HEADER, TRACESTATE_HEADER, TraceContext};
 use dsync_core::{Code, Effect};
 use dsync_ops::Method;
 use dsync_ops::parameters::Given;
@@ -121,6 +122,7 @@ async fn answer(
         .headers
         .get(FOLLOW_UP)
         .is_some_and(|value| value == "1" || value.as_bytes().eq_ignore_ascii_case(b"true"));
+    context.backend.trace = trace_context(&context.headers);
     let mut usage = None;
     if let Some(key) = key {
         *id = id_of(&key, &context, endpoint)?;
@@ -137,6 +139,13 @@ async fn answer(
         }
         problem
     })
+}
+
+/// Reads the W3C trace context. A `tracestate` may be split over several header lines.
+fn trace_context(headers: &HeaderMap) -> Option<TraceContext> {
+    let parent = headers.get(TRACEPARENT_HEADER)?.to_str().ok()?;
+    let states = headers.get_all(TRACESTATE_HEADER).iter().filter_map(|value| value.to_str().ok());
+    TraceContext::parse(parent, &states.collect::<Vec<_>>().join(","))
 }
 
 /// Refuses a change with a header that restricts it, unless the route obeys that header.

@@ -155,5 +155,8 @@ impl<S: Store> QueueService<S> {
 /// The command with the key that it keeps when it is repeated.
 pub(super) fn named(queue: &Name, command: &Command, request: Option<u128>) -> Command {
     let command = command.clone();
-    if let Some(request) = request { command.once(queue, request) } else { command }
+    let mut command =
+        if let Some(request) = request { command.once(queue, request) } else { command };
+    command.move_trace_into_headers();
+    command
 }

@@ -18,6 +18,7 @@ mod settings_change;
 mod stored_schedule;
 mod submission;
 mod superseded;
+mod trace;
 
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,7 @@ pub use self::stored_schedule::{ScheduleFilter, ScheduleSwap, StoredSchedule};
 pub use self::submission::{
     Fence, GROUP_HEADER, History, IfExists, JobOptions, Submission, TIMEOUT_HEADER,
 };
+pub use self::trace::{TRACEPARENT_HEADER, TRACESTATE_HEADER, TraceContext, is_trace_header};
 use super::id::{JobId, Receipt};
 use super::limits::Limits;
 use super::settings::Settings;

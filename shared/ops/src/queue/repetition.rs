@@ -3,7 +3,7 @@
 use dsync_core::name::Name;
 use dsync_core::queue::{
     GROUP_HEADER, JobId, JobView, Popped, PushItem, Pushed, Query, QueryResult, State, Submission,
-    TIMEOUT_HEADER,
+    TIMEOUT_HEADER, is_trace_header,
 };
 use futures::future::try_join_all;
 
@@ -67,8 +67,9 @@ async fn differs(backend: &dyn Backend, queue: &Name, new: &Submission) -> Resul
 /// Compares what the producer has chosen. Times are left out: a delay that stands in for an instant
 /// shrinks with each repetition.
 fn is_same(stored: &JobView, Submission { job, options }: &Submission) -> bool {
-    let is_given =
-        |header: &&(String, String)| ![GROUP_HEADER, TIMEOUT_HEADER].contains(&&*header.0);
+    let is_given = |(name, _): &&(String, String)| {
+        ![GROUP_HEADER, TIMEOUT_HEADER].contains(&name.as_str()) && !is_trace_header(name)
+    };
     let stored_group = stored.headers.iter().find(|(name, _)| name == GROUP_HEADER);
     let has_group = |group: &Name| stored_group.is_some_and(|(_, own)| own == group.as_str());
     // A view has only the beginning of the payload.

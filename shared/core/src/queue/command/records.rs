@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, JobResult, NewJob, ScheduleSwap, Submission};
+use super::{Command, JobResult, NewJob, ScheduleSwap, Submission, TraceContext};
 use crate::format::{Format, Rule};
 use crate::name::Name;
 use crate::queue::Receipt;
@@ -23,6 +23,10 @@ pub struct Push {
     /// for accepted work.
     #[record(tag = 1, since = 5)]
     pub is_follow_up: bool,
+    /// The producer's trace context. The node in charge moves it into the headers of the jobs, so
+    /// no store sees it here.
+    #[record(tag = 2, since = 6)]
+    pub trace: Option<Box<TraceContext>>,
 }
 
 /// One job of a [`Push`].
@@ -249,7 +253,7 @@ impl Command {
     #[doc(hidden)]
     pub fn basic_push(jobs: Vec<NewJob>) -> Self {
         let jobs = jobs.into_iter().map(|job| Submission::from(job).into()).collect();
-        Self::Enqueue(Push { jobs, is_basic: true, is_follow_up: false })
+        Self::Enqueue(Push { jobs, is_basic: true, ..Push::default() })
     }
 
     /// Builds a command that acknowledges jobs.

@@ -184,6 +184,9 @@ impl Command {
     #[doc(hidden)]
     pub fn to_older_format(&self) -> Option<Self> {
         match self.current().into_owned() {
+            Self::Enqueue(push) if push.trace.is_some() => {
+                Some(Self::Enqueue(Push { trace: None, ..push }))
+            }
             Self::Enqueue(push) if push.is_follow_up => {
                 Some(Self::Enqueue(Push { is_follow_up: false, ..push }))
             }
