@@ -79,6 +79,14 @@ impl Responses {
         self.add(status, "application/json", &schema);
     }
 
+    /// One of several documents, whose `kind` tells them apart. `title` names the type in generated
+    /// clients.
+    pub(super) fn one_of<A: Answer>(&mut self, status: u16, title: &str) {
+        let discriminator = json!({"title": title, "discriminator": {"propertyName": "kind"}});
+        let schema = joined(self.reference(A::schemas), discriminator);
+        self.add(status, "application/json", &schema);
+    }
+
     /// Server-sent events, each with such a document as its data.
     pub(super) fn events<A: Answer>(&mut self) {
         let about = format!("Events whose data is a {}.", A::KIND);

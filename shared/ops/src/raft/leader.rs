@@ -62,6 +62,7 @@ enum RaftGroupLeader {
         /// The role of the group's nodes.
         role: &'static str,
         /// Always null, because the group has no leader.
+        #[schemars(with = "Option<String>")]
         leader: (),
         /// Why there is no leader.
         error: String,

@@ -14,7 +14,7 @@ use dsync_ops::lock::{
     Acquire, AcquireAll, AcquireOptions, LockGrant, LockGrantList, LockTicket, PreemptedHolder,
     preempted_holders,
 };
-use dsync_ops::{Answer, Long, Result, Route};
+use dsync_ops::{Answer, Either, Long, Result, Route};
 use http::{StatusCode, header};
 
 use super::waiting::{NodeWaiter, WaitGuard, session_lease};
@@ -31,31 +31,41 @@ const UNHURRIED: Duration = Duration::from_secs(30);
 impl OwnEndpoint for Acquire {
     fn endpoint() -> Endpoint {
         let route = Route::post("/v1/lock/acquire/{name}");
-        Endpoint::new::<Self>(route, responses::<LockGrant>, |context| {
-            Box::pin(async move {
-                let Self { name, options } = context.parameters()?;
-                serve(context, vec![name], options, true).await
-            })
-        })
+        Endpoint::new::<Self>(
+            route,
+            |to| responses::<LockGrant>(to, "LockGrantOrTicket"),
+            |context| {
+                Box::pin(async move {
+                    let Self { name, options } = context.parameters()?;
+                    serve(context, vec![name], options, true).await
+                })
+            },
+        )
     }
 }
 
 impl OwnEndpoint for AcquireAll {
     fn endpoint() -> Endpoint {
         let route = Route::post("/v1/lock/acquire").id("lock_acquire_all");
-        Endpoint::new::<Self>(route, responses::<LockGrantList>, |context| {
-            Box::pin(async move {
-                let Self { names, options } = context.parameters()?;
-                serve(context, names, options, false).await
-            })
-        })
+        Endpoint::new::<Self>(
+            route,
+            |to| responses::<LockGrantList>(to, "LockGrantListOrTicket"),
+            |context| {
+                Box::pin(async move {
+                    let Self { names, options } = context.parameters()?;
+                    serve(context, names, options, false).await
+                })
+            },
+        )
     }
 }
 
-/// What was granted, or a ticket.
-pub(super) fn responses<Granted: Answer>(to: &mut Responses) {
-    to.document::<Granted>(200);
-    to.document::<LockTicket>(202);
+/// Describes a grant with status 200, or a ticket with 202. Both statuses get the same union type,
+/// because most generators use the type of the first status for every success, and their callers
+/// would take a ticket for a grant.
+pub(super) fn responses<Granted: Answer>(to: &mut Responses, title: &str) {
+    to.one_of::<Either<Granted, LockTicket>>(200, title);
+    to.one_of::<Either<Granted, LockTicket>>(202, title);
     to.header(202, "Location", "POST to this path to continue waiting");
 }
 

@@ -19,7 +19,8 @@ use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 impl OwnEndpoint for Ticket {
     fn endpoint() -> Endpoint {
         let route = Route::post("/v1/lock/ticket/{name}");
-        let responses = responses::<Either<LockGrant, LockGrantList>>;
+        let responses =
+            |to: &mut _| responses::<Either<LockGrant, LockGrantList>>(to, "LockWaitResult");
         Endpoint::new::<Self>(route, responses, |context| Box::pin(wait_on(context)))
     }
 }
