@@ -146,54 +146,18 @@ fn without_fraction(text: &str) -> Option<(String, u64)> {
     Some((format!("{before}{zone}"), format!("{digits:0<3.3}").parse().ok()?))
 }
 
-/// Seconds since 1970.
+/// Parses a date and time with an offset, and returns the seconds since 1970.
 fn rfc3339(text: &str) -> Option<i64> {
-    let (date, rest) = text.split_once(['T', 't', ' '])?;
-    let (time, offset) = match rest.strip_suffix(['Z', 'z']) {
-        Some(time) => (time, 0),
-        None => zoned(rest)?,
+    Some(zero_padded(text).parse::<jiff::Timestamp>().ok()?.as_second())
+}
+
+/// Pads single digits, because scripts write times such as `2027-1-4T8:00:00Z`.
+fn zero_padded(text: &str) -> String {
+    let pad = |part: &str| {
+        let is_short = part.bytes().take_while(u8::is_ascii_digit).count() == 1;
+        format!("{}{part}", if is_short { "0" } else { "" })
     };
-    let mut date = date.splitn(3, '-');
-    let (year, month, day) =
-        (number(date.next()?, 9_999)?, number(date.next()?, 12)?, number(date.next()?, 31)?);
-    let mut time = time.splitn(3, ':');
-    let (hour, minute) = (number(time.next()?, 23)?, number(time.next()?, 59)?);
-    let second = number(time.next()?, 60)?;
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let longest = match month {
-        2 if leap => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    };
-    if month == 0 || day == 0 || day > longest || year < 1970 {
-        return None;
-    }
-    Some(days(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second - offset)
-}
-
-/// Splits a time into its local part and the offset of its zone in seconds.
-fn zoned(text: &str) -> Option<(&str, i64)> {
-    let (time, offset) = text.split_at_checked(text.rfind(['+', '-'])?)?;
-    let sign = if offset.starts_with('-') { -1 } else { 1 };
-    let digits = offset.get(1..)?;
-    // The colon is optional, because `date +%z` prints the offset without one.
-    let (hours, minutes) = digits
-        .split_once(':')
-        .or_else(|| digits.split_at_checked(2).filter(|_| digits.len() == 4))?;
-    Some((time, sign * (number(hours, 23)? * 3_600 + number(minutes, 59)? * 60)))
-}
-
-fn number(text: &str, most: i64) -> Option<i64> {
-    let plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_digit());
-    text.parse().ok().filter(|number| plain && *number <= most)
-}
-
-/// Days since 1970-01-01. Years start in March, so that the leap day is the last one.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let leap_days = year / 4 - year / 100 + year / 400;
-    year * 365 + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468
+    text.split_inclusive(|c: char| !c.is_ascii_digit()).map(pad).collect()
 }
 
 fn with_hint(fault: Fault) -> String {
@@ -216,6 +180,11 @@ mod tests {
             ("2026-11-25T19:30:00+01:00", 1_795_631_400),
             ("2026-11-25 13:00:00.000-05:30", 1_795_631_400),
             ("2026-11-25T19:30:00+0100", 1_795_631_400),
+            ("2026-11-25T18:30Z", 1_795_631_400),
+            ("2026-11-25T19:30+01:00[Europe/Paris]", 1_795_631_400),
+            ("2026-11-25 19:30:00+01", 1_795_631_400),
+            ("2026-11-25t19:30:0+1:00", 1_795_631_400),
+            ("2027-1-4T8:00:00z", 1_799_049_600),
             ("0", 0),
             ("1795631400", 1_795_631_400),
             ("@1795631400", 1_795_631_400),
@@ -237,7 +206,7 @@ mod tests {
             "2026-13-01T00:00:00Z",
             "2026-01-00T00:00:00Z",
             "2026-01-01T24:00:00Z",
-            "2026-01-01T00:00:00+1",
+            "2026-01-01T00:00:00+",
             "1969-01-01T00:00:00Z",
             "-5",
             "+é",
