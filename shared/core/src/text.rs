@@ -22,6 +22,11 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     text.map_err(|_| "is not valid UTF-8".to_owned())
 }
 
+/// Splits a text into lines that end with LF, CRLF or a bare CR.
+pub fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
 /// True for invisible characters that move or hide others: control characters, line ends and
 /// direction marks. They can make one text look like another. Characters that join letters, as in
 /// Persian and in emoji, are allowed.

@@ -91,7 +91,7 @@ impl TokenList {
     /// # Errors
     /// See [`Self::parse`].
     pub fn add(&mut self, text: &str) -> Result<(), String> {
-        for (at, line) in text.lines().enumerate() {
+        for (at, line) in crate::text::lines(text).enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 self.revoked.extend(parse_revocation(line));
@@ -294,6 +294,16 @@ mod tests {
         ] {
             let error = TokenList::parse(&text).unwrap_err();
             assert!(error.contains(words), "{error}");
+        }
+    }
+
+    #[test]
+    fn any_line_ending_gives_the_same_tokens() {
+        let hash = "0".repeat(64);
+        let text = format!("# tokens\nwriter ci {hash} never\nreader web {hash} never\n");
+        for ending in ["\n", "\r\n", "\r"] {
+            let list = TokenList::parse(&text.replace('\n', ending)).unwrap();
+            assert_eq!(list.entries.len(), 2, "{ending:?}");
         }
     }
 
