@@ -1,11 +1,11 @@
 //! Supervises the command that `lock run`, `queue work` and `cache get --or-load` start. If the
 //! command has its own process group, it gets the terminal when it needs it, and is killed with its
-//! descendants when dsctl dies or the lease ends.
+//! descendants when the lease ends. On Linux, a guardian also kills them when dsctl dies.
 
 mod guardian;
 mod orphans;
+mod platform;
 mod process_tree;
-mod relay;
 mod start_errors;
 mod stop;
 mod system;
@@ -30,7 +30,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 
 use self::guardian::Guardian;
-use self::relay::Relay;
+use self::platform::{HAS_GUARDIAN, Relay, prepare_guardian};
 use self::start_errors::cannot_start;
 use self::stop::Stop;
 use self::terminal::TerminalGuard;
@@ -38,7 +38,7 @@ use self::terminal::TerminalGuard;
 pub(crate) use guardian::GUARDIAN_NAME;
 pub(crate) use orphans::inherit_orphans;
 pub(crate) use stop::SHORT_GRACE;
-pub(crate) use system::exit_by_signal;
+pub(crate) use system::{exit_by_signal, ignores_signal};
 pub(crate) use terminal::has_terminal;
 
 /// Maximum time until a change of the command is noticed that no signal reports.
@@ -65,7 +65,9 @@ pub(crate) struct Child {
     process: Process,
     /// The process id of the command.
     pid: Pid,
-    /// A command has a guardian if it has its own process group.
+    /// Whether the command leads a process group of its own.
+    has_group: bool,
+    /// On Linux, a command has a guardian if it has its own process group.
     guardian: Option<Guardian>,
     status: Option<ExitStatus>,
     /// The name of the command in messages about its leftover processes.
@@ -99,7 +101,7 @@ struct Warned {
 /// 125. After the deadline: 73.
 pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
     let terminal = options.group.then(TerminalGuard::if_unshared).flatten();
-    let mut child = spawn(prepare(command, options)?, command, options, terminal)?;
+    let mut child = spawn(prepare(command, options)?, command, options, terminal, HAS_GUARDIAN)?;
     if has_terminal() {
         child.start_relay();
     }
@@ -120,7 +122,7 @@ pub(crate) fn start_piped(
         starting.stdout(Stdio::piped());
     }
     starting.stdin(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = spawn(starting, command, options, None)?;
+    let mut child = spawn(starting, command, options, None, HAS_GUARDIAN)?;
     let stdout = child.process.stdout.take();
     match (child.process.stdin.take(), child.process.stderr.take()) {
         (Some(stdin), Some(stderr)) => Ok((child, stdin, stdout, stderr)),
@@ -138,7 +140,7 @@ pub(crate) fn start_read(
 ) -> Result<(Child, ChildStdout)> {
     let mut starting = prepare(command, options)?;
     starting.stdout(Stdio::piped());
-    let mut child = spawn(starting, command, options, None)?;
+    let mut child = spawn(starting, command, options, None, HAS_GUARDIAN)?;
     let stdout = child.process.stdout.take();
     Ok((child, stdout.ok_or_else(|| run_failed("the command has no pipe".to_owned()))?))
 }
@@ -160,10 +162,15 @@ fn spawn(
     command: &[OsString],
     options: &SpawnOptions<'_>,
     mut terminal: Option<TerminalGuard>,
+    can_guard: bool,
 ) -> Result<Child> {
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
     let no_guardian = |error| run_failed(format!("cannot supervise the command: {error}"));
-    let prepared = options.group.then(|| Guardian::prepare(&mut starting, options.deadline));
+    let has_guardian = options.group && can_guard;
+    if options.group {
+        starting.process_group(0);
+    }
+    let prepared = has_guardian.then(|| prepare_guardian(&mut starting, options.deadline));
     let prepared = prepared.transpose().map_err(no_guardian)?;
     if terminal.is_some() {
         system::take_terminal_before_exec(&mut starting);
@@ -171,7 +178,7 @@ fn spawn(
     if options.group {
         system::ignore_sigttin_and_sigttou(&mut starting, terminal::is_own());
     }
-    system::before_exec(&mut starting, options.group, options.deadline);
+    system::before_exec(&mut starting, has_guardian, options.deadline);
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
     // otherwise discard the exit statuses of its children.
     drop(signal(SignalKind::child()).map_err(no_guardian)?);
@@ -190,6 +197,7 @@ fn spawn(
     Ok(Child {
         process,
         pid,
+        has_group: options.group,
         guardian,
         status: None,
         label: "the command".to_owned(),
@@ -202,6 +210,12 @@ fn spawn(
         stop: Stop::new(options.deadline),
         warned: Warned::default(),
     })
+}
+
+/// Returns the signal that has stopped a direct child since the last call, if any.
+fn stopping_signal(child: Pid) -> Option<Signal> {
+    let status = waitid(WaitId::Pid(child), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
+    Signal::from_named_raw(status.ok()??.stopping_signal()?)
 }
 
 fn run_failed(message: String) -> Failure {
@@ -221,6 +235,9 @@ impl Drop for Child {
             rustix::io::retry_on_intr(until_exit).unwrap_or_default();
             drop(self.process.try_wait());
         }
+        if self.guardian.is_none() && self.has_group && self.status.is_none() {
+            self.send(Signal::KILL).unwrap_or_default();
+        }
         orphans::forget(child);
     }
 }
@@ -236,7 +253,16 @@ impl Child {
                 break Ok(status);
             }
             self.continue_if_stopped();
-            let Some(guardian) = &mut self.guardian else { break self.process.wait().await };
+            let Some(guardian) = &mut self.guardian else {
+                if !self.has_group {
+                    break self.process.wait().await;
+                }
+                match tokio::time::timeout(POLL_INTERVAL, self.process.wait()).await {
+                    Ok(ended) => break ended,
+                    Err(_) => self.stopped = stopping_signal(self.pid).or(self.stopped),
+                }
+                continue;
+            };
             if let Ok(status) = tokio::time::timeout(POLL_INTERVAL, guardian.next_status()).await {
                 match status.stopped_signal() {
                     Some(signal) => self.stopped = Signal::from_named_raw(signal),
@@ -261,7 +287,7 @@ impl Child {
     /// Tests whether the command can be signalled, or its process group once it has exited. The
     /// group would not tell earlier, because the relay may be in it.
     fn test(&self) -> rustix::io::Result<()> {
-        if self.guardian.is_some() && self.status.is_some() {
+        if self.has_group && self.status.is_some() {
             test_kill_process_group(self.pid)
         } else {
             test_kill_process(self.pid)
@@ -269,7 +295,7 @@ impl Child {
     }
 
     fn send(&self, signal: Signal) -> rustix::io::Result<()> {
-        if self.guardian.is_some() {
+        if self.has_group {
             kill_process_group(self.pid, signal)
         } else if self.status.is_none() {
             kill_process(self.pid, signal)
@@ -316,8 +342,7 @@ impl Child {
             return;
         }
         let by_terminal = [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal);
-        if signal == Signal::TSTP || (self.guardian.is_none() && by_terminal && terminal::is_own())
-        {
+        if signal == Signal::TSTP || (!self.has_group && by_terminal && terminal::is_own()) {
             return;
         }
         // The terminal may signal processes of another user.
@@ -350,109 +375,4 @@ pub(crate) fn exit_of(status: ExitStatus) -> Exit {
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::output::style::{Format, Style};
-
-    use super::*;
-
-    fn begin(words: &[&str], variables: &[(&'static str, String)]) -> Result<Child> {
-        let command: Vec<_> = words.iter().map(OsString::from).collect();
-        let out = Output::new(Format::Table, Style::default());
-        start(&command, &SpawnOptions { variables, group: true, deadline: None, out: &out })
-    }
-
-    #[tokio::test]
-    async fn a_child_ends_with_its_own_code_or_its_signal() {
-        let mut child = begin(&["sh", "-c", "exit 7"], &[]).unwrap();
-        assert_eq!(exit_of(child.wait().await.unwrap()).number(), 7);
-        let mut child = begin(&["sleep", "600"], &[]).unwrap();
-        child.signal(Signal::TERM);
-        assert_eq!(exit_of(child.wait().await.unwrap()).number(), 143);
-    }
-
-    #[tokio::test]
-    async fn a_stopped_child_ends_by_a_signal_too() {
-        let mut child = begin(&["sh", "-c", "kill -STOP $$; exit 7"], &[]).unwrap();
-        while child.stopped.is_none() {
-            drop(tokio::time::timeout(Duration::from_millis(10), child.wait()).await);
-        }
-        child.signal(Signal::TERM);
-        assert_eq!(exit_of(child.wait().await.unwrap()).number(), 143);
-    }
-
-    #[tokio::test]
-    async fn a_signal_reaches_what_the_child_started() {
-        // The shell waits for its own child; KILL of the group must end both.
-        let mut child = begin(&["sh", "-c", "sleep 600; true"], &[]).unwrap();
-        child.kill();
-        assert_eq!(exit_of(child.wait().await.unwrap()).number(), 137);
-    }
-
-    #[tokio::test]
-    async fn what_the_child_left_behind_is_killed_with_its_group() {
-        let script = "trap '' TERM; sleep 600 & exit 0";
-        let mut child = begin(&["sh", "-c", script], &[]).unwrap();
-        child.wait().await.unwrap();
-        // A group is there as long as anyone is in it.
-        assert!(child.test().is_ok());
-        child.kill();
-        while child.test().is_ok() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    #[tokio::test]
-    async fn the_guardian_enforces_only_the_latest_deadline() {
-        let mut child = begin(&["sleep", "600"], &[]).unwrap();
-        child.set_deadline(system::boot_time() + Duration::from_secs(2));
-        child.set_deadline(system::boot_time() + Duration::from_secs(600));
-        assert!(tokio::time::timeout(Duration::from_millis(2_500), child.wait()).await.is_err());
-        child.set_deadline(Duration::ZERO);
-        assert_eq!(exit_of(child.wait().await.unwrap()).number(), 137);
-        assert!(child.has_expired());
-    }
-
-    #[tokio::test]
-    async fn a_command_that_cannot_run_ends_as_with_env() {
-        let exit = |words: &[&str]| begin(words, &[]).unwrap_err().exit.number();
-        assert_eq!(exit(&["/nonexistent/program"]), 127);
-        assert_eq!(exit(&["/etc/passwd"]), 126);
-        assert_eq!(exit(&["/"]), 126);
-    }
-
-    #[test]
-    fn a_script_whose_interpreter_is_missing_is_told_from_a_missing_script() {
-        let folder = tempfile::tempdir().unwrap();
-        let hint = |name: &str, text: &str| {
-            let file = folder.path().join(name);
-            std::fs::write(&file, text).unwrap();
-            let missing = std::io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
-            let failure = cannot_start(file.as_os_str(), &missing);
-            assert_eq!(failure.exit.number(), 127);
-            failure.fault.hint.unwrap_or_default()
-        };
-        assert!(hint("windows.sh", "#!/bin/sh\r\necho\r\n").contains("Windows line endings"));
-        assert!(hint("gone.sh", "#!/no/such -e\n").contains("interpreter /no/such was not found"));
-        assert_eq!(hint("text", "echo\r\n"), "");
-    }
-
-    #[tokio::test]
-    async fn a_command_whose_lease_is_over_does_not_start() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("ran");
-        let command = vec![OsString::from("touch"), file.clone().into_os_string()];
-        let out = Output::new(Format::Table, Style::default());
-        let options =
-            SpawnOptions { variables: &[], group: true, deadline: Some(POLL_INTERVAL), out: &out };
-        assert_eq!(start(&command, &options).unwrap_err().exit.number(), 73);
-        assert!(!file.exists());
-    }
-
-    #[tokio::test]
-    async fn variables_are_added_last() {
-        let check = "test \"$DSYNC_LOCK_TOKEN\" = 4711";
-        let mut child =
-            begin(&["sh", "-c", check], &[("DSYNC_LOCK_TOKEN", "4711".to_owned())]).unwrap();
-        assert_eq!(exit_of(child.wait().await.unwrap()).number(), 0);
-    }
-}
+mod tests;

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::Duration;
 
 use dsync_core::Code;
@@ -84,11 +83,10 @@ impl Signals {
     /// Receives these signals, except those that the parent process ignores (nohup, background
     /// jobs).
     fn of(signals: &[Signal]) -> Result<Self> {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mut streams = Vec::new();
         for one in signals {
             let number = one.as_raw();
-            if is_ignored(&status, *one) {
+            if crate::child::ignores_signal(*one) {
                 continue;
             }
             let stream = signal(SignalKind::from_raw(number)).map_err(|error| {

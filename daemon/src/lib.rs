@@ -10,6 +10,7 @@ pub mod cluster;
 mod gateways;
 mod inbound;
 pub mod node;
+mod platform;
 pub mod raft;
 pub mod roles;
 pub mod security;

@@ -93,6 +93,7 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/gateways/http/slow_client.rs",
             // A socket pair between two local processes.
             "cli/src/child/guardian.rs",
+            "cli/src/child/platform/",
             "cli/src/settings/installed.rs",
         ],
     },
@@ -151,7 +152,7 @@ const OWNERS: [Owner; 9] = [
     Owner {
         what: "holds unsafe code",
         words: &["unsafe "],
-        owners: &["cli/src/child/guardian.rs", "cli/src/child/relay.rs", "cli/src/child/system.rs"],
+        owners: &["cli/src/child/platform/linux/", "cli/src/child/system.rs"],
     },
     Owner {
         what: "asks for the wall clock",

@@ -3,9 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, waitpid};
+use rustix::process::{Pid, WaitOptions, getpid, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::platform::become_subreaper;
 use super::process_tree::{Process, descendants, descendants_in, kill_all};
 use super::system::ended_child;
 
@@ -19,7 +20,7 @@ thread_local! {
 
 /// Makes this process inherit the children of a guardian that is killed.
 pub(crate) fn inherit_orphans() {
-    INHERITS_ORPHANS.set(set_child_subreaper(Some(getpid())).is_ok() || getpid() == Pid::INIT);
+    INHERITS_ORPHANS.set(become_subreaper() || getpid() == Pid::INIT);
 }
 
 /// Kills the former descendants of a guardian that has been killed but not yet reaped. Orphans that

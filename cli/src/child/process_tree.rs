@@ -1,15 +1,15 @@
 //! Finds processes in `/proc`. The [guardian](super::guardian) uses [`Process::read`] and [`for_each`], so these
-//! must not allocate memory.
+//! must not allocate memory. On a system without `/proc`, no process is found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
-use std::mem::MaybeUninit;
 
-use rustix::fs::{CWD, Mode, OFlags, RawDir, open, readlinkat_raw};
-use rustix::process::{Pid, Signal, getpid, kill_process};
+use rustix::fs::{Mode, OFlags, open};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::GUARDIAN_NAME;
+use super::platform::for_each_process_id;
 use crate::signals::is_ignored;
 
 /// Maximum number of searches for one kill: processes of another user may go on starting others.
@@ -79,44 +79,20 @@ impl Process {
     }
 }
 
-fn parse_number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
+pub(super) fn parse_number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Returns the fields of `/proc/PID/stat`, starting with the third. The second field is the program
 /// name in parentheses, which may contain any character.
-fn stat_fields(stat: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn stat_fields(stat: &[u8]) -> impl Iterator<Item = &[u8]> {
     let rest = stat.rsplit(|byte| *byte == b')').next().unwrap_or_default();
     rest.split(|byte| *byte == b' ').skip(1)
 }
 
-/// Returns the address and length of this process's command line in memory.
-pub(super) fn argv_address_and_length() -> Option<(usize, usize)> {
-    let stat = fs::read("/proc/self/stat").ok()?;
-    // arg_start and arg_end are fields 48 and 49 in proc_pid_stat(5).
-    let mut range = stat_fields(&stat).skip(48 - 3).map(parse_number::<usize>);
-    let (start, end) = (range.next()??, range.next()??);
-    let length: usize = std::env::args_os().map(|argument| argument.len() + 1).sum();
-    // Check the length, because an emulator may report its own command line instead of ours.
-    (end.checked_sub(start) == Some(length)).then_some((start, length))
-}
-
-/// Calls `visit` for every process. Does nothing if `/proc` belongs to another PID namespace,
-/// because its ids would refer to different processes here.
+/// Calls `visit` for every process that the platform can list.
 pub(super) fn for_each(mut visit: impl FnMut(Process)) {
-    let mut link = [0; 16];
-    let length = readlinkat_raw(CWD, c"/proc/self", &mut link).unwrap_or(0);
-    if link.get(..length).and_then(parse_number) != Some(getpid().as_raw_pid()) {
-        return;
-    }
-    let Ok(folder) = open(c"/proc", OFlags::CLOEXEC, Mode::empty()) else { return };
-    let mut buffer = [MaybeUninit::uninit(); 4096];
-    let mut entries = RawDir::new(folder, &mut buffer);
-    while let Some(Ok(entry)) = entries.next() {
-        if let Some(process) = parse_number(entry.file_name().to_bytes()).and_then(Process::read) {
-            visit(process);
-        }
-    }
+    for_each_process_id(|id| Process::read(id).into_iter().for_each(&mut visit));
 }
 
 /// Returns all descendants of `root`, parents before their children.

@@ -198,6 +198,8 @@ impl Child {
         match earlier {
             _ if self.stop.terminated.contains(&own_group) => {}
             // The processes may still be cleaning up after the signal that ended the command.
+            // Without a guardian they cannot be listed, so the whole group gets TERM late.
+            Some(_) if self.guardian.is_none() && is_late => self.signal(Signal::TERM),
             Some(earlier) => {
                 let guardian = self.guardian.as_ref().map(|guardian| guardian.pid.as_raw_pid());
                 let is_orphan =
@@ -296,6 +298,9 @@ impl Child {
     /// Returns the command and its descendants, or `None` if all have exited. The list is empty if
     /// `/proc` is unavailable, or if there is no guardian.
     fn running_processes(&self) -> Option<Vec<Process>> {
+        if self.has_group && self.guardian.is_none() {
+            return (self.status.is_none() || self.has_group_members()).then(Vec::new);
+        }
         let guardian = self.guardian.as_ref().filter(|guardian| guardian.has_children);
         let unknown = self.status.is_none().then(Vec::new);
         let Some(guardian) = guardian else { return unknown };

@@ -8,24 +8,28 @@ use std::ptr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getpid};
+use rustix::time::clock_gettime;
 use tokio::process::Command;
+
+use super::platform::{BOOT_CLOCK, die_with_parent};
 
 /// The error of a command whose lease was over before it could start.
 pub(super) const TOO_LATE: i32 = libc::ETIME;
 
 /// Reads the clock of leases, which continues while the machine is suspended.
 pub(super) fn boot_time() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or(Duration::MAX)
+    Duration::try_from(clock_gettime(BOOT_CLOCK)).unwrap_or(Duration::MAX)
 }
 
-/// Asks the kernel to kill this process when `parent` dies, because nothing would enforce the lease
-/// deadline after that.
-pub(super) fn die_with_parent(parent: Pid) -> io::Result<()> {
-    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    // The parent may have died before the signal was set.
-    if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+/// Returns whether this process ignores `signal`, as it does under nohup or in a background job.
+pub(crate) fn ignores_signal(signal: Signal) -> bool {
+    // SAFETY: without a new action, sigaction only fills `current`, which outlives the call.
+    unsafe {
+        let mut current = std::mem::zeroed::<libc::sigaction>();
+        libc::sigaction(signal.as_raw(), ptr::null(), &raw mut current) == 0
+            && current.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 /// Installs a hook that runs between fork and exec. A child without a guardian is set to die with

@@ -8,8 +8,8 @@ use rustix::process::{Pid, Signal, getpgrp, getpid, test_kill_process_group};
 use rustix::termios::tcgetpgrp;
 
 use super::Child;
+use super::platform::Relay;
 use super::process_tree::Process;
-use super::relay::Relay;
 use super::system::give_terminal;
 
 /// The terminal while a command has it. It comes back when this is dropped.
@@ -83,7 +83,7 @@ impl Child {
     /// Continues a command that the kernel stopped because of the terminal. Nobody else would: a
     /// shell sees only dsctl, which runs on and renews the lease.
     pub(super) fn continue_if_stopped(&mut self) {
-        if self.guardian.is_none() {
+        if !self.has_group {
             return;
         }
         if self.test() == Err(Errno::PERM) {

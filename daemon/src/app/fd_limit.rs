@@ -7,8 +7,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Systems start processes with a low limit for compatibility, and let them raise it.
 pub fn raise() -> usize {
     let before = getrlimit(Resource::Nofile);
-    let wanted = Rlimit { current: before.maximum, maximum: before.maximum };
-    if before.current != before.maximum
+    let highest = before.maximum.into_iter().chain(crate::platform::OPEN_FILES_MAX).min();
+    let wanted = Rlimit { current: highest, maximum: before.maximum };
+    if before.current.is_some_and(|current| highest.is_none_or(|highest| current < highest))
         && let Err(error) = setrlimit(Resource::Nofile, wanted)
     {
         tracing::warn!(%error, "cannot raise the limit of open files");

@@ -7,9 +7,8 @@ use dsync_core::memory::default_budget;
 /// Returns and logs the memory budget of the process: `MAX_MEMORY_BYTES` if set, otherwise a
 /// fraction of the system's limit.
 pub(super) fn budget(configured: Option<u64>) -> u64 {
-    let system = rustix::system::sysinfo();
-    let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
-    let machine = (u64::try_from(machine).unwrap_or(u64::MAX), "the machine".to_owned());
+    let machine =
+        (crate::platform::physical_memory().unwrap_or(u64::MAX), "the machine".to_owned());
     let lowest = lowest_memory_limit(|file| std::fs::read_to_string(file).ok());
     let (allowed, source) = lowest.filter(|(limit, _)| *limit < machine.0).unwrap_or(machine);
     let budget = configured.unwrap_or_else(|| default_budget(allowed));

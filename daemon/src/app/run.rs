@@ -203,7 +203,7 @@ async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> Canno
     stop(node, signals).await;
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "dsd".into());
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = Command::new(crate::platform::own_executable());
     command.arg0(name).args(arguments).env(Key::NodeAdvertise.name(), address);
     crate::telemetry::flush_log();
     let error = command.exec();

@@ -333,9 +333,7 @@ const BEHIND: i32 = 5;
 
 /// Lowers this thread's priority below that of requests: it needs seconds of CPU for a large state.
 pub(crate) fn lower_priority() {
-    if let Err(error) = rustix::process::setpriority_process(None, BEHIND) {
-        tracing::debug!(%error, "cannot lower the priority of a background thread");
-    }
+    crate::platform::lower_thread_priority(BEHIND);
 }
 
 /// openraft's handle of the state machine.

@@ -279,8 +279,7 @@ impl Fs for RealFs {
 
     fn forget(&self, path: &Path) {
         if let Ok(file) = File::open(path) {
-            // This is only a hint: some systems ignore it and read from the cache.
-            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap_or_default();
+            crate::platform::drop_from_page_cache(&file);
         }
     }
 }

@@ -165,7 +165,8 @@ fn tcp() -> TcpSettings {
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(Duration::from_secs(5))
         .with_interval(Duration::from_secs(2));
-    TcpSettings::default().set_nodelay(true).set_keepalive(keepalive).set_user_timeout(USER_TIMEOUT)
+    let settings = TcpSettings::default().set_nodelay(true).set_keepalive(keepalive);
+    crate::platform::with_user_timeout(settings, USER_TIMEOUT)
 }
 
 /// A client for the current master, with a description of its address.

@@ -13,9 +13,9 @@ use rustix::process::{
     setpgid, waitpid,
 };
 
+use super::die_with_parent;
 use super::guardian::{COMMAND_LINE, check_syscall, close_all_except, set_process_title};
-use super::system::die_with_parent;
-use super::{orphans, process_tree};
+use crate::child::{orphans, process_tree};
 
 /// After Ctrl-Z, the group is continued this many times, at this interval. Programs that restore
 /// the terminal first, such as editors, stop themselves later than the others.
@@ -24,11 +24,11 @@ const CONTINUE_INTERVAL: libc::timespec = libc::timespec { tv_sec: 0, tv_nsec: 2
 
 /// A running relay process. It ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct Relay(Option<Pid>);
+pub(in crate::child) struct Relay(Option<Pid>);
 
 impl Relay {
     /// Starts a relay in the process group `command`.
-    pub(super) fn start(command: Pid, guardian: Pid) -> io::Result<Self> {
+    pub(in crate::child) fn start(command: Pid, guardian: Pid) -> io::Result<Self> {
         let (dsctl, command_line) = (getpid(), *COMMAND_LINE);
         // SAFETY: the signal sets are initialised by sigfillset and pthread_sigmask. The child makes
         // only system calls, does not allocate, and never returns.
@@ -60,7 +60,7 @@ impl Relay {
 
     /// Ends the relay once it has passed on all pending signals. Returns the last one that asked the
     /// command to end.
-    pub(super) fn finish(&mut self) -> Option<Signal> {
+    pub(in crate::child) fn finish(&mut self) -> Option<Signal> {
         let pid = self.0.take()?;
         kill_process(pid, Signal::CONT).unwrap_or_default();
         // SAFETY: kill takes plain numbers.

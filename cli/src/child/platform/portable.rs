@@ -1,0 +1,55 @@
+//! What macOS and other systems have in place of the calls of Linux.
+
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, getppid};
+use rustix::time::ClockId;
+use tokio::process::Command;
+
+pub(in crate::child) const HAS_GUARDIAN: bool = false;
+/// On macOS, this clock continues while the machine is suspended.
+pub(in crate::child) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
+
+/// Cannot be created, because there is no guardian.
+#[derive(Debug)]
+pub(in crate::child) enum LeaseTimer {}
+
+impl LeaseTimer {
+    pub(in crate::child) const fn set(&self, _deadline: Duration) {
+        match *self {}
+    }
+}
+
+/// Cannot be created, because a relay reports to a guardian.
+#[derive(Debug)]
+pub(in crate::child) enum Relay {}
+
+impl Relay {
+    pub(in crate::child) fn start(_command: Pid, _guardian: Pid) -> io::Result<Self> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(in crate::child) const fn finish(&mut self) -> Option<Signal> {
+        match *self {}
+    }
+}
+
+pub(in crate::child) fn prepare_guardian(
+    _command: &mut Command,
+    _deadline: Option<Duration>,
+) -> io::Result<(UnixStream, LeaseTimer)> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(in crate::child) const fn become_subreaper() -> bool {
+    false
+}
+
+/// Only checks that `parent` is still alive. The kernel cannot be asked to act on its death.
+pub(in crate::child) fn die_with_parent(parent: Pid) -> io::Result<()> {
+    if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+}
+
+pub(in crate::child) fn for_each_process_id(_visit: impl FnMut(i32)) {}
