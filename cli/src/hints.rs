@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use dsync_core::did_you_mean::closest_name;
 use dsync_core::name::Name;
 use dsync_core::{Code, Effect};
 use dsync_ops::policy::Unknown;
@@ -12,7 +13,6 @@ use dsync_ops::{lock, queue};
 
 use crate::args::policy::Subject;
 use crate::ctx::Ctx;
-use crate::did_you_mean::closest_name;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::settings::local_endpoints;

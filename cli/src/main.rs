@@ -22,7 +22,6 @@ mod connect;
 mod context;
 mod ctx;
 mod debug;
-mod did_you_mean;
 mod doctor;
 mod error;
 mod exit;

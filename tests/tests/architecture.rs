@@ -31,8 +31,16 @@ const ARROWS: [(&str, &[&str]); 8] = [
 ];
 
 /// All that the pure core builds on. A crate that opens files or sockets must not slip in here.
-const CORE_DEPENDENCIES: [&str; 7] =
-    ["dsync-derive", "hashbrown", "postcard", "serde", "sha2", "thiserror", "xxhash-rust"];
+const CORE_DEPENDENCIES: [&str; 8] = [
+    "dsync-derive",
+    "hashbrown",
+    "postcard",
+    "serde",
+    "sha2",
+    "strsim",
+    "thiserror",
+    "xxhash-rust",
+];
 
 /// Something that only some files may do.
 struct Owner {

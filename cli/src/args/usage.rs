@@ -8,8 +8,8 @@ use clap::{Arg, Command, CommandFactory as _};
 
 use super::Cli;
 use super::words::Words;
-use crate::did_you_mean::closest_name;
 use crate::error::Failure;
+use dsync_core::did_you_mean::closest_name;
 
 /// The maximum number of characters of one word that a usage error shows.
 const MAX_WORD_CHARS: usize = 100;

@@ -17,6 +17,8 @@ mod compat;
 #[cfg_attr(promised, doc(hidden))]
 pub mod config;
 #[cfg_attr(promised, doc(hidden))]
+pub mod did_you_mean;
+#[cfg_attr(promised, doc(hidden))]
 pub mod doctor;
 mod limits;
 #[cfg_attr(promised, doc(hidden))]

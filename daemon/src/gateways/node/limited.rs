@@ -144,8 +144,9 @@ impl Confined for QueueRequest {
             .await
     }
 
-    /// No queue refers to another one.
-    fn redact(_: &mut QueueReply, _: &Limited<'_>) {}
+    fn redact(reply: &mut QueueReply, limited: &Limited<'_>) {
+        redaction::of_queue(reply, limited);
+    }
 }
 
 impl Confined for CacheRequest {

@@ -3,13 +3,14 @@
 //!
 //! Who holds or waits for a lock within the prefixes is no secret. Their other locks are.
 
-use dsync::api::{AdminReply, LockReply};
+use dsync::api::{AdminReply, Explained, LockReply, QueueReply};
 use dsync_core::Code;
 use dsync_core::config::Key;
 use dsync_core::doctor::{Condition, Explanation, NodeReport, PEERS_IN_FORCE, Problem};
 use dsync_core::error::{Cause, CausedFault};
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
 use dsync_core::memory::MEMORY_IS_FULL;
+use dsync_core::work::Obstacle;
 
 use super::limited::Limited;
 
@@ -43,6 +44,16 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         | LockReply::Valid(_)
         | LockReply::Holders(_)
         | LockReply::Holding(_) => {}
+    }
+}
+
+/// Redacts a reply of the queues. Only the report on one queue can name another.
+pub(super) fn of_queue(reply: &mut QueueReply, limited: &Limited<'_>) {
+    let QueueReply::Explained(Explained::Queue(Some(report))) = reply else { return };
+    for finding in &mut report.findings {
+        if let Obstacle::NoConsumer { unused_queues, .. } = &mut finding.obstacle {
+            unused_queues.retain(|queue| limited.sees(queue));
+        }
     }
 }
 

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use dsync::api::{Explain, Explained, QueueReply};
 use dsync_core::Code;
+use dsync_core::did_you_mean::closest_name;
 use dsync_core::doctor::is_probe;
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};
-use dsync_core::work::{
-    Activity, ActivityReport, Obstacle, QueueReport, Survey, WARN_AFTER_MS, explain,
-};
+use dsync_core::work::{Activity, ActivityReport, QueueReport, Survey, WARN_AFTER_MS, explain};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
@@ -31,9 +30,6 @@ const BATCH_SIZE: usize = 25;
 const SURVEY_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// A survey of all queues includes no further queue once it has this many warnings.
 const WARNINGS_MAX: usize = 50;
-/// Maximum number of unused queues (those that consumers poll but that never had a job) listed in
-/// one warning.
-const UNUSED_MAX: usize = 3;
 /// Maximum number of prefixes of a survey, which compares each with every queue.
 const PREFIXES_MAX: usize = 1_000;
 
@@ -59,8 +55,12 @@ pub(super) async fn answer(
     Ok(QueueReply::Explained(match request {
         Explain::Queue { queue, group } => {
             let seen = collect_activity(host, std::slice::from_ref(queue)).await.queues.pop();
-            let report =
+            let mut report =
                 explain_queue(host, queue, group.clone(), seen.unwrap_or_default(), until).await?;
+            if let Some(report) = report.as_mut().filter(|it| it.lacks_consumer()) {
+                report
+                    .point_to_unused_queues(&find_similar_unused_queue(host, queue, until).await?);
+            }
             Explained::Queue(report.map(QueueReport::split_off_newer_findings).map(Box::new))
         }
         Explain::All { prefixes } => {
@@ -122,6 +122,20 @@ async fn explain_queue(
         Vec::new()
     };
     Ok(Some(explain(&facts, &activity, of_schedules)))
+}
+
+/// Returns the queue with a similar name that consumers poll although it never had a job, if any.
+async fn find_similar_unused_queue(
+    host: &impl Explains,
+    queue: &Name,
+    until: Instant,
+) -> Result<Vec<Name>, CausedFault> {
+    let mut polled = collect_activity(host, &[]).await.starved;
+    let similar = closest_name(queue.as_str(), polled.iter().map(Name::as_str)).map(str::to_owned);
+    polled.retain(|name| Some(name.as_str()) == similar.as_deref());
+    let Some(name) = polled.pop() else { return Ok(Vec::new()) };
+    let report = explain_queue(host, &name, None, Activity::default(), until).await?;
+    Ok(if report.is_some_and(|it| it.stats.totals.pushed > 0) { Vec::new() } else { vec![name] })
 }
 
 /// Lists all queues except probe queues, starting with those most likely to be stuck.
@@ -198,18 +212,16 @@ async fn survey(
     });
     unused.sort();
     unused.dedup();
-    unused.truncate(UNUSED_MAX);
     let mut survey = Survey { unchecked: saturating_u64(all.len()), ..Survey::default() };
     for report in build_reports(host, &all, until).await? {
         if survey.all_warnings().count() >= WARNINGS_MAX {
             break;
         }
         (survey.checked, survey.unchecked) = (survey.checked + 1, survey.unchecked - 1);
-        let Some(QueueReport { stats, findings, .. }) = report else { continue };
-        for mut finding in findings.into_iter().filter(|one| one.is_warning) {
-            if let Obstacle::NoConsumer { unused_queues, .. } = &mut finding.obstacle {
-                unused_queues.clone_from(&unused);
-            }
+        let Some(mut report) = report else { continue };
+        report.point_to_unused_queues(&unused);
+        let QueueReport { stats, findings, .. } = report;
+        for finding in findings.into_iter().filter(|one| one.is_warning) {
             survey.warn(stats.queue.clone(), finding.obstacle);
         }
     }

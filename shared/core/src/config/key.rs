@@ -294,38 +294,9 @@ impl Key {
         let name = name.to_ascii_uppercase().replace(['-', '.'], "_");
         Self::ALL
             .into_iter()
-            .map(|key| (distance(&name, key.name()), key))
+            .map(|key| (strsim::osa_distance(&name, key.name()), key))
             .filter(|(distance, _)| *distance <= 2)
             .min()
             .map(|(_, key)| key)
     }
-}
-
-/// Number of edits between `a` and `b`: insertions, deletions, replacements and swaps of neighbours
-/// (optimal string alignment).
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut before_last: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    let mut left_letter = None;
-    for (row, letter) in a.chars().enumerate() {
-        let mut next = Vec::with_capacity(last.len());
-        next.push(row + 1);
-        let at = |line: &[usize], column: usize| line.get(column).copied().unwrap_or(usize::MAX);
-        let mut above_letter = None;
-        for (column, other) in b.iter().copied().enumerate() {
-            let replace = at(&last, column).saturating_add(usize::from(letter != other));
-            let insert = at(&next, column).saturating_add(1);
-            let delete = at(&last, column + 1).saturating_add(1);
-            let mut best = replace.min(insert).min(delete);
-            if left_letter == Some(other) && above_letter == Some(letter) && column > 0 {
-                best = best.min(at(&before_last, column - 1).saturating_add(1));
-            }
-            next.push(best);
-            above_letter = Some(other);
-        }
-        left_letter = Some(letter);
-        before_last = std::mem::replace(&mut last, next);
-    }
-    last.last().copied().unwrap_or_default()
 }

@@ -276,7 +276,13 @@ fn from_here(observed: &Observations) -> Vec<Check> {
             || class.is_shut();
         let told =
             observed.nodes.iter().any(answers) || peer_lists::is_elsewhere(observed, address);
-        if class == DialClass::Ok || !missed || told {
+        // `dsctl` has the secret of the nodes that answer, and one of those may be the odd one.
+        let is_blameless = class == DialClass::Secret
+            && observed.nodes.iter().any(|node| {
+                node.dials.get(address).is_some_and(|dial| dial.class == class)
+                    && security::odd(observed, &node.node, &name, class) != name
+            });
+        if class == DialClass::Ok || !missed || told || is_blameless {
             continue;
         }
         let said = format!("from here: {address}: {}", dial.detail);

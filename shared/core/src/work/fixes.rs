@@ -7,6 +7,9 @@ use super::{Holder, Obstacle};
 use crate::name::Name;
 use crate::text::{dsctl_command, shell_word};
 
+/// A job that has run for less than this is not suggested for a forced release.
+const SUSPECT_RUN_MS: u64 = 1_000;
+
 impl Holder {
     /// Returns advice on freeing the slot that this job occupies. Unless it is empty, the text ends
     /// with "otherwise ", so that the caller can append an alternative.
@@ -64,8 +67,18 @@ impl Obstacle {
                 }
                 format!("{start}; for a script: `dsctl queue work {} -- COMMAND`", shell_word(name))
             }
-            Self::Busy { holders, is_growing: false, .. } => free(holders) + "start more workers",
-            Self::Busy { .. } => "start more workers, or raise their concurrency".to_owned(),
+            Self::Busy { holders, is_growing: false, .. }
+                if holders.first().is_some_and(|one| one.leased_for_ms >= SUSPECT_RUN_MS) =>
+            {
+                format!(
+                    "if the running jobs wait for other jobs of this queue, give those a queue of \
+                     their own; {}start more workers",
+                    free(holders)
+                )
+            }
+            Self::Busy { .. } => "start more workers, or raise their concurrency; jobs with a low \
+                priority run only when no job with a higher one is ready"
+                .to_owned(),
             Self::InFlightLimit { limit, holders, .. } => {
                 free(holders) + &raise("max-in-flight", (*limit).into())
             }
@@ -116,7 +129,7 @@ impl Obstacle {
                 };
                 format!(
                     "{first}give consumers a lease that outlasts their work (SQS: the visibility \
-                     timeout); to change the default lease: {}",
+                     timeout); for consumers that do not ask for a lease of their own: {}",
                     queue("defaults", &format!("--lease {seconds}s"))
                 )
             }

@@ -12,6 +12,7 @@ mod activity;
 pub mod failure;
 mod fixes;
 mod locks;
+mod misspelled;
 mod queues;
 pub mod refusals;
 mod skipped;

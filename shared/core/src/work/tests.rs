@@ -24,6 +24,7 @@ struct Work {
     index: u64,
     /// The consumer that pops.
     worker: Name,
+    unused_queues: Vec<Name>,
 }
 
 impl Work {
@@ -34,6 +35,7 @@ impl Work {
             now: 1,
             index: 0,
             worker: name("w"),
+            unused_queues: Vec::new(),
         };
         work.push(count, 0);
         work
@@ -100,7 +102,9 @@ impl Work {
         let QueryResult::Facts(Some(facts)) = self.machine.query(self.now, &query) else {
             return vec!["no queue"];
         };
-        let findings = explain(&facts, &activity, Vec::new()).findings;
+        let mut report = explain(&facts, &activity, Vec::new());
+        report.point_to_unused_queues(&self.unused_queues);
+        let findings = report.findings;
         findings
             .iter()
             .filter(|one| one.is_warning)
@@ -116,6 +120,15 @@ fn a_backlog_without_a_worker_warns_after_minutes_and_a_first_push_after_an_hour
     assert_eq!(backlog.warnings_after(MINUTE), ["no_consumer"]);
     assert_eq!(first.warnings_after(59 * MINUTE), NONE);
     assert_eq!(first.warnings_after(MINUTE), ["no_consumer"]);
+}
+
+#[test]
+fn a_first_push_warns_after_minutes_if_workers_poll_a_similar_name() {
+    for (polled, warnings) in [("Q", ["no_consumer"].as_slice()), ("other", &[])] {
+        let mut work = Work { unused_queues: vec![name(polled)], ..Work::with_jobs(1) };
+        assert_eq!(work.warnings_after(MINUTE), NONE);
+        assert_eq!(work.warnings_after(MINUTE), warnings);
+    }
 }
 
 #[test]

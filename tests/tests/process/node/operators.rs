@@ -230,3 +230,23 @@ async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
     let log = node.tail(5);
     assert!(log.contains("Read-only") && !log.contains("move it away"), "{log}");
 }
+
+#[tokio::test]
+async fn a_queue_points_to_the_similar_name_that_its_worker_polls() {
+    let cluster = machines::start(1, &closed()).await;
+    let _typo = Background::start(&cluster.endpoints(), &["queue", "work", "mails", "--", "true"]);
+    for queue in ["emails", "orders"] {
+        cluster.dsctl(&["queue", "push", queue, "x"]).await.expect(0);
+    }
+    let shows_clue = async |queue| {
+        let shown = cluster.dsctl(&["queue", "show", queue]).await;
+        shown.expect(0).stdout.contains("never had a job: mails").then_some(())
+    };
+    cluster.wait_until("the clue", async || shows_clue("emails").await).await;
+    assert_eq!(shows_clue("orders").await, None);
+
+    let create = ["token", "create", "e", "--role", "reader", "--prefix", "e", "-o", "name"];
+    let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
+    let limited = run_with_token(&cluster, &token, &["queue", "show", "emails"]).await;
+    assert!(!limited.expect(0).stdout.contains("never had a job"), "{limited}");
+}

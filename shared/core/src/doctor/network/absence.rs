@@ -153,10 +153,9 @@ let doubt = if name == address { "check that this is the address of a dsd, and n
         }
         _ => {
             // If no node ever heard of it, it is unknown whether it uses another port.
-            let port =
-                if name == address { ", or correct its NODE_PORT if it is running" } else { "" };
+            let keys = if name == address { "NODE_PORT" } else { "JOIN and NODE_HOST" };
             Check::fail("DS-NET-002", format!("{name}{where_} is down")).fix(format!(
-                "start {name}{port}; if it stops again, the last lines of its log say why"
+                "start {name}; if it stops again, the last lines of its log say why; if it is running, correct its {keys}"
             ))
         }
     }

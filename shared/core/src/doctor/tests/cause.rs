@@ -236,6 +236,21 @@ fn one_node_with_another_secret() {
     }
 }
 
+#[test]
+fn dsctl_has_the_secret_of_the_odd_node() {
+    let mut observed = healthy();
+    observed.nodes.truncate(1);
+    for other in [2, 3] {
+        observed.nodes[0].dials.insert(address(other), not(DialClass::Secret));
+    }
+    for one in observed.reach.iter_mut().filter(|one| one.address != address(1)) {
+        one.dial = not(DialClass::Secret);
+    }
+    let root =
+        root_is(&observed, Verdict::Failed, "DS-SEC-001", Some(&name(1))).root_cause.unwrap();
+    assert!(!root.fix.contains(&name(2)) && !root.fix.contains("recovery"), "{root:?}");
+}
+
 /// dsctl has the context of a closed cluster, as after `dsctl init`.
 #[test]
 fn an_open_cluster_is_not_wrong_for_being_open() {

@@ -2,10 +2,7 @@
 
 /// Returns the name that `typed` is most likely a typo of. The maximum edit distance, ignoring
 /// case, is 1 if `typed` has 3 to 7 characters, 2 if it is longer, and 0 if it is shorter.
-pub(crate) fn closest_name<'a>(
-    typed: &str,
-    names: impl IntoIterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn closest_name<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let most = match typed.chars().count() {
         ..=2 => 0,
         3..=7 => 1,
