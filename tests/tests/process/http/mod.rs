@@ -24,6 +24,7 @@ mod quick;
 mod sqs;
 mod stops;
 mod stores;
+mod traces;
 mod verbs;
 
 pub(crate) use self::verbs::route;

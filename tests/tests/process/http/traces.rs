@@ -1,0 +1,56 @@
+//! The W3C trace context of a push reaches the job's consumer.
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use dsync_core::node::Role;
+use dsync_tests::process::web::{ask, ask_with};
+use serde_json::json;
+
+use super::stores::{Nodes, Store};
+
+fn traceparent(span: usize) -> String {
+    format!("00-0123456789abcdef0123456789abcdef-{span:016x}-01")
+}
+
+async fn a_retry_in_a_new_span_is_the_same_push(store: Store) {
+    let nodes = Nodes::start(Role::Queue, store, 3).await;
+    nodes.cluster.dsctl(&["cluster", "wait", "--for", "all-up"]).await.expect(0);
+    let addresses = nodes.addresses();
+    for (address, span) in addresses.iter().cycle().zip(1..=4) {
+        let parent = traceparent(span);
+        let headers = [
+            ("Idempotency-Key", "order-1"),
+            ("traceparent", &parent),
+            ("tracestate", "a=1"),
+            ("tracestate", "b=2"),
+        ];
+        let pushed = ask_with(address, "POST /v1/queue/push/q", &headers, b"x").await;
+        assert_eq!(pushed.expect(201)["status"], "created", "attempt {span}");
+    }
+    let print = "echo $TRACEPARENT $TRACESTATE";
+    let worked =
+        nodes.cluster.dsctl(&["queue", "work", "q", "--drain", "--", "sh", "-c", print]).await;
+    assert_eq!(worked.expect(0).stdout, format!("{} a=1,b=2\n", traceparent(1)));
+
+    let jobs =
+        json!({"jobs": [{"payload": "a"}, {"payload": "b", "headers": {"traceparent": "own"}}]});
+    for parent in [traceparent(9), "invalid".to_owned()] {
+        let (headers, body) = ([("traceparent", parent.as_str())], jobs.to_string());
+        ask_with(&addresses[0], "POST /v1/queue/push-batch/q", &headers, body.as_bytes())
+            .await
+            .expect(200);
+    }
+    let popped = ask(&addresses[1], "POST /v1/queue/pop/q?max=4", b"").await.expect(200);
+    let parents: Vec<_> =
+        (0..4).map(|at| popped["items"][at]["headers"]["traceparent"].as_str()).collect();
+    assert_eq!(parents, [Some(traceparent(9).as_str()), Some("own"), None, Some("own")]);
+}
+
+#[tokio::test]
+async fn on_raft() {
+    a_retry_in_a_new_span_is_the_same_push(Store::Raft).await;
+}
+
+#[tokio::test]
+async fn on_redis() {
+    a_retry_in_a_new_span_is_the_same_push(Store::Redis).await;
+}
