@@ -48,21 +48,7 @@ image() {
 }
 
 # The last stage of the image again, with the programs that are here: ten unoptimized nodes keep two cores busy.
-optimized_image() {
-  local folder program failed=0
-  folder=$(mktemp -d)
-  mkdir "$folder/programs"
-  for program in dsd dsctl; do
-    strip -o "$folder/programs/$program" "${CARGO_TARGET_DIR:-target}/release/$program" || failed=1
-  done
-  {
-    sed -n '/^FROM debian/,$ { s|--from=build /||; p }' docker/Dockerfile.node
-    echo 'RUN dsd --version && dsctl --version'
-  } >"$folder/Dockerfile"
-  ((failed)) || docker build --quiet --force-rm -t "$node_image" "$folder" >&2 || failed=1
-  rm -rf "$folder"
-  return "$failed"
-}
+optimized_image() { docker/image "$node_image" "${CARGO_TARGET_DIR:-target}/release" >&2; }
 
 need_packaging_tools() {
   require packages need_program help2man 'help2man dpkg-dev'
