@@ -1,11 +1,11 @@
-# The lints and the tests for every change; the packages for a tag.
+# The lints and the tests for every change. release.yml also runs them for a tag.
 name: check
 
 on:
   push:
     branches: [main]
-    tags: ["v*"]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -39,20 +39,10 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ matrix.command }}
 
-  packages:
-    if: startsWith(github.ref, 'refs/tags/')
-    needs: check
-    # Its C library is older than that of Debian 12, in which the .deb is tried.
-    runs-on: ubuntu-22.04
-    timeout-minutes: 60
+  macos:
+    name: demo on macOS
+    runs-on: macos-15
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
-      - run: sudo apt-get update && sudo apt-get install -y dpkg-dev help2man python3-venv
-      - name: The tag is the version
-        run: grep -qx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: docker/package packages
-      - run: tests/suites/packaging/packaged packages
-      - uses: actions/upload-artifact@v4
-        with:
-          name: packages
-          path: packages/
+      - run: cargo run --release --bin dsd -- demo
