@@ -55,6 +55,20 @@ need_packaging_tools() {
   require packages need_packages python3-venv python3 -c 'import ensurepip'
 }
 
+# Runs the manual's single container and the release scripts. Usage: packaging_suites PROGRAMS [PYTEST_ARG…]
+packaging_suites() {
+  local name="one container and a release"
+  # In a subshell, so that a missing requirement skips only these tests.
+  (
+    require "$name" need_program curl
+    require "$name" need_micromamba
+    require "$name" need_server redis-cli redis
+    require "$name" need_server docker-registry
+    require "$name" need_python containers
+    DSYNC_PROGRAMS=$1 "$(tests/scripts/servers containers)/python" -B -m pytest -p no:cacheprovider tests/suites/packaging "${@:2}"
+  ) || (($? == 77))
+}
+
 # Upgrades the stack of each release whose programs are available.
 upgrades_in_compose() {
   local release old failed=0

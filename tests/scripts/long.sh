@@ -81,6 +81,7 @@ containers() {
   need_packaging_tools
   image
   tests/suites/packaging/packaged
+  packaging_suites "${CARGO_TARGET_DIR:-target}/release"
   nextest --release --workspace --test docker_secrets
   if command -v docker-compose >/dev/null; then
     nextest --release --workspace --test docker_compose --test docker_recipes "${unoptimized[@]}"
