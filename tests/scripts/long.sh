@@ -32,6 +32,7 @@ doors() {
   step "Redis clients" redis_suites
   step "SQS clients" suite sqs-suite
   NODE_MIB=${NODE_MIB:-24} step "Django and pytest" suite frameworks
+  step "outbox example" suite outbox/run
   report_steps
 }
 

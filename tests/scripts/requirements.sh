@@ -99,6 +99,8 @@ need_server() {
   if has_program apt-get; then tests/scripts/unpack "${2:-$1}" >/dev/null; else echo "needs $1"; fi
 }
 
+need_micromamba() { has_program micromamba || echo "needs micromamba to install programs from conda-forge"; }
+
 # Usage: need_python NAME      NAME is for tests/scripts/servers.
 need_python() {
   local reason
