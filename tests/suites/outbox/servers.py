@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import psycopg
-from dsync_client import Client, Unavailable
+from dsync_client import Client, Error, Unavailable
 
 T = TypeVar("T")
 
@@ -72,9 +72,10 @@ class Cluster:
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
         subprocess.run([self._dsctl_path(), "init", "--secret", "secret", "--no-context"], cwd=folder, env={}, check=True)
         self.start_missing_nodes()
-        self.dsctl("cluster", "init")
-        token = self.dsctl("token", "create", "shop", "--role", "writer")["token"]
+        until("the cluster is founded", self._found)
+        token = until("a token is created", self._create_token)["token"]
         authority = self.dsctl("context", "export")["access"]["authorities"][0]
+        until("all nodes accept the token", lambda: self._all_accept(token, authority))
         self.variables = {"DSCTL_ENDPOINTS": self.endpoints, "DSCTL_TOKEN": token, "DSCTL_AUTHORITY": authority}
         self.client = Client(self.addresses.values(), token=token, authority=authority, timeout=TIMEOUT)
         cleanup.callback(self.client.close)
@@ -106,22 +107,45 @@ class Cluster:
         node.wait()
 
     def queue_leader(self) -> str:
-        def leader() -> str | None:
-            with contextlib.suppress(subprocess.CalledProcessError):
-                return str(self.dsctl("raft", "leader", "--role", "queue")["leader"]["node"])
-            return None
-
-        return until("the queues have a leader", leader)
+        return str(self.dsctl("raft", "leader", "--role", "queue")["leader"]["node"])
 
     def dsctl(self, *arguments: str) -> Any:
-        """Runs dsctl as an administrator, and returns its JSON output."""
+        """Runs dsctl as an administrator until it succeeds, and returns its JSON output.
+
+        On a busy machine, a command can find no leader or no majority for a moment.
+        """
+        return until(f"dsctl {' '.join(arguments)} succeeds", lambda: self._try_dsctl(*arguments))
+
+    def _try_dsctl(self, *arguments: str) -> Any:
         variables = {
             "HOME": str(self.folder),
             "CLUSTER_SECRET_FILE": "secret",
             "DSCTL_ENDPOINTS": self.endpoints,
             "DSCTL_TIMEOUT": f"{TIMEOUT}s",
         }
-        return json.loads(subprocess.check_output([self._dsctl_path(), *arguments, "-o", "json"], cwd=self.folder, env=variables))
+        command = [str(self._dsctl_path()), *arguments, "-o", "json"]
+        result = subprocess.run(command, cwd=self.folder, env=variables, stdout=subprocess.PIPE)
+        return json.loads(result.stdout) if result.returncode == 0 else None
+
+    def _found(self) -> bool:
+        # An attempt that timed out may have taken effect, and then every later one is refused.
+        roles = ("lock", "queue", "cache")
+        return bool(self._try_dsctl("cluster", "init")) or all(self._try_dsctl("raft", "leader", "--role", one) for one in roles)
+
+    def _create_token(self) -> Any:
+        # A failed attempt may have stored its token on some nodes, so each attempt needs a new name.
+        return self._try_dsctl("token", "create", f"shop-{time.monotonic_ns()}", "--role", "writer")
+
+    def _all_accept(self, token: str, authority: str) -> bool:
+        try:
+            for address in self.addresses.values():
+                with contextlib.closing(Client(address, token=token, authority=authority)) as client:
+                    client.holders("any")
+        except Error as error:
+            if error.code != "denied":
+                raise
+            return False
+        return True
 
     @staticmethod
     def _dsctl_path() -> Path:
